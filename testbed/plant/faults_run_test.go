@@ -30,7 +30,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "commands with shell syntax get sh, whatever shell calls",
-		file: "cmd/filch/internal/run/shell.go",
+		file: "cmd/filch/internal/shell/shell.go",
 		old:  `		if path := c.shell(words[0], login); path != "" {`,
 		new:  `		if path := c.shell("sh", login); path != "" {`,
 		test: runTest("TestABashScriptGetsBash"),
@@ -39,8 +39,8 @@ var runFaults = []fault{
 	{
 		name: "--halt starts what its home had a core for already",
 		file: "cmd/filch/internal/run/client.go",
-		old:  `if _, halted := c.halted(); halted || !c.pace.wait(c.Feeding) || !c.throttle.wait(c.Feeding) {`,
-		new:  `if !c.pace.wait(context.Background()) {`,
+		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pace.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {`,
+		new:  `if !c.run.gates.pace.wait(context.Background()) {`,
 		test: engineTest("TestHaltStartsNothingMore"),
 		says: "commands, want 2",
 	},
@@ -63,8 +63,8 @@ var runFaults = []fault{
 	{
 		name: "--retries tries once more",
 		file: "cmd/filch/internal/run/client.go",
-		old:  `f.attempts != c.plan.retries`,
-		new:  `f.attempts != c.plan.retries+1`,
+		old:  `f.attempts != c.run.options.job.retries`,
+		new:  `f.attempts != c.run.options.job.retries+1`,
 		test: runTest("TestRecords"),
 		says: "Attempts:3",
 	},
@@ -152,8 +152,8 @@ var runFaults = []fault{
 	{
 		name: "--halt soon ends what runs",
 		file: "cmd/filch/internal/run/execution.go",
-		old:  `x.Finish(cli.ExitCode(code))`,
-		new:  `x.Stop(cli.ExitCode(code))`,
+		old:  `x.stopper.Finish(cli.ExitCode(code))`,
+		new:  `x.stopper.Stop(cli.ExitCode(code))`,
 		test: runTest("TestHaltSoonWaitsForWhatRuns"),
 		says: `--halt soon: got ""`,
 	},
@@ -192,7 +192,7 @@ var runFaults = []fault{
 	{
 		name: "+FILE of --joblog adds nothing",
 		file: "cmd/filch/internal/run/joblog.go",
-		old:  "checkJoblog(f, add || resume || p.retryFailed)",
+		old:  "checkJoblog(f, add || resume || p.options.log.retryFailed)",
 		new:  "checkJoblog(f, add && resume || resume)",
 		test: runTest("TestJoblogIsReplacedOrAddedTo"),
 		says: `the log has "echo a", want "echo a, echo a"`,
@@ -280,7 +280,7 @@ var runFaults = []fault{
 	{
 		name: "--quiet is not quiet about halting",
 		file: "cmd/filch/internal/run/execution.go",
-		old:  `if x.plan.quiet {`,
+		old:  `if x.options.quiet {`,
 		new:  `if false {`,
 		test: runTest("TestRunFlags/halt_percent"),
 		says: "filch: halting",
@@ -288,7 +288,7 @@ var runFaults = []fault{
 	{
 		name: "--delay holds nothing up",
 		file: "cmd/filch/internal/run/execution.go",
-		old:  `x.pace.every = x.plan.delay`,
+		old:  `x.gates.pace.every = x.plan.delay`,
 		new:  ``,
 		test: runTest("TestDelayKeepsStartsApart"),
 		says: "--delay: the third command started after",
@@ -296,7 +296,7 @@ var runFaults = []fault{
 	{
 		name: "--nice is for the job alone",
 		file: "cmd/filch/internal/run/execution.go",
-		old:  `if x.plan.given("nice") {`,
+		old:  `if x.plan.setsNice {`,
 		new:  `if false {`,
 		test: runTest("TestRunFlags/nice"),
 		says: `want "^7\n$"`,

@@ -38,7 +38,7 @@ const (
 )
 
 // ExplainFailures asks the home nodes of the latest failures for the last line that each failed task printed. It skips
-// the tasks whose IDs are in known.
+// the tasks that known already lists by ID.
 func ExplainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
 	ctx, cancel := context.WithTimeout(ctx, explainPatience)
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 // AnyMember is the value of --ask if the user names no machine. It stands for any member on the local network.
 const AnyMember = "found"
 
-// LabelBattery is the label of a node whose machine has a battery, and may therefore go to sleep.
+// LabelBattery is the label of a node on a machine with a battery, which may go to sleep.
 const LabelBattery = "battery"
 
 // JoinStringWarning is the warning about a join string on the command line.

@@ -23,12 +23,13 @@ type SignalError struct {
 func (s SignalError) Error() string { return "stopped by signal: " + s.signal.String() }
 
 // A Stopper ends a run before its inputs are exhausted. There are three degrees. Finish starts no more commands and
-// lets the running ones complete, Stop also terminates the running commands, and Abandon also drops output that has
-// not been written. The first cause given for each degree counts. A Stopper is safe for concurrent use.
+// lets the running ones complete, Stop also terminates the running commands, and abandoning the run, which only a
+// signal does, also drops output that has not been written. The first cause given for each degree counts. A Stopper
+// is safe for concurrent use.
 type Stopper struct {
-	Writing context.Context // ends with abandon
-	Running context.Context // ends with stop, or abandon
-	Feeding context.Context // ends with any of them
+	Writing context.Context // ends when the run is abandoned
+	Running context.Context // ends with Stop, or when the run is abandoned
+	Feeding context.Context // ends with any of the three degrees
 
 	abandon context.CancelCauseFunc
 	Stop    context.CancelCauseFunc
@@ -37,7 +38,7 @@ type Stopper struct {
 	Impatient chan struct{} // has a value after a signal that came when the run was already abandoned
 }
 
-// NewStopper returns a Stopper whose contexts derive from parent, which may be nil.
+// NewStopper returns a Stopper that derives its contexts from parent, which may be nil.
 func NewStopper(parent context.Context) *Stopper {
 	if parent == nil {
 		parent = context.Background()
@@ -58,7 +59,8 @@ func NewStopper(parent context.Context) *Stopper {
 // it the chance to end our commands; the write that caused it fails and
 // tells. To ignore it instead would pass the ignoring on to the commands.
 //
-// With gnu, the rules of GNU parallel apply: it is HUP that finishes the run, whose exit code is that of the commands then, and an interrupt ends them at once.
+// With gnu, the rules of GNU parallel apply: SIGHUP finishes the run and leaves the exit code to the commands, and an
+// interrupt ends the commands at once.
 // With single, an interrupt also ends the one command of filch exec at once.
 func (s *Stopper) HandleSignals(gnu, single bool, notices io.Writer) {
 	wanted := make(chan os.Signal, 2)

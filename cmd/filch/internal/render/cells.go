@@ -12,22 +12,22 @@ import (
 
 // This file renders single values for tables. A colour only repeats what the text says, so that a table without colours lacks nothing.
 
-// A tint is the parameter of a terminal's "select graphic rendition". The eight basic colours follow the terminal's theme.
-type tint string
+// A Tint is the parameter of a terminal's "select graphic rendition". The eight basic colours follow the terminal's theme.
+type Tint string
 
 // The tints that tables use.
 const (
-	Bold     tint = "1"
-	Faint    tint = "2"
-	Inverted tint = "7"
-	Red      tint = "31"
-	Green    tint = "32"
-	Yellow   tint = "33"
-	Cyan     tint = "36"
+	Bold     Tint = "1"
+	Faint    Tint = "2"
+	Inverted Tint = "7"
+	Red      Tint = "31"
+	Green    Tint = "32"
+	Yellow   Tint = "33"
+	Cyan     Tint = "36"
 )
 
 // Apply returns text wrapped in the escape sequences that show it with the tint.
-func (t tint) Apply(text string) string {
+func (t Tint) Apply(text string) string {
 	if t == "" || text == "" {
 		return text
 	}
@@ -38,7 +38,7 @@ func (t tint) Apply(text string) string {
 func WantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
 // stateTints are for the states of jobs, tasks and nodes.
-var stateTints = map[string]tint{
+var stateTints = map[string]Tint{
 	control.JobFailed: Red, control.JobLost: Red, control.JobStuck: Red, control.JobCutOff: Red,
 	control.JobPaused: Yellow, control.JobCancelled: Yellow, control.StateSuspect: Yellow,
 	control.JobRunning: Cyan, control.JobDone: Green,
@@ -138,7 +138,7 @@ func AgeCell(then, now time.Time) Cell {
 }
 
 // Gauge draws a bar for a share between 0 and 1. The bar is full only at 1, and empty only at 0.
-func Gauge(share float64, width int, t tint) string {
+func Gauge(share float64, width int, t Tint) string {
 	filled := int(min(max(share, 0), 1) * float64(width))
 	if share > 0 && width > 1 {
 		filled = max(filled, 1)
@@ -153,7 +153,7 @@ const (
 )
 
 // FullnessTint returns green, yellow or red for the share of memory or disk space that is in use.
-func FullnessTint(share float64) tint {
+func FullnessTint(share float64) Tint {
 	switch {
 	case share >= nearlyFull:
 		return Red
@@ -165,7 +165,7 @@ func FullnessTint(share float64) tint {
 
 // PercentCell returns the cell for a share between 0 and 1. Unless width is 0, a gauge of that width precedes the
 // percentage.
-func PercentCell(share float64, width int, t tint) Cell {
+func PercentCell(share float64, width int, t Tint) Cell {
 	if width == 0 {
 		return Cell{fmt.Sprintf("%.0f%%", 100*share), share}
 	}

@@ -15,19 +15,19 @@ import (
 // A Column describes one column of a table.
 type Column struct {
 	Head        string
-	Shorten     yieldKind
+	Shorten     Shortening
 	DropOrder   int  // above 0: a narrow terminal leaves the column out, the highest first
 	OmitIfEmpty bool // a terminal leaves the column out if all its cells are "-" or empty
 }
 
-// A yieldKind is what a cell loses in a narrow column.
-type yieldKind int
+// A Shortening is what a cell loses in a narrow column.
+type Shortening int
 
 // The ways in which a cell can be shortened.
 const (
-	nothing   yieldKind = iota // numbers and states
-	CutMiddle                  // names, which often differ at their ends
-	CutEnd                     // commands and reasons
+	nothing   Shortening = iota // numbers and states
+	CutMiddle                   // names, which often differ at their ends
+	CutEnd                      // commands and reasons
 )
 
 // A Cell is the text of a table cell, which may contain colours, and its rank. Sorting puts the highest rank first,

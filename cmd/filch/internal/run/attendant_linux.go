@@ -90,7 +90,7 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 		cancel()
 	}()
 	o.caller = client
-	err = o.away(ctx, c.Flags().Args(), std, runner)
+	err = o.runAnywhere(ctx, c.Flags().Args(), std, runner)
 	if ctx.Err() != nil {
 		return // the client was killed or interrupted
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -53,16 +54,17 @@ func TestStalledFirstTask(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer rows.Close()
-	plan, err := runOptions{keepOrder: true, inputOptions: inputOptions{maxArgs: 1},
-		spreadOptions: spreadOptions{jobOptions: jobOptions{retries: 1}}}.plan()
+	options := defaultRunOptions()
+	options.print.keepOrder = true
+	plan, err := options.plan()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var peak int64
 	last := make(chan struct{})
 	var out lineChecker
-	x := &execution{plan: plan, shell: newShell([]string{"sh"}, os.Getenv), intake: &intake{template: template, rows: rows}, jobs: 4, jobsOf: func(int) int { return 4 }, Stopper: cli.NewStopper(t.Context())}
-	x.run = func(_ context.Context, c proc.Command) proc.Result {
+	x := &execution{options: options, plan: plan, shell: shell.New([]string{"sh"}, os.Getenv), inputs: &intake{template: template, rows: rows}, jobs: 4, jobsOf: func(int) int { return 4 }, stopper: cli.NewStopper(t.Context())}
+	x.runCommand = func(_ context.Context, c proc.Command) proc.Result {
 		switch c.Argv[1] {
 		case "1":
 			<-last

@@ -137,7 +137,7 @@ func (x *execution) files(row parallel.Row) (drop func(), err error) {
 	if x.spread == nil {
 		return func() {}, nil
 	}
-	return x.spread.carried.files(row, x.template)
+	return x.spread.carried.files(row, x.inputs.template)
 }
 
 // A filesHome is a node that passes peers on: a *control.Client.

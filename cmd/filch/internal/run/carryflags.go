@@ -26,14 +26,14 @@ type carryOptions struct {
 	show        []string
 	caller      int // the process that has asked for the command; 0: this one
 
-	flags *pflag.FlagSet // that they were read from; nil in tests
+	explicit explicitFlags
 
 	transfer                          bool
 	transferred, returned, based, trc []string
 }
 
 func (o *carryOptions) register(f *pflag.FlagSet) {
-	o.flags = f
+	o.explicit = f.Changed
 	f.BoolVar(&o.carry, "carry", false,
 		"let other nodes run commands with your files, and copy the changes back. Those nodes receive your "+
 			"environment. They can read and write your project directory and any path on the command line. They can "+
@@ -73,7 +73,7 @@ func (o *carryOptions) carries() bool {
 
 // byDefault has files travel if the settings say so and the flags nothing. It is false, with a notice, for a directory that cannot be carried.
 func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
-	if o.carries() || o.flags != nil && o.flags.Changed("carry") {
+	if o.carries() || o.explicit.has("carry") {
 		return o.carries()
 	}
 	settings, err := cli.ReadConfigFile("", os.Getenv)

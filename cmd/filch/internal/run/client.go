@@ -28,7 +28,7 @@ import (
 // run commands, too. If the node ends, or there is none, the home is in this process. It gets all rows that have no outcome and that no peer can have. A command
 // that runs by then goes on; when the new home starts its row, that is this command. Rows that a peer may run follow when the peer's lease is over.
 type client struct {
-	*execution
+	run     *execution
 	most    int            // rows that may be read ahead
 	room    chan struct{}  // has a value when rows may be read again
 	running sync.WaitGroup // goroutines that execute commands
@@ -93,7 +93,7 @@ func (x *execution) ahead() int {
 
 func newClient(x *execution) *client {
 	return &client{
-		execution: x, most: x.ahead(), id: session.NewID(), due: true, open: make(map[uint64]*underway),
+		run: x, most: x.ahead(), id: session.NewID(), due: true, open: make(map[uint64]*underway),
 		room: make(chan struct{}, 1), over: make(chan struct{}), ending: make(chan struct{}), gone: make(chan struct{}),
 	}
 }
@@ -117,20 +117,20 @@ func (x *execution) runRows() error {
 	}
 	defer c.leave()
 	defer c.followCPUs()()
-	defer x.suspender.follow()()
+	defer x.gates.suspender.Watch()()
 	defer c.listOnSignal()()
 	if x.spread != nil {
 		defer x.spread.follow(c)()
 	}
-	return c.run()
+	return c.feedAndWait()
 }
 
 // enter makes the job, at the node of this machine if there is one.
 func (c *client) enter() error {
 	c.feeding.Lock()
 	defer c.feeding.Unlock()
-	if c.node != nil {
-		p, err := c.settleAt(c.node, nil)
+	if c.run.node != nil {
+		p, err := c.settleAt(c.run.node, nil)
 		if err == nil {
 			c.at = p
 			return nil
@@ -142,7 +142,7 @@ func (c *client) enter() error {
 		if c.needsNode() {
 			return fmt.Errorf("%w %s", err, why)
 		}
-		c.notice("commands run on this machine only, and may compete for cores with the node's own tasks: %v %s", err, why)
+		c.run.notice("commands run on this machine only, and may compete for cores with the node's own tasks: %v %s", err, why)
 	}
 	return c.settleHere()
 }
@@ -152,16 +152,16 @@ const ownHome = "here"
 
 // terms are those at a home in this process.
 func (c *client) terms() core.Terms {
-	if c.spread != nil {
-		t := c.spread.terms
+	if c.run.spread != nil {
+		t := c.run.spread.terms
 		t.Where = core.Where{}
 		return t
 	}
-	t := c.plan.asks
-	t.Name, t.Kind, t.Where = "exec "+c.shownProgram(), task.KindProc, core.Where{}
-	t.Needs, t.Yield = c.plan.needs, c.yields()
+	t := c.run.plan.asks
+	t.Name, t.Kind, t.Where = "exec "+c.run.shownProgram(), task.KindProc, core.Where{}
+	t.Needs, t.Yield = c.run.plan.needs, c.run.yields()
 	if t.Needs.CoresOrOne() < task.One {
-		t.Here = uint32(c.jobs) // more may fit into the cores
+		t.Here = uint32(c.run.jobs) // more may fit into the cores
 	}
 	return t
 }
@@ -169,9 +169,9 @@ func (c *client) terms() core.Terms {
 // settleHere makes a job at a home in this process, for new rows. The caller has feeding.
 func (c *client) settleHere() error {
 	if c.own == nil {
-		size := c.capacity(c.jobs)
+		size := c.run.capacity(c.run.jobs)
 		c.table = home.New(nil)
-		c.own = steal.NewLocal(core.Config{ID: ownHome, Incarnation: 1, Cores: size.Cores.Ceil(), Memory: size.Memory, Has: c.supplies()}, home.Owners{Table: c.table}, c.table)
+		c.own = steal.NewLocal(core.Config{ID: ownHome, Incarnation: 1, Cores: size.Cores.Ceil(), Memory: size.Memory, Has: c.run.supplies()}, home.Owners{Table: c.table}, c.table)
 		c.table.Begin(c.own)
 	}
 	p := c.newPost()
@@ -188,7 +188,7 @@ func (c *client) resize(jobs int) {
 	c.feeding.Lock()
 	defer c.feeding.Unlock()
 	if c.own != nil {
-		_ = c.own.Tell(core.Resize{Cores: c.capacity(jobs).Cores.Ceil()})
+		_ = c.own.Tell(core.Resize{Cores: c.run.capacity(jobs).Cores.Ceil()})
 	}
 }
 
@@ -209,29 +209,29 @@ func (c *client) leave() {
 
 // run feeds the home and waits until every row has its outcome or the run is cut short. What then runs comes to its
 // end, unless the run is stopped, which ends it.
-func (c *client) run() error {
+func (c *client) feedAndWait() error {
 	defer c.running.Wait()
 	fed := make(chan error, 1)
 	go func() { fed <- c.feedAll() }() // may wait for input that never comes, and is left behind then
 	var err error
 	select {
 	case err = <-fed:
-	case <-c.Feeding.Done():
+	case <-c.run.stopper.Feeding.Done():
 	}
 	c.endFeed()
 	select {
 	case <-c.over:
 		close(c.ending) // a second copy of a row may wait for that
 		return err
-	case <-c.Feeding.Done():
+	case <-c.run.stopper.Feeding.Done():
 	}
 	c.end()
 	c.cancelAll()
 	close(c.ending)
 	c.running.Wait()
-	c.spread.settled()
+	c.run.spread.settled()
 	for _, u := range c.open { // no other goroutine changes it any more
-		c.pass(u.Row)
+		c.run.pass(u.Row)
 	}
 	return err
 }
@@ -257,12 +257,12 @@ func (c *client) add(row parallel.Row) error {
 		c.mu.Unlock()
 		select {
 		case <-c.room:
-		case <-c.Feeding.Done():
+		case <-c.run.stopper.Feeding.Done():
 		}
 		c.mu.Lock()
 	}
 	c.mu.Unlock()
-	drop, err := c.files(row)
+	drop, err := c.run.files(row)
 	if err != nil {
 		return err
 	}
@@ -271,7 +271,7 @@ func (c *client) add(row parallel.Row) error {
 	c.mu.Lock()
 	fed := c.fed
 	u := &underway{Row: row, post: c.at, drop: drop, used: new(proc.Used)}
-	if c.pace.every > 0 {
+	if c.run.gates.pace.every > 0 {
 		u.post = nil
 	}
 	if !fed {
@@ -279,7 +279,7 @@ func (c *client) add(row parallel.Row) error {
 	}
 	c.mu.Unlock()
 	if fed {
-		return context.Cause(c.Feeding)
+		return context.Cause(c.run.stopper.Feeding)
 	}
 	if u.post != nil {
 		return c.at.extend(row.Seq - 1)
@@ -308,7 +308,7 @@ func (c *client) forget(u *underway) {
 	delete(c.open, u.Seq-1)
 	u.drop()
 	u.Free()
-	c.spread.unlocate(u.Seq - 1)
+	c.run.spread.unlocate(u.Seq - 1)
 	c.some = true
 	if len(c.open) == 0 && c.fed {
 		close(c.over)
@@ -395,26 +395,26 @@ func (c *client) claim(u *underway) bool {
 // execute runs the command of a row, for which there is a core, and prints what it left. It returns what the home is to
 // know; without a state the command did not start, because the run ends, or has its outcome from elsewhere.
 func (c *client) execute(u *underway) (end core.Finished) {
-	if _, halted := c.halted(); halted || !c.pace.wait(c.Feeding) || !c.throttle.wait(c.Feeding) {
+	if _, halted := c.run.halted(); halted || !c.run.gates.pace.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {
 		<-c.ending // or the home would start the row again
 		return end
 	}
-	if c.pace.every > 0 && u.tries == 0 {
+	if c.run.gates.pace.every > 0 && u.tries == 0 {
 		c.delayNext()
 	}
 	f := finished{row: u.Row, attempts: u.tries + 1, leash: u.leash, used: u.used}
 	if u.Stdin != nil && !u.Part { // the command reads a part from its file
 		f.sent = u.Stdin.Len()
 	}
-	if c.slots != nil {
-		f.row.Slot = c.slots.Acquire(c.wishedSlot(f.row.Seq))
-		defer c.slots.Release(f.row.Slot)
-		if err := c.renew(&f.row); err != nil {
-			c.Stop(err)
+	if c.run.slots != nil {
+		f.row.Slot = c.run.slots.Acquire(c.run.wishedSlot(f.row.Seq))
+		defer c.run.slots.Release(f.row.Slot)
+		if err := c.run.inputs.renew(&f.row); err != nil {
+			c.run.stopper.Stop(err)
 		}
 	}
-	ctx := c.Stopper.Running
-	if c.spread != nil {
+	ctx := c.run.stopper.Running
+	if c.run.spread != nil {
 		c.mu.Lock()
 		ctx, u.stop = context.WithCancel(ctx)
 		stop := u.stop
@@ -435,18 +435,18 @@ func (c *client) execute(u *underway) (end core.Finished) {
 	case again:
 		discard(f.result)
 		u.tries++
-	case f.result.State == task.Cancelled && ctx.Err() != nil && c.Stopper.Running.Err() == nil: // it has its outcome from a peer
+	case f.result.State == task.Cancelled && ctx.Err() != nil && c.run.stopper.Running.Err() == nil: // it has its outcome from a peer
 		discard(f.result)
 		return core.Finished{}
 	case f.result.State == task.Cancelled: // the run is over; half an output is of no use
 		discard(f.result)
-		c.pass(f.row)
+		c.run.pass(f.row)
 	case !c.claim(u): // a peer was quicker
 		discard(f.result)
 		return core.Finished{}
 	default:
 		if err := c.commitHere(u, f, end); err != nil {
-			c.Stop(err)
+			c.run.stopper.Stop(err)
 		}
 	}
 	return end
@@ -454,38 +454,38 @@ func (c *client) execute(u *underway) (end core.Finished) {
 
 // try runs the command of a row once, and tells whether it is to be tried again. elsewhere: it could not start, and its home looks for another node.
 func (c *client) try(ctx context.Context, f *finished) (again, elsewhere bool) {
-	c.status.started()
-	f.line = c.template.Line(f.row)
-	if f.attempts == 1 && c.plan.interactive {
-		yes, err := c.asker.ask(f.line, c.errors)
+	c.run.status.started()
+	f.line = c.run.inputs.template.Line(f.row)
+	if f.attempts == 1 && c.run.options.terminal.interactive {
+		yes, err := c.run.gates.asker.ask(f.line, c.run.errors)
 		if err != nil {
-			c.Stop(err)
+			c.run.stopper.Stop(err)
 		}
 		if f.skipped = !yes; f.skipped {
 			f.result = unmade(err)
-			c.status.ended(true, true)
+			c.run.status.ended(true, true)
 			return false, false
 		}
 	} else if f.attempts == 1 {
-		c.announce(f.line)
+		c.run.announce(f.line)
 	}
-	cmd, err := c.command(f.row, f.line)
+	cmd, err := c.run.command(f.row, f.line)
 	if err != nil {
 		f.result = unmade(err)
 	} else {
 		cmd.Attempt.N = uint32(f.attempts)
-		c.attemptOnce(ctx, cmd, f)
-		if c.plan.given("cleanup") {
-			c.removeCopies(f.row)
+		c.run.attemptOnce(ctx, cmd, f)
+		if c.run.plan.cleanup {
+			c.run.inputs.removeCopies(f.row)
 		}
-		elsewhere = c.spread != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.Feeding.Err() == nil &&
-			(c.plan.stdin == nil || errors.As(f.result.Err, new(*proc.StartError))) // else it may have read our standard input
-		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.plan.retries && c.Feeding.Err() == nil
+		elsewhere = c.run.spread != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.Feeding.Err() == nil &&
+			(c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError))) // else it may have read our standard input
+		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.Feeding.Err() == nil
 	}
 	over := !again && !elsewhere
 	if over && f.result.State != task.Cancelled {
-		c.status.took(f.result.Wall)
+		c.run.status.took(f.result.Wall)
 	}
-	c.status.ended(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
+	c.run.status.ended(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
 	return again, elsewhere
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -33,15 +34,15 @@ func executionOf(t *testing.T, jobs int, values []string, run func(row string) p
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { rows.Close() })
-	plan, err := runOptions{inputOptions: inputOptions{maxArgs: 1},
-		spreadOptions: spreadOptions{jobOptions: jobOptions{retries: 1}}}.plan()
+	options := defaultRunOptions()
+	plan, err := options.plan()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &execution{
-		plan: plan, shell: newShell([]string{"sh"}, func(string) string { return "" }), intake: &intake{template: template, rows: rows},
-		jobs: jobs, jobsOf: func(int) int { return jobs }, Stopper: cli.NewStopper(t.Context()),
-		run: func(_ context.Context, c proc.Command) proc.Result { return run(c.Argv[1]) },
+		options: options, plan: plan, shell: shell.New([]string{"sh"}, func(string) string { return "" }), inputs: &intake{template: template, rows: rows},
+		jobs: jobs, jobsOf: func(int) int { return jobs }, stopper: cli.NewStopper(t.Context()),
+		runCommand: func(_ context.Context, c proc.Command) proc.Result { return run(c.Argv[1]) },
 	}
 }
 
@@ -197,7 +198,7 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 			t.Fatal(err)
 		}
 		x.halter = parallel.NewHalter(rule)
-		row, err := x.rows.Next()
+		row, err := x.inputs.rows.Next()
 		if err != nil || !x.halts(1) {
 			t.Fatal("no halt", err)
 		}
@@ -212,7 +213,7 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 			defer c.mu.Unlock()
 			c.forget(u)
 		}()
-		if err := c.run(); err != nil {
+		if err := c.feedAndWait(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -222,8 +223,8 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 	x := executionOf(t, 1, []string{"a"}, nil)
 	x.times = new(timekeeper)
-	x.spread = &spread{execution: x}
-	row, err := x.rows.Next()
+	x.spread = &spread{run: x}
+	row, err := x.inputs.rows.Next()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -241,9 +242,9 @@ func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 		{"runs since an earlier home, for a user", 0, true, nil, true, false},
 		{"runs, and its home wants another attempt", peer, true, func(steal.End) {}, true, true},
 	} {
-		p := &post{client: &client{execution: x, open: make(map[uint64]*underway)}}
+		p := &post{client: &client{run: x, open: make(map[uint64]*underway)}}
 		u := &underway{Row: row, post: p, runs: c.runs, end: c.end, used: new(proc.Used)}
-		p.open[0] = u
+		p.client.open[0] = u
 		bodies, err := p.Bodies(core.Span{Lo: 0, Hi: 1}, c.most)
 		if told := err == nil && len(bodies) == 1; told != c.told || u.away != c.away {
 			t.Errorf("%s: described %v (%v), may be away %v", c.name, told, err, u.away)
@@ -262,14 +263,14 @@ func TestAnInterruptEndsNoCommand(t *testing.T) {
 			}
 			x := executionOf(t, 1, []string{"a", "b"}, nil)
 			ended := 0
-			x.run = func(ctx context.Context, _ proc.Command) proc.Result {
+			x.runCommand = func(ctx context.Context, _ proc.Command) proc.Result {
 				if killed {
 					node.kill()
 					synctest.Wait()
 					close(node.mayClose)
 					synctest.Wait()
 				}
-				x.Finish(cli.SignalError{})
+				x.stopper.Finish(cli.SignalError{})
 				select {
 				case <-ctx.Done():
 					return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}
@@ -279,7 +280,7 @@ func TestAnInterruptEndsNoCommand(t *testing.T) {
 				}
 			}
 			x.node, x.times = node, new(timekeeper)
-			x.spread = &spread{execution: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+			x.spread = &spread{run: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
 			x.spread.outcomes.init()
 			_ = x.execute(io.Discard, io.Discard)
 			if ended != 1 {
@@ -341,7 +342,7 @@ func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
 			return proc.Result{Outcome: task.Outcome{State: task.Done}}
 		})
 		x.node, x.times = node, new(timekeeper)
-		x.spread = &spread{execution: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+		x.spread = &spread{run: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
 		x.spread.outcomes.init()
 		if err := x.execute(io.Discard, io.Discard); err != nil {
 			t.Error(err)

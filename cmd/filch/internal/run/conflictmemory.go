@@ -62,12 +62,12 @@ func (m *conflictMemory) staysHere(p programInProject, now time.Time) bool {
 }
 
 func (s *spread) programInProject() programInProject {
-	return programInProject{s.carried.name, s.program()}
+	return programInProject{s.carried.name, s.run.program()}
 }
 
 // avoidConflicts keeps the command of filch exec on this machine if the latest ones like it have conflicted.
 func (s *spread) avoidConflicts() {
-	if s.carried != nil && s.plan.literal && !s.needsPeers() && recentConflicts.staysHere(s.programInProject(), time.Now()) {
+	if s.carried != nil && s.run.options.literal && !s.needsPeers() && recentConflicts.staysHere(s.programInProject(), time.Now()) {
 		s.terms.Where.Local = true
 	}
 }

@@ -24,11 +24,11 @@ func (s *spread) take(c *client, o *outcome, index uint64, state task.State) (di
 	if changes.Len() == 0 {
 		return false, nil
 	}
-	mayRerun := o.MayRerun && s.Feeding.Err() == nil && !s.shown.wasRead()
+	mayRerun := o.MayRerun && s.run.stopper.Feeding.Err() == nil && !s.run.shown.wasRead()
 	t, err := s.carried.folder.Apply(changes.Reader, state == task.Done, fmt.Sprint(index+1), mayRerun)
 	for _, name := range t.Secret {
 		if s.carried.first(name) {
-			s.notice("%s may contain secrets, so it is not copied back from other nodes by default: add --fetch %s to copy it", name, name)
+			s.run.notice("%s may contain secrets, so it is not copied back from other nodes by default: add --fetch %s to copy it", name, name)
 		}
 	}
 	switch conflict := new(carry.ConflictError); {
@@ -50,7 +50,7 @@ func (s *spread) take(c *client, o *outcome, index uint64, state task.State) (di
 func (s *spread) noteConflict(reason string, ran time.Duration) {
 	if s.here {
 		recentConflicts.add(s.programInProject(), ran, time.Now())
-		s.conflictNotice.Do(func() { s.notice("restarting a command on this machine, because %s", reason) })
+		s.conflictNotice.Do(func() { s.run.notice("restarting a command on this machine, because %s", reason) })
 	}
 }
 

@@ -83,7 +83,7 @@ func (o *decideOptions) register(c *cobra.Command) {
 		"save battery by preferring other nodes: accept up to `N` seconds of extra waiting for each second of CPU "+
 			"time that this machine saves")
 	o.registerBounds(f)
-	f.BoolVar(&o.Local, "local", false, "consider only this machine's node")
+	f.BoolVar(&o.demands.Local, "local", false, "consider only this machine's node")
 	o.node.Register(c)
 	o.output.Register(c)
 	cli.CompleteWords(c, map[string][]string{"function": nil, "in": nil, "out": nil, "deadline": nil, "takes": nil,

@@ -28,8 +28,8 @@ func (s *spread) takers() error {
 	self := slices.DeleteFunc(slices.Clone(s.cluster.members), func(m control.Member) bool { return !m.Self })
 	s.here = s.fits(self).Able > 0
 	if s.cluster.node.Joined {
-		if lacked := fit.Unpreferred(s.terms.Prefer, s.cluster.members); lacked != "" && !s.plan.quiet {
-			fmt.Fprintf(s.streams.err, "filch: %s\n", lacked)
+		if lacked := fit.Unpreferred(s.terms.Prefer, s.cluster.members); lacked != "" && !s.run.options.quiet {
+			fmt.Fprintf(s.run.streams.err, "filch: %s\n", lacked)
 		}
 		return fit.Admit(&s.terms, s.withJobs(s.cluster.members))
 	}
@@ -37,8 +37,8 @@ func (s *spread) takers() error {
 	if err == nil {
 		return nil
 	}
-	if !s.plan.quiet {
-		fmt.Fprintf(s.streams.err, "filch: waiting for this machine's node to join its cluster, because so far %v\n", err)
+	if !s.run.options.quiet {
+		fmt.Fprintf(s.run.streams.err, "filch: waiting for this machine's node to join its cluster, because so far %v\n", err)
 	}
 	text := err.Error()
 	s.unfit.Store(&text)
@@ -48,7 +48,7 @@ func (s *spread) takers() error {
 // awaitTakers waits for the nodes that could take commands and are away, if all are.
 func (s *spread) awaitTakers() error {
 	away := func(members []control.Member) []string {
-		t, err := s.plan.among(s.cluster.node, members)
+		t, err := s.run.options.job.among(s.cluster.node, members)
 		if err != nil {
 			return nil
 		}
@@ -59,12 +59,12 @@ func (s *spread) awaitTakers() error {
 	if len(away(s.cluster.members)) == 0 {
 		return nil
 	}
-	awaitBack(s.Feeding, s.cluster.client, away, func(format string, args ...any) {
-		if !s.plan.quiet {
-			fmt.Fprintf(s.streams.err, "filch: "+format+"\n", args...)
+	awaitBack(s.run.stopper.Feeding, s.cluster.client, away, func(format string, args ...any) {
+		if !s.run.options.quiet {
+			fmt.Fprintf(s.run.streams.err, "filch: "+format+"\n", args...)
 		}
 	})
-	return context.Cause(s.Feeding)
+	return context.Cause(s.run.stopper.Feeding)
 }
 
 // counted returns what the commands of a run need that belongs to the whole cluster. The node of this machine counts
@@ -72,7 +72,7 @@ func (s *spread) awaitTakers() error {
 func (p *runPlan) counted() []task.Need { return p.needs.ClusterWide() }
 
 // needsNode reports whether commands cannot run without the node of this machine.
-func (c *client) needsNode() bool { return len(c.plan.counted()) > 0 || c.spread.needsPeers() }
+func (c *client) needsNode() bool { return len(c.run.plan.counted()) > 0 || c.run.spread.needsPeers() }
 
 // errUncounted is why a run ends with its node: what its commands hold would be lent to others when the node starts
 // again.
@@ -82,11 +82,11 @@ var errUncounted = errors.New("the commands were stopped because the node that m
 // checkCounted returns why commands of a run cannot have what they need of the whole cluster; nil if they can, or need
 // nothing of it.
 func (s *spread) checkCounted() error {
-	m, need, err := fit.Counter(&s.plan.needs, s.cluster.members)
+	m, need, err := fit.Counter(&s.run.plan.needs, s.cluster.members)
 	switch {
 	case need == "":
 		return nil
-	case s.plan.cutOff == cutOffKeep:
+	case s.run.options.job.cutOff == cutOffKeep:
 		return fmt.Errorf("--need %s: a cluster-wide resource cannot be used with --cut-off keep, because a "+
 			"command on a disconnected node would keep using the resource after filch has reassigned it", need)
 	case err == nil && !m.Self:
@@ -136,7 +136,7 @@ func (s *spread) watchTakers(ctx context.Context, c *client) {
 		}
 		text := why.Error()
 		if s.unfit.Swap(&text) == nil {
-			s.notice("commands are waiting: %v", why)
+			s.run.notice("commands are waiting: %v", why)
 		}
 	}
 }
@@ -197,15 +197,15 @@ func (s *spread) watchIdle(ctx context.Context, c *client) {
 		index, ok := c.newest()
 		return fmt.Sprintf("%s/%d", c.id, index+1), ok
 	}
-	w := cli.IdleWatch{Node: node, Task: newest, Say: func(text string) { s.notice("%s", text) }}
+	w := cli.IdleWatch{Node: node, Task: newest, Say: func(text string) { s.run.notice("%s", text) }}
 	why := w.Watch(ctx)
 	if why == nil {
 		return
 	}
 	if c.anyEnded() {
-		s.notice("commands are waiting: %v", why)
+		s.run.notice("commands are waiting: %v", why)
 	} else {
-		s.Stop(why)
+		s.run.stopper.Stop(why)
 	}
 }
 

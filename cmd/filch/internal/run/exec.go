@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/cmd/filch/single"
 	"github.com/filchsched/filch/exec/input"
@@ -59,7 +59,7 @@ func NewExecCmd() *cobra.Command {
 				return cli.SetupError{Err: errors.New("--on requires --carry, so that the other node can get the command's files")}
 			}
 			if o.carries() && len(args) > 0 {
-				return o.away(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
+				return o.runAnywhere(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
 			}
 			code, err := o.exec(args, c.Flags().Changed("nice"))
 			single.Report(err)
@@ -95,12 +95,12 @@ func (o *execOptions) exec(args []string, niced bool) (int, error) {
 	if err := o.apply(&c, niced); err != nil {
 		return proc.ExitFilchFailed, err
 	}
-	if (&shell{dir: o.workdir}).isLine(args) {
-		sh, err := chooseShell(o.workdir)
+	if shell.IsLine(o.workdir, args) {
+		sh, err := shell.Choose(o.workdir)
 		if err != nil {
 			return proc.ExitFilchFailed, fmt.Errorf("exec: %w", err)
 		}
-		line := sh.command(nil, args[0])
+		line := sh.Command(nil, args[0])
 		c.Argv, c.Shell = line.Argv, line.Shell
 	}
 	return single.Run(c)
@@ -143,37 +143,31 @@ func checkNice(n int) error {
 	return nil
 }
 
-// away runs the command as a run of one, which may be on another node. runner is that of an attendant, or nil: an attendant is in the background, where no process
-// can read from a terminal.
-func (o *execOptions) away(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
-	r := runOptions{runner: runner}
+// runAnywhere runs the command as a run with one task, which may be on another node. runner is that of an attendant, or
+// nil. An attendant is in the background, where no process can read from a terminal.
+func (o *execOptions) runAnywhere(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
+	r := o.asRun()
+	r.runner, r.input.quote = runner, !shell.IsLine(o.workdir, args)
 	if s := input.New(std.in); runner == nil || !s.IsTerminal() {
 		r.stdin = s
 		defer s.Close()
 	}
-	c := &cobra.Command{}
-	r.register(c)
-	flags := []string{"--carry", "--halt", "now,fail=1", "--max-args", "0", "--job", "exec"}
-	if o.timeout != "" {
-		flags = append(flags, "--timeout", o.timeout)
-	}
-	if o.workdir != "" {
-		flags = append(flags, "--workdir", o.workdir)
-	}
-	if o.nice != 0 {
-		flags = append(flags, "--nice", strconv.Itoa(o.nice))
-	}
-	for _, node := range o.on {
-		flags = append(flags, "--on", node)
-	}
-	if err := c.ParseFlags(flags); err != nil {
-		return cli.SetupError{Err: err}
-	}
-	r.send, r.fetch, r.show, r.caller = o.send, o.fetch, o.show, o.caller
-	r.literal, r.quote = true, !(&shell{dir: o.workdir}).isLine(args)
 	plan, err := r.plan()
 	if err != nil {
 		return cli.SetupError{Err: err}
 	}
-	return r.start(ctx, plan, args, []parallel.Source{{Values: []string{""}}}, std)
+	return plan.start(ctx, args, []parallel.Source{{Values: []string{""}}}, std)
+}
+
+// asRun returns the options of the run that executes the command. That run passes no input to the command, and halts
+// when the command fails, so that it exits with the command's exit code.
+func (o *execOptions) asRun() *runOptions {
+	r := defaultRunOptions()
+	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
+	r.input.pack.maxArgs = 0
+	r.job.timeout, r.job.workdir = o.timeout, o.workdir
+	r.job.demands.Nice, r.job.demands.On = o.nice, o.on
+	r.job.files = carryOptions{carry: true, send: o.send, fetch: o.fetch, show: o.show, caller: o.caller}
+	r.explicit = func(name string) bool { return name == "nice" && o.nice != 0 }
+	return r
 }

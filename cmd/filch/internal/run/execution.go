@@ -15,6 +15,8 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
+	"github.com/filchsched/filch/cmd/filch/internal/throttle"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -24,39 +26,37 @@ import (
 )
 
 // An execution is a run whose commands are executed: rows go in at feed, each
-// becomes a task of one bag (onetask.go), and what a task printed goes out through the
+// becomes a task of one bag (task.go), and what a task printed goes out through the
 // sequencer. Back-pressure holds it together: Submit blocks while enough
 // rows wait, and tasks block in the sequencer while our output is not read.
 type execution struct {
+	options *runOptions // those of plan
 	plan    *runPlan
-	given   []string     // the command, word by word
+	words   []string     // the command, word by word
 	peaks   *peaks.Peaks // with --mem auto
-	shell   *shell
-	*intake                    // its rows are used by feedAll only
+	shell   *shell.Shell
+	inputs  *intake            // its rows are used by feedAll only
 	jobs    int                // at once, at most
 	jobsOf  func(cpus int) int // what jobs is with so many usable CPUs
-	*cli.Stopper
+	stopper *cli.Stopper
 
-	run       func(context.Context, proc.Command) proc.Result
-	streams   streams // of filch, for commands that print there themselves
-	output    *parallel.Sequencer
-	notices   io.Writer
-	errors    io.Writer       // standard error, beside the status
-	slots     *parallel.Slots // nil if the template does not ask
-	times     *timekeeper
-	log       *joblog
-	listing   chan os.Signal // asks for the commands that run; nil: there is no such signal
-	status    *status
-	latest    *parallel.Latest // nil: commands have no lines of their own on the terminal
-	shown     *liveOutput      // what the command of filch exec has printed so far; nil: outputs are printed as a whole
-	pace      pace
-	throttle  *throttle
-	suspender *suspender // nil: commands are not stopped for want of memory
-	asker     asker
-	failed    atomic.Int64
-	atOnce    atomic.Int32 // commands that run
-	places    sync.Once    // for takePlaces
-	spread    *spread      // nil: the run is on its own
+	runCommand func(context.Context, proc.Command) proc.Result
+	streams    streams // of filch, for commands that print there themselves
+	output     *parallel.Sequencer
+	notices    io.Writer
+	errors     io.Writer       // standard error, beside the status
+	slots      *parallel.Slots // nil if the template does not ask
+	times      *timekeeper
+	log        *joblog
+	listing    chan os.Signal // asks for the commands that run; nil: there is no such signal
+	status     *status
+	latest     *parallel.Latest // nil: commands have no lines of their own on the terminal
+	shown      *liveOutput      // what the command of filch exec has printed so far; nil: outputs are printed as a whole
+	gates      startGates
+	failed     atomic.Int64
+	atOnce     atomic.Int32 // commands that run
+	places     sync.Once    // for takePlaces
+	spread     *spread      // nil: the run is on its own
 
 	node      localHome                // of this machine, which counts the commands that run here; nil: there is none
 	strangers *control.NotRunningError // nodes of this machine that a run on its own could not ask; nil: none
@@ -65,15 +65,23 @@ type execution struct {
 	halter *parallel.Halter
 }
 
+// startGates are the conditions that hold a command back although it has a core.
+type startGates struct {
+	pace      pace                // for --delay
+	throttle  *throttle.Throttle  // for --load, --memfree and similar flags
+	suspender *throttle.Suspender // nil: commands are not stopped for want of memory
+	asker     asker               // for --interactive
+}
+
 // execute runs the command of every row and returns when all have ended, or
 // when the run was stopped, and with it every command that was running.
 func execute(x *execution, std streams) error {
-	if x.plan.given("nice") {
-		if err := setNice(x.plan.Nice); err != nil {
+	if x.plan.setsNice {
+		if err := setNice(x.options.job.demands.Nice); err != nil {
 			return fmt.Errorf("--nice: %w", err)
 		}
 	}
-	runner, err := x.plan.runner, error(nil)
+	runner, err := x.options.runner, error(nil)
 	if runner == nil {
 		if runner, err = proc.New(proc.Config{Notice: func(why string) { x.notice("%s", why) }, Ending: x.plan.ending}); err != nil {
 			return err
@@ -82,11 +90,11 @@ func execute(x *execution, std streams) error {
 		runner.WarmUp()
 		defer stopTogether(runner)()
 	}
-	x.run, x.streams = runner.Run, std
-	if x.plan.literal {
+	x.runCommand, x.streams = runner.Run, std
+	if x.options.literal {
 		x.shown = newLiveOutput(std)
 	}
-	if x.peaks = x.plan.measured(); x.peaks != nil {
+	if x.peaks = x.options.job.measured(); x.peaks != nil {
 		x.plan.grow = x.peaks.Give(&x.plan.needs, x.program())
 		defer x.peaks.Save()
 	}
@@ -94,27 +102,27 @@ func execute(x *execution, std streams) error {
 		return err
 	}
 	defer x.log.close()
-	if x.spread, err = newSpread(x.Feeding, x, runner); err != nil {
+	if x.spread, err = newSpread(x.stopper.Feeding, x, runner); err != nil {
 		return err
 	}
 	defer x.spread.close()
-	if x.plan.runner == nil && len(listSignals) > 0 {
+	if x.options.runner == nil && len(listSignals) > 0 {
 		x.listing = make(chan os.Signal, 1)
 		signal.Notify(x.listing, listSignals...)
 		defer signal.Stop(x.listing)
 	}
 	x.status = x.newStatus(std.err)
 	defer x.status.close()
-	if !x.plan.quiet {
+	if !x.options.quiet {
 		for _, n := range limitNotices(runner, x.plan.needs) {
 			fmt.Fprintln(std.err, "filch: "+n)
 		}
 	}
 	stdout := io.Writer(std.out)
-	if x.plan.runner == nil { // else this process goes on, and must not hold the other end of a pipe up
-		stdout = watchReader(std.out, x.Stop)
+	if x.options.runner == nil { // else this process goes on, and must not hold the other end of a pipe up
+		stdout = watchReader(std.out, x.stopper.Stop)
 	}
-	return x.execute(x.UntilAbandoned(stdout, std.out), x.UntilAbandoned(std.err, std.err))
+	return x.execute(x.stopper.UntilAbandoned(stdout, std.out), x.stopper.UntilAbandoned(std.err, std.err))
 }
 
 // execute is the same with its surroundings set up.
@@ -124,31 +132,31 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	}
 	x.times = newTimekeeper(x.plan.timeout)
 	halt := x.plan.halt
-	halt.AllWell = x.plan.speaks().wellExit
+	halt.AllWell = x.options.speaks().wellExit
 	x.halter = parallel.NewHalter(halt)
-	x.pace.every = x.plan.delay
+	x.gates.pace.every = x.plan.delay
 	x.errors = x.status.beside(stderr)
-	if x.plan.latestLine && x.plan.lineBuffer && render.IsTerminal(x.streams.out) {
+	if x.options.print.latestLine && x.options.print.lineBuffer && render.IsTerminal(x.streams.out) {
 		x.latest = parallel.NewLatest(x.status.beside(stdout), func() (int, int) { return render.TerminalSize(x.streams.out) })
 		if render.IsTerminal(x.streams.err) {
 			x.errors = x.latest.Beside(x.errors)
 		}
 	}
 	x.notices = x.errors
-	if x.plan.quiet {
+	if x.options.quiet {
 		x.notices = io.Discard
 	}
 	var err error
-	if x.throttle, err = x.plan.throttleOptions.throttle(cli.UsableCPUs(), x.notice); err != nil {
+	if x.gates.throttle, err = x.options.throttle.NewThrottle(cli.UsableCPUs(), x.notice); err != nil {
 		return err
 	}
-	x.suspender = x.plan.throttleOptions.suspender()
-	x.output = parallel.NewSequencer(x.status.beside(x.saved.printed(stdout)), x.errors,
-		parallel.Arrange{KeepOrder: x.plan.keepOrder, Tag: x.tags && x.plan.parset == nil, TagReturns: x.plan.speaks().tagsReturns})
+	x.gates.suspender = x.options.throttle.NewSuspender()
+	x.output = parallel.NewSequencer(x.status.beside(x.inputs.saved.printed(stdout)), x.errors,
+		parallel.Arrange{KeepOrder: x.options.print.keepOrder, Tag: x.inputs.tags && x.plan.parset == nil, TagReturns: x.options.speaks().tagsReturns})
 	defer x.output.Close()
-	defer x.saved.close()
+	defer x.inputs.saved.close()
 	if x.shown != nil {
-		x.shown.to, x.shown.stop = [2]io.Writer{x.status.beside(stdout), x.errors}, func(err error) { x.Stop(asWriteError(err)) }
+		x.shown.to, x.shown.stop = [2]io.Writer{x.status.beside(stdout), x.errors}, func(err error) { x.stopper.Stop(asWriteError(err)) }
 	}
 
 	if x.plan.parset != nil { // writing nothing fails, too, where standard output does
@@ -175,7 +183,7 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 
 // begin does what has to wait for the first row.
 func (x *execution) begin(row parallel.Row) error {
-	header, err := x.saved.begin(row)
+	header, err := x.inputs.saved.begin(row)
 	if err != nil || header == "" {
 		return err
 	}
@@ -188,7 +196,7 @@ func (x *execution) begin(row parallel.Row) error {
 // interested.
 func (x *execution) cutShort() bool {
 	_, halted := x.halted()
-	return x.Writing.Err() == nil && (halted || x.Feeding.Err() != nil && x.Stopper.Running.Err() == nil)
+	return x.stopper.Writing.Err() == nil && (halted || x.stopper.Feeding.Err() != nil && x.stopper.Running.Err() == nil)
 }
 
 // capacity is what so many commands at a time may use of this machine: a core each, or as much as one holds, and whole cores together. Commands that hold several cores get no
@@ -244,14 +252,14 @@ func (x *execution) knowTotal(n int64) {
 func (x *execution) halt() {
 	code, _ := x.halted()
 	if x.plan.halt.Now {
-		if !x.plan.literal && !x.plan.asksSemaphore() { // exec has one command, and halts for its exit code
-			x.notice("halting: stopping the running commands (--halt %s)", x.plan.runOptions.halt)
+		if !x.options.literal && !x.options.asksSemaphore() { // exec has one command, and halts for its exit code
+			x.notice("halting: stopping the running commands (--halt %s)", x.options.halt)
 		}
-		x.Stop(cli.ExitCode(code))
+		x.stopper.Stop(cli.ExitCode(code))
 		return
 	}
-	x.notice("halting: starting no more commands and waiting for the running ones to finish (--halt %s)", x.plan.runOptions.halt)
-	x.Finish(cli.ExitCode(code))
+	x.notice("halting: starting no more commands and waiting for the running ones to finish (--halt %s)", x.options.halt)
+	x.stopper.Finish(cli.ExitCode(code))
 }
 
 func (x *execution) halted() (int, bool) {
@@ -322,14 +330,14 @@ func (c *client) giveHeld() error {
 
 // delayNext has the home get the next row when --delay has passed.
 func (c *client) delayNext() {
-	time.AfterFunc(c.pace.every, func() {
+	time.AfterFunc(c.run.gates.pace.every, func() {
 		c.feeding.Lock()
 		defer c.feeding.Unlock()
 		if c.hasEnded() {
 			return
 		}
 		if err := c.giveHeld(); err != nil {
-			c.Stop(err)
+			c.run.stopper.Stop(err)
 		}
 	})
 }

@@ -55,10 +55,10 @@ func (o *runOptions) keyed(in io.Reader, names ...string) (*exec.Cmd, error) {
 	if err != nil {
 		return nil, errors.New("--group-by, --bin and --shard require Perl, which is not installed: install perl, or sort the input and use --recstart")
 	}
-	how, key := o.divides()
-	between := o.colsep
+	how, key := o.pipe.divides()
+	between := o.input.colsep
 	switch {
-	case between == "" && o.csv:
+	case between == "" && o.input.csv:
 		between = ","
 	case between == "" && how == "group":
 		between = `\t`
@@ -68,7 +68,7 @@ func (o *runOptions) keyed(in io.Reader, names ...string) (*exec.Cmd, error) {
 		between = `[,\t]`
 	}
 	headed, repeats := "", ""
-	if o.given("header") && o.header != "0" {
+	if o.given("header") && o.input.header != "0" {
 		headed = "1"
 	}
 	if !o.speaks().lenient {

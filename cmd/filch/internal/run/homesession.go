@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -21,15 +22,15 @@ import (
 // A post is a job of the run at a home, and the home.Owner of that job. A run has more than one if its node ends. A row belongs to one post at a time, and
 // what another one says of the row is ignored.
 type post struct {
-	*client
-	job  homeJob
-	link *session.Job  // the same; nil: the home is in this process
-	next uint64        // tasks of it. Guarded by feeding
-	left bool          // the home starts nothing more. Guarded by mu
-	lost bool          // rows come back from peers. Guarded by mu
-	idle chan struct{} // closed when no peer has a row any more, nor will
-	told chan core.Effect
-	late sync.WaitGroup // for leases of peers to end
+	client *client
+	job    homeJob
+	link   *session.Job  // the same; nil: the home is in this process
+	next   uint64        // tasks of it. Guarded by feeding
+	left   bool          // the home starts nothing more. Guarded by mu
+	lost   bool          // rows come back from peers. Guarded by mu
+	idle   chan struct{} // closed when no peer has a row any more, nor will
+	told   chan core.Effect
+	late   sync.WaitGroup // for leases of peers to end
 }
 
 // A homeJob is the job at its home: a *home.Stream or a *session.Job.
@@ -60,15 +61,15 @@ func (c *client) settleAt(node localHome, past *session.Past) (*post, error) {
 	}
 	terms, header := c.terms(), []byte(nil)
 	terms.Where.Local = true
-	if c.spread != nil {
-		terms, header = c.spread.terms, c.spread.header
+	if c.run.spread != nil {
+		terms, header = c.run.spread.terms, c.run.spread.header
 	}
 	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) { // a command around this run has the rest, on this machine
 		terms.Needs, terms.Where = needs, core.Where{Local: true}
 	}
-	terms.Here, terms.Over = uint32(max(1, c.jobs)), c.plan.given("jobs") || c.plan.given("max-procs")
-	about := session.About{ID: c.id, Job: c.plan.jobName, Runs: strings.Join(c.given, " ")}
-	if c.plan.private {
+	terms.Here, terms.Over = uint32(max(1, c.run.jobs)), c.run.plan.setsJobs
+	about := session.About{ID: c.id, Job: c.run.options.jobName, Runs: strings.Join(c.run.words, " ")}
+	if c.run.options.job.private {
 		about.Runs = control.Private
 	}
 	p := c.newPost()
@@ -148,15 +149,15 @@ var errNotHere = errors.New("the task is no longer part of the run")
 func (p *post) Bodies(s core.Span, most int) ([][]byte, error) {
 	leaves := most > 0
 	return steal.Bodies(s, max(most, 1), func(index uint64) ([]byte, error) {
-		p.mu.Lock()
-		u := p.open[index]
-		if u == nil || u.post != p || p.left || p.ended || leaves && u.runs && u.end == nil {
-			p.mu.Unlock()
+		p.client.mu.Lock()
+		u := p.client.open[index]
+		if u == nil || u.post != p || p.left || p.client.ended || leaves && u.runs && u.end == nil {
+			p.client.mu.Unlock()
 			return nil, errNotHere
 		}
 		u.away = u.away || leaves
-		p.mu.Unlock()
-		body, err := p.body(u.Row)
+		p.client.mu.Unlock()
+		body, err := p.client.run.body(u.Row)
 		if err != nil {
 			return nil, err
 		}
@@ -165,9 +166,9 @@ func (p *post) Bodies(s core.Span, most int) ([][]byte, error) {
 		}
 		b, err := body.Append(nil)
 		if leaves {
-			p.mu.Lock()
+			p.client.mu.Lock()
 			u.sent, u.limit = int64(len(b)), body.Timeout
-			p.mu.Unlock()
+			p.client.mu.Unlock()
 		}
 		return b, err
 	})
@@ -175,8 +176,8 @@ func (p *post) Bodies(s core.Span, most int) ([][]byte, error) {
 
 // Ended implements home.Owner.
 func (p *post) Ended(e core.Commit, outputs []steal.Output) {
-	p.mu.Lock()
-	u := p.open[e.Piece.Lo]
+	p.client.mu.Lock()
+	u := p.client.open[e.Piece.Lo]
 	mine := u != nil && u.post == p
 	lost := mine && e.State == task.Cancelled && u.away
 	if lost {
@@ -184,19 +185,19 @@ func (p *post) Ended(e core.Commit, outputs []steal.Output) {
 		lost = !p.lost
 		p.lost = true
 	}
-	if mine && u.failed != nil && e.State == task.Failed && p.spread.names.isHere(e.Host) { // no node can start it: before the next start, which comes at once
-		u.failed.counted, u.failed.halts = true, p.halts(u.failed.exit(p.plan.speaks().lateExit))
+	if mine && u.failed != nil && e.State == task.Failed && p.client.run.spread.names.isHere(e.Host) { // no node can start it: before the next start, which comes at once
+		u.failed.counted, u.failed.halts = true, p.client.run.halts(u.failed.exit(p.client.run.options.speaks().lateExit))
 	}
-	p.mu.Unlock()
+	p.client.mu.Unlock()
 	if lost {
 		p.late.Go(p.retrieve)
 	}
 	o := outcome{Commit: e, outputs: outputs, row: u, from: p}
-	if p.link != nil && p.spread != nil && p.spread.terms.Carries {
+	if p.link != nil && p.client.run.spread != nil && p.client.run.spread.terms.Carries {
 		o.kept = func() { p.link.Kept(e.Piece.Lo) }
 	}
-	if mine && p.spread != nil && e.State != task.Cancelled {
-		p.spread.outcomes.put(o)
+	if mine && p.client.run.spread != nil && e.State != task.Cancelled {
+		p.client.run.spread.outcomes.put(o)
 	} else {
 		o.drop()
 	}
@@ -207,12 +208,12 @@ func (p *post) retrieve() {
 	if !p.pause(retrieveAfter) {
 		return
 	}
-	p.feeding.Lock()
-	defer p.feeding.Unlock()
-	p.mu.Lock()
+	p.client.feeding.Lock()
+	defer p.client.feeding.Unlock()
+	p.client.mu.Lock()
 	p.lost = false
-	p.mu.Unlock()
-	if !p.hasEnded() {
+	p.client.mu.Unlock()
+	if !p.client.hasEnded() {
 		p.move(false)
 	}
 }
@@ -224,7 +225,7 @@ func (p *post) pause(d time.Duration) bool {
 	select {
 	case <-t.C:
 		return true
-	case <-p.gone:
+	case <-p.client.gone:
 		return false
 	}
 }
@@ -256,13 +257,13 @@ const (
 
 // Left implements session.Owner: it gives the rows to another home.
 func (p *post) Left(closed bool) {
-	p.feeding.Lock()
-	defer p.feeding.Unlock()
-	p.mu.Lock()
-	ended, first := p.ended, !p.left
+	p.client.feeding.Lock()
+	defer p.client.feeding.Unlock()
+	p.client.mu.Lock()
+	ended, first := p.client.ended, !p.left
 	p.left = true
 	p.thaw()
-	p.mu.Unlock()
+	p.client.mu.Unlock()
 	if closed {
 		defer p.Idle()
 		p.Told(core.Unconfirmed{})
@@ -270,13 +271,13 @@ func (p *post) Left(closed bool) {
 	if ended {
 		return
 	}
-	if closed && len(p.plan.counted()) > 0 {
-		p.Stop(errUncounted)
+	if closed && len(p.client.run.plan.counted()) > 0 {
+		p.client.run.stopper.Stop(errUncounted)
 		return
 	}
-	if first && !p.needsNode() {
-		if p == p.at {
-			p.notice("this machine's node stopped responding: continuing on this machine only")
+	if first && !p.client.needsNode() {
+		if p == p.client.at {
+			p.client.run.notice("this machine's node stopped responding: continuing on this machine only")
 		}
 		p.move(false)
 	}
@@ -300,26 +301,26 @@ func (p *post) seek() {
 	if len(p.rows(true)) > 0 && !p.pause(time.Until(end)) {
 		return
 	}
-	p.feeding.Lock()
-	defer p.feeding.Unlock()
-	if p.hasEnded() {
+	p.client.feeding.Lock()
+	defer p.client.feeding.Unlock()
+	if p.client.hasEnded() {
 		return
 	}
-	if !back && p.spread.needsPeers() {
-		p.Stop(errNodeGone)
+	if !back && p.client.run.spread.needsPeers() {
+		p.client.run.stopper.Stop(errNodeGone)
 		return
 	}
 	if n := len(p.rows(true)); n > 0 {
-		p.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
+		p.client.run.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
 		p.move(true)
 	}
 }
 
 // comeBack opens the run's jobs at a node that answers again; false: it does not.
 func (p *post) comeBack() bool {
-	p.feeding.Lock()
-	defer p.feeding.Unlock()
-	if p.hasEnded() || len(p.posts) > maxPosts {
+	p.client.feeding.Lock()
+	defer p.client.feeding.Unlock()
+	if p.client.hasEnded() || len(p.client.posts) > maxPosts {
 		return false
 	}
 	if away := p.rows(true); len(away) > 0 {
@@ -327,28 +328,28 @@ func (p *post) comeBack() bool {
 		for _, i := range away {
 			past.Out = append(past.Out, core.Span{Lo: i, Hi: i + 1})
 		}
-		if again, err := p.settleAt(p.node, &past); err == nil { // else it is the same process, which has cancelled the job, or is not back
+		if again, err := p.client.settleAt(p.client.run.node, &past); err == nil { // else it is the same process, which has cancelled the job, or is not back
 			again.next = p.next
-			p.mu.Lock()
+			p.client.mu.Lock()
 			for _, i := range away {
-				if u := p.open[i]; u != nil && u.post == p {
+				if u := p.client.open[i]; u != nil && u.post == p {
 					u.post = again
 				}
 			}
-			p.mu.Unlock()
+			p.client.mu.Unlock()
 		}
 	}
-	if p.at != p && p.at.link != nil {
+	if p.client.at != p && p.client.at.link != nil {
 		return true // another post has found the node
 	}
-	at, err := p.settleAt(p.node, &session.Past{})
+	at, err := p.client.settleAt(p.client.run.node, &session.Past{})
 	if err != nil {
 		return false
 	}
-	old := p.at
-	p.at = at
+	old := p.client.at
+	p.client.at = at
 	if old.link == nil {
-		p.notice("this machine's node is responding again")
+		p.client.run.notice("this machine's node is responding again")
 	}
 	old.moveTo(at, false)
 	return true
@@ -356,9 +357,9 @@ func (p *post) comeBack() bool {
 
 // rows lists those of a post, by index: those that peers may run, or the others.
 func (p *post) rows(away bool) (all []uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for i, u := range p.open {
+	p.client.mu.Lock()
+	defer p.client.mu.Unlock()
+	for i, u := range p.client.open {
 		if u.post == p && u.away == away && !u.claimed {
 			all = append(all, i)
 		}
@@ -369,31 +370,31 @@ func (p *post) rows(away bool) (all []uint64) {
 
 // move gives rows of a post to a new job where the run has its home now: those that no peer may run, or else these. The caller has feeding.
 func (p *post) move(away bool) {
-	if p.at != p && p.at.link != nil {
-		if at, err := p.settleAt(p.node, nil); err == nil {
-			p.at = at
+	if p.client.at != p && p.client.at.link != nil {
+		if at, err := p.client.settleAt(p.client.run.node, nil); err == nil {
+			p.client.at = at
 			p.moveTo(at, away)
 			return
 		}
 	}
-	if p.spread.needsPeers() {
-		p.Stop(errNodeGone)
+	if p.client.run.spread.needsPeers() {
+		p.client.run.stopper.Stop(errNodeGone)
 		return
 	}
-	if err := p.settleHere(); err != nil {
-		p.Stop(err)
+	if err := p.client.settleHere(); err != nil {
+		p.client.run.stopper.Stop(err)
 		return
 	}
-	p.moveTo(p.at, away)
+	p.moveTo(p.client.at, away)
 }
 
 // moveTo gives them to another post. Commands that run go on: when that home starts their rows, they are meant. The caller has feeding.
 func (p *post) moveTo(at *post, away bool) {
 	rows := p.rows(away)
 	var ends []func()
-	p.mu.Lock()
+	p.client.mu.Lock()
 	for _, i := range rows {
-		u := p.open[i]
+		u := p.client.open[i]
 		if u == nil || u.post != p {
 			continue
 		}
@@ -403,7 +404,7 @@ func (p *post) moveTo(at *post, away bool) {
 		}
 		u.post, u.end, u.away = at, nil, false
 	}
-	p.mu.Unlock()
+	p.client.mu.Unlock()
 	if p.link == nil {
 		_ = p.job.Cancel() // it halts nothing, since the rows are of another post now
 	}
@@ -412,7 +413,7 @@ func (p *post) moveTo(at *post, away bool) {
 	}
 	for _, i := range rows {
 		if err := at.extend(i); err != nil {
-			p.Stop(err)
+			p.client.run.stopper.Stop(err)
 			return
 		}
 	}
@@ -425,9 +426,9 @@ func (c *client) cancelAll() {
 	c.feeding.Unlock()
 	var away []*post
 	for _, p := range posts {
-		p.mu.Lock()
+		p.client.mu.Lock()
 		p.thaw()
-		p.mu.Unlock()
+		p.client.mu.Unlock()
 		if p.link != nil && len(p.rows(true)) > 0 {
 			away = append(away, p)
 			_ = p.job.Pause()
@@ -436,7 +437,7 @@ func (c *client) cancelAll() {
 	for _, p := range away {
 		select {
 		case <-p.idle:
-		case <-c.Stopper.Running.Done():
+		case <-c.run.stopper.Running.Done():
 		}
 	}
 	for _, p := range posts {
@@ -447,7 +448,7 @@ func (c *client) cancelAll() {
 	for waited := false; len(away) > 0; {
 		var impatient chan struct{}
 		if waited {
-			impatient = c.Impatient
+			impatient = c.run.stopper.Impatient
 		}
 		select {
 		case <-impatient:
@@ -455,17 +456,17 @@ func (c *client) cancelAll() {
 		case e := <-away[0].told:
 			away = away[1:]
 			if u, ok := e.(core.Unconfirmed); ok && len(u.Peers) == 0 {
-				c.notice("this machine's node has stopped: commands of this run on other nodes will stop within %v", core.LeaseTTL)
+				c.run.notice("this machine's node has stopped: commands of this run on other nodes will stop within %v", core.LeaseTTL)
 			} else if ok {
-				c.notice("could not confirm that all commands have stopped on %s", c.spread.names.list(u.Peers))
+				c.run.notice("could not confirm that all commands have stopped on %s", c.run.spread.names.list(u.Peers))
 			}
 		case <-late.C:
-			if c.spread.awaitsFiles(!waited) {
+			if c.run.spread.awaitsFiles(!waited) {
 				waited = true
 				late.Reset(stopWithin)
 				continue
 			}
-			c.notice("some nodes did not confirm within %v that their commands have stopped", stopWithin)
+			c.run.notice("some nodes did not confirm within %v that their commands have stopped", stopWithin)
 			return
 		}
 	}
@@ -477,11 +478,11 @@ const stopWithin = 5 * time.Second
 
 // body is a row as it travels.
 func (x *execution) body(row parallel.Row) (*command.Body, error) {
-	line := x.template.Line(row)
+	line := x.inputs.template.Line(row)
 	if _, err := x.command(row, line); err != nil {
 		return nil, err
 	}
 	b := &command.Body{Seq: row.Seq, Timeout: x.times.limit()}
-	b.Argv, b.Line = x.shell.travellingWith(x.variables(&row), wordsOf(x.template, row, line), line)
+	b.Argv, b.Line = x.shell.RemoteCommand(x.variables(&row), shell.WordsOf(x.inputs.template, row, line), line)
 	return b, nil
 }

@@ -19,7 +19,6 @@ type inputOptions struct {
 	argFiles  []string
 	null      bool
 	skipBlank bool
-	maxArgs   int
 	quote     bool
 
 	delimiter  string
@@ -37,13 +36,7 @@ type inputOptions struct {
 	argSep     string
 	argFileSep string
 
-	replaceArgs int    // -N
-	maxLines    string // -L
-	fill        bool   // -X
-	fillOne     bool   // -m
-	xargs       bool
-	maxChars    string
-	exit        bool
+	pack packOptions
 
 	renamed map[string]*string // replacement strings by the plain ones
 	defined []string
@@ -51,8 +44,20 @@ type inputOptions struct {
 	parens  string
 	filter  []string
 
-	fileNames  []string       // of the sources, "" for values: replacement strings with --header 0
-	inputFlags *pflag.FlagSet // that they were read from; nil in tests
+	fileNames []string // of the sources, "" for values: replacement strings with --header 0
+	explicit  explicitFlags
+}
+
+// packOptions are the flags that say how many inputs each command gets.
+type packOptions struct {
+	maxArgs     int    // -n
+	replaceArgs int    // -N
+	maxLines    string // -L
+	fill        bool   // -X
+	fillOne     bool   // -m
+	xargs       bool
+	maxChars    string
+	exit        bool
 }
 
 // renamedFlags are the flags that give replacement strings another text.
@@ -62,7 +67,7 @@ var renamedFlags = []struct{ name, short, text string }{
 }
 
 func (o *inputOptions) register(f *pflag.FlagSet) {
-	o.inputFlags = f
+	o.explicit = f.Changed
 	f.StringArrayVarP(&o.argFiles, "arg-file", "a", nil,
 		"read inputs from `FILE`, one per line, or from standard input if FILE is -; may be repeated")
 	f.BoolVarP(&o.null, "null", "0", false, "separate inputs with NUL bytes instead of newlines, as find -print0 does")
@@ -88,24 +93,24 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	f.IntSliceVar(&o.linkEach, "link-input-source", nil, "")
 	f.BoolVar(&o.shuffle, "shuf", false, "run the commands in random order")
 	f.Uint64Var(&o.totalJobs, "total-jobs", 0, "")
-	f.IntVarP(&o.maxArgs, "max-args", "n", 1,
+	f.IntVarP(&o.pack.maxArgs, "max-args", "n", 1,
 		"pass up to `N` inputs to each command; with 0, the command runs once per input but does not receive the "+
 			"input as an argument")
-	f.IntVarP(&o.replaceArgs, "max-replace-args", "N", 0,
+	f.IntVarP(&o.pack.replaceArgs, "max-replace-args", "N", 0,
 		"pass up to `N` inputs to each command, and repeat any text attached to {} for each input; with the "+
 			"inputs 1 and 2, a{} becomes a1 a2")
-	f.StringVarP(&o.maxLines, "max-lines", "L", "",
+	f.StringVarP(&o.pack.maxLines, "max-lines", "L", "",
 		"pass up to `N` input lines to each command; a line that ends in a space continues on the next line")
 	f.Var(f.Lookup("max-lines").Value, "max-lines-optional", "")
-	f.BoolVarP(&o.fill, "fill", "X", false,
+	f.BoolVarP(&o.pack.fill, "fill", "X", false,
 		"like --xargs, but divide the last inputs evenly among the parallel commands, and repeat any text "+
 			"attached to {} for each input, as -N does")
-	f.BoolVarP(&o.fillOne, "fill-words", "m", false,
+	f.BoolVarP(&o.pack.fillOne, "fill-words", "m", false,
 		"like --xargs, but divide the last inputs evenly among the parallel commands; with the inputs 1 and 2, "+
 			"a{} becomes a1 2, whereas -X gives a1 a2")
-	f.BoolVar(&o.xargs, "xargs", false, "pass as many inputs to each command as fit on its command line")
-	f.StringVarP(&o.maxChars, "max-chars", "s", "", "limit a command line with several inputs to `N` characters")
-	f.BoolVarP(&o.exit, "exit", "x", false, "")
+	f.BoolVar(&o.pack.xargs, "xargs", false, "pass as many inputs to each command as fit on its command line")
+	f.StringVarP(&o.pack.maxChars, "max-chars", "s", "", "limit a command line with several inputs to `N` characters")
+	f.BoolVarP(&o.pack.exit, "exit", "x", false, "")
 	f.BoolVarP(&o.quote, "quote", "q", false,
 		"quote each word of the command, so that the shell does not split or interpret it")
 	o.renamed = make(map[string]*string)
@@ -140,17 +145,15 @@ func (o *inputOptions) rare() (names []string) {
 	return names
 }
 
-func (o *inputOptions) given(name string) bool {
-	return o.inputFlags != nil && o.inputFlags.Changed(name)
-}
+func (o *inputOptions) given(name string) bool { return o.explicit.has(name) }
 
 // check refuses what cannot be meant.
 func (o *inputOptions) check() error {
 	switch {
-	case o.maxArgs < 0:
-		return fmt.Errorf("--max-args: %d must not be negative", o.maxArgs)
-	case o.replaceArgs < 0:
-		return fmt.Errorf("--max-replace-args: %d must not be negative", o.replaceArgs)
+	case o.pack.maxArgs < 0:
+		return fmt.Errorf("--max-args: %d must not be negative", o.pack.maxArgs)
+	case o.pack.replaceArgs < 0:
+		return fmt.Errorf("--max-replace-args: %d must not be negative", o.pack.replaceArgs)
 	case o.given("header") && !o.given("pipe") && !o.given("pipe-part") && o.header != ":" && o.header != "0" && o.header != ".*\\n":
 		if n, err := strconv.Atoi(o.header); err != nil || n < 0 {
 			return fmt.Errorf("--header: invalid value %q: use \"--header :\" to take the column names from the first line", o.header)
@@ -201,7 +204,7 @@ func (o *inputOptions) reading(stdin io.Reader, d *dialect) (parallel.Options, e
 	}
 	r.SplitValues = d.splitsValues
 	r.Columns = parallel.Columns{
-		Separator: o.colsep, Trim: trim, End: o.endOfFile, Continued: o.maxLines != "", Header: o.given("header") && o.header != "0",
+		Separator: o.colsep, Trim: trim, End: o.endOfFile, Continued: o.pack.maxLines != "", Header: o.given("header") && o.header != "0",
 	}
 	switch {
 	case o.csv:
@@ -250,20 +253,20 @@ func unescape(s string) string {
 
 // fills reports whether a command gets as many inputs as fit, whatever their number.
 func (o *inputOptions) fills() bool {
-	return (o.fill || o.fillOne || o.xargs) && !o.given("max-args") && !o.given("max-replace-args") && o.maxLines == ""
+	return (o.pack.fill || o.pack.fillOne || o.pack.xargs) && !o.given("max-args") && !o.given("max-replace-args") && o.pack.maxLines == ""
 }
 
 // packing is how many inputs a command gets. jobs are as many as run at a time.
 func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	const all = 1 << 30
-	p := parallel.Packing{Most: o.maxArgs, None: o.maxArgs == 0, Share: 1}
-	fills := o.fill || o.fillOne || o.xargs
+	p := parallel.Packing{Most: o.pack.maxArgs, None: o.pack.maxArgs == 0, Share: 1}
+	fills := o.pack.fill || o.pack.fillOne || o.pack.xargs
 	counted := o.given("max-args")
 	if o.given("max-replace-args") {
-		p.Most, p.None, counted = o.replaceArgs, o.replaceArgs == 0, true
+		p.Most, p.None, counted = o.pack.replaceArgs, o.pack.replaceArgs == 0, true
 	}
-	if o.maxLines != "" && (!counted || p.None && !o.given("max-replace-args")) { // -N and -n go first
-		n, err := parseCount(o.maxLines)
+	if o.pack.maxLines != "" && (!counted || p.None && !o.given("max-replace-args")) { // -N and -n go first
+		n, err := parseCount(o.pack.maxLines)
 		if err != nil {
 			return p, fmt.Errorf("--max-lines: %w", err)
 		}
@@ -273,11 +276,11 @@ func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 		p.Most = all
 		p.None = counted
 	}
-	if (o.fill || o.fillOne) && !o.xargs {
+	if (o.pack.fill || o.pack.fillOne) && !o.pack.xargs {
 		p.Share = jobs
 	}
-	if o.maxChars != "" {
-		n, err := parseCount(o.maxChars)
+	if o.pack.maxChars != "" {
+		n, err := parseCount(o.pack.maxChars)
 		if err == nil && n == 0 {
 			err = errors.New("the limit must be at least 1")
 		}
@@ -325,7 +328,7 @@ func parseCount(s string) (int, error) {
 
 // repeats reports whether a word with {} is repeated for each input.
 func (o *inputOptions) repeats() bool {
-	return o.given("max-replace-args") || (o.fill || o.maxLines != "") && !o.fillOne && !o.xargs
+	return o.given("max-replace-args") || (o.pack.fill || o.pack.maxLines != "") && !o.pack.fillOne && !o.pack.xargs
 }
 
 // language returns the replacement strings. names are those of the columns.

@@ -153,41 +153,41 @@ func (in *intake) renew(row *parallel.Row) error {
 
 // read opens the inputs of a run, and makes templates of the flags that may have replacement strings.
 func (o *runOptions) read(command []string, sources []parallel.Source, stdin io.Reader, notices io.Writer, syntax parallel.Syntax, jobs int) (*intake, error) {
-	if o.retryFailed {
+	if o.log.retryFailed {
 		return o.readLog(syntax)
 	}
-	open := o.open
-	if _, ok := o.pipes(); ok {
+	open := o.input.open
+	if _, ok := o.pipe.pipes(); ok {
 		open = o.openPipe
 	}
 	in, err := open(command, sources, way{stdin: stdin, notices: notices, dialect: o.speaks(), syntax: syntax, jobs: jobs, literal: o.literal})
 	if err != nil {
 		return nil, err
 	}
-	in.tags = o.tag
+	in.tags = o.print.tag
 	if o.given("tagstring") || o.given("ctag-string") {
-		text := cmp.Or(o.tagString, o.colorTagString)
+		text := cmp.Or(o.print.tagString, o.print.colorTagString)
 		in.tags = text != ""
 		if in.tag, _, err = in.language.ParseName(unescape(text)); err != nil {
 			err = fmt.Errorf("--tagstring: %w", err)
-		} else if o.repeats() {
+		} else if o.input.repeats() {
 			in.tag = in.tag.Repeated()
 		}
 	}
-	if in.tags && (o.onall || o.nonall) && in.tag == nil && o.speaks().lenient {
+	if in.tags && (o.host.onall || o.host.nonall) && in.tag == nil && o.speaks().lenient {
 		in.tag, _, _ = in.language.ParseName(":") // the machine, which has no pattern in it
 	}
 	if o.hasManyDirectories() {
 		var e error
-		in.dir, _, e = in.language.ParseName(o.workdir)
+		in.dir, _, e = in.language.ParseName(o.job.workdir)
 		err = errors.Join(err, e)
 	}
 	if err == nil {
-		err = in.readTemplates(o.templates)
+		err = in.readTemplates(o.print.templates)
 	}
-	if err == nil && o.results != "" {
+	if err == nil && o.print.results != "" {
 		var r *parallel.Results
-		if r, err = parallel.ParseResults(o.results, in.language, o.speaks().exactResults); err != nil {
+		if r, err = parallel.ParseResults(o.print.results, in.language, o.speaks().exactResults); err != nil {
 			err = fmt.Errorf("--results: %w", err)
 		} else if info, e := os.Stat(r.Dir()); r.Dir() != "" && e == nil && !info.IsDir() {
 			err = fmt.Errorf("--results: %s is a file, not a directory: give another name", r.Dir())
@@ -198,7 +198,7 @@ func (o *runOptions) read(command []string, sources []parallel.Source, stdin io.
 	if err != nil {
 		return nil, errors.Join(err, in.rows.Close())
 	}
-	err = in.complete(&o.inputOptions)
+	err = in.complete(&o.input)
 	if in.perl != nil {
 		in.perl.exits = o.speaks().lenient
 	}
@@ -207,17 +207,17 @@ func (o *runOptions) read(command []string, sources []parallel.Source, stdin io.
 
 // readLog returns the commands that --retry-failed runs.
 func (o *runOptions) readLog(syntax parallel.Syntax) (*intake, error) {
-	rows, err := openRetries(o.joblog)
+	rows, err := openRetries(o.log.file)
 	if err != nil {
 		return nil, err
 	}
 	t, err := parallel.ParseTemplate(nil, parallel.Style{Syntax: syntax})
-	return &intake{rows: rows, template: t, tags: o.tag}, err
+	return &intake{rows: rows, template: t, tags: o.print.tag}, err
 }
 
 // usesSlot reports whether commands need to know their slot.
 func (x *execution) usesSlot() bool {
-	return x.template.UsesSlot() || x.plan.speaks().variables || x.plan.slotVariable != ""
+	return x.inputs.template.UsesSlot() || x.options.speaks().variables || x.options.slotVariable != ""
 }
 
 // speaks is the dialect of the command line.
@@ -239,34 +239,34 @@ func (in *intake) tagOf(row parallel.Row) string {
 // feedAll gives every row to the home.
 func (c *client) feedAll() error {
 	last := uint64(0)
-	total := int64(c.plan.totalJobs)
+	total := int64(c.run.options.input.totalJobs)
 	if total > 0 {
-		c.knowTotal(total)
+		c.run.knowTotal(total)
 	}
-	for n := int64(0); c.Feeding.Err() == nil; n++ {
-		row, err := c.rows.Next()
+	for n := int64(0); c.run.stopper.Feeding.Err() == nil; n++ {
+		row, err := c.run.inputs.rows.Next()
 		if err == io.EOF {
 			if total == 0 {
-				c.knowTotal(n)
+				c.run.knowTotal(n)
 			}
 			return nil
 		}
 		if err == nil && n == 0 {
-			err = c.begin(row)
+			err = c.run.begin(row)
 		}
 		if err != nil {
 			return err
 		}
 		for last++; last < row.Seq; last++ { // a job log has no failed ones of these numbers
-			c.pass(parallel.Row{Seq: last})
+			c.run.pass(parallel.Row{Seq: last})
 		}
 		if c.isDone(row) {
-			c.status.skipped()
-			c.pass(row)
+			c.run.status.skipped()
+			c.run.pass(row)
 			row.Free()
 			continue
 		}
-		if failed, err := c.failUnmade(row); failed || err != nil {
+		if failed, err := c.run.failUnmade(row); failed || err != nil {
 			if err != nil {
 				return err
 			}
@@ -277,16 +277,16 @@ func (c *client) feedAll() error {
 			return err
 		}
 	}
-	return context.Cause(c.Feeding)
+	return context.Cause(c.run.stopper.Feeding)
 }
 
 // isDone reports whether a run that is resumed has the outcome of a row.
 func (c *client) isDone(row parallel.Row) bool {
 	switch {
-	case !c.plan.resume && !c.plan.resumeFailed:
+	case !c.run.options.log.resume && !c.run.options.log.resumeFailed:
 		return false
-	case c.log == nil:
-		return !c.plan.resumeFailed && c.saved.has(row) // results do not say what has failed
+	case c.run.log == nil:
+		return !c.run.options.log.resumeFailed && c.run.inputs.saved.has(row) // results do not say what has failed
 	}
-	return c.log.has(row.Seq, c.template.Line(row))
+	return c.run.log.has(row.Seq, c.run.inputs.template.Line(row))
 }

@@ -20,13 +20,13 @@ func (s *spread) acceptInterrupted(c *client) {
 		return
 	}
 	s.carried.folder.WhenInterrupted(func(index uint64, receive func() (*proc.Capture, error)) {
-		if s.Writing.Err() == nil || !c.claimAway(index) {
+		if s.run.stopper.Writing.Err() == nil || !c.claimAway(index) {
 			return
 		}
 		s.carried.receiving.Add(1)
 		defer s.carried.receiving.Add(-1)
 		if err := s.carried.takeInterrupted(index, receive); err != nil {
-			s.lastNotice("cannot save the files of interrupted task %d: %v", index+1, err)
+			s.run.lastNotice("cannot save the files of interrupted task %d: %v", index+1, err)
 		}
 	})
 }
@@ -63,7 +63,7 @@ func (s *spread) awaitsFiles(announce bool) bool {
 		return false
 	}
 	if announce {
-		s.lastNotice("waiting for the files of the interrupted commands; interrupt again to give them up")
+		s.run.lastNotice("waiting for the files of the interrupted commands; interrupt again to give them up")
 	}
 	return true
 }
@@ -73,7 +73,7 @@ const lastNoticeWithin = time.Second
 
 // lastNotice is notice for a run that has been abandoned, and whose usual writers therefore discard everything.
 func (x *execution) lastNotice(format string, args ...any) {
-	if x.plan.quiet {
+	if x.options.quiet {
 		return
 	}
 	written := make(chan struct{})

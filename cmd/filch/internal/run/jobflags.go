@@ -23,9 +23,9 @@ import (
 // jobOptions are the flags that say what commands ask for, and where they work. run, submit, decide and job files have
 // the same ones.
 type jobOptions struct {
-	control.Demands // but for what cores, mem and retries say
-	carryOptions
-	node cli.LocalNode
+	demands control.Demands // but for what cores, mem and retries say
+	files   carryOptions
+	node    cli.LocalNode
 
 	cores, mem             string // short forms of --need
 	retries, gang          int
@@ -43,11 +43,11 @@ func (o *jobOptions) registerBounds(f *pflag.FlagSet) {
 	f.Var((*cli.NonEmptyString)(&o.mem), "mem",
 		"reserve `SIZE` of memory for each command, such as 2G, and kill a command that uses more; 500M:2G "+
 			"reserves 500M and allows 2G; auto estimates the size from earlier runs")
-	f.StringArrayVar(&o.Needs, "need", nil,
+	f.StringArrayVar(&o.demands.Needs, "need", nil,
 		"reserve N units of a resource for each command, given as `NAME=N`, such as gpu=1; may be repeated")
-	f.StringArrayVar(&o.Require, "require", nil, "use only nodes that have the label `KEY=VALUE`; may be repeated")
-	f.StringArrayVar(&o.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
-	f.StringArrayVar(&o.Avoid, "avoid", nil,
+	f.StringArrayVar(&o.demands.Require, "require", nil, "use only nodes that have the label `KEY=VALUE`; may be repeated")
+	f.StringArrayVar(&o.demands.On, "on", nil, "use only `NODE`, given by name or ID; repeat the flag to allow several nodes")
+	f.StringArrayVar(&o.demands.Avoid, "avoid", nil,
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
 }
 
@@ -57,25 +57,25 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 		detached+"store the job on `NODE`, given by name or ID, so that the job can continue while this machine is "+
 			"off")
 	f.StringVar(&o.workdir, "workdir", "", "run the commands in the directory `DIR`")
-	f.IntVar(&o.Nice, "nice", 0,
+	f.IntVar(&o.demands.Nice, "nice", 0,
 		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
 			"gives the job a larger share of the cores than other jobs of the same node")
 	o.registerBounds(f)
-	f.Var((*cli.NonEmptyString)(&o.As), "as",
+	f.Var((*cli.NonEmptyString)(&o.demands.As), "as",
 		"run the commands on behalf of `TENANT`, a person, group or project such as lab/vision, so that they "+
 			"count towards that tenant's fair share (see \"filch up --share\")")
-	o.Yield = task.YieldBeside.String()
-	f.Var((*cli.NonEmptyString)(&o.Yield), "yield",
+	o.demands.Yield = task.YieldBeside.String()
+	f.Var((*cli.NonEmptyString)(&o.demands.Yield), "yield",
 		"choose what happens to a running command when another job preempts it: the `ACTION` \"beside\" keeps it "+
 			"running on a shared core, \"freeze\" suspends it, and \"requeue\" also lets filch kill it and restart it "+
 			"later")
-	f.StringArrayVar(&o.Prefer, "prefer", nil,
+	f.StringArrayVar(&o.demands.Prefer, "prefer", nil,
 		"prefer nodes that have the label `KEY=VALUE`, and use other nodes if the preferred nodes are busy; may "+
 			"be repeated")
-	f.Var((*cli.NonEmptyString)(&o.Spread), "spread",
+	f.Var((*cli.NonEmptyString)(&o.demands.Spread), "spread",
 		"group the nodes by their label `KEY`, such as rack, and distribute the commands evenly over these "+
 			"groups, as far as free cores allow")
-	f.Var((*cli.NonEmptyString)(&o.Rate), "rate",
+	f.Var((*cli.NonEmptyString)(&o.demands.Rate), "rate",
 		"limit how often commands start in the whole cluster, to a `RATE` such as 5/s, 100/m or 10/h")
 	f.IntVar(&o.gang, "gang", 0,
 		detached+"start the commands in groups of `N` that begin together or not at all; each command learns "+
@@ -85,9 +85,9 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.BoolVar(&o.anywhere, "anywhere", false,
 		"run each command on any node, in an empty temporary directory, without your files and with only the "+
 			"variables that you pass with --env")
-	o.carryOptions.register(f)
-	f.IntVar(&o.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
-	f.BoolVar(&o.Idempotent, "idempotent", false,
+	o.files.register(f)
+	f.IntVar(&o.demands.MaxRunning, "max-running", 0, "run at most `N` commands at a time in the whole cluster")
+	f.BoolVar(&o.demands.Idempotent, "idempotent", false,
 		"declare that a command is safe to run twice at the same time, so that filch can restart it on another "+
 			"node without waiting until the first copy is known to have stopped")
 	f.BoolVar(&o.private, "private", false,
@@ -109,14 +109,14 @@ func (o *jobOptions) complete(c *cobra.Command) {
 
 // asked returns what the flags ask for, and the same as terms, in which no node is named yet.
 func (o *jobOptions) asked() (d control.Demands, t core.Terms, err error) {
-	d, d.Needs = o.Demands, nil
+	d, d.Needs = o.demands, nil
 	if o.cores != "" {
 		d.Needs = append(d.Needs, task.Cores+"="+o.cores)
 	}
 	if o.mem != "" && o.mem != autoMemory {
 		d.Needs = append(d.Needs, task.Memory+"="+o.mem)
 	}
-	d.Needs = append(d.Needs, o.Needs...)
+	d.Needs = append(d.Needs, o.demands.Needs...)
 	if t, err = fit.Terms(&d); err != nil {
 		return d, t, fmt.Errorf("--%w", err)
 	}

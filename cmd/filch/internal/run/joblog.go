@@ -29,20 +29,22 @@ type joblog struct {
 // openJoblog opens the log of --joblog; as with parallel, "+path" is to add to it. With --resume and its kin what
 // it has is read, and added to.
 func (p *runPlan) openJoblog() (*joblog, error) {
-	if p.joblog == "" {
+	if p.options.log.file == "" {
 		return nil, nil
 	}
-	resume := p.resume || p.resumeFailed
-	name, add := strings.CutPrefix(p.joblog, "+")
+	resume := p.options.log.resume || p.options.log.resumeFailed
+	name, add := strings.CutPrefix(p.options.log.file, "+")
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the job log: %w", err)
 	}
-	if err := checkJoblog(f, add || resume || p.retryFailed); err != nil {
+	if err := checkJoblog(f, add || resume || p.options.log.retryFailed); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("--joblog %s: %w", name, err)
 	}
-	l := &joblog{file: f, lines: parallel.NewSequencer(f, io.Discard, parallel.Arrange{KeepOrder: p.keepOrder && p.speaks().logsInOrder}), byNumber: p.speaks().resumeByNumber, again: p.resumeFailed}
+	o := p.options
+	order := parallel.Arrange{KeepOrder: o.print.keepOrder && o.speaks().logsInOrder}
+	l := &joblog{file: f, lines: parallel.NewSequencer(f, io.Discard, order), byNumber: o.speaks().resumeByNumber, again: o.log.resumeFailed}
 	if err := l.begin(resume); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("cannot append to the job log %s: %w", name, err)

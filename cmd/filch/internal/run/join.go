@@ -20,7 +20,7 @@ import (
 // on disk, takes no work, and the run is its guest as it would be that of the machine's node.
 
 const (
-	// joinWithin bounds how long a run tries to join: whoever is there answers within round trips,
+	// joinWithin bounds how long a run tries to join: a reachable member answers within round trips,
 	// and the user waits.
 	joinWithin = 5 * time.Second
 	// acquaintWithin bounds how long it waits after that until the members have said what they have,
@@ -33,7 +33,7 @@ const (
 // An invitation says which cluster a run is to join.
 type invitation struct {
 	strings []string // none: stay as you are
-	where   string   // who said so: "--join", "FILCH_JOIN"
+	where   string   // their source: "--join", "FILCH_JOIN"
 	cluster string   // its public name
 	given   bool     // by a flag
 	seen    bool     // by every user of the machine
@@ -167,7 +167,7 @@ func (o *ownNode) arrive(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// acquainted tells whether it is known of everybody who is there what they have.
+// acquainted reports whether the resources of all live members are known.
 func acquainted(members []control.Member) bool {
 	others := 0
 	for _, m := range members {

@@ -26,14 +26,14 @@ func newLocated(f *carry.Folder) *located {
 
 // locate tells the home about a row that it is about to get. The caller has feeding.
 func (p *post) locate(index uint64) {
-	if p.spread == nil || p.spread.carried == nil || p.link == nil {
+	if p.client.run.spread == nil || p.client.run.spread.carried == nil || p.link == nil {
 		return
 	}
-	p.mu.Lock()
-	u := p.open[index]
-	p.mu.Unlock()
+	p.client.mu.Lock()
+	u := p.client.open[index]
+	p.client.mu.Unlock()
 	if u != nil {
-		l := p.spread.carried.located
+		l := p.client.run.spread.carried.located
 		if l.home.Swap(p.link) != p.link {
 			l.Again()
 		}

@@ -94,13 +94,13 @@ func (s *spread) settleAll(c *client) {
 				o.drop()
 				continue
 			}
-			if s.Writing.Err() != nil {
-				s.pass(o.row.Row)
+			if s.run.stopper.Writing.Err() != nil {
+				s.run.pass(o.row.Row)
 			} else if err := s.settle(c, o); errors.Is(err, errDiscarded) {
 				o.drop()
 				continue
 			} else if err != nil {
-				s.Stop(err)
+				s.run.stopper.Stop(err)
 			}
 			o.drop()
 			c.mu.Lock()
@@ -123,14 +123,14 @@ func (s *spread) settle(c *client, o *outcome) error {
 	if u.failed != nil && host == hereHost { // no node can start it
 		f := *u.failed
 		f.attempts, f.link = max(1, int(o.Fails)), u.post.link
-		s.status.started()
-		s.status.ended(true, true)
-		return s.commit(f)
+		s.run.status.started()
+		s.run.status.ended(true, true)
+		return s.run.commit(f)
 	}
 	if u.failed != nil {
 		u.failed.discard()
 	}
-	f := finished{row: u.Row, line: s.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host, link: u.post.link}
+	f := finished{row: u.Row, line: s.run.inputs.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host, link: u.post.link}
 	if o.State == task.Done {
 		f.attempts = int(o.Fails) + 1
 	}
@@ -143,7 +143,7 @@ func (s *spread) settle(c *client, o *outcome) error {
 	if discarded {
 		return errDiscarded
 	}
-	s.announce(f.line)
+	s.run.announce(f.line)
 	f.result = proc.Result{
 		Outcome: task.Outcome{State: r.State, Exit: r.Exit, Signal: r.Signal, Wall: r.Wall, Usage: r.Usage},
 		Start:   r.Start,
@@ -157,8 +157,8 @@ func (s *spread) settle(c *client, o *outcome) error {
 		f.result.Err = errors.New(core.Reword(r.Reason))
 		if strings.Contains(r.Reason, command.NoDir) {
 			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which does not support --carry: upgrade it, or exclude it with --avoid", f.host)
-		} else if s.shell.isMissing(r.Reason) {
-			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, s.shell.name)
+		} else if s.run.shell.IsMissing(r.Reason) {
+			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, s.run.shell.Name)
 		} else if missing {
 			f.result.Err = errors.New(command.NotStartedAt(f.host, r.Reason, "here"))
 		}
@@ -171,12 +171,12 @@ func (s *spread) settle(c *client, o *outcome) error {
 	if f.late {
 		f.result.Err = fmt.Errorf("task %d %w: %s", u.Seq, timedOut{u.limit}, abbreviated(f.line))
 	} else {
-		s.times.observe(r.Wall)
+		s.run.times.observe(r.Wall)
 	}
-	s.status.started()
-	s.status.took(r.Wall)
-	s.status.ended(r.State == task.Failed, true)
-	return s.commit(f)
+	s.run.status.started()
+	s.run.status.took(r.Wall)
+	s.run.status.ended(r.State == task.Failed, true)
+	return s.run.commit(f)
 }
 
 // result is what the task ended in, as the node that ran it tells.

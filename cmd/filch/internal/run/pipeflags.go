@@ -13,7 +13,7 @@ import (
 
 // pipeOptions are the flags of run that divide a stream among commands, which read it on their standard input.
 type pipeOptions struct {
-	pipe      bool
+	enabled   bool
 	block     string
 	patience  string
 	recStart  string
@@ -29,7 +29,7 @@ type pipeOptions struct {
 }
 
 func (o *pipeOptions) register(f *pflag.FlagSet) {
-	f.BoolVar(&o.pipe, "pipe", false,
+	f.BoolVar(&o.enabled, "pipe", false,
 		"split standard input into blocks of whole lines, and feed each block to the standard input of one command")
 	f.StringVar(&o.block, "block", "1M",
 		"with --pipe, make blocks of up to `SIZE`, such as 10M or 500k; to count lines or records instead, use -N")
@@ -62,12 +62,12 @@ func (o *pipeOptions) pipes() (flag string, ok bool) {
 	if o.part {
 		return "--pipe-part", true
 	}
-	return "--pipe", o.pipe || o.roundRobin || o.cat || o.fifo || o.tee
+	return "--pipe", o.enabled || o.roundRobin || o.cat || o.fifo || o.tee
 }
 
 // checkPipe refuses what cannot be had with --pipe.
 func (o *runOptions) checkPipe() error {
-	flag, ok := o.pipes()
+	flag, ok := o.pipe.pipes()
 	switch {
 	case !ok:
 		for _, name := range []string{"block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard"} {
@@ -76,13 +76,13 @@ func (o *runOptions) checkPipe() error {
 			}
 		}
 		return nil
-	case o.shuffle:
+	case o.input.shuffle:
 		return fmt.Errorf("%s cannot be used with --shuf, because it does not read all input in advance", flag)
-	case o.part && o.groupBy == "" && (o.given("max-replace-args") || o.given("max-args") || o.maxLines != ""):
+	case o.pipe.part && o.pipe.groupBy == "" && (o.given("max-replace-args") || o.given("max-args") || o.input.pack.maxLines != ""):
 		return errors.New("--pipe-part does not count records, so it cannot be used with -N, -n or -L: omit them, or use --pipe")
-	case o.roundRobin && o.retries != 1:
+	case o.pipe.roundRobin && o.job.retries != 1:
 		return errors.New("--round-robin cannot give a command its input a second time, so a failed command cannot be retried: omit --retries")
-	case o.cat && o.fifo, o.tee && o.roundRobin:
+	case o.pipe.cat && o.pipe.fifo, o.pipe.tee && o.pipe.roundRobin:
 		return fmt.Errorf("%s: --cat cannot be used with --fifo, and --tee cannot be used with --round-robin", flag)
 	case o.detached:
 		return fmt.Errorf("%s cannot be used with --detach, because a background job cannot read your standard input", flag)
@@ -94,7 +94,7 @@ func (o *runOptions) checkPipe() error {
 // blocks reads the flags.
 func (o *runOptions) blocks(jobs int, notices io.Writer) (b parallel.Blocks, err error) {
 	b = parallel.Blocks{
-		Marks: parallel.Marks{Start: o.recStart, End: o.recEnd, Regexp: o.regexp}, Remove: o.removeSep, Header: parallel.ParseHeader(o.header), Jobs: jobs,
+		Marks: parallel.Marks{Start: o.pipe.recStart, End: o.pipe.recEnd, Regexp: o.pipe.regexp}, Remove: o.pipe.removeSep, Header: parallel.ParseHeader(o.input.header), Jobs: jobs,
 		Warn: func(what string) { fmt.Fprintf(notices, "%s: %s\n", o.speaks().program, what) },
 	}
 	if o.given("recstart") && !o.given("recend") {
@@ -103,28 +103,28 @@ func (o *runOptions) blocks(jobs int, notices io.Writer) (b parallel.Blocks, err
 	if !b.Regexp {
 		b.Start, b.End = unescape(b.Start), unescape(b.End)
 	}
-	b.Text = o.speaks().tidyInput && !o.raw && !o.given("recend")
-	if b.Size, err = parseCount(strings.TrimPrefix(o.block, "-")); err == nil && b.Size == 0 {
+	b.Text = o.speaks().tidyInput && !o.input.raw && !o.given("recend")
+	if b.Size, err = parseCount(strings.TrimPrefix(o.pipe.block, "-")); err == nil && b.Size == 0 {
 		err = errors.New("the block size must be at least 1 byte")
 	}
 	if err != nil {
 		return b, fmt.Errorf("--block: %w", err)
 	}
-	if o.patience != "" {
-		if b.Patience, err = parallel.ParseDuration(o.patience); err != nil {
+	if o.pipe.patience != "" {
+		if b.Patience, err = parallel.ParseDuration(o.pipe.patience); err != nil {
 			return b, fmt.Errorf("--block-timeout: %w", err)
 		}
 	}
-	if o.maxLines != "" {
-		if b.Lines, err = parseCount(o.maxLines); err != nil {
+	if o.input.pack.maxLines != "" {
+		if b.Lines, err = parseCount(o.input.pack.maxLines); err != nil {
 			return b, fmt.Errorf("--max-lines: %w", err)
 		}
 	}
 	switch {
 	case o.given("max-replace-args"):
-		b.Records = o.replaceArgs
+		b.Records = o.input.pack.replaceArgs
 	case o.given("max-args"):
-		b.Records = o.maxArgs
+		b.Records = o.input.pack.maxArgs
 	}
 	return b, nil
 }
@@ -139,11 +139,11 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way
 		return nil, err
 	}
 	in := &intake{}
-	if in.language, err = o.language(nil, w.dialect); err != nil {
+	if in.language, err = o.input.language(nil, w.dialect); err != nil {
 		return nil, err
 	}
 	in.template, err = parallel.ParseTemplate(command, parallel.Style{
-		Quote: o.quote, Literal: w.literal, Syntax: w.syntax, Language: in.language, Repeat: o.repeats(), Jobs: w.jobs, NoInput: !o.cat && !o.fifo,
+		Quote: o.input.quote, Literal: w.literal, Syntax: w.syntax, Language: in.language, Repeat: o.input.repeats(), Jobs: w.jobs, NoInput: !o.pipe.cat && !o.pipe.fifo,
 	})
 	if err == nil && in.template.UsesTotal() {
 		err = errors.New("--pipe: {##} cannot be used, because the number of blocks is not known in advance")
@@ -155,11 +155,11 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way
 		return nil, err
 	}
 	switch {
-	case o.fifo:
+	case o.pipe.fifo:
 		in.rows, err = parallel.Name(in.rows, mkfifo)
-	case o.cat:
+	case o.pipe.cat:
 		in.rows, err = parallel.Name(in.rows, nil)
-	case w.dialect.voidInput && !o.part:
+	case w.dialect.voidInput && !o.pipe.part:
 		in.rows = voided{in.rows}
 	}
 	return in, err
@@ -179,11 +179,11 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, w 
 			given = append(given, s)
 		}
 	}
-	if o.part {
+	if o.pipe.part {
 		if len(files) == 0 {
 			return nil, errors.New("--pipe-part: name the files with :::: or -a")
 		}
-		if how, _ := o.divides(); o.tee || how != "" {
+		if how, _ := o.pipe.divides(); o.pipe.tee || how != "" {
 			stream, err := parallel.Concatenate(files)
 			if err != nil {
 				return nil, err
@@ -193,11 +193,11 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, w 
 		}
 		divides := 0
 		switch {
-		case o.roundRobin: // there is no way through filch on which commands could take turns
+		case o.pipe.roundRobin: // there is no way through filch on which commands could take turns
 			divides = w.jobs
 		case !o.given("block"):
 			divides = partsPerJob * w.jobs
-		case strings.HasPrefix(o.block, "-"):
+		case strings.HasPrefix(o.pipe.block, "-"):
 			divides = b.Size * w.jobs
 		}
 		return parallel.OpenParts(files, b, divides)
@@ -209,22 +209,22 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, w 
 func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, w way) (parallel.Feed, error) {
 	var values parallel.Feed
 	if len(given) > 0 {
-		in, err := o.open([]string{"{}"}, given, w)
+		in, err := o.input.open([]string{"{}"}, given, w)
 		if err != nil {
 			return nil, err
 		}
 		values = in.rows
 	}
-	if o.tee {
+	if o.pipe.tee {
 		if values == nil {
 			return nil, errors.New("--tee requires inputs after :::, one for each command that receives the data")
 		}
 		return parallel.Tee(w.stdin, values)
 	}
-	if o.skipBlank && o.speaks().lenient {
+	if o.input.skipBlank && o.speaks().lenient {
 		w.stdin = parallel.WithoutBlank(w.stdin)
 	}
-	how, _ := o.divides()
+	how, _ := o.pipe.divides()
 	if how == "bin" || how == "shard" {
 		return o.openBins(w.stdin, w.jobs)
 	}
@@ -238,8 +238,8 @@ func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, w wa
 		return nil, errors.Join(err, values.Close())
 	case err != nil:
 		return nil, err
-	case o.roundRobin:
-		return parallel.RoundRobin(rows, w.jobs, o.keepOrder), nil
+	case o.pipe.roundRobin:
+		return parallel.RoundRobin(rows, w.jobs, o.print.keepOrder), nil
 	case values != nil:
 		return &valued{Feed: rows, values: values}, nil
 	}

@@ -21,7 +21,8 @@ import (
 // A runPlan is what the flags of a run say, read and checked, so that whatever is
 // wrong with them is told before anything has run.
 type runPlan struct {
-	runOptions
+	options *runOptions // that it was made from
+
 	timeout parallel.Timeout
 	ending  []proc.Ask // how a command is ended; nil: as others
 	halt    parallel.HaltRule
@@ -32,24 +33,28 @@ type runPlan struct {
 	dir     string         // "" is ours
 	parset  *parset        // nil: output is printed as it is
 	before  string         // definitions that the shell of each command reads first
+
+	setsJobs bool // the user has chosen how many commands run at a time
+	setsNice bool // the run changes the nice value of this process
+	cleanup  bool // the copies of --template are removed after each command
 }
 
 // plan reads the flags.
-func (o runOptions) plan() (*runPlan, error) {
-	p := &runPlan{runOptions: o}
+func (o *runOptions) plan() (*runPlan, error) {
+	p := &runPlan{options: o, setsJobs: o.setsJobs(), setsNice: o.given("nice"), cleanup: o.given("cleanup")}
 	for _, f := range []struct {
 		name, value string
 		parse       func(string) error
 	}{
-		{"timeout", o.timeout, func(s string) (err error) { p.timeout, err = parallel.ParseTimeout(s); return }},
+		{"timeout", o.job.timeout, func(s string) (err error) { p.timeout, err = parallel.ParseTimeout(s); return }},
 		{"term-seq", o.termSeq, func(s string) (err error) { p.ending, err = parseEnding(s); return }},
 		{"halt", o.halt, func(s string) (err error) { p.halt, err = parallel.ParseHalt(s); return }},
 		{"delay", o.delay, func(s string) (err error) {
 			p.delay, err = parallel.ParseDuration(strings.TrimSuffix(s, "auto"))
 			return
 		}},
-		{"parset", o.parset, func(s string) (err error) { p.parset, err = parseParset(s); return }},
-		{"workdir", o.workdir, func(s string) (err error) { p.dir, err = o.directory(s); return }},
+		{"parset", o.print.parset, func(s string) (err error) { p.parset, err = parseParset(s); return }},
+		{"workdir", o.job.workdir, func(s string) (err error) { p.dir, err = o.directory(s); return }},
 	} {
 		if f.value == "" && !o.given(f.name) {
 			continue
@@ -62,52 +67,53 @@ func (o runOptions) plan() (*runPlan, error) {
 		return nil, err
 	}
 	var err error
-	if _, p.asks, err = o.asked(); err != nil {
+	if _, p.asks, err = o.job.asked(); err != nil {
 		return nil, err
 	}
 	p.needs = p.asks.Needs
-	return p, errors.Join(p.printOptions.apply(), p.spreadOptions.apply())
+	return p, errors.Join(p.options.print.apply(), p.options.job.apply())
 }
 
 // contradictions refuses flags that cannot be had together, or not yet.
 func (p *runPlan) contradictions() error {
+	o := p.options
 	for _, name := range impliedFlags {
-		if p.given(name) && p.flags.Lookup(name).Value.String() == "false" {
+		if on := o.alwaysOn[name]; on != nil && !*on {
 			return fmt.Errorf("--%s=false is not supported: use --ungroup or --line-buffer to change how output is grouped", name)
 		}
 	}
-	if err := p.spreadOptions.check(p.given); err != nil {
+	if err := o.job.check(o.given); err != nil {
 		return err
 	}
-	live := p.lineBuffer || p.ungroup
+	live := o.print.lineBuffer || o.print.ungroup
 	switch {
-	case p.checkPipe() != nil:
-		return p.checkPipe()
-	case p.given("profile") && !p.speaks().lenient:
+	case o.checkPipe() != nil:
+		return o.checkPipe()
+	case o.given("profile") && !o.speaks().lenient:
 		return errors.New("--profile: \"filch run\" does not read profiles: put the flags in a shell alias, or run filch under the name parallel (see docs/parallel.md)")
-	case p.hostOptions.check() != nil:
-		return p.hostOptions.check()
-	case p.inputOptions.check() != nil:
-		return p.inputOptions.check()
-	case p.retries < 0:
-		return fmt.Errorf("--retries: %d must not be negative: give the number of tries per command, or 0 to retry until it succeeds", p.retries)
-	case p.home != "" && !p.detached:
+	case o.host.check() != nil:
+		return o.host.check()
+	case o.input.check() != nil:
+		return o.input.check()
+	case o.job.retries < 0:
+		return fmt.Errorf("--retries: %d must not be negative: give the number of tries per command, or 0 to retry until it succeeds", o.job.retries)
+	case o.job.home != "" && !o.detached:
 		return errors.New("--home applies only to background jobs: add --detach")
-	case !p.detached && (p.gang != 0 || p.at != ""):
+	case !o.detached && (o.job.gang != 0 || o.job.at != ""):
 		return errors.New("--gang and --at apply only to background jobs: add --detach")
-	case p.resume && p.joblog == "" && p.results == "":
+	case o.log.resume && o.log.file == "" && o.print.results == "":
 		return errors.New("--resume needs --joblog, which records the commands that have finished")
-	case (p.resumeFailed && (p.results == "" || !p.speaks().lenient) || p.retryFailed) && p.joblog == "":
+	case (o.log.resumeFailed && (o.print.results == "" || !o.speaks().lenient) || o.log.retryFailed) && o.log.file == "":
 		return errors.New("--resume-failed and --retry-failed need --joblog, which records the commands that have failed")
-	case p.output == cli.OutputJSON && (live || p.tag || p.results != ""):
+	case o.print.output == cli.OutputJSON && (live || o.print.tag || o.print.results != ""):
 		return errors.New("--output json already includes each task's inputs and output, so it cannot be used with --tag, --line-buffer, --ungroup or --results")
-	case p.parset != nil && (p.results != "" || p.detached):
+	case p.parset != nil && (o.print.results != "" || o.detached):
 		return errors.New("parset stores the commands' output in variables, so it cannot be used with --results or --detach")
-	case live && p.results != "":
+	case live && o.print.results != "":
 		return errors.New("--line-buffer and --ungroup print output immediately, so they cannot be used with --results")
-	case p.ungroup && p.keepOrder && !p.speaks().ungroupWins:
+	case o.print.ungroup && o.print.keepOrder && !o.speaks().ungroupWins:
 		return errors.New("--ungroup prints output immediately, so it cannot be used with --keep-order: use --line-buffer instead")
-	case p.lineBuffer && p.ungroup:
+	case o.print.lineBuffer && o.print.ungroup:
 		return errors.New("--line-buffer and --ungroup cannot be used together")
 	}
 	return nil
@@ -115,7 +121,7 @@ func (p *runPlan) contradictions() error {
 
 // wantsTotal reports whether it matters how many inputs there are before all have run.
 func (p *runPlan) wantsTotal() bool {
-	return p.totalJobs == 0 && (p.bar || p.eta || p.halt.Percent > 0)
+	return p.options.input.totalJobs == 0 && (p.options.print.bar || p.options.print.eta || p.halt.Percent > 0)
 }
 
 // directory is that of --workdir for all commands; "" if each has its own, or it is this one.
@@ -139,12 +145,12 @@ func (o *runOptions) directory(dir string) (string, error) {
 
 // hasManyDirectories reports whether --workdir has replacement strings. The names of columns are not known yet.
 func (o *runOptions) hasManyDirectories() bool {
-	l, err := o.language(nil, o.speaks())
+	l, err := o.input.language(nil, o.speaks())
 	if err != nil {
 		return false // read reports it
 	}
-	_, found, err := l.ParseName(o.workdir)
-	return found || err != nil || o.given("header") && strings.Contains(o.workdir, "{")
+	_, found, err := l.ParseName(o.job.workdir)
+	return found || err != nil || o.given("header") && strings.Contains(o.job.workdir, "{")
 }
 
 // workingDir checks --workdir.
@@ -158,7 +164,7 @@ func workingDir(dir string) (string, error) {
 
 // dryRun prints the command of every row as a shell would have to be given it. Slots
 // are dealt out in turn, as if all commands took equally long.
-func dryRun(ctx context.Context, in *intake, o runOptions, p *parset, jobs int, out io.Writer) error {
+func dryRun(ctx context.Context, in *intake, o *runOptions, p *parset, jobs int, out io.Writer) error {
 	w := bufio.NewWriter(out)
 	w.WriteString(p.begin())
 	for ctx.Err() == nil {
@@ -173,7 +179,7 @@ func dryRun(ctx context.Context, in *intake, o runOptions, p *parset, jobs int, 
 		row.Free()
 		row.Slot = int((row.Seq-1)%uint64(jobs)) + 1
 		line := in.template.Line(row) + "\n"
-		for range o.shellQuote {
+		for range o.host.shellQuote {
 			line = string(parallel.AppendQuoted(nil, strings.TrimSuffix(line, "\n"))) + "\n"
 		}
 		if in.tags {

@@ -8,11 +8,21 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// printOptions are the flags of run that say what is printed beside the output of commands, and where output waits.
+// printOptions are the flags of run that say how the output of commands is printed or saved, and what is printed beside it.
 type printOptions struct {
+	keepOrder  bool
+	tag        bool
+	lineBuffer bool
+	ungroup    bool
+	output     cli.OutputFormat
+	results    string
+	parset     string // as the shell's function gives it
+	bar, eta   bool
+
 	tagString   string
 	showCommand int
 	verbose     bool

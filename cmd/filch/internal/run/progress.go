@@ -40,20 +40,20 @@ const statusPeriod = 200 * time.Millisecond
 func (x *execution) newStatus(stderr *os.File) *status {
 	p := x.plan
 	switch {
-	case !p.bar && !p.eta && !p.progress || p.quiet:
+	case !p.options.print.bar && !p.options.print.eta && !p.options.print.progress || p.options.quiet:
 		return nil
 	case render.IsTerminal(stderr):
 		return newStatus(stderr, func(now parallel.Progress) string {
 			width, _ := render.TerminalSize(stderr)
-			return render.ClearLine + now.Line(width-1, p.bar)
+			return render.ClearLine + now.Line(width-1, p.options.print.bar)
 		}, false)
-	case !p.speaks().drawsInFiles:
+	case !p.options.speaks().drawsInFiles:
 		return nil
-	case p.bar:
+	case p.options.print.bar:
 		return newStatus(stderr, parallel.Progress.Zenity, true)
 	}
 	fmt.Fprintf(stderr, "\nComputers / CPU cores / Max jobs to run\n1:local / %d / %d\n", cli.UsableCPUs(), x.jobs)
-	return newStatus(stderr, func(now parallel.Progress) string { return now.Local(p.eta) }, true)
+	return newStatus(stderr, func(now parallel.Progress) string { return now.Local(p.options.print.eta) }, true)
 }
 
 // newStatus starts to draw on a terminal, or in a file that keeps all. close must be called.
@@ -160,13 +160,13 @@ func (b besideStatus) Write(p []byte) (int, error) {
 
 // listOnSignal prints the commands that run here, on standard error, each time USR1 comes. The caller calls end.
 func (c *client) listOnSignal() (end func()) {
-	if c.listing == nil {
+	if c.run.listing == nil {
 		return func() {}
 	}
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		for {
 			select {
-			case <-c.listing:
+			case <-c.run.listing:
 			case <-ctx.Done():
 				return
 			}
@@ -180,7 +180,7 @@ func (c *client) listOnSignal() (end func()) {
 			c.mu.Unlock()
 			slices.SortFunc(rows, func(a, b parallel.Row) int { return cmp.Compare(a.Seq, b.Seq) })
 			for _, row := range rows {
-				fmt.Fprintf(c.errors, "%s: %s\n", c.plan.speaks().program, c.template.Line(row))
+				fmt.Fprintf(c.run.errors, "%s: %s\n", c.run.options.speaks().program, c.run.inputs.template.Line(row))
 			}
 		}
 	})

@@ -79,10 +79,10 @@ func (c *client) followCPUs() (end func()) {
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		var use proc.CoreUse
 		defer use.Close()
-		jobs := c.jobs
+		jobs := c.run.jobs
 		for range again.Every(ctx, followEvery) {
 			cpus := cli.UsableCPUs()
-			if now := c.jobsOf(cpus); now != jobs {
+			if now := c.run.jobsOf(cpus); now != jobs {
 				jobs = now
 				c.resize(jobs)
 			}
@@ -102,7 +102,7 @@ func (c *client) uncounted() int {
 	var cores task.Amount
 	for _, u := range c.open {
 		if u.runs && u.post != nil && u.post.link == nil {
-			cores += c.plan.needs.CoresOrOne()
+			cores += c.run.plan.needs.CoresOrOne()
 		}
 	}
 	return cores.Ceil()

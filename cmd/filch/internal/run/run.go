@@ -10,6 +10,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
@@ -69,7 +70,7 @@ func NewRunCmd() *cobra.Command { return newRunCmdOf(filchRun) }
 
 // newRunCmdOf is the same in a dialect.
 func newRunCmdOf(d *dialect) *cobra.Command {
-	o := runOptions{dialect: d}
+	o := &runOptions{dialect: d}
 	c := &cobra.Command{
 		Use:               "run [flags] [--] command [argument…] [::: value…] [:::: file…]",
 		Short:             "Run a command once for each input, in parallel",
@@ -81,7 +82,7 @@ func newRunCmdOf(d *dialect) *cobra.Command {
 	}
 	o.register(c)
 	completeRunFlags(c)
-	o.complete(c)
+	o.job.complete(c)
 	return c
 }
 
@@ -90,12 +91,12 @@ type streams struct{ in, out, err *os.File }
 
 // run is the life of a run: read the command line, open the inputs, and feed their
 // rows to commands or, with --dry-run, to the printer.
-func run(ctx context.Context, o runOptions, args []string, std streams) error {
+func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	answers := std.out
-	if o.parset != "" {
+	if o.print.parset != "" {
 		answers = std.err
 	}
-	if informed, err := o.inform(answers); informed {
+	if informed, err := o.host.inform(answers); informed {
 		return err
 	}
 	o.implied()
@@ -105,7 +106,7 @@ func run(ctx context.Context, o runOptions, args []string, std streams) error {
 		if before, err = definitions(); err != nil {
 			return err
 		}
-		o.Local = o.Local || before != ""
+		o.job.demands.Local = o.job.demands.Local || before != ""
 	}
 	plan, err := o.plan()
 	if err != nil {
@@ -115,48 +116,49 @@ func run(ctx context.Context, o runOptions, args []string, std streams) error {
 	if o.detached && !o.dryRun {
 		return o.detach(ctx, args, std)
 	}
-	command, sources := o.split(args)
-	if o.speaks().lenient || o.linkEach != nil {
-		o.linkByPlace(sources)
+	command, sources := o.input.split(args)
+	if o.speaks().lenient || o.input.linkEach != nil {
+		o.input.linkByPlace(sources)
 	}
 	if o.asksSemaphore() {
 		return o.semaphored(ctx, plan, command, sources, std)
 	}
-	if o.nonall {
-		sources, o.maxArgs = []parallel.Source{{Values: []string{""}}}, 0
+	if o.host.nonall {
+		sources, o.input.pack.maxArgs = []parallel.Source{{Values: []string{""}}}, 0
 	}
-	return o.start(ctx, plan, command, sources, std)
+	return plan.start(ctx, command, sources, std)
 }
 
 // start is the rest of run, for a command and its inputs.
-func (o *runOptions) start(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
+func (p *runPlan) start(ctx context.Context, command []string, sources []parallel.Source, std streams) error {
+	o := p.options
 	jobs, err := o.concurrency(cli.UsableCPUs(), std.err)
 	if err != nil {
 		return err
 	}
-	sh, err := plan.chooseShell()
+	sh, err := p.chooseShell()
 	if err != nil {
 		return err
 	}
 	if !o.quiet && !o.literal && !o.speaks().quiet {
 		hintIfTerminal(sources, std)
-		if !o.quote {
-			hintAtSplit(std.err, command)
+		if !o.input.quote {
+			shell.WarnOfSplitting(std.err, command)
 		}
 	}
-	in, err := o.read(command, sources, std.in, std.err, sh.syntax, jobs)
+	in, err := o.read(command, sources, std.in, std.err, sh.Syntax, jobs)
 	if err != nil {
 		return err
 	}
 	s := cli.NewStopper(ctx)
 	switch {
-	case o.asksSemaphore() && !o.openTTY:
+	case o.asksSemaphore() && !o.terminal.openTTY:
 		in.rows = &withInput{in.rows, ownInput{open: func() (*os.File, error) { return duplicate(std.in) }}}
 	case o.stdin != nil:
 		in.rows = &withInput{in.rows, ownInput{open: func() (*os.File, error) { return o.stdin.Open(s.Stop) }}}
 	}
 	defer in.rows.Close()
-	if o.resume && in.template.UsesSlot() && !o.speaks().resumeByNumber {
+	if o.log.resume && in.template.UsesSlot() && !o.speaks().resumeByNumber {
 		return errors.New("--resume cannot be used with {%}: the slot number changes between runs, so filch cannot recognise finished commands")
 	}
 	notices := io.Writer(std.err)
@@ -166,8 +168,8 @@ func (o *runOptions) start(ctx context.Context, plan *runPlan, command []string,
 	if o.runner == nil {
 		s.HandleSignals(o.speaks().interrupts, o.literal, notices)
 	}
-	if o.dryRun || o.shellQuote > 0 {
-		err = dryRun(s.Feeding, in, *o, plan.parset, jobs, s.UntilAbandoned(std.out, std.out))
+	if o.dryRun || o.host.shellQuote > 0 {
+		err = dryRun(s.Feeding, in, o, p.parset, jobs, s.UntilAbandoned(std.out, std.out))
 	} else {
 		jobsOf := func(cpus int) int {
 			if n, err := o.concurrency(cpus, io.Discard); err == nil {
@@ -176,7 +178,7 @@ func (o *runOptions) start(ctx context.Context, plan *runPlan, command []string,
 			return jobs // the file of --jobs is being written
 		}
 		err = execute(&execution{
-			plan: plan, given: command, shell: sh, intake: in, jobs: jobs, jobsOf: jobsOf, Stopper: s,
+			options: o, plan: p, words: command, shell: sh, inputs: in, jobs: jobs, jobsOf: jobsOf, stopper: s,
 		}, std)
 	}
 	return s.Outcome(err)

@@ -11,58 +11,73 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
+	"github.com/filchsched/filch/cmd/filch/internal/throttle"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/input"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 )
 
-// runOptions are the flags of run.
+// runOptions say what a run is to do. "filch run" fills them from its flags, and "filch exec --carry" fills them
+// directly. They hold the values as the user wrote them; plan checks and parses them.
 type runOptions struct {
-	runner *proc.Runner  // of a process that has several runs, and sees to signals itself; nil: the run has its own
-	stdin  *input.Source // what its one command reads, wherever it runs; nil: nothing
+	dialect *dialect      // nil: filchRun
+	literal bool          // the command has no replacement strings: filch exec
+	runner  *proc.Runner  // of a process that has several runs, and sees to signals itself; nil: the run has its own
+	stdin   *input.Source // what its one command reads, wherever it runs; nil: nothing
 
-	dialect *dialect // nil: filchRun
-	inputOptions
-	pipeOptions
-	jobs      string
-	keepOrder bool
-	tag       bool
-	dryRun    bool
-	detached  bool
-	printOptions
+	input     inputOptions
+	pipe      pipeOptions
+	print     printOptions
+	log       joblogOptions
+	job       spreadOptions
+	throttle  throttle.Options
+	terminal  terminalOptions
+	host      hostOptions
+	semaphore semaphoreOptions
 
-	lineBuffer bool
-	ungroup    bool
-	output     cli.OutputFormat
-	results    string
-	parset     string // as the shell's function gives it
-	joblog     string
-	resume     bool
-
-	resumeFailed, retryFailed bool
-
-	bar   bool
-	eta   bool
-	quiet bool
-
-	termSeq string
-	halt    string
-	delay   string
-	jobName string
-	throttleOptions
-	terminalOptions
+	jobs         string
+	jobName      string
+	termSeq      string
+	halt         string
+	delay        string
 	slotVariable string
-	hostOptions
-	semaphoreOptions
+	dryRun       bool
+	detached     bool
+	quiet        bool
 
-	spreadOptions
-
-	flags *pflag.FlagSet // that they were read from; nil in tests
+	alwaysOn map[string]*bool // the values of impliedFlags, by name
+	explicit explicitFlags
 }
 
+// joblogOptions are the flags of run that write a job log, or resume from one.
+type joblogOptions struct {
+	file                              string
+	resume, resumeFailed, retryFailed bool
+}
+
+// An explicitFlags reports whether the user has set the named flag, because the meaning of some options depends on
+// that and not only on their value. It is nil if the user has set none.
+type explicitFlags func(name string) bool
+
+func (f explicitFlags) has(name string) bool { return f != nil && f(name) }
+
 // given reports whether a flag was on the command line.
-func (o *runOptions) given(name string) bool { return o.flags != nil && o.flags.Changed(name) }
+func (o *runOptions) given(name string) bool { return o.explicit.has(name) }
+
+// setsJobs reports whether the user has said how many commands run at a time.
+func (o *runOptions) setsJobs() bool { return o.given("jobs") || o.given("max-procs") }
+
+// defaultRunOptions returns the options of "filch run" without any flags.
+func defaultRunOptions() *runOptions {
+	o := &runOptions{jobs: "100%", jobName: "run"}
+	o.input.pack.maxArgs = 1
+	o.pipe.block, o.pipe.recEnd = "1M", "\n"
+	o.print.output = cli.OutputText
+	o.job.retries, o.job.maxLevel, o.job.cutOff = 1, levelRemote, cutOffStop
+	o.job.demands.Yield = task.YieldBeside.String()
+	return o
+}
 
 // register adds the flags to c, under parallel's names.
 func (o *runOptions) register(c *cobra.Command) {
@@ -78,23 +93,24 @@ func (o *runOptions) register(c *cobra.Command) {
 		}
 		return pflag.NormalizedName(name)
 	})
-	o.flags = f
-	o.inputOptions.register(f)
-	o.pipeOptions.register(f)
+	o.explicit = f.Changed
+	o.input.register(f)
+	o.pipe.register(f)
 	o.registerRunning(f)
 	o.registerOutput(c, f)
-	o.printOptions.register(f)
-	o.spreadOptions.register(c)
-	o.semaphoreOptions.register(f)
+	o.print.register(f)
+	o.job.register(c)
+	o.semaphore.register(f)
 
 	// -P is -j under another letter.
 	f.VarP(f.Lookup("jobs").Value, "max-procs", "P", "")
 	f.Lookup("max-procs").Hidden = true
+	o.alwaysOn = make(map[string]*bool)
 	for _, name := range impliedFlags {
-		f.BoolP(name, impliedShort[name], true, "")
+		o.alwaysOn[name] = f.BoolP(name, impliedShort[name], true, "")
 		f.Lookup(name).Hidden = true
 	}
-	o.hostOptions.register(f)
+	o.host.register(f)
 	c.SetFlagErrorFunc(explainRunFlagError)
 }
 
@@ -106,20 +122,20 @@ func (o *runOptions) registerRunning(f *pflag.FlagSet) {
 	f.BoolVar(&o.dryRun, "dry-run", false, "print the commands without running them")
 	f.BoolVar(&o.detached, "detach", false,
 		"submit the commands to this machine's node as a background job, print the job's ID and return")
-	f.StringVar(&o.timeout, "timeout", "",
+	f.StringVar(&o.job.timeout, "timeout", "",
 		"terminate a command that runs longer than `TIME`, such as 10 (seconds) or 1m30s; 200% means twice the "+
 			"median run time so far")
 	f.StringVar(&o.termSeq, "term-seq", "",
 		"terminate commands with this `SEQUENCE` of signals and delays in milliseconds, such as INT,5000,TERM,200, "+
 			"and then with SIGKILL")
-	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds; 0 means no limit")
+	f.IntVar(&o.job.retries, "retries", 1, "try each command up to `N` times in total until it succeeds; 0 means no limit")
 	f.StringVar(&o.halt, "halt", "",
 		"stop the run early when a `CONDITION` is met: now,fail=1 terminates all commands at the first failure, "+
 			"and soon,fail=10% lets running commands finish once a tenth have failed; write success or done instead "+
 			"of fail to count successful or finished commands (default: never)")
 	f.StringVar(&o.delay, "delay", "", "wait `TIME` between the starts of commands, such as 0.5 (seconds) or 1m")
-	o.throttleOptions.register(f)
-	o.terminalOptions.register(f)
+	o.throttle.Register(f)
+	o.terminal.register(f)
 	f.StringVar(&o.slotVariable, "process-slot-var", "",
 		"set the environment variable `NAME` to the command's slot number, counted from 0")
 	f.StringVar(&o.jobName, "job", "run",
@@ -127,32 +143,32 @@ func (o *runOptions) registerRunning(f *pflag.FlagSet) {
 }
 
 func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
-	f.BoolVarP(&o.keepOrder, "keep-order", "k", false, "print the output in the order of the inputs")
-	f.BoolVar(&o.tag, "tag", false, "prefix each line of output with the command's inputs and a tab")
-	f.BoolVar(&o.lineBuffer, "line-buffer", false, "print each line of output as soon as it is complete")
-	f.BoolVarP(&o.ungroup, "ungroup", "u", false,
+	f.BoolVarP(&o.print.keepOrder, "keep-order", "k", false, "print the output in the order of the inputs")
+	f.BoolVar(&o.print.tag, "tag", false, "prefix each line of output with the command's inputs and a tab")
+	f.BoolVar(&o.print.lineBuffer, "line-buffer", false, "print each line of output as soon as it is complete")
+	f.BoolVarP(&o.print.ungroup, "ungroup", "u", false,
 		"let commands write their output directly, so that the output of several commands can be mixed")
-	o.output.Register(c)
+	o.print.output.Register(c)
 	f.Lookup("output").Usage =
 		"print the output in this `FORMAT`: text, or json for one record per task with its exit code and output"
-	f.StringVar(&o.results, "results", "",
+	f.StringVar(&o.print.results, "results", "",
 		"save each command's output in files under the directory `DIR` instead of printing it; if DIR ends in "+
 			".csv, .tsv or .json, write all results to a single file in that format")
 	if o.speaks().lenient {
-		f.StringVar(&o.parset, "parset", "", "")
+		f.StringVar(&o.print.parset, "parset", "", "")
 		f.Lookup("parset").Hidden = true
 	}
-	f.StringVar(&o.joblog, "joblog", "",
+	f.StringVar(&o.log.file, "joblog", "",
 		"write a line for each finished task to `FILE`; +FILE appends to an existing log")
-	f.BoolVar(&o.resume, "resume", false,
+	f.BoolVar(&o.log.resume, "resume", false,
 		"skip the tasks that the --joblog file already lists with the same number and command")
-	f.BoolVar(&o.resumeFailed, "resume-failed", false,
+	f.BoolVar(&o.log.resumeFailed, "resume-failed", false,
 		"skip the tasks that the --joblog file lists as successful, and run all others, including those that "+
 			"failed")
-	f.BoolVar(&o.retryFailed, "retry-failed", false,
+	f.BoolVar(&o.log.retryFailed, "retry-failed", false,
 		"rerun only the commands that the --joblog file lists as failed; you need not give a command or inputs")
-	f.BoolVar(&o.bar, "bar", false, "show a progress bar, if standard error is a terminal")
-	f.BoolVar(&o.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
+	f.BoolVar(&o.print.bar, "bar", false, "show a progress bar, if standard error is a terminal")
+	f.BoolVar(&o.print.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
 	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
 }
 
@@ -164,15 +180,14 @@ var (
 
 // concurrency is how many commands may run at once on a machine with cpus usable CPUs.
 func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
-	if o.byCores || o.bySocket {
-		cpus = min(cpus, countUnits(o.bySocket))
+	if o.host.byCores || o.host.bySocket {
+		cpus = min(cpus, countUnits(o.host.bySocket))
 	}
 	n, err := parallel.ParseJobs(jobsIn(o.jobs), cpus)
 	if err != nil {
 		return 0, fmt.Errorf("--jobs: %w", err)
 	}
-	if _, t, err := o.asked(); err == nil && t.Needs.CoresOrOne() < task.One && !o.given("jobs") &&
-		!o.given("max-procs") {
+	if _, t, err := o.job.asked(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
 		n = int(task.Count(n) / t.Needs.Cores)
 	}
 	most, limit := mostJobs()
@@ -185,42 +200,42 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", most, n, limit)
 		n = most
 	}
-	if o.MaxRunning > 0 { // also without a node, which would count those of all machines
-		n = min(n, o.MaxRunning)
+	if o.job.demands.MaxRunning > 0 { // also without a node, which would count those of all machines
+		n = min(n, o.job.demands.MaxRunning)
 	}
 	return n, nil
 }
 
 // implied sets what other flags mean by the way.
 func (o *runOptions) implied() {
-	o.keepOrder = o.keepOrder && !o.noOrder
-	if o.tty && !o.given("jobs") && !o.given("max-procs") {
+	o.print.keepOrder = o.print.keepOrder && !o.host.noOrder
+	if o.terminal.tty && !o.setsJobs() {
 		o.jobs = "1"
 	}
-	if o.tty && !o.keepOrder && !o.lineBuffer && !o.tag && o.output != cli.OutputJSON && o.results == "" && !o.files {
-		o.ungroup = true
+	if o.terminal.tty && !o.print.keepOrder && !o.print.lineBuffer && !o.print.tag && o.print.output != cli.OutputJSON && o.print.results == "" && !o.print.files {
+		o.print.ungroup = true
 	}
-	o.lineBuffer = o.lineBuffer || o.latestLine && !o.ungroup
-	o.color = o.color || o.colorTag || o.given("ctag-string")
-	o.tag = o.tag || o.colorTag
+	o.print.lineBuffer = o.print.lineBuffer || o.print.latestLine && !o.print.ungroup
+	o.print.color = o.print.color || o.print.colorTag || o.given("ctag-string")
+	o.print.tag = o.print.tag || o.print.colorTag
 	if !o.speaks().lenient {
 		return
 	}
-	if o.maxArgs < 0 {
-		o.maxArgs = 1
+	if o.input.pack.maxArgs < 0 {
+		o.input.pack.maxArgs = 1
 	}
-	if o.replaceArgs < 0 {
-		o.replaceArgs = 1
+	if o.input.pack.replaceArgs < 0 {
+		o.input.pack.replaceArgs = 1
 	}
-	if strings.HasPrefix(o.maxLines, "-") {
-		o.maxLines = "1"
+	if strings.HasPrefix(o.input.pack.maxLines, "-") {
+		o.input.pack.maxLines = "1"
 	}
-	if o.parset != "" {
-		o.lineBuffer, o.ungroup = false, false
+	if o.print.parset != "" {
+		o.print.lineBuffer, o.print.ungroup = false, false
 	}
-	if o.results != "" && (o.lineBuffer || o.ungroup) { // saved output is in one piece in any case
-		o.files = o.files || o.lineBuffer
-		o.lineBuffer, o.ungroup = false, false
+	if o.print.results != "" && (o.print.lineBuffer || o.print.ungroup) { // saved output is in one piece in any case
+		o.print.files = o.print.files || o.print.lineBuffer
+		o.print.lineBuffer, o.print.ungroup = false, false
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/firstinit"
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/node/control"
@@ -27,7 +28,7 @@ import (
 // A semaphore is a directory with a file for each slot that is taken. The filch that runs the command keeps this file open and locked, so a slot is free as soon as
 // that process has ended, whatever ended it. A command in the background has a filch of its own, which inherits the open file.
 type semaphoreOptions struct {
-	semaphore  bool
+	enabled    bool
 	semName    string
 	semTimeout string
 	foreground bool
@@ -38,7 +39,7 @@ type semaphoreOptions struct {
 }
 
 func (o *semaphoreOptions) register(f *pflag.FlagSet) {
-	f.BoolVar(&o.semaphore, "semaphore", false,
+	f.BoolVar(&o.enabled, "semaphore", false,
 		"wait for a free slot in a counting semaphore, start one command in the background and return, like GNU "+
 			"sem; --jobs sets the number of slots (default 1)")
 	f.StringVar(&o.semName, "semaphore-name", "",
@@ -56,7 +57,7 @@ func (o *semaphoreOptions) register(f *pflag.FlagSet) {
 
 // asksSemaphore reports whether the command line is one of a semaphore.
 func (o *runOptions) asksSemaphore() bool {
-	return o.semaphore || o.foreground || o.background || o.given("semaphore-name") || o.given("semaphore-timeout") || o.waitForAll && !o.speaks().lenient
+	return o.semaphore.enabled || o.semaphore.foreground || o.semaphore.background || o.given("semaphore-name") || o.given("semaphore-timeout") || o.semaphore.waitForAll && !o.speaks().lenient
 }
 
 // heldFile is the open file of the slot in a process that has firstinit.HeldSlot in its environment.
@@ -71,14 +72,14 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 	if err != nil {
 		return fmt.Errorf("--semaphore: %w", err)
 	}
-	if shell, ok := os.LookupEnv(firstinit.HeldSlot); ok {
+	if shellLines, ok := os.LookupEnv(firstinit.HeldSlot); ok {
 		os.Unsetenv(firstinit.HeldSlot)
 		held := &slot{s, inherit(heldFile)}
 		defer held.free()
-		plan.heldShell = strings.Split(shell, "\n")
+		plan.options.semaphore.heldShell = strings.Split(shellLines, "\n")
 		return plan.runInSlot(ctx, command, std)
 	}
-	if o.waitForAll {
+	if o.semaphore.waitForAll {
 		return s.waitForAll(ctx)
 	}
 	if len(command) == 0 {
@@ -87,7 +88,7 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 		}
 		return errors.New("--semaphore requires a command")
 	}
-	if o.dryRun || o.shellQuote > 0 {
+	if o.dryRun || o.host.shellQuote > 0 {
 		return plan.runInSlot(ctx, command, std)
 	}
 	held, err := o.takeSlot(ctx, s, std)
@@ -95,7 +96,7 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 		return err
 	}
 	defer held.free()
-	if o.foreground {
+	if o.semaphore.foreground {
 		return plan.runInSlot(ctx, command, std)
 	}
 	return held.leave(plan, std)
@@ -107,12 +108,12 @@ func (o *runOptions) openSemaphore() (*semaphore, error) {
 	if !filepath.IsAbs(home) {
 		return nil, fmt.Errorf("cannot store semaphores in %s, which is not an absolute path: set HOME or PARALLEL_HOME", home)
 	}
-	name := "id-" + url.PathEscape(o.semName)
+	name := "id-" + url.PathEscape(o.semaphore.semName)
 	if !o.given("semaphore-name") {
 		name = "session-" + strconv.Itoa(loginSession())
 	}
 	if len(name) > maxSemaphoreName {
-		return nil, fmt.Errorf("the semaphore name is too long (%d characters)", len(o.semName))
+		return nil, fmt.Errorf("the semaphore name is too long (%d characters)", len(o.semaphore.semName))
 	}
 	return &semaphore{dir: filepath.Join(home, "semaphores", "filch-"+name)}, nil
 }
@@ -123,13 +124,13 @@ const maxSemaphoreName = 240
 // takeSlot waits for a slot, as long as --semaphore-timeout says.
 func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*slot, error) {
 	jobs := 1
-	if o.given("jobs") || o.given("max-procs") {
+	if o.setsJobs() {
 		var err error
 		if jobs, err = o.concurrency(cli.UsableCPUs(), std.err); err != nil {
 			return nil, err
 		}
 	}
-	text, gives := strings.CutPrefix(o.semTimeout, "-")
+	text, gives := strings.CutPrefix(o.semaphore.semTimeout, "-")
 	patience := time.Duration(0)
 	if text != "" {
 		var err error
@@ -157,25 +158,25 @@ func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*
 
 // runInSlot runs the command here, and returns its exit code.
 func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) error {
-	p.Local, p.maxArgs, p.jobs = true, 0, "1"
-	p.pipe = false // the command has our standard input in any case
-	p.openTTY = p.openTTY || render.IsTerminal(std.in)
-	if !p.given("halt") {
+	p.options.job.demands.Local, p.options.input.pack.maxArgs, p.options.jobs = true, 0, "1"
+	p.options.pipe.enabled = false // the command has our standard input in any case
+	p.options.terminal.openTTY = p.options.terminal.openTTY || render.IsTerminal(std.in)
+	if !p.options.given("halt") {
 		p.halt = parallel.HaltRule{Now: true, Why: parallel.OnFail, Count: 1}
 	}
-	if p.speaks().lenient && !p.quote && !strings.Contains(strings.Join(command, " "), "{") {
+	if p.options.speaks().lenient && !p.options.input.quote && !strings.Contains(strings.Join(command, " "), "{") {
 		command = append(command, "") // as -v and --joblog of GNU parallel show it
 	}
-	return p.start(ctx, p, command, []parallel.Source{{Values: []string{""}}}, std)
+	return p.start(ctx, command, []parallel.Source{{Values: []string{""}}}, std)
 }
 
-// chooseShell returns the shell of the commands.
-func (p *runPlan) chooseShell() (*shell, error) {
-	if p.heldShell == nil {
-		return chooseShell(p.dir)
+// Choose returns the shell of the commands.
+func (p *runPlan) chooseShell() (*shell.Shell, error) {
+	if p.options.semaphore.heldShell == nil {
+		return shell.Choose(p.dir)
 	}
-	sh := newShell(p.heldShell, os.Getenv)
-	sh.dir = p.dir
+	sh := shell.New(p.options.semaphore.heldShell, os.Getenv)
+	sh.Dir = p.dir
 	return sh, nil
 }
 
@@ -316,7 +317,7 @@ func (h *slot) free() {
 
 // leave starts this command line again in the background, with the slot, which it keeps.
 func (h *slot) leave(plan *runPlan, std streams) error {
-	sh, err := chooseShell(plan.dir)
+	sh, err := shell.Choose(plan.dir)
 	if err != nil {
 		return err
 	}
@@ -324,13 +325,13 @@ func (h *slot) leave(plan *runPlan, std streams) error {
 	if err != nil {
 		return err
 	}
-	shell := sh.argv
-	if shell == nil {
-		shell = []string{"sh"}
+	shellArgv := sh.Argv
+	if shellArgv == nil {
+		shellArgv = []string{"sh"}
 	}
 	c := exec.Command(program, os.Args[1:]...)
 	c.Args[0] = os.Args[0]
-	c.Env = append(os.Environ(), firstinit.HeldSlot+"="+strings.Join(shell, "\n"))
+	c.Env = append(os.Environ(), firstinit.HeldSlot+"="+strings.Join(shellArgv, "\n"))
 	if plan.before != "" {
 		c.Env = append(c.Env, definitionsName+"="+plan.before)
 	}

@@ -30,7 +30,7 @@ import (
 // A spread is what a run needs to have peers run commands, too: on what terms they may, what all commands have in common, and
 // the proof that a peer has the run's directory. The node of this machine deals with the peers (client.go).
 type spread struct {
-	*execution
+	run     *execution
 	cluster *localCluster
 	terms   core.Terms
 	header  []byte
@@ -51,19 +51,19 @@ type spread struct {
 // newSpread prepares a run over the cluster of the local node, or over one that the run joins by a node of its own. It is
 // nil when there is neither, or the command line needs this machine.
 func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread, error) {
-	o := &x.plan.spreadOptions
-	if o.Local {
+	o := &x.options.job
+	if o.demands.Local {
 		return nil, nil
 	}
-	home, away := x.plan.homebound(x.template), o.spreads(x.plan.given) || o.anywhere || o.joins()
+	home, away := x.plan.homebound(x.inputs.template), o.spreads(x.options.given) || o.anywhere || o.joins()
 	if home != "" && away {
 		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", home)
 	}
-	s := &spread{execution: x}
+	s := &spread{run: x}
 	var err error
 	s.cluster, err = s.enter(ctx, home)
 	if errors.Is(err, errNodeSilent) && !away {
-		if !x.plan.quiet {
+		if !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, and may compete for cores with the node's own tasks: %v\n", err)
 		}
 		return nil, nil
@@ -83,14 +83,14 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 		}
 	}
 	switch {
-	case s.cluster == nil && away && s.strangers != nil:
-		return nil, s.strangers
+	case s.cluster == nil && away && s.run.strangers != nil:
+		return nil, s.run.strangers
 	case s.cluster == nil && away:
 		return nil, errNoNode
 	case s.cluster == nil:
 		return nil, nil
 	case home != "":
-		if othersExecute(s.cluster.members) && !x.plan.quiet {
+		if othersExecute(s.cluster.members) && !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", home)
 		}
 		if most := s.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most { // else no command could start there
@@ -100,10 +100,10 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 	}
 	if !o.anywhere && s.cluster.node.Cluster != "" && othersExecute(s.cluster.members) {
 		notices := io.Writer(x.streams.err)
-		if x.plan.quiet {
+		if x.options.quiet {
 			notices = io.Discard
 		}
-		o.byDefault(s.directory(), notices)
+		o.files.byDefault(s.directory(), notices)
 	}
 	if s.terms, err = s.makeTerms(); err == nil {
 		err = s.makeHeader(runner)
@@ -126,7 +126,7 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 // enter finds the cluster that the run spreads over: that of this machine's node, else the one that the run is
 // told to join; nil is none. home is what needs this machine, if anything does.
 func (s *spread) enter(ctx context.Context, home string) (*localCluster, error) {
-	o := &s.plan.spreadOptions
+	o := &s.run.options.job
 	environment := node.EnvironmentSettings(os.LookupEnv)
 	var invited invitation
 	if home == "" && o.node.SocketPath() == "" {
@@ -140,20 +140,20 @@ func (s *spread) enter(ctx context.Context, home string) (*localCluster, error) 
 		return nil, err
 	}
 	if absent != nil && len(absent.Others) > 0 && home == "" {
-		s.strangers = absent
+		s.run.strangers = absent
 	}
 	if cluster != nil {
 		if err := invited.beside(cluster.node); err != nil {
 			return nil, err
 		}
 	}
-	if !s.plan.quiet {
-		invited.announce(s.streams.err, cluster)
+	if !s.run.options.quiet {
+		invited.announce(s.run.streams.err, cluster)
 	}
 	if cluster != nil || len(invited.strings) == 0 {
 		return cluster, nil
 	}
-	own, err := invited.joinAs(ctx, s.capacity(s.jobs).Cores.Ceil(), &environment)
+	own, err := invited.joinAs(ctx, s.run.capacity(s.run.jobs).Cores.Ceil(), &environment)
 	if err != nil {
 		return nil, err
 	}
@@ -177,10 +177,10 @@ func othersExecute(members []control.Member) bool {
 func (s *spread) beyond() int {
 	w := &s.terms.Where
 	self := core.PeerID(s.cluster.node.ID)
-	if !s.plan.given("jobs") && !s.plan.given("max-procs") || s.elsewhere(self) || w.MaxRunning > 0 {
+	if !s.run.plan.setsJobs || s.elsewhere(self) || w.MaxRunning > 0 {
 		return 0
 	}
-	return max(0, s.capacity(s.jobs).Cores.Ceil()-s.cluster.node.Workers)
+	return max(0, s.run.capacity(s.run.jobs).Cores.Ceil()-s.cluster.node.Workers)
 }
 
 // elsewhere tells whether commands are to run on others than this machine.
@@ -191,18 +191,18 @@ func (s *spread) elsewhere(self core.PeerID) bool {
 
 // makeTerms says on what terms commands may be had.
 func (s *spread) makeTerms() (core.Terms, error) {
-	o := &s.plan.spreadOptions
+	o := &s.run.options.job
 	t, err := o.among(s.cluster.node, s.cluster.members)
 	if err != nil {
 		return t, err
 	}
-	t.Name, t.Kind, t.Needs, t.Yield = "exec "+s.shownProgram(), task.KindProc, s.plan.needs, s.yields()
-	t.Keep, t.Retries, t.CrashLimit = o.cutOff == cutOffKeep, uint8(s.plan.retries-1), uint8(o.crashLimit)
-	t.Carries = o.carries()
+	t.Name, t.Kind, t.Needs, t.Yield = "exec "+s.run.shownProgram(), task.KindProc, s.run.plan.needs, s.run.yields()
+	t.Keep, t.Retries, t.CrashLimit = o.cutOff == cutOffKeep, uint8(s.run.options.job.retries-1), uint8(o.crashLimit)
+	t.Carries = o.files.carries()
 	if !o.anywhere {
 		s.requireProgram(&t)
 	}
-	if o.anywhere || o.carries() || t.Where.Local {
+	if o.anywhere || o.files.carries() || t.Where.Local {
 		return t, nil
 	}
 	if s.cluster.node.Cluster == "" { // a node on its own has no peers that need a proof
@@ -211,8 +211,8 @@ func (s *spread) makeTerms() (core.Terms, error) {
 	}
 	if s.proof, err = steal.NewProof(s.directory()); err != nil {
 		t.Where.Local = true
-		if !s.plan.quiet {
-			fmt.Fprintf(s.streams.err, "filch: commands run on this machine only, because filch cannot check whether other nodes share this directory: %v (use --carry to send them the files)\n", err)
+		if !s.run.options.quiet {
+			fmt.Fprintf(s.run.streams.err, "filch: commands run on this machine only, because filch cannot check whether other nodes share this directory: %v (use --carry to send them the files)\n", err)
 		}
 		return t, nil
 	}
@@ -222,29 +222,29 @@ func (s *spread) makeTerms() (core.Terms, error) {
 
 // requireProgram has commands go to nodes that can execute their program.
 func (s *spread) requireProgram(t *core.Terms) {
-	runs, why := fit.Program(s.directory(), strings.Join(s.given, " ")), ""
+	runs, why := fit.Program(s.directory(), strings.Join(s.run.words, " ")), ""
 	switch isWasm := slices.Contains(runs, task.WebAssembly); {
-	case isWasm && (s.template.Program() == "" || strings.Contains(s.template.Program(), "=")): // a shell assigns variables
+	case isWasm && (s.run.inputs.template.Program() == "" || strings.Contains(s.run.inputs.template.Program(), "=")): // a shell assigns variables
 		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
 	case isWasm && !s.cluster.node.WebAssembly:
 		t.Where.Local = true
 		why = "commands run on this machine only: its node runs an earlier release, which does not support WebAssembly: restart the node with this release"
-	case t.Carries && fit.WebAssemblyOutside(s.directory(), strings.Join(s.given, " ")):
+	case t.Carries && fit.WebAssemblyOutside(s.directory(), strings.Join(s.run.words, " ")):
 		why = "the WebAssembly program is outside this directory, so it is treated like a native program of this machine: to run it on all nodes, start filch in a directory that contains it"
 	case isWasm || t.Carries:
 		t.Where.Require = append(t.Where.Require, runs...)
 	}
-	if why != "" && !s.plan.quiet {
-		fmt.Fprintf(s.streams.err, "filch: %s\n", why)
+	if why != "" && !s.run.options.quiet {
+		fmt.Fprintf(s.run.streams.err, "filch: %s\n", why)
 	}
 }
 
 // program is what estimates are kept by: the first word of the command, even if a shell runs it.
 func (x *execution) program() string {
 	name := "sh"
-	if p := x.template.Program(); p != "" {
+	if p := x.inputs.template.Program(); p != "" {
 		name = p
-	} else if words := strings.Fields(strings.Join(x.given, " ")); len(words) > 0 {
+	} else if words := strings.Fields(strings.Join(x.words, " ")); len(words) > 0 {
 		name = words[0]
 	}
 	return task.Clip(filepath.Base(name), maxProgram)
@@ -252,7 +252,7 @@ func (x *execution) program() string {
 
 // shownProgram is what nodes know the program by.
 func (x *execution) shownProgram() string {
-	if x.plan.private {
+	if x.options.job.private {
 		return control.Private
 	}
 	return x.program()
@@ -263,47 +263,50 @@ const maxProgram = 128
 
 // directory is where commands run.
 func (s *spread) directory() string {
-	dir, err := filepath.Abs(s.plan.dir)
+	dir, err := filepath.Abs(s.run.plan.dir)
 	if err != nil {
-		return s.plan.dir
+		return s.run.plan.dir
 	}
 	return dir
 }
 
 // makeHeader encodes what all commands have in common.
 func (s *spread) makeHeader(runner *proc.Runner) (err error) {
-	h := &command.Header{Umask: ownUmask(), Cores: s.plan.needs.Cores.Ceil(), Memory: s.plan.needs.MostMemory(), Job: s.plan.jobName, Nice: ownNice(), By: command.Submitter(), Grow: s.plan.grow}
-	declared, missing := s.plan.declared()
-	if len(missing) > 0 && !s.plan.quiet {
-		fmt.Fprintf(s.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
+	h := &command.Header{
+		Umask: ownUmask(), Cores: s.run.plan.needs.Cores.Ceil(), Memory: s.run.plan.needs.MostMemory(),
+		Job: s.run.options.jobName, Nice: ownNice(), By: command.Submitter(), Grow: s.run.plan.grow,
+	}
+	declared, missing := s.run.options.job.declared()
+	if len(missing) > 0 && !s.run.options.quiet {
+		fmt.Fprintf(s.run.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
 	}
 	switch {
-	case s.plan.carries():
-		if s.carried, err = newCarried(s.directory(), s.plan.travel(s.plan.literal)); err != nil {
+	case s.run.options.job.files.carries():
+		if s.carried, err = newCarried(s.directory(), s.run.options.job.files.travel(s.run.options.literal)); err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
 		s.carried.folder.WhenInUse(func(c *carry.ConflictError) { s.noteConflict(c.Error(), 0) })
-		s.carried.folder.Give(s.carried.ctx, s.plan.stdin)
-		if render.IsTerminal(s.streams.err) {
-			p := deliveries{notify: func(line string) { s.notice("%s", line) }}
+		s.carried.folder.Give(s.carried.ctx, s.run.options.stdin)
+		if render.IsTerminal(s.run.streams.err) {
+			p := deliveries{notify: func(line string) { s.run.notice("%s", line) }}
 			s.carried.folder.WhenSent(func(node string, bytes int, from time.Time) { p.sent(node, bytes, from, time.Now()) })
 		}
 		var env []string
 		if !slices.Contains(s.terms.Where.Require, task.WebAssembly) { // such a program needs nothing of this machine but its files
-			env, err = s.carried.see(cmp.Or(s.plan.caller, os.Getpid()), s.given, s.plan.show, append(os.Environ(), declared...))
+			env, err = s.carried.see(cmp.Or(s.run.options.job.files.caller, os.Getpid()), s.run.words, s.run.options.job.files.show, append(os.Environ(), declared...))
 		}
 		if err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
 		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(os.Environ()), declared...), &command.Carry{
-			Folder: s.carried.name, Key: s.carried.key, Root: s.carried.folder.Root(), Dir: s.carried.folder.Dir(), Env: env, Input: s.plan.stdin != nil, Short: s.plan.stdin.IsShort(),
-			Checks: true,
+			Folder: s.carried.name, Key: s.carried.key, Root: s.carried.folder.Root(), Dir: s.carried.folder.Dir(),
+			Env: env, Input: s.run.options.stdin != nil, Short: s.run.options.stdin.IsShort(), Checks: true,
 		}
-		if s.shown != nil {
-			s.carried.folder.Show(s.shown.show)
-			h.Carry.Shows, h.Carry.Joined = s.shown.from, s.shown.joined
+		if s.run.shown != nil {
+			s.carried.folder.Show(s.run.shown.show)
+			h.Carry.Shows, h.Carry.Joined = s.run.shown.from, s.run.shown.joined
 		}
-	case s.plan.anywhere:
+	case s.run.options.job.anywhere:
 		h.Anywhere, h.Env = true, declared
 	default:
 		h.Dir = s.directory()
@@ -315,7 +318,7 @@ func (s *spread) makeHeader(runner *proc.Runner) (err error) {
 		h.Env = append(h.Env, "PWD="+h.Dir)
 	}
 	if h.Anywhere {
-		s.execution.run = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
+		s.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
 	}
 	s.header, err = h.Append(nil)
 	return err
@@ -349,7 +352,7 @@ func (s *spread) follow(c *client) (end func()) {
 		s.settled()
 		if s.here {
 			for _, line := range s.carried.stayed() {
-				s.notice("%s", line)
+				s.run.notice("%s", line)
 			}
 		}
 	}
@@ -365,11 +368,11 @@ func (s *spread) settled() {
 
 // failUnmade commits a row that an expression leaves out, and one that cannot be made a command, so that no peer has to hear why.
 func (x *execution) failUnmade(row parallel.Row) (failed bool, err error) {
-	f := finished{row: row, attempts: 1, skipped: x.template.Skips(row)}
+	f := finished{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
 	if x.spread == nil && !f.skipped {
 		return false, nil // it fails when it is to start
 	}
-	f.line = x.template.Line(row)
+	f.line = x.inputs.template.Line(row)
 	if _, why := x.command(row, f.line); f.skipped {
 		f.result = unmade(nil)
 	} else if why != nil {

@@ -41,7 +41,7 @@ func TestHowFarCommandsMayGo(t *testing.T) {
 // labels.
 func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
 	var o spreadOptions
-	o.Avoid = []string{"battery=yes"}
+	o.demands.Avoid = []string{"battery=yes"}
 	battery := map[string]string{"battery": "yes"}
 	members := []control.Member{{ID: "id-a", Labels: battery}, {ID: "id-b"}, {ID: "id-c", Labels: battery}}
 	got, err := o.among(control.Node{}, members)
@@ -53,8 +53,8 @@ func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
 // TestALongProgramNameReachesTheNode: what estimates are kept by fits into the terms of a job, however long the user's command is.
 func TestALongProgramNameReachesTheNode(t *testing.T) {
 	for _, name := range []string{strings.Repeat("a", 10_000), strings.Repeat("é", 10_000) + " b"} {
-		x := &execution{intake: &intake{template: new(parallel.Template)}, plan: new(runPlan), given: []string{name}}
-		terms := (&client{execution: x}).terms()
+		x := &execution{inputs: &intake{template: new(parallel.Template)}, options: new(runOptions), plan: new(runPlan), words: []string{name}}
+		terms := (&client{run: x}).terms()
 		if _, err := wire.AppendTerms(nil, &terms); err != nil || !utf8.ValidString(terms.Name) {
 			t.Errorf("a program of %d bytes: %q, %v", len(name), terms.Name, err)
 		}

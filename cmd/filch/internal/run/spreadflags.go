@@ -19,7 +19,6 @@ import (
 // spreadOptions are the flags of run that say how far commands may go, and what happens if a line breaks.
 type spreadOptions struct {
 	jobOptions
-	literal    bool // the command has no replacement strings: filch exec
 	maxLevel   string
 	cutOff     string
 	crashLimit int
@@ -37,8 +36,8 @@ func (o *spreadOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	o.jobOptions.register(f, "with --detach, ")
 	o.cores = "" // without the flag a command does not say how many it uses
-	o.registerTransfer(f)
-	f.BoolVar(&o.Local, "local", false, "run all commands on this machine, without contacting any node")
+	o.files.registerTransfer(f)
+	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine, without contacting any node")
 	f.StringArrayVar(&o.env, "env", nil,
 		"set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value from your "+
 			"environment, which commands do not inherit under --anywhere; may be repeated")
@@ -63,19 +62,19 @@ func (o *spreadOptions) register(c *cobra.Command) {
 // check refuses what cannot be meant.
 func (o *spreadOptions) check(given func(string) bool) error {
 	switch {
-	case o.MaxRunning < 0 || o.MaxRunning == 0 && given("max-running"):
-		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.MaxRunning)
+	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && given("max-running"):
+		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.demands.MaxRunning)
 	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && given("crash-limit"):
 		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
 	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
 		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
 	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOff):
 		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOff)
-	case o.carries() && o.anywhere:
+	case o.files.carries() && o.anywhere:
 		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
 	case o.joins() && (given("socket") || given("data-dir")):
 		return errors.New("--join cannot be used with --socket or --data-dir: those flags select a running node, and --join starts a temporary one")
-	case o.Local && (o.spreads(given) || o.joins() || o.anywhere || o.carries() || given("socket") ||
+	case o.demands.Local && (o.spreads(given) || o.joins() || o.anywhere || o.files.carries() || given("socket") ||
 		given("data-dir")):
 		return errors.New("--local keeps commands on this machine, so it cannot be used with flags that select a node or send commands to other nodes")
 	}
@@ -90,7 +89,7 @@ func (o *spreadOptions) check(given func(string) bool) error {
 // apply sets the variables of --env for commands that have this process's environment.
 func (o *spreadOptions) apply() error {
 	for _, kv := range o.env {
-		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.carries() {
+		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.files.carries() {
 			if err := os.Setenv(name, value); err != nil {
 				return fmt.Errorf("--env: %w", err)
 			}
@@ -101,7 +100,7 @@ func (o *spreadOptions) apply() error {
 
 // spreads tells whether flags make sense only with a node.
 func (o *spreadOptions) spreads(given func(string) bool) bool {
-	return len(o.Require)+len(o.On)+len(o.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
+	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
 }
 
 // among returns what the flags ask for as terms, with the nodes that they name, as a node sees its cluster.
@@ -140,19 +139,20 @@ func (o *spreadOptions) among(node control.Node, members []control.Member) (t co
 // homebound says what of the command line needs this machine, as the flag that says so; "" is
 // nothing.
 func (p *runPlan) homebound(t *parallel.Template) string {
-	flag, pipes := p.pipes()
+	o := p.options
+	flag, pipes := o.pipe.pipes()
 	switch {
 	case pipes:
 		return flag
-	case p.lineBuffer:
+	case o.print.lineBuffer:
 		return "--line-buffer"
-	case p.tty || p.openTTY:
+	case o.terminal.tty || o.terminal.openTTY:
 		return "--tty"
-	case p.interactive:
+	case o.terminal.interactive:
 		return "--interactive"
-	case len(p.templates) > 0:
+	case len(o.print.templates) > 0:
 		return "--template"
-	case p.ungroup:
+	case o.print.ungroup:
 		return "--ungroup"
 	case p.delay > 0:
 		return "--delay"
@@ -160,15 +160,15 @@ func (p *runPlan) homebound(t *parallel.Template) string {
 		return "--term-seq"
 	case t.UsesSlot():
 		return "{%}"
-	case p.slotVariable != "":
+	case o.slotVariable != "":
 		return "--process-slot-var"
-	case p.workdir != "" && p.dir == "":
+	case o.job.workdir != "" && p.dir == "":
 		return "--workdir with replacement strings"
-	case p.throttleOptions.flag() != "":
-		return p.throttleOptions.flag()
-	case p.retries == 0:
+	case o.throttle.FirstFlag() != "":
+		return o.throttle.FirstFlag()
+	case o.job.retries == 0:
 		return "--retries 0"
-	case p.retries > math.MaxUint8:
+	case o.job.retries > math.MaxUint8:
 		return fmt.Sprintf("--retries above %d", math.MaxUint8)
 	}
 	return ""

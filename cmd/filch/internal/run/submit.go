@@ -15,6 +15,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/node"
 	"github.com/filchsched/filch/node/carry"
@@ -45,7 +46,7 @@ separate job. Other flags on the command line apply to all groups.`
 // submitOptions are the flags of submit.
 type submitOptions struct {
 	jobOptions
-	inputOptions
+	input  inputOptions
 	file   string // a job file
 	copies int
 	keep   bool
@@ -81,7 +82,7 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
 	f.SortFlags = false
-	f.StringVar(&o.Title, "name", "", "give the job a `NAME`, which you can use in place of its ID")
+	f.StringVar(&o.demands.Title, "name", "", "give the job a `NAME`, which you can use in place of its ID")
 	f.StringVar(&o.file, "file", "",
 		"submit the groups of tasks in the TOML job file `FILE`, or in standard input if FILE is -")
 	f.IntVar(&o.copies, "copies", 0,
@@ -94,12 +95,12 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f.StringArrayVar(&o.env, "env", nil,
 		"with --anywhere, set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value "+
 			"from your environment; may be repeated")
-	f.BoolVar(&o.Local, "local", false, "run all commands on this machine's node")
+	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine's node")
 	f.BoolVar(&o.keep, "keep", false,
 		"let running commands finish even if their node loses contact with the node that stores the job; such "+
 			"commands may run twice")
-	o.inputOptions.register(f)
-	for _, name := range o.rare() {
+	o.input.register(f)
+	for _, name := range o.input.rare() {
 		f.Lookup(name).Hidden = true
 	}
 	o.flags = f
@@ -125,7 +126,7 @@ func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Read
 	if err != nil {
 		return err
 	}
-	words, sources := o.split(args)
+	words, sources := o.input.split(args)
 	if err := o.setCommands(&s, words, sources, stdin, notices); err != nil {
 		return err
 	}
@@ -140,8 +141,8 @@ func (o *submitOptions) travels(ctx context.Context, s *control.Submission, noti
 	if err := o.findCounter(ctx, s); err != nil {
 		return err
 	}
-	if s.Dir != "" && o.home == "" && o.copies == 0 && !o.Local {
-		s.Carry = o.byDefault(s.Dir, notices)
+	if s.Dir != "" && o.home == "" && o.copies == 0 && !o.demands.Local {
+		s.Carry = o.files.byDefault(s.Dir, notices)
 	}
 	s.Send, s.Fetch = o.choice.Send, o.choice.Fetch
 	return nil
@@ -166,7 +167,7 @@ func (o *submitOptions) findCounter(ctx context.Context, s *control.Submission) 
 	switch {
 	case err != nil || m.Self:
 		return err
-	case o.carries():
+	case o.files.carries():
 		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource and must be the job's home node: to use --carry, "+
 			"submit the job on that node's machine", need, cmp.Or(m.Name, m.ID))
 	}
@@ -243,14 +244,14 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 		return s, fmt.Errorf("--retries: %d is not between 1 and 256", o.retries)
 	case o.copies < 0:
 		return s, fmt.Errorf("--copies: %d must not be negative", o.copies)
-	case o.carries() && o.anywhere:
+	case o.files.carries() && o.anywhere:
 		return s, errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
-	case o.carries() && o.copies > 0 && o.home == "":
+	case o.files.carries() && o.copies > 0 && o.home == "":
 		return s, errors.New("--carry with --copies requires --home: choose another node to store the job's files")
 	case len(o.env) > 0 && !o.anywhere:
 		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
 	}
-	s = control.Submission{Anywhere: o.anywhere, Keep: o.keep, Copies: o.copies, Carry: o.carries(), Show: o.show, Private: o.private,
+	s = control.Submission{Anywhere: o.anywhere, Keep: o.keep, Copies: o.copies, Carry: o.files.carries(), Show: o.files.show, Private: o.private,
 		AutoMemory: o.mem == autoMemory}
 	if s.Demands, _, err = o.asked(); err != nil {
 		return s, err
@@ -287,36 +288,36 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 // setCommands sets the tasks of a job: the command as it stands, or one command for each input. Hints go to said.
 func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) error {
 	one := len(sources) == 0 && !o.each
-	files := o.travel(one)
+	files := o.files.travel(one)
 	o.choice = files.choice
 	if one && len(words) == 0 {
 		return errors.New("submit: give a command (see filch submit --help)")
 	}
-	if one && (o.quote || !(&shell{dir: o.workdir}).isLine(words)) {
+	if one && (o.input.quote || !shell.IsLine(o.workdir, words)) {
 		s.Commands = []control.Command{{Argv: words}} // without any shell
 		return nil
 	}
-	sh, err := chooseShell(o.workdir)
+	sh, err := shell.Choose(o.workdir)
 	switch {
 	case err != nil:
 		return fmt.Errorf("submit: %w", err)
 	case one:
-		s.Commands = []control.Command{sh.submitted(nil, words[0])}
+		s.Commands = []control.Command{sh.SubmittedCommand(nil, words[0])}
 		return nil
-	case o.maxArgs < 1 && !o.each:
-		return fmt.Errorf("--max-args: %d must be at least 1", o.maxArgs)
+	case o.input.pack.maxArgs < 1 && !o.each:
+		return fmt.Errorf("--max-args: %d must be at least 1", o.input.pack.maxArgs)
 	}
-	if !o.quote {
-		hintAtSplit(said, words)
+	if !o.input.quote {
+		shell.WarnOfSplitting(said, words)
 	}
-	in, err := o.open(words, sources, way{stdin: stdin, dialect: filchRun, syntax: sh.syntax, jobs: 1})
+	in, err := o.input.open(words, sources, way{stdin: stdin, dialect: filchRun, syntax: sh.Syntax, jobs: 1})
 	if err != nil {
 		return err
 	}
 	if in.template.UsesSlot() {
 		return errors.Join(errors.New("{%} (the slot number) cannot be used in a submitted job, because only a foreground \"filch run\" has job slots: remove it from the command"), in.rows.Close())
 	}
-	if err := in.complete(&o.inputOptions); err != nil {
+	if err := in.complete(&o.input); err != nil {
 		return err
 	}
 	defer in.rows.Close()
@@ -338,25 +339,8 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 			return err
 		}
 		line := t.Line(row)
-		all.Add(sh.submitted(wordsOf(t, row, line), line), t.AppendValues(values, row))
+		all.Add(sh.SubmittedCommand(shell.WordsOf(t, row, line), line), t.AppendValues(values, row))
 	}
-}
-
-// submitted is what does what the shell does with line, wherever it runs. The line that goes along is for people, and for
-// nodes that have other ideas of the words; so it is one for sh.
-func (s *shell) submitted(words []string, line string) control.Command {
-	argv, script := s.travelling(words, line)
-	if script == "" {
-		var quoted []byte
-		for i, w := range argv {
-			if i > 0 {
-				quoted = append(quoted, ' ')
-			}
-			quoted = parallel.AppendQuoted(quoted, w)
-		}
-		script = string(quoted)
-	}
-	return control.Command{Argv: argv, Line: script}
 }
 
 // Where a submitted job shows what a run prints or writes down.
@@ -394,18 +378,18 @@ func (o *runOptions) detach(ctx context.Context, args []string, std streams) err
 			return fmt.Errorf("--%s cannot be used with --detach: %s", f.flag, f.instead)
 		}
 	}
-	s := submitOptions{jobOptions: o.jobOptions, inputOptions: o.inputOptions, each: true, keep: o.cutOff == cutOffKeep}
+	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, each: true, keep: o.job.cutOff == cutOffKeep}
 	if s.cores == "" {
 		s.cores = "1"
 	}
 	if o.given("job") {
-		s.Title = o.jobName
+		s.demands.Title = o.jobName
 	}
 	notices := io.Writer(std.err)
 	if o.quiet {
 		notices = io.Discard
 	} else {
-		_, sources := o.split(args)
+		_, sources := o.input.split(args)
 		hintIfTerminal(sources, std)
 	}
 	return s.submit(ctx, args, std.in, std.out, notices)

@@ -48,7 +48,7 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 		{"/bin/sh", "sh|-c|exit 1|:::|1", true, []control.Command{{Argv: []string{"sh", "-c", "exit 1", "1"}, Line: "sh -c 'exit 1' 1"}}, false},
 	} {
 		t.Setenv("PARALLEL_SHELL", c.shell)
-		o := submitOptions{inputOptions: inputOptions{quote: c.quote, maxArgs: 1}, jobOptions: jobOptions{workdir: dir}}
+		o := submitOptions{input: inputOptions{quote: c.quote, pack: packOptions{maxArgs: 1}}, jobOptions: jobOptions{workdir: dir}}
 		var said strings.Builder
 		got, err := submittedCommands(&o, strings.Split(c.args, "|"), &said)
 		if err != nil || !reflect.DeepEqual(got, c.want) || (said.Len() > 0) != c.hint {
@@ -60,7 +60,7 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 // submittedCommands returns the commands that submit would send for the arguments.
 func submittedCommands(o *submitOptions, args []string, said io.Writer) ([]control.Command, error) {
 	var s control.Submission
-	words, sources := o.split(args)
+	words, sources := o.input.split(args)
 	err := o.setCommands(&s, words, sources, strings.NewReader(""), said)
 	return s.Commands, err
 }
@@ -76,7 +76,7 @@ func TestManyInputsShareAFewTemplates(t *testing.T) {
 		}
 		t.Setenv("PARALLEL_SHELL", shell)
 		for _, quote := range []bool{false, true} {
-			o := submitOptions{inputOptions: inputOptions{quote: quote, maxArgs: 1}}
+			o := submitOptions{input: inputOptions{quote: quote, pack: packOptions{maxArgs: 1}}}
 			templates, err := submittedCommands(&o, append([]string{"convert", "{}", "{/.}.jpg", ">", "{#}.log", ":::"}, values...), io.Discard)
 			if err != nil || len(templates) > 10 {
 				t.Errorf("%s, -q %t: %d templates for %d inputs, %v", shell, quote, len(templates), len(values), err)
@@ -101,7 +101,7 @@ func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
 func TestSubmitNamesAMissingShell(t *testing.T) {
 	t.Setenv("PARALLEL_SHELL", "/proc/not/there")
 	for _, args := range [][]string{{"a; b"}, {"echo", ":::", "1"}} {
-		o := submitOptions{inputOptions: inputOptions{maxArgs: 1}}
+		o := submitOptions{input: inputOptions{pack: packOptions{maxArgs: 1}}}
 		if _, err := submittedCommands(&o, args, io.Discard); err == nil || !strings.HasPrefix(err.Error(), "submit: PARALLEL_SHELL=/proc/not/there: ") {
 			t.Errorf("%q: %v", args, err)
 		}
@@ -148,8 +148,12 @@ func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 			value = "=x"
 		}
 		more := map[string]string{"resume": "--joblog=x"}[f.flag]
-		if _, errs, code := finish(t, filch(t, strings.Fields("run --detach "+more+" "+given+value+" echo ::: a")...)); code != 255 || !strings.Contains(errs, " cannot be used with --detach: ") {
-			t.Errorf("%s: exit %d: %s", given, code, errs)
+		c := NewRunCmd()
+		c.SilenceUsage, c.SilenceErrors = true, true
+		c.SetArgs(strings.Fields("--detach " + more + " " + given + value + " echo ::: a"))
+		var errs strings.Builder
+		if code := cli.Report(c.Execute(), &errs); code != 255 || !strings.Contains(errs.String(), " cannot be used with --detach: ") {
+			t.Errorf("%s: exit %d: %s", given, code, &errs)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), a, f.Groups[k].ID, b)
 			}
 		}
-		s.Title = strings.Trim(of.Title+"/"+f.Groups[i].ID, "/")
+		s.Title = strings.Trim(of.demands.Title+"/"+f.Groups[i].ID, "/")
 		all = append(all, s)
 	}
 	return o.leave(ctx, all, out, notices)
@@ -149,8 +149,8 @@ func (o *submitOptions) ofGroup(f *jobfile.File, i int) (*submitOptions, error) 
 	if err == nil {
 		err = c.ValidateFlagGroups()
 	}
-	if of.Title == "" {
-		of.Title = f.Name
+	if of.demands.Title == "" {
+		of.demands.Title = f.Name
 	}
 	return of, err
 }
@@ -160,7 +160,7 @@ func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Re
 	if s, err = o.submission(); err != nil {
 		return s, err
 	}
-	o.quote = g.Words
+	o.input.quote = g.Words
 	switch {
 	case g.Array != nil:
 		err = o.setArray(&s, g.Run, *g.Array, notices)
@@ -182,7 +182,7 @@ func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Re
 // {#}, it sets a command for each number.
 func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
 	numbers := []string{"7310482659", "8642097531"} // that no command has by chance
-	files := o.travel(false)
+	files := o.files.travel(false)
 	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.send)+len(files.fetch) == 0 {
 		if err := o.setCommands(s, words, []parallel.Source{{Values: numbers}}, nil, notices); err != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/internal/shell"
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
@@ -33,7 +34,7 @@ type finished struct {
 	result   proc.Result
 	attempts int
 	leash    *proc.Leash // that its command runs on; nil: none
-	used     *proc.Used  // what its command uses; nil: nobody asks
+	used     *proc.Used  // what its command uses; nil: it is not measured
 	late     bool        // its time was up
 	skipped  bool        // an expression has left it out, so it did not run
 	counted  bool        // --halt has counted it
@@ -65,7 +66,7 @@ func (f *finished) discard() {
 
 // pass says that a row will print nothing, so that others do not wait for it.
 func (x *execution) pass(row parallel.Row) {
-	if x.plan.keepOrder {
+	if x.options.print.keepOrder {
 		x.output.Put(parallel.Output{Seq: row.Seq}) // the one that broke the output has said so
 		x.log.pass(row.Seq)
 	}
@@ -94,28 +95,28 @@ func (x *execution) timed(ctx context.Context, f *finished, perform func(context
 }
 
 // commit tells the world about a task: its results, the log, its output, and
-// whoever decides whether the run goes on.
+// the halter, which decides whether the run goes on.
 func (x *execution) commit(f finished) error {
 	x.shown.settle(&f)
 	failed := f.result.State != task.Done
 	if failed {
 		x.failed.Add(1)
 	}
-	if failed && f.link != nil && !x.plan.private {
+	if failed && f.link != nil && !x.options.job.private {
 		f.link.Failed(f.row.Seq-1, f.line)
 	}
 	x.peaks.Add(x.program(), f.result.Usage.MaxMemory)
-	o := parallel.Output{Seq: f.row.Seq, Note: complaint(f.result.Err), Tag: x.tagOf(f.row), Color: x.plan.colorOf(f.row.Seq, failed)}
+	o := parallel.Output{Seq: f.row.Seq, Note: complaint(f.result.Err), Tag: x.inputs.tagOf(f.row), Color: x.options.print.colorOf(f.row.Seq, failed)}
 	o.Stdout, o.Stderr = f.streams()
 	entry := f.entry()
 	if f.skipped {
 		f.discard()
 		o.Stdout, o.Stderr = nil, nil
 	}
-	if x.plan.showCommand > 0 && o.Stdout != nil && x.plan.output != cli.OutputJSON && !x.plan.lineBuffer && !x.plan.ungroup {
+	if x.options.print.showCommand > 0 && o.Stdout != nil && x.options.print.output != cli.OutputJSON && !x.options.print.lineBuffer && !x.options.print.ungroup {
 		o.Stdout = parallel.Headed{Head: f.line + "\n", Stream: o.Stdout}
 	}
-	if x.plan.files && o.Stdout != nil && x.saved == nil {
+	if x.options.print.files && o.Stdout != nil && x.inputs.saved == nil {
 		name, err := toFile(o.Stdout)
 		if err != nil {
 			return err
@@ -123,21 +124,21 @@ func (x *execution) commit(f finished) error {
 		o.Stdout.Close()
 		o.Stdout = outputStream{inlineBlob(name + "\n")}
 	}
-	if x.saved != nil && !f.skipped {
-		record, err := x.saved.save(f.row, entry, o.Tag, o.Stdout, o.Stderr)
+	if x.inputs.saved != nil && !f.skipped {
+		record, err := x.inputs.saved.save(f.row, entry, o.Tag, o.Stdout, o.Stderr)
 		f.discard()
 		o.Stdout, o.Stderr = nil, nil
 		if err != nil {
 			return err
 		}
-		if x.plan.files && x.saved.Table == "" {
-			record = x.saved.nameOf(f.row) + "\n"
+		if x.options.print.files && x.inputs.saved.Table == "" {
+			record = x.inputs.saved.nameOf(f.row) + "\n"
 		}
 		if record != "" {
 			o.Stdout, o.Color = outputStream{inlineBlob(record)}, ""
 		}
 	}
-	if x.plan.output == cli.OutputJSON {
+	if x.options.print.output == cli.OutputJSON {
 		record, err := f.record()
 		if err != nil {
 			return err
@@ -149,19 +150,19 @@ func (x *execution) commit(f finished) error {
 		return err
 	}
 	if x.plan.parset != nil && !f.skipped {
-		if err := x.plan.parset.output(f.row, &o, x.tags); err != nil {
+		if err := x.plan.parset.output(f.row, &o, x.inputs.tags); err != nil {
 			return err
 		}
 	}
 	if err := x.output.Put(o); err != nil {
 		return err
 	}
-	if f.halts || !f.counted && x.halts(f.exit(x.plan.speaks().lateExit)) {
+	if f.halts || !f.counted && x.halts(f.exit(x.options.speaks().lateExit)) {
 		if f.beforeHalt != nil {
 			f.beforeHalt()
 		}
 		x.halt()
-		if x.plan.halt.Now && !x.plan.asksSemaphore() { // there it stands for the exit code
+		if x.plan.halt.Now && !x.options.asksSemaphore() { // there it stands for the exit code
 			f.result.EndRest()
 		}
 	}
@@ -184,7 +185,7 @@ func (c *client) commitHere(u *underway, f finished, end core.Finished) error {
 			report(steal.End{Finished: end})
 		}
 	}
-	return c.commit(f)
+	return c.run.commit(f)
 }
 
 // exit is the exit code of a command, 128+n after a signal, and late if its time was up.
@@ -253,7 +254,7 @@ func (x *execution) wishedSlot(seq uint64) int {
 
 // announce prints the command of a row on standard error, with --verbose.
 func (x *execution) announce(line string) {
-	if x.plan.verbose {
+	if x.options.print.verbose {
 		fmt.Fprintln(x.errors, line)
 	}
 }
@@ -265,19 +266,19 @@ func (x *execution) command(row parallel.Row, line string) (proc.Command, error)
 			return proc.Command{}, fmt.Errorf("task %d: the input contains a NUL byte, which cannot be passed to a command: use -0 if NUL separates the inputs", row.Seq)
 		}
 	}
-	c := x.shell.command(wordsOf(x.template, row, line), line)
+	c := x.shell.Command(shell.WordsOf(x.inputs.template, row, line), line)
 	if x.plan.before != "" {
-		c = x.shell.command(nil, x.shell.after(x.plan.before, line))
+		c = x.shell.Command(nil, x.shell.WithDefinitions(x.plan.before, line))
 	}
 	c.Also = x.variables(&row)
 	var err error
 	if c.Dir, err = x.directoryOf(row); err != nil {
 		return c, err
 	}
-	if err := x.writeCopies(row); err != nil {
+	if err := x.inputs.writeCopies(row); err != nil {
 		return c, err
 	}
-	c.Task, c.Job = task.ID(row.Seq), x.plan.jobName
+	c.Task, c.Job = task.ID(row.Seq), x.options.jobName
 	c.Give(&x.plan.needs, x.supplies())
 	c.Grow = x.plan.grow
 	return c, nil
@@ -285,24 +286,24 @@ func (x *execution) command(row parallel.Row, line string) (proc.Command, error)
 
 // variables are those that tell a command about its row: with the rules of GNU parallel, if the command names them, or with --process-slot-var.
 func (x *execution) variables(row *parallel.Row) (env []string) {
-	if x.plan.speaks().variables || x.template.UsesVariables() {
+	if x.options.speaks().variables || x.inputs.template.UsesVariables() {
 		env = []string{
 			"PARALLEL_SEQ=" + strconv.FormatUint(row.Seq, 10), "PARALLEL_JOBSLOT=" + strconv.Itoa(max(1, row.Slot)), // a peer's command has no slot of its own
 			"PARALLEL_PID=" + strconv.Itoa(os.Getpid()), "PARALLEL_SSHLOGIN=:", "PARALLEL_SSHHOST=:",
 		}
 	}
-	if x.plan.slotVariable != "" {
-		env = append(env, x.plan.slotVariable+"="+strconv.Itoa(row.Slot-1))
+	if x.options.slotVariable != "" {
+		env = append(env, x.options.slotVariable+"="+strconv.Itoa(row.Slot-1))
 	}
 	return env
 }
 
 // directoryOf is where the command of a row runs; "" is here.
 func (x *execution) directoryOf(row parallel.Row) (string, error) {
-	if x.dir == nil {
+	if x.inputs.dir == nil {
 		return x.plan.dir, nil
 	}
-	dir := x.dir.Line(row)
+	dir := x.inputs.dir.Line(row)
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return "", fmt.Errorf("--workdir: %w", err)
 	}
@@ -323,49 +324,49 @@ func (x *execution) perform(ctx context.Context, c proc.Command, f *finished) pr
 		defer in.Close()
 		c.Stdin, c.Foreground = in, render.IsTerminal(in) // else the terminal stops it when it reads
 	}
-	defer x.plan.giveTerminal(&c).Close()
+	defer x.options.terminal.giveTerminal(&c).Close()
 	c.Leash, c.Used = f.leash, f.used
-	if x.suspender != nil {
-		leash, end := x.suspender.begin()
+	if x.gates.suspender != nil {
+		leash, end := x.gates.suspender.Begin()
 		defer end()
 		c.Leash = leash
 	}
 	head := ""
-	if x.plan.showCommand > 0 {
+	if x.options.print.showCommand > 0 {
 		head = f.line + "\n"
 	}
 	switch {
-	case x.plan.ungroup:
+	case x.options.print.ungroup:
 		if head != "" { // a device may refuse to take nothing, too
 			if _, err := io.WriteString(x.streams.out, head); err != nil {
-				x.Stop(asWriteError(err))
+				x.stopper.Stop(asWriteError(err))
 			}
 		}
 		c.Stdout, c.Stderr = x.streams.out, x.streams.err
-	case x.plan.lineBuffer:
+	case x.options.print.lineBuffer:
 		var finish func() error
-		c.Stdout, c.Stderr, finish = x.output.Live(f.row.Seq, x.tagOf(f.row))
+		c.Stdout, c.Stderr, finish = x.output.Live(f.row.Seq, x.inputs.tagOf(f.row))
 		if x.latest != nil {
 			finish = x.showLatest(&c, f.row, finish)
 		}
 		io.WriteString(c.Stdout, head) // an error comes again at the end
-		result := x.run(ctx, c)
+		result := x.runCommand(ctx, c)
 		if err := finish(); err != nil {
-			x.Stop(err)
+			x.stopper.Stop(err)
 		}
 		return result
 	}
 	defer x.shown.follow(&c)()
-	return x.run(ctx, c)
+	return x.runCommand(ctx, c)
 }
 
 // showLatest has c print on its line of the terminal, and on standard error only if that goes elsewhere. It returns what to call at the end of c, which is finish and more.
 func (x *execution) showLatest(c *proc.Command, row parallel.Row, finish func() error) func() error {
 	tag := ""
-	if x.tags {
-		tag = x.tagOf(row) + "\t"
+	if x.inputs.tags {
+		tag = x.inputs.tagOf(row) + "\t"
 	}
-	line, end := x.latest.Command(x.plan.colorOf(row.Seq, false), tag)
+	line, end := x.latest.Command(x.options.print.colorOf(row.Seq, false), tag)
 	c.Stdout = line
 	if render.IsTerminal(x.streams.err) {
 		c.Stderr = line

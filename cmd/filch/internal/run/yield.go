@@ -12,9 +12,9 @@ import (
 // standard input be read again, so such commands do not start anew; those that --memsuspend stops have a leash of its own.
 func (x *execution) yields() task.Yield {
 	switch {
-	case x.suspender != nil:
+	case x.gates.suspender != nil:
 		return task.YieldBeside
-	case x.plan.ungroup || x.plan.lineBuffer || x.plan.stdin != nil:
+	case x.options.print.ungroup || x.options.print.lineBuffer || x.options.stdin != nil:
 		return min(x.plan.asks.Yield, task.YieldFreeze)
 	}
 	return x.plan.asks.Yield
@@ -22,7 +22,7 @@ func (x *execution) yields() task.Yield {
 
 // newLeash returns the leash of a command that is about to start; nil: nothing may happen to it.
 func (c *client) newLeash() *proc.Leash {
-	if c.yields() == task.YieldBeside {
+	if c.run.yields() == task.YieldBeside {
 		return nil
 	}
 	return proc.NewLeash(proc.Forever)
@@ -31,15 +31,15 @@ func (c *client) newLeash() *proc.Leash {
 // Order implements home.Owner. A run that starts nothing more has cancelled its jobs, and its commands come to their end all the same; when
 // the run or its home ends, no command is stopped any more.
 func (p *post) Order(index uint64, o steal.Order) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	u := p.open[index]
+	p.client.mu.Lock()
+	defer p.client.mu.Unlock()
+	u := p.client.open[index]
 	if u == nil || u.post != p {
 		return
 	}
-	lasts := !p.left && !p.ended
+	lasts := !p.left && !p.client.ended
 	switch {
-	case o == steal.Halt && u.stop != nil && !p.ended:
+	case o == steal.Halt && u.stop != nil && !p.client.ended:
 		u.stop()
 	case u.leash == nil || o == steal.Halt:
 	case o == steal.Thaw:
@@ -54,7 +54,7 @@ func (p *post) Order(index uint64, o steal.Order) {
 
 // thaw lets all commands go on that the post's home has stopped. The caller has mu.
 func (p *post) thaw() {
-	for _, u := range p.open {
+	for _, u := range p.client.open {
 		if u.post == p && u.leash != nil {
 			u.leash.Thaw()
 		}

@@ -1,4 +1,4 @@
-package run
+package shell
 
 import (
 	"cmp"
@@ -17,15 +17,17 @@ import (
 
 	"github.com/filchsched/filch/cmd/filch/parallel"
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
 )
 
-// A shell runs the commands that take one, as "SHELL -c LINE". It is safe for concurrent use.
-type shell struct {
-	argv   []string // its program, and what comes before -c; nil is sh, as package proc finds it
-	name   string   // by which another machine finds the program
-	syntax parallel.Syntax
+// A Shell runs the command lines that need one, as "SHELL -c LINE". It is safe for concurrent use.
+type Shell struct {
+	Argv   []string // its program, and what comes before -c; nil is sh, as package proc finds it
+	Name   string   // by which another machine finds the program
+	Syntax parallel.Syntax
 	omit   omission
-	dir    string // where commands run; "" is here
+	Dir    string // where commands run; "" is here
 
 	mu    sync.Mutex      // guards known
 	known map[string]bool // by the first word of a plain line: whether the shell only starts a program
@@ -40,24 +42,24 @@ const (
 	omitNever                  // what the shell does is not known
 )
 
-// chooseShell chooses as GNU parallel does, so that a command means what it means where it was typed: the shell in
-// $PARALLEL_SHELL, else the nearest one among the processes above this one, else $SHELL, else sh.
-// Commands run in dir; "" is here.
-func chooseShell(dir string) (*shell, error) {
+// Choose returns the shell that GNU parallel would use, so that a command means the same as where it was typed. That
+// is the shell in $PARALLEL_SHELL, or else the nearest shell among the ancestors of this process, or else $SHELL, or
+// else sh. Commands run in dir, or in the current directory if dir is empty.
+func Choose(dir string) (*Shell, error) {
 	s, err := chooseShellFrom(os.Getenv, callers())
 	if s != nil {
-		s.dir = dir
+		s.Dir = dir
 	}
 	return s, err
 }
 
-func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*shell, error) {
+func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*Shell, error) {
 	if own := getenv("PARALLEL_SHELL"); own != "" {
 		path := findProgram(own)
 		if path == "" {
 			return nil, fmt.Errorf("PARALLEL_SHELL=%s: there is no such program: name a shell that is installed, or unset the variable", own)
 		}
-		return newShell([]string{path}, getenv), nil
+		return New([]string{path}, getenv), nil
 	}
 	for c := range callers {
 		words, login := parallel.ShellOf(c.args)
@@ -65,15 +67,15 @@ func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*she
 			continue
 		}
 		if path := c.shell(words[0], login); path != "" {
-			return newShell(append([]string{path}, words[1:]...), getenv), nil
+			return New(append([]string{path}, words[1:]...), getenv), nil
 		}
 		break
 	}
 	// The shell of an account without logins is a program that refuses them.
 	if path := findProgram(getenv("SHELL")); path != "" && !strings.HasSuffix(path, "/nologin") && !strings.HasSuffix(path, "/false") {
-		return newShell([]string{path}, getenv), nil
+		return New([]string{path}, getenv), nil
 	}
-	return newShell([]string{"sh"}, getenv), nil
+	return New([]string{"sh"}, getenv), nil
 }
 
 // findProgram returns the path of a program; "" if there is none.
@@ -85,18 +87,18 @@ func findProgram(name string) string {
 	return path
 }
 
-// newShell takes the program of a shell and what comes before -c.
-func newShell(argv []string, getenv func(string) string) *shell {
+// New returns the Shell that argv starts. argv holds the program and the arguments that precede -c.
+func New(argv []string, getenv func(string) string) *Shell {
 	path, name := argv[0], filepath.Base(argv[0])
-	s := &shell{argv: argv, name: path, syntax: parallel.SyntaxOf(name), omit: omitNever, known: make(map[string]bool)}
+	s := &Shell{Argv: argv, Name: path, Syntax: parallel.SyntaxOf(name), omit: omitNever, known: make(map[string]bool)}
 	if sameFile(findProgram(name), path) {
-		s.name = name
+		s.Name = name
 	}
 	switch name {
 	case "sh":
 		s.omit = omitAlways
-		if s.name == name {
-			s.argv = nil
+		if s.Name == name {
+			s.Argv = nil
 		}
 	case "ash", "busybox", "dash", "ksh", "ksh93", "lksh", "mksh", "pdksh", "posh", "static-sh", "yash":
 		s.omit = omitAlways
@@ -117,71 +119,74 @@ func sameFile(a, b string) bool {
 	return err == nil && err2 == nil && os.SameFile(x, y)
 }
 
-// command is what does here what the shell does with line. words are those that the shell would find in the line; nil
-// if only the shell can tell.
-func (s *shell) command(words []string, line string) proc.Command {
+// Command returns a command for this machine that does what the shell does with line. words are the words into which
+// the shell would split the line, or nil if only the shell can tell.
+func (s *Shell) Command(words []string, line string) proc.Command {
 	switch {
-	case s.argv == nil:
+	case s.Argv == nil:
 		return proc.Words(words, line)
 	case s.omits(words, line):
 		return proc.Command{Argv: words}
 	}
-	return proc.Command{Argv: s.script(s.argv[0], line)}
+	return proc.Command{Argv: s.script(s.Argv[0], line)}
 }
 
 // travelling is the same for another machine, which finds the shell by its name, or has to say that it has none: words
 // to execute, and a line for sh, which each machine has. With both, the line is what the words are made of, and sh gets
 // it where it has other ideas of them.
-func (s *shell) travelling(words []string, line string) (argv []string, script string) {
+func (s *Shell) travelling(words []string, line string) (argv []string, script string) {
 	switch {
-	case s.argv == nil:
+	case s.Argv == nil:
 		c := proc.Words(words, line)
 		return c.Argv, cmp.Or(c.Shell, line)
 	case s.omits(words, line):
 		return words, ""
 	}
-	return s.script(s.name, line), ""
+	return s.script(s.Name, line), ""
 }
 
-// travellingWith is travelling for a command that has to find variables, which have no meaning to shells.
-func (s *shell) travellingWith(variables, words []string, line string) (argv []string, script string) {
+// RemoteCommand returns the arguments, or else the script, with which another machine runs line. The command gets the
+// given NAME=VALUE variables, which must not contain shell syntax.
+func (s *Shell) RemoteCommand(variables, words []string, line string) (argv []string, script string) {
 	switch {
 	case len(variables) == 0:
 		return s.travelling(words, line)
-	case s.syntax == parallel.Bourne:
+	case s.Syntax == parallel.Bourne:
 		return s.travelling(nil, "export "+strings.Join(variables, " ")+"; "+line)
 	}
 	argv, _ = s.travelling(nil, line) // there is no script: this is not sh
 	return append(append([]string{"env"}, variables...), argv...), ""
 }
 
-// isMissing reports whether another machine gives this as the reason for not running what travelled there: it has no such shell.
-func (s *shell) isMissing(reason string) bool {
-	return s.argv != nil && strings.HasPrefix(strings.TrimPrefix(reason, "filch: "), strconv.Quote(s.name)+": ")
+// IsMissing reports whether reason, which another machine gave for not running a command, means that the machine lacks
+// this shell.
+func (s *Shell) IsMissing(reason string) bool {
+	return s.Argv != nil && strings.HasPrefix(strings.TrimPrefix(reason, "filch: "), strconv.Quote(s.Name)+": ")
 }
 
-// after returns a line that runs definitions before line. In zsh an alias has no meaning in the line that defines it.
-func (s *shell) after(definitions, line string) string {
-	if strings.Contains(s.name, "zsh") {
-		line = string(s.syntax.AppendQuoted([]byte("eval "), line))
+// WithDefinitions returns a command line that runs definitions and then line. It takes care of zsh, where an alias has
+// no effect in the line that defines it.
+func (s *Shell) WithDefinitions(definitions, line string) string {
+	if strings.Contains(s.Name, "zsh") {
+		line = string(s.Syntax.AppendQuoted([]byte("eval "), line))
 	}
 	return definitions + "\n" + line
 }
 
 // script are the words that have the shell run line. A blank keeps a line that begins with "-"
 // or "+" from being taken for options.
-func (s *shell) script(program, line string) []string {
+func (s *Shell) script(program, line string) []string {
 	if strings.HasPrefix(line, "-") || strings.HasPrefix(line, "+") {
 		line = " " + line
 	}
-	return append(append([]string{program}, s.argv[1:]...), "-c", line)
+	return append(append([]string{program}, s.Argv[1:]...), "-c", line)
 }
 
 // maxKnown bounds what is remembered of first words. Only lines that are commands themselves have many.
 const maxKnown = 4096
 
 // omits reports whether the shell does nothing with line but start the program words[0] with these words.
-func (s *shell) omits(words []string, line string) bool {
+func (s *Shell) omits(words []string, line string) bool {
 	if s.omit == omitNever || proc.Words(words, line).Argv == nil {
 		return false
 	}
@@ -189,7 +194,7 @@ func (s *shell) omits(words []string, line string) bool {
 	defer s.mu.Unlock()
 	omits, ok := s.known[words[0]]
 	if !ok {
-		omits = !proc.NeedsShell(words[0], s.dir) && (s.omit == omitAlways || s.startsProgram(words[0]))
+		omits = !proc.NeedsShell(words[0], s.Dir) && (s.omit == omitAlways || s.startsProgram(words[0]))
 		if len(s.known) < maxKnown {
 			s.known[words[0]] = omits
 		}
@@ -197,8 +202,9 @@ func (s *shell) omits(words []string, line string) bool {
 	return omits
 }
 
-// wordsOf are the words that the shell finds in the line of a row; nil if only the shell can tell.
-func wordsOf(t *parallel.Template, row parallel.Row, line string) []string {
+// WordsOf returns the words into which the shell would split the command line of a row, or nil if only the shell can
+// tell.
+func WordsOf(t *parallel.Template, row parallel.Row, line string) []string {
 	if !t.Verbatim() {
 		return t.Words(row)
 	}
@@ -206,9 +212,9 @@ func wordsOf(t *parallel.Template, row parallel.Row, line string) []string {
 	return c.Argv
 }
 
-// isLine reports whether a command without inputs is a line for the shell, not a program and its arguments: a single word
-// with a meaning to shells, and there is no program of that name.
-func (s *shell) isLine(command []string) bool {
+// IsLine reports whether a command without inputs is a line for the shell, rather than a program with arguments. That
+// is the case for a single word that contains shell syntax and does not name a program. Relative paths start at dir.
+func IsLine(dir string, command []string) bool {
 	if len(command) != 1 || strings.TrimSpace(command[0]) == "" {
 		return false
 	}
@@ -217,7 +223,7 @@ func (s *shell) isLine(command []string) bool {
 		return false
 	}
 	if strings.Contains(name, "/") && !filepath.IsAbs(name) {
-		name = filepath.Join(s.dir, name)
+		name = filepath.Join(dir, name)
 		if !strings.Contains(name, "/") {
 			name = "./" + name
 		}
@@ -225,10 +231,11 @@ func (s *shell) isLine(command []string) bool {
 	return findProgram(name) == ""
 }
 
-// hintAtSplit prints that the words of a command do not stay what they are, if that is likely to surprise.
-func hintAtSplit(out io.Writer, command []string) {
+// WarnOfSplitting prints a hint if the shell will split an argument of the command in a way that is likely to surprise
+// the user.
+func WarnOfSplitting(out io.Writer, command []string) {
 	if w := parallel.SplitAgain(command); w != "" {
-		fmt.Fprintf(out, "filch: the shell will split %q into separate words, as with GNU parallel: put -q before the command to keep each argument whole\n", abbreviated(w))
+		fmt.Fprintf(out, "filch: the shell will split %q into separate words, as with GNU parallel: put -q before the command to keep each argument whole\n", task.Clip(w, 200))
 	}
 }
 
@@ -242,21 +249,21 @@ const (
 // startsProgram asks the shell whether a line that begins with word starts the program of that name, in the
 // environment that is ours. The startup files of the shell may define a function or an alias of that name, or change variables. One
 // question costs as much as running one command in the shell. The caller has s.mu.
-func (s *shell) startsProgram(word string) bool {
+func (s *Shell) startsProgram(word string) bool {
 	if len(s.known) >= maxAsked {
 		return false
 	}
 	question := "type -t -- "
 	switch {
-	case s.syntax == parallel.Csh:
+	case s.Syntax == parallel.Csh:
 		question = "which "
-	case s.name == "zsh" || strings.HasSuffix(s.name, "/zsh"):
+	case s.Name == "zsh" || strings.HasSuffix(s.Name, "/zsh"):
 		question = "whence -w -- "
 	}
-	line := question + string(s.syntax.AppendQuoted(nil, word)) + "; /usr/bin/env"
+	line := question + string(s.Syntax.AppendQuoted(nil, word)) + "; /usr/bin/env"
 	ctx, cancel := context.WithTimeout(context.Background(), askWithin)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, s.argv[0], s.script(s.argv[0], line)[1:]...).Output()
+	out, err := exec.CommandContext(ctx, s.Argv[0], s.script(s.Argv[0], line)[1:]...).Output()
 	if err != nil {
 		return false
 	}
@@ -290,4 +297,21 @@ func sameEnvironment(printed, own []string) bool {
 		return all
 	}
 	return slices.Equal(lines(printed), lines(ours))
+}
+
+// SubmittedCommand returns a command for a background job that does what the shell does with line, on any node. The
+// result also carries the line in the syntax of sh, for display and for nodes that do not use the arguments.
+func (s *Shell) SubmittedCommand(words []string, line string) control.Command {
+	argv, script := s.travelling(words, line)
+	if script == "" {
+		var quoted []byte
+		for i, w := range argv {
+			if i > 0 {
+				quoted = append(quoted, ' ')
+			}
+			quoted = parallel.AppendQuoted(quoted, w)
+		}
+		script = string(quoted)
+	}
+	return control.Command{Argv: argv, Line: script}
 }

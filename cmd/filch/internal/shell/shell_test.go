@@ -1,6 +1,6 @@
 //go:build unix
 
-package run
+package shell
 
 import (
 	"os"
@@ -44,8 +44,8 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 		{"an exported function", map[string]string{"BASH_FUNC_f%%": "() { :; }"}, []caller{{args: []string{"sh"}}}, nil},
 	} {
 		got, err := chooseShellFrom(func(name string) string { return c.environ[name] }, slices.Values(c.callers))
-		if err != nil || !reflect.DeepEqual(got.argv, c.want) {
-			t.Errorf("%s: got %q, %v, want %q", c.about, got.argv, err, c.want)
+		if err != nil || !reflect.DeepEqual(got.Argv, c.want) {
+			t.Errorf("%s: got %q, %v, want %q", c.about, got.Argv, err, c.want)
 		}
 	}
 	missing := func(string) string { return "no-such-shell" }
@@ -70,58 +70,6 @@ func TestCallers(t *testing.T) {
 		if _, err := exec.LookPath("ps"); n == 0 && (about != "ps" || err == nil) {
 			t.Errorf("%s: found none", about)
 		}
-	}
-}
-
-// callingShells are those of this machine that a run can be called from.
-func callingShells(t *testing.T) (paths []string) {
-	for _, name := range []string{"bash", "dash", "zsh", "ksh", "mksh", "yash", "fish", "tcsh", "busybox"} {
-		if path, err := exec.LookPath(name); err == nil {
-			paths = append(paths, path)
-		}
-	}
-	return paths
-}
-
-// A line means to a run what it means to the shell that calls it, whatever the inputs are.
-func TestARunMeansWhatItsShellMeans(t *testing.T) {
-	t.Setenv("LC_ALL", "C.UTF-8")
-	inputs := []string{`C:\new\table`, "a b", "$HOME", "it's", `tail\`, `\\x`, "*", "x;y|z", "é", "a!b", "=x", "-n"}
-	for _, path := range callingShells(t) {
-		t.Run(filepath.Base(path), func(t *testing.T) {
-			sh := newShell([]string{path}, os.Getenv)
-			if sh.name == "busybox" {
-				sh = newShell([]string{path, "sh"}, os.Getenv)
-			}
-			for _, c := range []struct {
-				template string
-				printed  bool // as it is
-			}{{"echo", false}, {"/usr/bin/printf '%s\\n' {} | cat", true}} {
-				args := []string{"run", "-k", "-j2", c.template, ":::"}
-				want := strings.Join(inputs, "\n") + "\n"
-				if !c.printed {
-					want = ""
-					for _, in := range inputs {
-						line := "echo " + string(sh.syntax.AppendQuoted(nil, in))
-						out, err := exec.Command(path, sh.script(path, line)[1:]...).Output()
-						if err != nil {
-							t.Fatal(err)
-						}
-						want += string(out)
-					}
-				}
-				cmd := filch(t, append(args, inputs...)...)
-				cmd.Env = append(cmd.Env, "PARALLEL_SHELL="+path)
-				if sh.name == "busybox" {
-					cmd.Env = append(cmd.Env, "PARALLEL_SHELL=")
-					cmd.Args = append([]string{"busybox", "sh", "-c", `"$@"; exit $?`, "sh", cmd.Path}, cmd.Args[1:]...)
-					cmd.Path = path
-				}
-				if out, errs, code := finish(t, cmd); out != want || code != 0 {
-					t.Errorf("%s: got %q, %q, %d, want %q", c.template, out, errs, code, want)
-				}
-			}
-		})
 	}
 }
 
@@ -150,10 +98,10 @@ func TestAShellWithStartupFilesIsAsked(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(home, c.file), []byte(c.text+"\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			sh := newShell([]string{path}, os.Getenv)
+			sh := New([]string{path}, os.Getenv)
 			for want, words := range map[bool]string{true: c.omits, false: c.runs} {
 				for _, w := range strings.Fields(words) {
-					if got := sh.command([]string{w, "a"}, w+" a").Argv[0] == w; got != want {
+					if got := sh.Command([]string{w, "a"}, w+" a").Argv[0] == w; got != want {
 						t.Errorf("%s: executed without the shell: %t, want %t", w, got, want)
 					}
 				}
@@ -180,7 +128,7 @@ func TestTheShellTravelsByItsName(t *testing.T) {
 		{bash, nil, "-a &> b", []string{"bash", "-c", " -a &> b"}, "", "the other machine must not take sh"},
 		{bash, []string{"gzip", "a b"}, "gzip 'a b'", []string{"gzip", "a b"}, "", "nor for a program"},
 	} {
-		argv, script := newShell([]string{c.shell}, os.Getenv).travelling(c.words, c.line)
+		argv, script := New([]string{c.shell}, os.Getenv).travelling(c.words, c.line)
 		if !reflect.DeepEqual(argv, c.argv) || script != c.script {
 			t.Errorf("%s: got %q and %q, want %q and %q: %s", c.shell, argv, script, c.argv, c.script, c.why)
 		}
@@ -194,7 +142,7 @@ func TestVariablesTravel(t *testing.T) {
 		if err != nil {
 			continue
 		}
-		argv, script := newShell([]string{path}, os.Getenv).travellingWith([]string{"PARALLEL_SEQ=7"}, []string{"printenv", "PARALLEL_SEQ"}, "printenv PARALLEL_SEQ")
+		argv, script := New([]string{path}, os.Getenv).RemoteCommand([]string{"PARALLEL_SEQ=7"}, []string{"printenv", "PARALLEL_SEQ"}, "printenv PARALLEL_SEQ")
 		if script != "" {
 			argv = []string{"sh", "-c", script}
 		}
@@ -206,13 +154,13 @@ func TestVariablesTravel(t *testing.T) {
 
 // A machine without the shell refuses the command, and the error says what is missing, and where.
 func TestAMachineWithoutTheShellIsTold(t *testing.T) {
-	sh := newShell([]string{"/opt/x/zsh"}, os.Getenv)
+	sh := New([]string{"/opt/x/zsh"}, os.Getenv)
 	for reason, want := range map[string]bool{`"/opt/x/zsh": no such file: check the path`: true, `"gzip": command not found`: false, "": false} {
-		if got := sh.isMissing(reason); got != want {
+		if got := sh.IsMissing(reason); got != want {
 			t.Errorf("%q: got %t", reason, got)
 		}
 	}
-	if newShell([]string{"sh"}, os.Getenv).isMissing(`"sh": command not found`) {
+	if New([]string{"sh"}, os.Getenv).IsMissing(`"sh": command not found`) {
 		t.Error("each machine has sh")
 	}
 }
@@ -223,27 +171,4 @@ func TestSyntaxOfShells(t *testing.T) {
 			t.Errorf("%s: got %d, want %d", shell, got, want)
 		}
 	}
-}
-
-// filch returns a command that runs the test binary as filch. The first argument must be "run".
-func filch(t *testing.T, args ...string) *exec.Cmd {
-	t.Helper()
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := exec.CommandContext(t.Context(), self, args...)
-	c.Env = append(os.Environ(), asFilchRun+"=1")
-	return c
-}
-
-// finish runs c and returns its output and its exit code.
-func finish(t *testing.T, c *exec.Cmd) (stdout, stderr string, code int) {
-	t.Helper()
-	var out, errs strings.Builder
-	c.Stdout, c.Stderr = &out, &errs
-	if err := c.Run(); c.ProcessState == nil {
-		t.Fatal(err)
-	}
-	return out.String(), errs.String(), c.ProcessState.ExitCode()
 }

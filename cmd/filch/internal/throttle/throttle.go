@@ -1,4 +1,4 @@
-package run
+package throttle
 
 import (
 	"bufio"
@@ -19,8 +19,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// throttleOptions are the flags of run that hold commands back while this machine is busy with other things.
-type throttleOptions struct {
+// Options are the flags of run that hold commands back while this machine is busy with other things.
+type Options struct {
 	load    string
 	memFree string
 	noSwap  bool
@@ -29,7 +29,8 @@ type throttleOptions struct {
 	memSuspend string
 }
 
-func (o *throttleOptions) register(f *pflag.FlagSet) {
+// Register adds the flags to f.
+func (o *Options) Register(f *pflag.FlagSet) {
 	f.StringVar(&o.load, "load", "",
 		"start commands only while this machine's load (the number of running processes) is below `N`; N% is a "+
 			"percentage of the number of CPUs")
@@ -44,8 +45,8 @@ func (o *throttleOptions) register(f *pflag.FlagSet) {
 			"example, suspending begins below 2G")
 }
 
-// flag is the first one that was given; "" if none was.
-func (o *throttleOptions) flag() string {
+// FirstFlag returns the name of the first flag that is set, or "" if none is.
+func (o *Options) FirstFlag() string {
 	switch {
 	case o.load != "":
 		return "--load"
@@ -61,8 +62,9 @@ func (o *throttleOptions) flag() string {
 	return ""
 }
 
-// A throttle holds commands back. A nil one holds none. It is safe for concurrent use.
-type throttle struct {
+// A Throttle delays the start of commands while this machine is busy. A nil Throttle delays nothing. It is safe for
+// concurrent use.
+type Throttle struct {
 	mostRunning int   // processes; 0: any number
 	leastFree   int64 // bytes
 	noSwap      bool
@@ -74,12 +76,13 @@ type throttle struct {
 	told bool
 }
 
-// throttle reads the flags; nil if there are none.
-func (o *throttleOptions) throttle(cpus int, notice func(string, ...any)) (*throttle, error) {
-	if o.flag() == "" {
+// NewThrottle returns the Throttle that the flags ask for, or nil if they ask for none. The Throttle calls notice to
+// explain why commands wait.
+func (o *Options) NewThrottle(cpus int, notice func(string, ...any)) (*Throttle, error) {
+	if o.FirstFlag() == "" {
 		return nil, nil
 	}
-	t := &throttle{noSwap: o.noSwap, notice: notice}
+	t := &Throttle{noSwap: o.noSwap, notice: notice}
 	var err error
 	if o.load != "" {
 		if t.mostRunning, err = parallel.ParseJobs(o.load, cpus); err != nil {
@@ -103,13 +106,13 @@ func (o *throttleOptions) throttle(cpus int, notice func(string, ...any)) (*thro
 		t.leastFree = max(t.leastFree, 2*size)
 	}
 	if _, err := t.busy(); err != nil {
-		return nil, fmt.Errorf("%s: %w", o.flag(), err)
+		return nil, fmt.Errorf("%s: %w", o.FirstFlag(), err)
 	}
 	return t, nil
 }
 
 // readLimit reads --limit, which has names for what other flags do.
-func (t *throttle) readLimit(limit string, cpus int) (err error) {
+func (t *Throttle) readLimit(limit string, cpus int) (err error) {
 	name, value, _ := strings.Cut(strings.TrimSpace(limit), " ")
 	switch name {
 	case "load":
@@ -127,10 +130,10 @@ func (t *throttle) readLimit(limit string, cpus int) (err error) {
 	return nil
 }
 
-// suspender reads --memsuspend; nil if there is none.
-func (o *throttleOptions) suspender() *suspender {
+// NewSuspender returns the Suspender that --memsuspend asks for, or nil if the flag is not set.
+func (o *Options) NewSuspender() *Suspender {
 	if size, err := task.ParseBytes(o.memSuspend); err == nil && o.memSuspend != "" { // throttle tells of an error
-		return &suspender{size: size}
+		return &Suspender{size: size}
 	}
 	return nil
 }
@@ -138,8 +141,8 @@ func (o *throttleOptions) suspender() *suspender {
 // throttlePeriod is how often a busy machine is looked at.
 const throttlePeriod = time.Second
 
-// wait returns when a command may start; false if ctx ends first.
-func (t *throttle) wait(ctx context.Context) bool {
+// Wait blocks until a command may start. It returns false if ctx ends first.
+func (t *Throttle) Wait(ctx context.Context) bool {
 	if t == nil {
 		return ctx.Err() == nil
 	}
@@ -163,7 +166,7 @@ func (t *throttle) wait(ctx context.Context) bool {
 }
 
 // busy returns why no command may start now; "" if one may.
-func (t *throttle) busy() (why string, err error) {
+func (t *Throttle) busy() (why string, err error) {
 	if t.mostRunning > 0 {
 		running, err := runningProcesses()
 		if err != nil || running >= t.mostRunning {

@@ -1,13 +1,13 @@
-package run
+package throttle
 
 import "testing"
 
 // TestSuspender: while memory is short the youngest commands are stopped, one always runs, and all go on when there is enough.
 func TestSuspender(t *testing.T) {
-	s := &suspender{size: 100}
+	s := &Suspender{size: 100}
 	ends := make([]func(), 4)
 	for i := range ends {
-		_, ends[i] = s.begin()
+		_, ends[i] = s.Begin()
 	}
 	for _, step := range []struct {
 		free int64
@@ -22,7 +22,7 @@ func TestSuspender(t *testing.T) {
 	if s.awake != 1 || len(s.leashes) != 3 {
 		t.Errorf("after the end of the oldest %d of %d commands run, want 1 of 3", s.awake, len(s.leashes))
 	}
-	if _, end := s.begin(); s.awake != 1 {
+	if _, end := s.Begin(); s.awake != 1 {
 		t.Error("a command starts beside stopped ones")
 	} else {
 		end()

@@ -1,4 +1,4 @@
-package run
+package throttle
 
 import (
 	"context"
@@ -10,9 +10,10 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// A suspender stops the youngest commands while memory is short, and lets them go on when there is more, as --memsuspend asks. One command always runs, so that memory
-// becomes free. A nil one stops none. It is safe for concurrent use.
-type suspender struct {
+// A Suspender stops the youngest commands while memory is short, and resumes them when there is more, as --memsuspend
+// asks. One command always runs, so that memory becomes free. A nil Suspender stops nothing. It is safe for concurrent
+// use.
+type Suspender struct {
 	size int64 // bytes: below, one command runs; below twice as many, fewer than now
 
 	mu      sync.Mutex
@@ -20,8 +21,9 @@ type suspender struct {
 	awake   int           // commands that may run: the first ones
 }
 
-// begin returns the leash of a command that starts, and what to call when it has ended.
-func (s *suspender) begin() (*proc.Leash, func()) {
+// Begin registers a command that is about to start. It returns the command's leash and a function to call when the
+// command has ended.
+func (s *Suspender) Begin() (*proc.Leash, func()) {
 	if s == nil {
 		return nil, func() {}
 	}
@@ -37,7 +39,7 @@ func (s *suspender) begin() (*proc.Leash, func()) {
 }
 
 // end forgets a command that has ended.
-func (s *suspender) end(l *proc.Leash) {
+func (s *Suspender) end(l *proc.Leash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.Index(s.leashes, l)
@@ -49,7 +51,7 @@ func (s *suspender) end(l *proc.Leash) {
 }
 
 // look stops a command, or lets one go on, for so many free bytes.
-func (s *suspender) look(free int64) {
+func (s *Suspender) look(free int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -63,7 +65,7 @@ func (s *suspender) look(free int64) {
 }
 
 // allow has the n oldest commands run, at least one, and no others. The caller has mu.
-func (s *suspender) allow(n int) {
+func (s *Suspender) allow(n int) {
 	n = min(max(n, 1), len(s.leashes))
 	for ; s.awake < n; s.awake++ {
 		s.leashes[s.awake].Thaw()
@@ -73,8 +75,8 @@ func (s *suspender) allow(n int) {
 	}
 }
 
-// follow looks at the free memory of this machine until the caller calls end.
-func (s *suspender) follow() (end func()) {
+// Watch monitors the free memory of this machine until end is called.
+func (s *Suspender) Watch() (end func()) {
 	if s == nil {
 		return func() {}
 	}

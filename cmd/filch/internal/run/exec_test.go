@@ -1,0 +1,43 @@
+package run
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// parsedRunOptions returns the options that the flags of "filch run" yield, without the parts that belong to the parser.
+func parsedRunOptions(t *testing.T, flags string) *runOptions {
+	t.Helper()
+	o, c := new(runOptions), new(cobra.Command)
+	o.register(c)
+	if err := c.ParseFlags(strings.Fields(flags)); err != nil {
+		t.Fatal(err)
+	}
+	o.explicit, o.input.explicit, o.job.files.explicit = nil, nil, nil
+	o.alwaysOn, o.input.renamed = nil, nil
+	return o
+}
+
+func TestDefaultOptionsAreThoseOfTheFlags(t *testing.T) {
+	if got, want := defaultRunOptions(), parsedRunOptions(t, ""); !reflect.DeepEqual(got, want) {
+		t.Errorf("defaultRunOptions returns\n%+v, but the flags default to\n%+v", got, want)
+	}
+}
+
+func TestExecWithCarryIsARunOfOneTask(t *testing.T) {
+	exec := execOptions{timeout: "5", workdir: "d", nice: 3, on: []string{"a", "b"}}
+	exec.send, exec.fetch, exec.show = []string{"s"}, []string{"f"}, []string{"p"}
+	got := exec.asRun()
+	if !got.given("nice") || new(execOptions).asRun().given("nice") {
+		t.Error("the run must change the nice value exactly if --nice is not 0")
+	}
+	got.explicit = nil
+	want := parsedRunOptions(t, "--carry --halt now,fail=1 --max-args 0 --job exec --timeout 5 --workdir d --nice 3 --on a --on b --send s --fetch f --show p")
+	want.literal = true
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got\n%+v, want\n%+v", got, want)
+	}
+}

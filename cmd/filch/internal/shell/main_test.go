@@ -1,0 +1,20 @@
+package shell
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/filchsched/filch/testbed/steady"
+)
+
+func TestMain(m *testing.M) {
+	// The tester's own shell must not affect the tests.
+	for _, kv := range os.Environ() {
+		if name, _, _ := strings.Cut(kv, "="); name == "BASH_ENV" || strings.HasPrefix(name, "BASH_FUNC_") {
+			os.Unsetenv(name)
+		}
+	}
+	os.Setenv("PARALLEL_SHELL", "/bin/sh")
+	steady.WaitingTests(m).Run()
+}
