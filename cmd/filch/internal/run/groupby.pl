@@ -1,4 +1,4 @@
-# Divides lines by a key: see keyed.go. Arguments: the key, the expression between columns, whether the first line is a header that may name the column, whether it is repeated,
+# Divides lines by a key: see groupby.go. Arguments: the key, the expression between columns, whether the first line is a header that may name the column, whether it is repeated,
 # and either what to write behind the last line of a key, or the files to write the lines to.
 use strict;
 use warnings;
