@@ -39,7 +39,7 @@
 //
 // The job lasts as long as the connection. When the connection ends, the node cancels the job and counts the tasks that
 // the run is executing as ended. The run itself continues: its running commands finish, and another home gets the
-// remaining tasks (cmd/filch/client.go).
+// remaining tasks (cmd/filch/internal/run/client.go).
 //
 // # Tasks that peers may hold
 //
