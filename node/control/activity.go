@@ -14,12 +14,12 @@ import (
 // request names the nodes, and the server queries only these.
 
 const (
-	maxShown     = 32       // nodes per request
-	maxActivity  = 64 << 10 // bytes in a member's response
-	maxMirrored  = 256      // cached responses of members
-	forgotAfter  = time.Minute
-	lookFor      = 2 * time.Second // per-member timeout; short, so that one node does not delay the view
-	activityPath = "/" + Version + "/activity"
+	maxNodesPerRequest  = 32       // nodes per request
+	maxActivityBytes    = 64 << 10 // bytes in a member's response
+	maxCachedActivities = 256      // cached responses of members
+	activityIdleTimeout = time.Minute
+	quickQueryTimeout   = 2 * time.Second // per-member timeout; short, so that one node does not delay the view
+	activityPath        = "/" + Version + "/activity"
 )
 
 // Activity describes the tasks that one node is running and has run recently.
@@ -139,60 +139,60 @@ type Activities struct {
 }
 
 // A mirror caches a member's latest activity response, which all viewers share.
-type mirror struct {
-	mu  sync.Mutex // held while the member is queried
-	at  time.Time
-	is  Activity
-	err error
+type cachedActivity struct {
+	mu        sync.Mutex // held while the member is queried
+	fetchedAt time.Time
+	activity  Activity
+	err       error
 }
 
-// mirrors holds a mirror for each member that viewers are watching.
-type mirrors struct {
-	mu sync.Mutex
-	of map[string]*mirror // keyed by path and member; guarded by mu
+// activityCache holds a mirror for each member that viewers are watching.
+type activityCache struct {
+	mu      sync.Mutex
+	entries map[string]*cachedActivity // keyed by path and member; guarded by mu
 }
 
 // get returns a member's mirror, creating it if necessary. Before creating one, it evicts mirrors that have not been
-// refreshed recently or that exceed maxMirrored.
-func (m *mirrors) get(member string) *mirror {
+// refreshed recently or that exceed maxCachedActivities.
+func (m *activityCache) get(member string) *cachedActivity {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.of[member] == nil {
-		for name, old := range m.of {
+	if m.entries[member] == nil {
+		for name, old := range m.entries {
 			if old.mu.TryLock() {
-				if time.Since(old.at) > forgotAfter || len(m.of) >= maxMirrored {
-					delete(m.of, name)
+				if time.Since(old.fetchedAt) > activityIdleTimeout || len(m.entries) >= maxCachedActivities {
+					delete(m.entries, name)
 				}
 				old.mu.Unlock()
 			}
 		}
-		if m.of == nil {
-			m.of = make(map[string]*mirror)
+		if m.entries == nil {
+			m.entries = make(map[string]*cachedActivity)
 		}
-		m.of[member] = new(mirror)
+		m.entries[member] = new(cachedActivity)
 	}
-	return m.of[member]
+	return m.entries[member]
 }
 
-func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) handleActivity(w http.ResponseWriter, r *http.Request) error {
 	names := r.URL.Query()["node"]
 	path, here := activityPath, s.jobs.Activity
 	if r.URL.Query().Get("brief") == "true" {
 		path, here = activityPath+"?brief=true", s.jobs.BriefActivity
 	}
-	if len(names) == 0 || r.Header.Get(asMember) != "" {
+	if len(names) == 0 || r.Header.Get(memberHeader) != "" {
 		own, err := here(r.Context())
-		return answer(w, Activities{Nodes: []Activity{own}, Silent: []Silent{}}, err)
+		return writeJSON(w, Activities{Nodes: []Activity{own}, Silent: []Silent{}}, err)
 	}
-	if len(names) > maxShown {
-		return badRequest("node: too many nodes: %d (the limit is %d)", len(names), maxShown)
+	if len(names) > maxNodesPerRequest {
+		return badRequest("node: too many nodes: %d (the limit is %d)", len(names), maxNodesPerRequest)
 	}
-	defer patient(w)()
+	defer liftWriteDeadline(w)()
 	// The responses are cached for other viewers, so the queries must outlive this request.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), lookFor)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), quickQueryTimeout)
 	defer cancel()
 	found, errs := make([]Activity, len(names)), make([]error, len(names))
-	AtOnce(len(names), askedAtOnce, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i], path, here) })
+	AtOnce(len(names), maxLiveQueries, func(i int) { found[i], errs[i] = s.activityOf(ctx, names[i], path, here) })
 	all := Activities{Nodes: []Activity{}, Silent: []Silent{}}
 	for i, err := range errs {
 		if err != nil {
@@ -201,10 +201,10 @@ func (s *Server) activity(w http.ResponseWriter, r *http.Request) error {
 			all.Nodes = append(all.Nodes, found[i])
 		}
 	}
-	return answer(w, all, nil)
+	return writeJSON(w, all, nil)
 }
 
-// activityOf returns a member's activity, cached for up to workKept. It requests path from a remote member, and calls
+// activityOf returns a member's activity, cached for up to workCacheTTL. It requests path from a remote member, and calls
 // the given function for the local node.
 func (s *Server) activityOf(ctx context.Context, member, path string, here func(context.Context) (Activity, error)) (Activity, error) {
 	way, err := s.backend.Way(member)
@@ -214,17 +214,17 @@ func (s *Server) activityOf(ctx context.Context, member, path string, here func(
 	if way == nil {
 		return here(ctx)
 	}
-	m := s.mirrors.get(path + " " + member)
+	m := s.activityCache.get(path + " " + member)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if time.Since(m.at) > workKept {
+	if time.Since(m.fetchedAt) > workCacheTTL {
 		var all Activities
-		if m.err = askMember(ctx, way, path, maxActivity, &all); m.err == nil && len(all.Nodes) == 1 {
-			m.is = all.Nodes[0]
+		if m.err = queryMember(ctx, way, path, maxActivityBytes, &all); m.err == nil && len(all.Nodes) == 1 {
+			m.activity = all.Nodes[0]
 		}
-		m.err, m.at = ifEarlier(m.err), time.Now()
+		m.err, m.fetchedAt = rewordUnsupported(m.err), time.Now()
 	}
-	return m.is, m.err
+	return m.activity, m.err
 }
 
 // Activities returns the activity of up to 32 nodes, given by name or ID. With no nodes, it returns the activity of the

@@ -78,18 +78,18 @@ func viewersShareOneQuestion(t *testing.T) {
 	if n := b.asked.Load(); n != 2 {
 		t.Errorf("two members are asked %d times", n)
 	}
-	if w := ask("?node=m" + strings.Repeat("&node=m", maxShown)); w.Code != http.StatusBadRequest {
+	if w := ask("?node=m" + strings.Repeat("&node=m", maxNodesPerRequest)); w.Code != http.StatusBadRequest {
 		t.Errorf("too many nodes: %d", w.Code)
 	}
-	for k := range 2 * maxMirrored {
+	for k := range 2 * maxCachedActivities {
 		ask(fmt.Sprint("?node=m", k))
 	}
-	s := new(mirrors)
-	for k := range 2 * maxMirrored {
+	s := new(activityCache)
+	for k := range 2 * maxCachedActivities {
 		s.get(fmt.Sprint(k))
 	}
-	if len(s.of) > maxMirrored {
-		t.Errorf("%d answers are kept", len(s.of))
+	if len(s.entries) > maxCachedActivities {
+		t.Errorf("%d answers are kept", len(s.entries))
 	}
 }
 
@@ -99,7 +99,7 @@ func TestAnAnswerIsSmall(t *testing.T) {
 	for k := range 256 {
 		p.Add(PastAttempt{Ago: 100.004, Took: 10.123, Busy: 10.12, Core: k % 64, Cores: 1, Job: k % 3, Task: uint64(3000 + k), Tasks: 1, State: TaskDone})
 	}
-	if b, err := marshal(p); err != nil || len(b) > 9<<10 {
+	if b, err := marshalLine(p); err != nil || len(b) > 9<<10 {
 		t.Errorf("%d bytes, %v", len(b), err)
 	}
 }
@@ -132,7 +132,7 @@ func TestOneLookAsksFewNodes(t *testing.T) {
 			t.Fatalf("%d: %s", w.Code, text)
 		}
 	}
-	if n := b.asked.Load(); n != maxAsked {
+	if n := b.asked.Load(); n != maxQueriedMembers {
 		t.Errorf("%d nodes are asked", n)
 	}
 }
@@ -141,13 +141,13 @@ func TestOneLookAsksFewNodes(t *testing.T) {
 func TestWorkFitsInAnAnswer(t *testing.T) {
 	for _, length := range []int{1, 300, 20 << 10} {
 		w := Work{Node: "n", More: 1}
-		for k := range maxListed {
+		for k := range maxListedJobs {
 			w.Jobs = append(w.Jobs, Job{ID: fmt.Sprint(k), Runs: strings.Repeat("x", length)})
 			w.Runs = append(w.Runs, Run{ID: fmt.Sprint(k)})
 		}
-		w.fit(maxWork)
-		b, err := marshal(w)
-		if err != nil || len(b) > maxWork || w.More+len(w.Jobs)+len(w.Runs) != 2*maxListed+1 {
+		w.trimToSize(maxWorkBytes)
+		b, err := marshalLine(w)
+		if err != nil || len(b) > maxWorkBytes || w.More+len(w.Jobs)+len(w.Runs) != 2*maxListedJobs+1 {
 			t.Errorf("commands of %d bytes: %d bytes with %d jobs, %d runs, %d more; %v", length, len(b), len(w.Jobs), len(w.Runs), w.More, err)
 		}
 		if len(w.Runs) < 10 || length < 1000 && w.Jobs[0].ID != "0" {
@@ -166,12 +166,12 @@ func (silentMember) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestASilentMemberIsNotWaitedForTooLong: the client of the asked node would give up first, and not learn which node is silent.
 func TestASilentMemberIsNotWaitedForTooLong(t *testing.T) {
-	_, err := answering{silentMember{}, time.Millisecond}.RoundTrip(httptest.NewRequest(http.MethodGet, "/", nil))
+	_, err := timeoutTransport{silentMember{}, time.Millisecond}.RoundTrip(httptest.NewRequest(http.MethodGet, "/", nil))
 	if err == nil || !strings.Contains(err.Error(), "no reply for 1ms") {
 		t.Error(err)
 	}
-	if most := max(memberAnswers, maxWait+answerSlack); most >= answerTimeout {
-		t.Errorf("a member may take %v, and a client waits for %v", most, answerTimeout)
+	if most := max(forwardTimeout, maxWait+forwardTimeoutSlack); most >= responseTimeout {
+		t.Errorf("a member may take %v, and a client waits for %v", most, responseTimeout)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestOnlyMembersSpeakForMembers(t *testing.T) {
 		b.asked.Store(0)
 		r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1/v1/jobs/other/1.1", nil)
 		r.Header.Set("Authorization", "Bearer "+strings.Repeat("t", MinToken))
-		r.Header.Set(asMember, "1")
+		r.Header.Set(memberHeader, "1")
 		w := httptest.NewRecorder()
 		NewServer(b, nil).Handler(guard).ServeHTTP(w, r)
 		if n := b.asked.Load(); n != 1 {

@@ -15,39 +15,39 @@ import (
 // This file forwards requests about a job to the job's home node. Members serve the paths under /v1/jobs to each other
 // over cluster streams, so a client can address any job through any node.
 
-// asMember is the header that marks a request from another member. Such a request is never forwarded again, which
+// memberHeader is the header that marks a request from another member. Such a request is never forwarded again, which
 // prevents loops.
-const asMember = "Filch-Member"
+const memberHeader = "Filch-Member"
 
 // ForSubmitter is the header in which a member names the user that it forwards a request for.
 const ForSubmitter = "Filch-Submitter"
 
-// passOn proxies the request to the named member and reports whether it has handled the request. It returns false with
+// forward proxies the request to the named member and reports whether it has handled the request. It returns false with
 // a nil error if the local node should serve the request itself.
-func (s *Server) passOn(w http.ResponseWriter, r *http.Request, member string) (bool, error) {
-	if member == "" || r.Header.Get(asMember) != "" {
+func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) (bool, error) {
+	if member == "" || r.Header.Get(memberHeader) != "" {
 		return false, nil
 	}
 	way, err := s.backend.Way(member)
 	if way == nil || err != nil {
 		return false, err
 	}
-	if err := staysHere(r); err != nil {
+	if err := checkForwardable(r); err != nil {
 		return true, err
 	}
-	within, err := seconds(r.URL.Query(), "timeout", maxWait, maxWait)
+	within, err := durationParam(r.URL.Query(), "timeout", maxWait, maxWait)
 	if err != nil {
 		return true, err
 	}
-	defer patient(w)()
+	defer liftWriteDeadline(w)()
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))
 	(&httputil.ReverseProxy{
-		Transport: answering{way, max(memberAnswers, within+answerSlack)},
+		Transport: timeoutTransport{way, max(forwardTimeout, within+forwardTimeoutSlack)},
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "filch"
-			p.Out.Header.Set(asMember, "1")
-			if s.readsBody(r) == nil { // the body has already been consumed
+			p.Out.Header.Set(memberHeader, "1")
+			if s.bodyHandler(r) == nil { // the body has already been consumed
 				p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 			}
 		},
@@ -58,32 +58,32 @@ func (s *Server) passOn(w http.ResponseWriter, r *http.Request, member string) (
 			if !errors.As(err, &e) {
 				e = &Error{http.StatusBadGateway, clip(member) + " does not answer: " + err.Error(), ReasonUnreachable, "check its state with \"filch nodes\"; if the job has replicas, \"filch take\" resumes it on this node"}
 			}
-			s.refuse(w, r, e)
+			s.writeError(w, r, e)
 		},
 	}).ServeHTTP(w, r)
 	return true, nil
 }
 
-// A member must start its response within memberAnswers, or within answerSlack after the request's own timeout if that
+// A member must start its response within forwardTimeout, or within forwardTimeoutSlack after the request's own timeout if that
 // is later. Both deadlines expire before the client's.
 const (
-	memberAnswers = 15 * time.Second
-	answerSlack   = 3 * time.Second
+	forwardTimeout      = 15 * time.Second
+	forwardTimeoutSlack = 3 * time.Second
 )
 
-// answering is a transport to a member that limits the time until the response starts.
-type answering struct {
+// timeoutTransport is a transport to a member that limits the time until the response starts.
+type timeoutTransport struct {
 	http.RoundTripper
-	within time.Duration
+	timeout time.Duration
 }
 
 // RoundTrip implements http.RoundTripper.
-func (a answering) RoundTrip(r *http.Request) (*http.Response, error) {
+func (a timeoutTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(r.Context())
-	late := time.AfterFunc(a.within, cancel)
+	late := time.AfterFunc(a.timeout, cancel)
 	resp, err := a.RoundTripper.RoundTrip(r.WithContext(ctx))
 	if !late.Stop() && r.Context().Err() == nil {
-		err = fmt.Errorf("the node sent no reply for %v", a.within)
+		err = fmt.Errorf("the node sent no reply for %v", a.timeout)
 		if resp != nil {
 			resp.Body.Close()
 		}
@@ -104,7 +104,7 @@ func homeOf(job string) string {
 // NewMemberGuard returns the guard for requests from other cluster members. It allows requests about jobs and cordoning
 // for as long as closed returns nil. This grants no new power: a member that may run commands on this machine could
 // make these requests locally anyway.
-func NewMemberGuard(closed func() error) *Guard { return &Guard{closed: closed} }
+func NewMemberGuard(closed func() error) *Guard { return &Guard{memberAccess: closed} }
 
 // OtherPath is the prefix of the error for a path that members may not request. A later release may allow more paths.
 const OtherPath = "members ask each other"
@@ -116,8 +116,8 @@ var memberPaths = []string{"/jobs", "/cancel", "/cordon", "/work", "/activity", 
 func (g *Guard) checkMember(r *http.Request) error {
 	path, version := strings.CutPrefix(r.URL.Path, "/"+Version)
 	allowed := version && (slices.Contains(memberPaths, path) || strings.HasPrefix(path, "/jobs/"))
-	if r.Header.Get(asMember) == "" || !allowed {
+	if r.Header.Get(memberHeader) == "" || !allowed {
 		return &Error{http.StatusForbidden, OtherPath + " only about jobs and draining, so this request is not allowed from another node", ReasonForbidden, "run the command on the node's machine"}
 	}
-	return g.closed()
+	return g.memberAccess()
 }

@@ -12,47 +12,47 @@ import (
 
 // A Browser guards a web page and its API requests. It is immutable and safe for concurrent use.
 type Browser struct {
-	guard  *Guard
-	steers bool
+	guard     *Guard
+	canModify bool
 }
 
 // NewBrowser returns a guard that requires token, which must have at least MinToken bytes. hosts lists the names
 // allowed in the Host header in addition to IP addresses and localhost. If steers is false, the page is read-only.
 func NewBrowser(token string, steers bool, hosts ...string) *Browser {
-	return &Browser{guard: NewGuard(token, hosts...), steers: steers}
+	return &Browser{guard: NewGuard(token, hosts...), canModify: steers}
 }
 
 // Steers reports whether the page may change anything.
-func (b *Browser) Steers() bool { return b.steers }
+func (b *Browser) Steers() bool { return b.canModify }
 
-// seenByPage lists the paths that the page may read, in addition to the paths of jobs.
-var seenByPage = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
+// pageReadPaths lists the paths that the page may read, in addition to the paths of jobs.
+var pageReadPaths = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
 
-// steeredByPage lists the actions that the page may apply to a job.
-var steeredByPage = []string{"cancel", "continue", "retry"}
+// pageJobActions lists the actions that the page may apply to a job.
+var pageJobActions = []string{"cancel", "continue", "retry"}
 
 // Check returns an error if an API request, of any method, must be refused, or nil if it may be sent to the node.
 func (b *Browser) Check(r *http.Request) *Error {
-	if err := b.foreign(r); err != nil {
+	if err := b.checkOrigin(r); err != nil {
 		return err
 	}
-	if !b.guard.admits(r.Header.Get("Authorization")) {
+	if !b.guard.hasToken(r.Header.Get("Authorization")) {
 		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `open the full URL that "filch web" printed`}
 	}
 	path := strings.TrimPrefix(r.URL.Path, "/"+Version)
 	job, verb := "", ""
 	if strings.HasPrefix(path, "/jobs/") {
-		job, verb = jobPath(r)
+		job, verb = splitJobPath(r)
 	}
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
-		if slices.Contains(seenByPage, path) || path == "/jobs" || job != "" {
+		if slices.Contains(pageReadPaths, path) || path == "/jobs" || job != "" {
 			return nil
 		}
 	case http.MethodPost:
-		if steers := path == "/cordon" || job != "" && slices.Contains(steeredByPage, verb); !steers {
+		if steers := path == "/cordon" || job != "" && slices.Contains(pageJobActions, verb); !steers {
 			break
-		} else if b.steers {
+		} else if b.canModify {
 			return nil
 		}
 		return &Error{http.StatusForbidden, "this page is read-only, because it is reachable from other machines", ReasonForbidden, "use the filch command on a machine that runs a node"}
@@ -63,7 +63,7 @@ func (b *Browser) Check(r *http.Request) *Error {
 // CheckPage returns an error if a request for one of the page's static files must be refused. These files contain no
 // secrets and need no token. The browser could not send it anyway, because the token is in the URL's fragment.
 func (b *Browser) CheckPage(r *http.Request) *Error {
-	if err := b.foreign(r); err != nil {
+	if err := b.checkOrigin(r); err != nil {
 		return err
 	}
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
@@ -72,12 +72,12 @@ func (b *Browser) CheckPage(r *http.Request) *Error {
 	return nil
 }
 
-// foreign returns an error if another site may have caused the request.
-func (b *Browser) foreign(r *http.Request) *Error {
+// checkOrigin returns an error if another site may have caused the request.
+func (b *Browser) checkOrigin(r *http.Request) *Error {
 	switch {
-	case !b.guard.knows(r.Host):
+	case !b.guard.allowsHost(r.Host):
 		return &Error{http.StatusForbidden, "this page is not served under the host name " + clip(r.Host), ReasonForbidden, "open it by its IP address"}
-	case crossSite(r):
+	case isCrossSite(r):
 		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, `open the URL that "filch web" printed in a new tab`}
 	}
 	return nil
@@ -85,7 +85,7 @@ func (b *Browser) foreign(r *http.Request) *Error {
 
 // Refuse writes e as the response.
 func Refuse(w http.ResponseWriter, e *Error) {
-	b, _ := marshal(e)
+	b, _ := marshalLine(e)
 	if e.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Bearer realm="filch"`)
 	}

@@ -15,8 +15,8 @@ import (
 
 const (
 	cancelPath = "/" + Version + "/cancel"
-	// maxCancellation bounds the body of the request in bytes. A node has some thousands of jobs, and an ID is short.
-	maxCancellation = 1 << 20
+	// maxCancelBytes bounds the body of the request in bytes. A node has some thousands of jobs, and an ID is short.
+	maxCancelBytes = 1 << 20
 )
 
 // A Cancellation is the body of POST /v1/cancel.
@@ -31,20 +31,20 @@ type CancelledJobs struct {
 	Jobs map[string]Cancelled `json:"jobs"`
 }
 
-// cancelJobs answers POST /v1/cancel.
-func (s *Server) cancelJobs(w http.ResponseWriter, r *http.Request) error {
-	if away, err := s.passOn(w, r, r.URL.Query().Get("home")); away || err != nil {
+// handleCancelJobs answers POST /v1/cancel.
+func (s *Server) handleCancelJobs(w http.ResponseWriter, r *http.Request) error {
+	if away, err := s.forward(w, r, r.URL.Query().Get("home")); away || err != nil {
 		return err
 	}
-	request, err := readBody[Cancellation](w, r, maxCancellation, "list of jobs")
+	request, err := readBody[Cancellation](w, r, maxCancelBytes, "list of jobs")
 	if err != nil {
 		return err
 	}
-	ids := slices.DeleteFunc(request.Jobs, func(id string) bool { return s.jobs.Follow(id) != "" || s.mayTouch(r, id, "cancel") != nil })
-	all, err := withPatience(w, r, r.URL.Query(), func(ctx context.Context, _ string) (map[string]Cancelled, error) {
+	ids := slices.DeleteFunc(request.Jobs, func(id string) bool { return s.jobs.Follow(id) != "" || s.checkJobAccess(r, id, "cancel") != nil })
+	all, err := withRequestTimeout(w, r, r.URL.Query(), func(ctx context.Context, _ string) (map[string]Cancelled, error) {
 		return s.jobs.CancelJobs(ctx, ids)
 	}, "")
-	return answer(w, CancelledJobs{all}, err)
+	return writeJSON(w, CancelledJobs{all}, err)
 }
 
 // CancelJobs cancels jobs with one request for each of their home nodes, and returns their states when they have
@@ -58,9 +58,9 @@ func (c *Client) CancelJobs(ctx context.Context, ids []string, patience time.Dur
 	all := make(map[string]Cancelled)
 	for home, ids := range byHome {
 		body, _ := json.Marshal(Cancellation{ids}) // strings can always be encoded
-		query := url.Values{"home": {home}, "timeout": {inSeconds(patience)}}
+		query := url.Values{"home": {home}, "timeout": {formatSeconds(patience)}}
 		var some CancelledJobs
-		if c.send(ctx, http.MethodPost, cancelPath+"?"+query.Encode(), bytes.NewReader(body), &some) == nil {
+		if c.callWithBody(ctx, http.MethodPost, cancelPath+"?"+query.Encode(), bytes.NewReader(body), &some) == nil {
 			maps.Copy(all, some.Jobs)
 		}
 	}

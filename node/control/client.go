@@ -34,16 +34,16 @@ type Client struct {
 
 // Limits that protect the client from a broken node.
 const (
-	maxAnswer     = 64 << 20         // bytes in a response; 10,000 members take about 6 MB
-	maxEvent      = 1 << 20          // bytes in one event
-	answerTimeout = 30 * time.Second // for a response to start
-	slowAnswer    = time.Second      // delay before Slow is called
+	maxResponseBytes  = 64 << 20         // bytes in a response; 10,000 members take about 6 MB
+	maxEventBytes     = 1 << 20          // bytes in one event
+	responseTimeout   = 30 * time.Second // for a response to start
+	slowResponseDelay = time.Second      // delay before Slow is called
 )
 
 // NewClient returns a client for the node at socket. It does not connect yet.
 func NewClient(socket string) *Client {
 	var d net.Dialer
-	return newClient(socket, answerTimeout, func(ctx context.Context, _, _ string) (net.Conn, error) { return d.DialContext(ctx, "unix", socket) })
+	return newClient(socket, responseTimeout, func(ctx context.Context, _, _ string) (net.Conn, error) { return d.DialContext(ctx, "unix", socket) })
 }
 
 // newClient returns a client that waits up to patience for each response to start.
@@ -87,7 +87,7 @@ func (c *Client) JoinString(ctx context.Context) (JoinString, error) {
 func (c *Client) Leave(ctx context.Context, within time.Duration) (unfinished []Job, err error) {
 	path := "/v1/leave"
 	if within > 0 {
-		path += "?timeout=" + inSeconds(within)
+		path += "?timeout=" + formatSeconds(within)
 	} else {
 		n, err := c.Node(ctx)
 		if err != nil {
@@ -96,7 +96,7 @@ func (c *Client) Leave(ctx context.Context, within time.Duration) (unfinished []
 		within = time.Duration(n.DrainTimeoutSeconds * float64(time.Second))
 	}
 	// The response starts only after the running tasks have ended.
-	patient := newClient(c.socket, within+answerTimeout, c.dial)
+	patient := newClient(c.socket, within+responseTimeout, c.dial)
 	var left LeftJobs
 	err = patient.call(ctx, http.MethodPost, path, &left)
 	return append(left.Unfinished, left.Waiting...), err
@@ -109,7 +109,7 @@ func (c *Client) Metrics(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer body.Close()
-	_, err = io.Copy(w, io.LimitReader(body, maxAnswer))
+	_, err = io.Copy(w, io.LimitReader(body, maxResponseBytes))
 	return err
 }
 
@@ -124,7 +124,7 @@ func (c *Client) Watch(ctx context.Context) iter.Seq2[Event, error] {
 		}
 		defer body.Close()
 		lines := bufio.NewScanner(body)
-		lines.Buffer(nil, maxEvent)
+		lines.Buffer(nil, maxEventBytes)
 		for lines.Scan() {
 			var e Event
 			if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
@@ -152,9 +152,9 @@ func get[T any](ctx context.Context, c *Client, path string) (v T, err error) {
 	return v, err
 }
 
-// ofJob requests /v1/jobs/ID/VERB, or the job itself if verb is "", and decodes the response as a T. It rejects an
+// callJob requests /v1/jobs/ID/VERB, or the job itself if verb is "", and decodes the response as a T. It rejects an
 // empty id, which would change the meaning of the path.
-func ofJob[T any](ctx context.Context, c *Client, method, id, verb string, q url.Values) (v T, err error) {
+func callJob[T any](ctx context.Context, c *Client, method, id, verb string, q url.Values) (v T, err error) {
 	if id == "" {
 		return v, errors.New("the job name is empty; \"filch jobs\" lists the jobs")
 	}
@@ -168,17 +168,17 @@ func ofJob[T any](ctx context.Context, c *Client, method, id, verb string, q url
 
 // call sends a request and decodes the JSON response into out.
 func (c *Client) call(ctx context.Context, method, path string, out any) error {
-	return c.send(ctx, method, path, nil, out)
+	return c.callWithBody(ctx, method, path, nil, out)
 }
 
-// send is like call, but also sends a request body.
-func (c *Client) send(ctx context.Context, method, path string, content io.Reader, out any) error {
-	body, err := c.openWith(ctx, method, path, content)
+// callWithBody is like call, but also sends a request body.
+func (c *Client) callWithBody(ctx context.Context, method, path string, content io.Reader, out any) error {
+	body, err := c.openWithBody(ctx, method, path, content)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
-	if err := json.NewDecoder(io.LimitReader(body, maxAnswer)).Decode(out); err != nil {
+	if err := json.NewDecoder(io.LimitReader(body, maxResponseBytes)).Decode(out); err != nil {
 		return fmt.Errorf("the node at %s answered the request for %s with invalid JSON: %w", c.socket, path, err)
 	}
 	return nil
@@ -187,42 +187,42 @@ func (c *Client) send(ctx context.Context, method, path string, content io.Reade
 // open sends a request and returns the body of a successful response. It returns an *Error if the node refuses the
 // request, and a *NotRunningError if it cannot connect.
 func (c *Client) open(ctx context.Context, method, path string) (io.ReadCloser, error) {
-	return c.openWith(ctx, method, path, nil)
+	return c.openWithBody(ctx, method, path, nil)
 }
 
-func (c *Client) openWith(ctx context.Context, method, path string, content io.Reader) (io.ReadCloser, error) {
+func (c *Client) openWithBody(ctx context.Context, method, path string, content io.Reader) (io.ReadCloser, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://filch"+path, content)
 	if err != nil {
 		return nil, err
 	}
-	defer c.watchSlow(r)()
+	defer c.startSlowTimer(r)()
 	resp, err := c.http.Do(r)
 	if err != nil {
 		var op *net.OpError
 		if errors.As(err, &op) && op.Op == "dial" {
 			return nil, &NotRunningError{Tried: []string{c.socket}, Err: op}
 		}
-		return nil, &silentError{c.socket, err}
+		return nil, &noResponseError{c.socket, err}
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
 	refusal := &Error{Status: resp.StatusCode}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxEvent)).Decode(refusal); err != nil || refusal.Message == "" {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxEventBytes)).Decode(refusal); err != nil || refusal.Message == "" {
 		return nil, fmt.Errorf("the node at %s answered the request for %s with HTTP status %s", c.socket, path, resp.Status)
 	}
-	return nil, refusal.explained(c.socket)
+	return nil, refusal.rewordUnknownField(c.socket)
 }
 
-// A silentError reports that a request got no response.
-type silentError struct {
+// A noResponseError reports that a request got no response.
+type noResponseError struct {
 	socket string
 	err    error // the HTTP client's error
 }
 
 // Error describes the failure in terms of the node rather than of the HTTP client.
-func (e *silentError) Error() string {
+func (e *noResponseError) Error() string {
 	of := "the node at " + e.socket
 	var timed net.Error
 	switch {
@@ -236,16 +236,16 @@ func (e *silentError) Error() string {
 	return fmt.Sprintf("%s does not answer: %v", of, errors.Unwrap(e.err))
 }
 
-func (e *silentError) Unwrap() error { return e.err }
+func (e *noResponseError) Unwrap() error { return e.err }
 
-// watchSlow calls Slow unless the caller calls end within slowAnswer.
-func (c *Client) watchSlow(r *http.Request) (end func()) {
-	id, verb := jobPath(r)
+// startSlowTimer calls Slow unless the caller calls end within slowResponseDelay.
+func (c *Client) startSlowTimer(r *http.Request) (end func()) {
+	id, verb := splitJobPath(r)
 	if c.Slow == nil || verb == "wait" || verb == "outputs" || r.URL.Path == "/"+Version+"/leave" {
 		return func() {}
 	}
 	of := cmp.Or(r.URL.Query().Get("home"), homeOf(id))
-	late := time.AfterFunc(slowAnswer, func() {
+	late := time.AfterFunc(slowResponseDelay, func() {
 		if r.Context().Err() == nil {
 			c.Slow(of)
 		}
@@ -260,34 +260,34 @@ func (c *Client) Submit(ctx context.Context, s Submission) (Job, error) {
 
 // SubmitAt submits a job to the member home, given by name or ID. "" means the client's own node.
 func (c *Client) SubmitAt(ctx context.Context, home string, s Submission) (Job, error) {
-	all, err := withOrWithoutTemplates(s, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
+	all, err := submitWithFallback(s, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
 	return all.Job, err
 }
 
 // SubmitTogether is like SubmitAt, but submits several jobs atomically. Each job's After and Along refer to earlier
 // jobs in the list.
 func (c *Client) SubmitTogether(ctx context.Context, home string, all []Submission) ([]Job, error) {
-	s, err := withOrWithoutTemplates(Submission{Together: all}, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
+	s, err := submitWithFallback(Submission{Together: all}, func(s Submission) (Submitted, error) { return c.submit(ctx, home, s) })
 	return s.Together, err
 }
 
 func (c *Client) submit(ctx context.Context, home string, s Submission) (j Submitted, err error) {
-	b, err := json.Marshal(s.raw())
+	b, err := json.Marshal(s.toWire())
 	if err != nil {
 		return j, err
 	}
-	if len(b) > maxSubmission {
-		return j, fmt.Errorf("the job's commands and environment take %d MiB, and the limit is %d MiB: split it into smaller jobs", len(b)>>20, maxSubmission>>20)
+	if len(b) > maxSubmissionBytes {
+		return j, fmt.Errorf("the job's commands and environment take %d MiB, and the limit is %d MiB: split it into smaller jobs", len(b)>>20, maxSubmissionBytes>>20)
 	}
-	err = c.send(ctx, http.MethodPost, "/v1/jobs"+atHome(home), bytes.NewReader(b), &j)
+	err = c.callWithBody(ctx, http.MethodPost, "/v1/jobs"+homeQuery(home), bytes.NewReader(b), &j)
 	if err != nil && !errors.As(err, new(*Error)) && !errors.As(err, new(*NotRunningError)) {
 		err = fmt.Errorf("%w: the job may have been accepted anyway: check \"filch jobs\" before you submit it again", err)
 	}
 	return j, err
 }
 
-// atHome returns the query string that forwards a request to the member home, or "" if home is empty.
-func atHome(home string) string {
+// homeQuery returns the query string that forwards a request to the member home, or "" if home is empty.
+func homeQuery(home string) string {
 	if home == "" {
 		return ""
 	}
@@ -299,19 +299,19 @@ func (c *Client) Jobs(ctx context.Context) ([]Job, error) { return c.JobsAt(ctx,
 
 // JobsAt lists the jobs of the member home, given by name or ID. "" means the client's own node.
 func (c *Client) JobsAt(ctx context.Context, home string) ([]Job, error) {
-	j, err := get[Jobs](ctx, c, "/v1/jobs"+atHome(home))
+	j, err := get[Jobs](ctx, c, "/v1/jobs"+homeQuery(home))
 	return j.Jobs, err
 }
 
 // Job returns a job and a page of its tasks.
 func (c *Client) Job(ctx context.Context, id string, from, most int) (JobDetail, error) {
-	return ofJob[JobDetail](ctx, c, http.MethodGet, id, "", url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}})
+	return callJob[JobDetail](ctx, c, http.MethodGet, id, "", url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}})
 }
 
 // Wait blocks until a job has ended or is JobStuck, or until ctx is done.
 func (c *Client) Wait(ctx context.Context, id string) (Job, error) {
 	for {
-		j, err := ofJob[Job](ctx, c, http.MethodPost, id, "wait", url.Values{"stuck": {"true"}})
+		j, err := callJob[Job](ctx, c, http.MethodPost, id, "wait", url.Values{"stuck": {"true"}})
 		if err != nil || j.Ended != nil || j.State == JobStuck {
 			return j, err
 		}
@@ -323,7 +323,7 @@ func (c *Client) Wait(ctx context.Context, id string) (Job, error) {
 
 // Continue resumes a paused job.
 func (c *Client) Continue(ctx context.Context, id string) (Job, error) {
-	return ofJob[Job](ctx, c, http.MethodPost, id, "continue", nil)
+	return callJob[Job](ctx, c, http.MethodPost, id, "continue", nil)
 }
 
 // Retry resubmits finished tasks of a job as a new job, and returns the new job.
@@ -335,7 +335,7 @@ func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, err
 	if len(which.States) > 0 {
 		q.Set("state", strings.Join(which.States, ","))
 	}
-	j, err := ofJob[Job](ctx, c, http.MethodPost, id, "retry", q)
+	j, err := callJob[Job](ctx, c, http.MethodPost, id, "retry", q)
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonMethod {
 		err = fmt.Errorf("the job's home node runs an older release of filch, which cannot retry tasks: %w", err)
 	}
@@ -344,19 +344,19 @@ func (c *Client) Retry(ctx context.Context, id string, which Retrying) (Job, err
 
 // Cancel cancels a job, and returns its state when it has stopped, or after patience.
 func (c *Client) Cancel(ctx context.Context, id string, patience time.Duration) (Cancelled, error) {
-	return ofJob[Cancelled](ctx, c, http.MethodPost, id, "cancel", url.Values{"timeout": {inSeconds(patience)}})
+	return callJob[Cancelled](ctx, c, http.MethodPost, id, "cancel", url.Values{"timeout": {formatSeconds(patience)}})
 }
 
 // Take makes the node take over a job that has lost its home node.
 func (c *Client) Take(ctx context.Context, id string, force bool) (Taken, error) {
 	// The node applies its own timeouts, except to the transfer of the job's files, which may be large.
 	const patience = 24 * time.Hour
-	return ofJob[Taken](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "take", url.Values{"force": {strconv.FormatBool(force)}})
+	return callJob[Taken](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "take", url.Values{"force": {strconv.FormatBool(force)}})
 }
 
 // Output returns the stored output of a task.
 func (c *Client) Output(ctx context.Context, id string, index int) (Output, error) {
-	return ofJob[Output](ctx, c, http.MethodGet, id, "output", url.Values{"task": {strconv.Itoa(index)}})
+	return callJob[Output](ctx, c, http.MethodGet, id, "output", url.Values{"task": {strconv.Itoa(index)}})
 }
 
 // Outputs returns finished tasks with their output, in order of completion. It skips the first after tasks; pass
@@ -365,17 +365,17 @@ func (c *Client) Output(ctx context.Context, id string, index int) (Output, erro
 // To follow running tasks too, pass SeenNothing as seen, and then Outputs.Seen from the previous call. Their output is
 // returned when no task has finished. Older nodes return only finished tasks and no Outputs.Seen.
 func (c *Client) Outputs(ctx context.Context, id string, tasks Tasks, after int, seen string, patience time.Duration) (Outputs, error) {
-	q := url.Values{"after": {strconv.Itoa(after)}, "timeout": {inSeconds(patience)}}
+	q := url.Values{"after": {strconv.Itoa(after)}, "timeout": {formatSeconds(patience)}}
 	if len(tasks) > 0 {
 		q.Set("tasks", tasks.String())
 	}
 	if seen != "" {
 		q.Set("seen", seen)
 	}
-	return ofJob[Outputs](ctx, c, http.MethodGet, id, "outputs", q)
+	return callJob[Outputs](ctx, c, http.MethodGet, id, "outputs", q)
 }
 
-func inSeconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
+func formatSeconds(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
 
 // Explain returns the history of a task. The task's home may be any node.
 func (c *Client) Explain(ctx context.Context, task string) (Explanation, error) {
@@ -401,13 +401,17 @@ func (c *Client) TryLimits(ctx context.Context) (l Limits, err error) {
 
 // Session opens a connection that makes the node the home of this process's job. Package node/session defines its
 // protocol. The caller must close the connection. Nodes of the first release refuse it.
-func (c *Client) Session(ctx context.Context) (net.Conn, error) { return c.upgraded(ctx, RunProtocol) }
+func (c *Client) Session(ctx context.Context) (net.Conn, error) {
+	return c.dialUpgraded(ctx, RunProtocol)
+}
 
 // Files opens a connection to the node over which this process serves its files to one peer, once a peer asks for them.
 // See node/carry. The caller must close the connection.
-func (c *Client) Files(ctx context.Context) (net.Conn, error) { return c.upgraded(ctx, filesProtocol) }
+func (c *Client) Files(ctx context.Context) (net.Conn, error) {
+	return c.dialUpgraded(ctx, filesProtocol)
+}
 
-func (c *Client) upgraded(ctx context.Context, protocol string) (net.Conn, error) {
+func (c *Client) dialUpgraded(ctx context.Context, protocol string) (net.Conn, error) {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", c.socket)
 	if err != nil {
@@ -424,20 +428,20 @@ func (c *Client) upgraded(ctx context.Context, protocol string) (net.Conn, error
 func upgrade(ctx context.Context, conn net.Conn, protocol string) error {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
 	defer stop()
-	_ = conn.SetDeadline(time.Now().Add(answerTimeout))
+	_ = conn.SetDeadline(time.Now().Add(responseTimeout))
 	ask := "POST /v1/guest HTTP/1.1\r\nHost: filch\r\nConnection: Upgrade\r\nUpgrade: " + protocol + "\r\nContent-Length: 0\r\n\r\n"
 	if _, err := io.WriteString(conn, ask); err != nil {
 		return err
 	}
 	// Read the header byte by byte, because the data after it belongs to the new protocol.
-	resp, err := readHead(conn)
+	resp, err := readResponseHeader(conn)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		refusal := &Error{Status: resp.StatusCode}
-		if err := json.NewDecoder(io.LimitReader(conn, maxEvent)).Decode(refusal); err == nil && refusal.Message != "" {
+		if err := json.NewDecoder(io.LimitReader(conn, maxEventBytes)).Decode(refusal); err == nil && refusal.Message != "" {
 			return refusal
 		}
 		return fmt.Errorf("the node answered with HTTP status %s", resp.Status)
@@ -448,13 +452,13 @@ func upgrade(ctx context.Context, conn net.Conn, protocol string) error {
 	return conn.SetDeadline(time.Time{})
 }
 
-var errLongHead = errors.New("the node's HTTP response header is too long")
+var errHeaderTooLong = errors.New("the node's HTTP response header is too long")
 
-func readHead(conn net.Conn) (*http.Response, error) {
+func readResponseHeader(conn net.Conn) (*http.Response, error) {
 	var head []byte
 	for one := make([]byte, 1); !bytes.HasSuffix(head, []byte("\r\n\r\n")); {
-		if len(head) > maxHeader {
-			return nil, errLongHead
+		if len(head) > maxHeaderBytes {
+			return nil, errHeaderTooLong
 		}
 		if _, err := io.ReadFull(conn, one); err != nil {
 			return nil, err

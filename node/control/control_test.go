@@ -129,7 +129,7 @@ func TestServerRefuses(t *testing.T) {
 		{"GET", "/" + strings.Repeat("x", 9000), "", ReasonNotFound, 404},
 		{"GET", "/v1/leave", "", ReasonMethod, 405},
 		{"DELETE", "/v1/node", "", ReasonMethod, 405},
-		{"POST", "/v1/leave", strings.Repeat("x", maxBody+1), ReasonTooLarge, 413},
+		{"POST", "/v1/leave", strings.Repeat("x", maxBodyBytes+1), ReasonTooLarge, 413},
 	} {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(c.method, c.path, strings.NewReader(c.body)))
@@ -144,7 +144,7 @@ func TestServerRefuses(t *testing.T) {
 func TestWatchersAreBounded(t *testing.T) {
 	s := NewServer(fake{}, nil)
 	for range maxWatchers {
-		s.watchers <- struct{}{}
+		s.watcherSlots <- struct{}{}
 	}
 	w := httptest.NewRecorder()
 	s.Handler(nil).ServeHTTP(w, httptest.NewRequest("GET", "/v1/watch", nil))
@@ -308,8 +308,8 @@ func FuzzRequests(f *testing.F) {
 	f.Add("GET", "/v1/nodes", "output=json", "", "127.0.0.1", "")
 	f.Add("POST", "/v1/leave", "", `{"force":true}`, "localhost", "http://elsewhere")
 	f.Add("GET", "/v1/watch", "since=1", "", "[::1]:80", "")
-	f.Add("POST", "/v1/leave", "", strings.Repeat("x", maxBody+1), "127.0.0.1", "")
-	f.Add("PUT", "//v1/../metrics", "%zz", strings.Repeat("x", maxBody+1), "evil.example", "null")
+	f.Add("POST", "/v1/leave", "", strings.Repeat("x", maxBodyBytes+1), "127.0.0.1", "")
+	f.Add("PUT", "//v1/../metrics", "%zz", strings.Repeat("x", maxBodyBytes+1), "evil.example", "null")
 	f.Add("POST", "/v1/jobs", "", `{"commands":[{"argv":["true"]}],"nice":3}`, "127.0.0.1", "")
 	f.Add("POST", "/v1/jobs", "", `{"commands":[{"line":1}]}`, "127.0.0.1", "")
 	f.Add("GET", "/v1/jobs/n/1.1", "from=1&limit=2", "", "127.0.0.1", "")
@@ -343,7 +343,7 @@ func FuzzRequests(f *testing.F) {
 			}
 			return answer
 		}
-		if s := ask(open, "").StatusCode; s < 300 && len(body) > maxBody && path != "/v1/jobs" {
+		if s := ask(open, "").StatusCode; s < 300 && len(body) > maxBodyBytes && path != "/v1/jobs" {
 			t.Errorf("%q %q: a body of %d bytes is taken", method, path, len(body))
 		}
 		if s := ask(guarded, "Bearer "+token[1:]).StatusCode; s < 400 {
@@ -364,7 +364,7 @@ func TestListeningNodes(t *testing.T) {
 0000000000000000: 00000002 00000000 00010000 0001 01 349103
 `
 	want := []string{"/home/ann/.local/state/filch/control.sock", "/home/bob/my data/control.sock"}
-	if got := listening(list); !slices.Equal(got, want) {
+	if got := parseListeningSockets(list); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

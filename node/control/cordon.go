@@ -33,9 +33,9 @@ type Busy struct {
 	RanSeconds float64 `json:"ran_seconds"`
 }
 
-func (s *Server) cordon(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) handleCordon(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	if passed, err := s.passOn(w, r, q.Get("node")); passed || err != nil {
+	if passed, err := s.forward(w, r, q.Get("node")); passed || err != nil {
 		return err
 	}
 	var c Cordoning
@@ -48,23 +48,23 @@ func (s *Server) cordon(w http.ResponseWriter, r *http.Request) error {
 			set(on)
 		}
 	}
-	within, err := seconds(q, "timeout", 0, maxWait)
+	within, err := durationParam(q, "timeout", 0, maxWait)
 	if err != nil {
 		return err
 	}
-	defer patient(w)()
+	defer liftWriteDeadline(w)()
 	answered, err := s.backend.Cordon(r.Context(), c, within)
-	return answer(w, answered, err)
+	return writeJSON(w, answered, err)
 }
 
 // Cordon cordons or uncordons a node, where "" means the client's own node. It returns once the node is idle, or after
 // within, which is at most 25 s.
 func (c *Client) Cordon(ctx context.Context, node string, what Cordoning, within time.Duration) (is Cordon, err error) {
-	q := url.Values{"node": {node}, "evict": {strconv.FormatBool(what.Evict)}, "timeout": {inSeconds(within)}}
+	q := url.Values{"node": {node}, "evict": {strconv.FormatBool(what.Evict)}, "timeout": {formatSeconds(within)}}
 	if what.On != nil {
 		q.Set("on", strconv.FormatBool(*what.On))
 	}
-	patient := newClient(c.socket, within+answerTimeout, c.dial)
+	patient := newClient(c.socket, within+responseTimeout, c.dial)
 	err = patient.call(ctx, http.MethodPost, "/v1/cordon?"+q.Encode(), &is)
 	return is, err
 }

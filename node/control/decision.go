@@ -63,8 +63,8 @@ type Dist struct {
 	P90Seconds float64 `json:"p90_seconds"`
 }
 
-// maxTold is the maximum number of candidates that Text lists.
-const maxTold = 50
+// maxListedCandidates is the maximum number of candidates that Text lists.
+const maxListedCandidates = 50
 
 // Text formats the decision as a sentence followed by a table with one row per node. Times are shown as P50/P90.
 func (d *Decision) Text() string {
@@ -78,21 +78,21 @@ func (d *Decision) Text() string {
 		fmt.Fprintf(&b, "%s should run on %s: %s", d.Runs, d.Node, d.Reason)
 	}
 	if d.Placeable {
-		if d.choices() > 1 {
-			fmt.Fprintf(&b, " (%s than the next best node at the 90th percentile, %.0f %% confidence)", sooner(d.MarginSeconds), 100*d.Confidence)
+		if d.countEligible() > 1 {
+			fmt.Fprintf(&b, " (%s than the next best node at the 90th percentile, %.0f %% confidence)", formatMargin(d.MarginSeconds), 100*d.Confidence)
 		}
 		b.WriteByte('\n')
 	}
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "NODE\tTOTAL\tQUEUE\tTRANSFER\tCOLD\tRUN\tRETURN\tSAMPLES\tNEWS\tEXCLUDED BECAUSE IT")
 	for k, c := range d.Candidates {
-		if k == maxTold {
+		if k == maxListedCandidates {
 			fmt.Fprintf(w, "and %d more\n", len(d.Candidates)-k)
 			break
 		}
 		news := "-"
 		if c.AgeSeconds != nil {
-			news = digits(*c.AgeSeconds) + " old"
+			news = formatDuration(*c.AgeSeconds) + " old"
 		}
 		fmt.Fprintf(w, "%s\t%v\t%v\t%v\t%v\t%v\t%v\t%d\t%s\t%s\n", c.Name, c.Total, c.Queue, c.Transfer, c.Cold, c.Run, c.Return, c.Samples, news, c.Rejected)
 	}
@@ -100,8 +100,8 @@ func (d *Decision) Text() string {
 	return b.String()
 }
 
-// choices returns the number of nodes that were not rejected.
-func (d *Decision) choices() (n int) {
+// countEligible returns the number of nodes that were not rejected.
+func (d *Decision) countEligible() (n int) {
 	for k := range d.Candidates {
 		if d.Candidates[k].Rejected == "" {
 			n++
@@ -115,11 +115,11 @@ func (d Dist) String() string {
 	if d.P90Seconds == 0 {
 		return "0"
 	}
-	return digits(d.P50Seconds) + "/" + digits(d.P90Seconds)
+	return formatDuration(d.P50Seconds) + "/" + formatDuration(d.P90Seconds)
 }
 
-// digits formats a duration with two or three significant digits.
-func digits(seconds float64) string {
+// formatDuration formats a duration with two or three significant digits.
+func formatDuration(seconds float64) string {
 	d := time.Duration(seconds * float64(time.Second))
 	for unit := time.Microsecond; unit < time.Hour; unit *= 10 {
 		if d < 1000*unit {
@@ -129,20 +129,20 @@ func digits(seconds float64) string {
 	return d.Round(time.Minute).String()
 }
 
-func sooner(seconds float64) string {
+func formatMargin(seconds float64) string {
 	if seconds < 0 {
-		return digits(-seconds) + " later"
+		return formatDuration(-seconds) + " later"
 	}
-	return digits(seconds) + " sooner"
+	return formatDuration(seconds) + " sooner"
 }
 
-func (s *Server) decide(w http.ResponseWriter, r *http.Request) error {
-	q, err := readBody[Deciding](w, r, maxBody, "decision request")
+func (s *Server) handleDecide(w http.ResponseWriter, r *http.Request) error {
+	q, err := readBody[Deciding](w, r, maxBodyBytes, "decision request")
 	if err != nil {
 		return err
 	}
 	answered, err := s.jobs.Decide(r.Context(), q)
-	return answer(w, answered, err)
+	return writeJSON(w, answered, err)
 }
 
 // Decide asks the node where a task should run.
@@ -151,6 +151,6 @@ func (c *Client) Decide(ctx context.Context, q Deciding) (d Decision, err error)
 	if err != nil {
 		return d, err
 	}
-	err = c.send(ctx, http.MethodPost, "/v1/decide", bytes.NewReader(b), &d)
+	err = c.callWithBody(ctx, http.MethodPost, "/v1/decide", bytes.NewReader(b), &d)
 	return d, err
 }

@@ -16,12 +16,12 @@ import (
 // members that announce work and briefly caches their responses, so that many viewers cost no more than one.
 
 const (
-	maxListed   = 50              // jobs listed per node, and likewise runs
-	maxAsked    = 64              // members queried per request
-	askedAtOnce = 16              // concurrent queries
-	maxWork     = 16 << 10        // bytes in a member's response
-	askFor      = 5 * time.Second // timeout for a member's response
-	workKept    = 2 * time.Second
+	maxListedJobs     = 50              // jobs listed per node, and likewise runs
+	maxQueriedMembers = 64              // members queried per request
+	maxLiveQueries    = 16              // concurrent queries
+	maxWorkBytes      = 16 << 10        // bytes in a member's response
+	queryTimeout      = 5 * time.Second // timeout for a member's response
+	workCacheTTL      = 2 * time.Second
 )
 
 // Work lists one node's unfinished jobs and runs. It is the response to GET /v1/work.
@@ -47,40 +47,40 @@ type Silent struct {
 	Why  string `json:"why"`
 }
 
-// everywhere caches the other members' latest responses to /v1/work.
-type everywhere struct {
-	mu sync.Mutex // held while members are queried
-	at time.Time
-	is AllWork
+// workCache caches the other members' latest responses to /v1/work.
+type workCache struct {
+	mu        sync.Mutex // held while members are queried
+	fetchedAt time.Time
+	work      AllWork
 }
 
-func (s *Server) work(w http.ResponseWriter, r *http.Request) error {
-	own, err := s.ownWork(r.Context())
+func (s *Server) handleWork(w http.ResponseWriter, r *http.Request) error {
+	own, err := s.localWork(r.Context())
 	if err != nil {
 		return err
 	}
 	if r.URL.Query().Get("all") != "true" {
-		own.fit(maxWork)
-		return answer(w, own, nil)
+		own.trimToSize(maxWorkBytes)
+		return writeJSON(w, own, nil)
 	}
 	members, err := s.backend.Members(r.Context())
 	if err != nil {
 		return err
 	}
-	defer patient(w)()
-	s.others.mu.Lock()
-	defer s.others.mu.Unlock()
-	if time.Since(s.others.at) > workKept {
+	defer liftWriteDeadline(w)()
+	s.workCache.mu.Lock()
+	defer s.workCache.mu.Unlock()
+	if time.Since(s.workCache.fetchedAt) > workCacheTTL {
 		// The result is cached for other viewers, so the queries must outlive this request.
-		s.others.is, s.others.at = s.askAll(context.WithoutCancel(r.Context()), members), time.Now()
+		s.workCache.work, s.workCache.fetchedAt = s.queryWork(context.WithoutCancel(r.Context()), members), time.Now()
 	}
-	all := s.others.is
+	all := s.workCache.work
 	all.Nodes = append([]Work{own}, all.Nodes...)
-	return answer(w, all, nil)
+	return writeJSON(w, all, nil)
 }
 
-// ownWork returns the local node's unfinished jobs and runs.
-func (s *Server) ownWork(ctx context.Context) (own Work, err error) {
+// localWork returns the local node's unfinished jobs and runs.
+func (s *Server) localWork(ctx context.Context) (own Work, err error) {
 	n, err := s.backend.Node(ctx)
 	if err != nil {
 		return own, err
@@ -98,9 +98,9 @@ func (s *Server) ownWork(ctx context.Context) (own Work, err error) {
 	return own, err
 }
 
-// fit drops the oldest jobs and runs until w takes at most most bytes as JSON. Each step drops from the list with the
+// trimToSize drops the oldest jobs and runs until w takes at most most bytes as JSON. Each step drops from the list with the
 // longer encoding.
-func (w *Work) fit(most int) {
+func (w *Work) trimToSize(most int) {
 	size := func(one any) int {
 		b, _ := json.Marshal(one) // if this fails, encoding the response fails too
 		return len(b) + 1
@@ -118,27 +118,27 @@ func (w *Work) fit(most int) {
 	}
 }
 
-// newest returns the last maxListed elements of all in reverse order, and more plus the number of omitted elements.
+// newest returns the last maxListedJobs elements of all in reverse order, and more plus the number of omitted elements.
 func newest[T any](all []T, more int) ([]T, int) {
-	left := max(0, len(all)-maxListed)
+	left := max(0, len(all)-maxListedJobs)
 	all = append([]T{}, all[left:]...)
 	slices.Reverse(all)
 	return all, more + left
 }
 
-func (s *Server) askAll(ctx context.Context, members []Member) AllWork {
+func (s *Server) queryWork(ctx context.Context, members []Member) AllWork {
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Self || m.State != StateAlive || !m.Working })
-	all := AllWork{Nodes: []Work{}, Silent: []Silent{}, Unasked: max(0, len(members)-maxAsked)}
-	members = members[:min(len(members), maxAsked)]
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+	all := AllWork{Nodes: []Work{}, Silent: []Silent{}, Unasked: max(0, len(members)-maxQueriedMembers)}
+	members = members[:min(len(members), maxQueriedMembers)]
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var mu sync.Mutex
-	AtOnce(len(members), askedAtOnce, func(i int) {
+	AtOnce(len(members), maxLiveQueries, func(i int) {
 		m := members[i]
 		var work Work
 		way, err := s.backend.Way(m.ID)
 		if err == nil && way != nil {
-			err = askMember(ctx, way, "/"+Version+"/work", maxWork, &work)
+			err = queryMember(ctx, way, "/"+Version+"/work", maxWorkBytes, &work)
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -168,13 +168,13 @@ func AtOnce(n, most int, f func(i int)) {
 	all.Wait()
 }
 
-// askMember requests path from a member over the transport way, and decodes up to most bytes of JSON into into.
-func askMember(ctx context.Context, way http.RoundTripper, path string, most int64, into any) error {
+// queryMember requests path from a member over the transport way, and decodes up to most bytes of JSON into into.
+func queryMember(ctx context.Context, way http.RoundTripper, path string, most int64, into any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://filch"+path, nil)
 	if err != nil {
 		return err
 	}
-	r.Header.Set(asMember, "1")
+	r.Header.Set(memberHeader, "1")
 	resp, err := way.RoundTrip(r)
 	if err != nil {
 		return err

@@ -13,12 +13,12 @@ import (
 // are recorded by every member.
 
 const (
-	failuresPath = "/" + Version + "/failures"
-	failuresKept = 5 * time.Second
-	maxFailures  = 2 << 20 // bytes in a member's response
-	// askedAlways is the number of other members up to which all of them are queried. In a larger cluster, a member is
+	failuresPath     = "/" + Version + "/failures"
+	failuresCacheTTL = 5 * time.Second
+	maxFailuresBytes = 2 << 20 // bytes in a member's response
+	// queryAllThreshold is the number of other members up to which all of them are queried. In a larger cluster, a member is
 	// queried only if its gauges suggest failures, although gauges arrive with a delay.
-	askedAlways = 32
+	queryAllThreshold = 32
 )
 
 // Failures is the response to GET /v1/failures.
@@ -68,27 +68,27 @@ type HomeFailures struct {
 
 // memberFailures holds the responses of the other members.
 type memberFailures struct {
-	homes   []HomeFailures
-	silent  []Silent
-	unasked int
+	homes        []HomeFailures
+	unresponsive []Silent
+	unqueried    int
 }
 
-func (s *Server) failures(w http.ResponseWriter, r *http.Request) error {
-	since, err := timeIn(r.URL.Query(), "since", time.RFC3339, exampleTime)
+func (s *Server) handleFailures(w http.ResponseWriter, r *http.Request) error {
+	since, err := timeParam(r.URL.Query(), "since", time.RFC3339, exampleTime)
 	if err != nil {
 		return err
 	}
 	own, err := s.backend.Failures(r.Context())
-	if err != nil || r.Header.Get(asMember) != "" {
-		return answer(w, own, err)
+	if err != nil || r.Header.Get(memberHeader) != "" {
+		return writeJSON(w, own, err)
 	}
 	if day := time.Now().Add(-24 * time.Hour); since.Before(day) {
 		since = day
 	}
-	others := s.failed.get("", func(*memberFailures) time.Duration { return failuresKept }, func() memberFailures {
-		return s.askFailures(context.WithoutCancel(r.Context())) // the result is cached for other viewers
+	others := s.failuresCache.get("", func(*memberFailures) time.Duration { return failuresCacheTTL }, func() memberFailures {
+		return s.queryFailures(context.WithoutCancel(r.Context())) // the result is cached for other viewers
 	})
-	all := Failures{Jobs: []FailedJob{}, Lost: []LostNode{}, Silent: others.silent, Unasked: others.unasked}
+	all := Failures{Jobs: []FailedJob{}, Lost: []LostNode{}, Silent: others.unresponsive, Unasked: others.unqueried}
 	for _, home := range append([]HomeFailures{own}, others.homes...) {
 		for _, j := range home.Jobs {
 			if !j.Last.Before(since) {
@@ -111,21 +111,21 @@ func (s *Server) failures(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	members, _ := s.backend.Members(r.Context()) // the node has just answered, so it is ready
-	for _, m := range s.former(members, since) {
+	for _, m := range s.formerMembers(members, since) {
 		if !m.Clean && !slices.ContainsFunc(all.Lost, func(l LostNode) bool { return l.NodeID == m.ID && l.Back == nil }) {
-			all.Silent = append(slices.Clip(all.Silent), m.silent())
+			all.Silent = append(slices.Clip(all.Silent), m.asSilent())
 		}
 	}
 	all.Silent = slices.Clone(all.Silent) // the cached slice is shared with other viewers
 	sortSilent(all.Silent)
-	return answer(w, all, nil)
+	return writeJSON(w, all, nil)
 }
 
 // maxFailedJobs is the maximum number of jobs in a response.
 const maxFailedJobs = 500
 
-// suspicion ranks how likely a member is to have failures to report. It returns 0 if nothing suggests any.
-func suspicion(m *Member) int {
+// failureLikelihood ranks how likely a member is to have failures to report. It returns 0 if nothing suggests any.
+func failureLikelihood(m *Member) int {
 	switch {
 	case m.Gauges != nil && m.Gauges.FailedJobs > 0:
 		return 3
@@ -137,29 +137,29 @@ func suspicion(m *Member) int {
 	return 0
 }
 
-func (s *Server) askFailures(ctx context.Context) memberFailures {
+func (s *Server) queryFailures(ctx context.Context) memberFailures {
 	members, _ := s.backend.Members(ctx) // the node has just answered, so it is ready
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
 		// A failed member is reported as a LostNode instead.
-		return m.Self || !m.present() && (m.State != StateLeft || suspicion(&m) < 3)
+		return m.Self || !m.isPresent() && (m.State != StateLeft || failureLikelihood(&m) < 3)
 	})
-	if len(members) > askedAlways {
-		members = slices.DeleteFunc(members, func(m Member) bool { return suspicion(&m) == 0 })
-		slices.SortStableFunc(members, func(a, b Member) int { return suspicion(&b) - suspicion(&a) })
+	if len(members) > queryAllThreshold {
+		members = slices.DeleteFunc(members, func(m Member) bool { return failureLikelihood(&m) == 0 })
+		slices.SortStableFunc(members, func(a, b Member) int { return failureLikelihood(&b) - failureLikelihood(&a) })
 	}
-	all := memberFailures{silent: []Silent{}, unasked: max(0, len(members)-maxAsked)}
-	members = members[:min(len(members), maxAsked)]
-	ctx, cancel := context.WithTimeout(ctx, lookFor)
+	all := memberFailures{unresponsive: []Silent{}, unqueried: max(0, len(members)-maxQueriedMembers)}
+	members = members[:min(len(members), maxQueriedMembers)]
+	ctx, cancel := context.WithTimeout(ctx, quickQueryTimeout)
 	defer cancel()
-	found, errs := askEach(ctx, s, idsOf(members), failuresPath, maxFailures, func() (none HomeFailures, _ error) { return none, nil })
+	found, errs := queryEach(ctx, s, memberIDs(members), failuresPath, maxFailuresBytes, func() (none HomeFailures, _ error) { return none, nil })
 	for i, err := range errs {
 		if err == nil {
 			all.homes = append(all.homes, found[i])
-		} else if suspicion(&members[i]) > 0 { // otherwise its gauges already show no failures
-			all.silent = append(all.silent, silent(&members[i], err))
+		} else if failureLikelihood(&members[i]) > 0 { // otherwise its gauges already show no failures
+			all.unresponsive = append(all.unresponsive, silentEntry(&members[i], err))
 		}
 	}
-	sortSilent(all.silent)
+	sortSilent(all.unresponsive)
 	return all
 }
 
@@ -167,13 +167,13 @@ func (s *Server) askFailures(ctx context.Context) memberFailures {
 // whole day.
 func (c *Client) Failures(ctx context.Context, since time.Time) (all Failures, err error) {
 	q := url.Values{}
-	setTime(q, "since", since)
+	setTimeParam(q, "since", since)
 	err = c.call(ctx, http.MethodGet, failuresPath+"?"+q.Encode(), &all)
 	return all, err
 }
 
-// setTime adds a time to a query, unless it is zero.
-func setTime(q url.Values, name string, t time.Time) {
+// setTimeParam adds a time to a query, unless it is zero.
+func setTimeParam(q url.Values, name string, t time.Time) {
 	if !t.IsZero() {
 		q.Set(name, t.UTC().Format(time.RFC3339Nano))
 	}

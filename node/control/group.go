@@ -28,7 +28,7 @@ const (
 	RightSteer                  // cancel, retry and read any user's jobs, and cordon nodes
 )
 
-var rights = []string{"see", "run", "steer"}
+var rightNames = []string{"see", "run", "steer"}
 
 // A Group is a group of local users that has its own socket. It is written as NAME=RIGHT:PATH.
 type Group struct {
@@ -37,8 +37,8 @@ type Group struct {
 	Path  string // the socket's path
 }
 
-// groupSockets is the default directory for group sockets.
-const groupSockets = "/run/filch"
+// groupSocketDir is the default directory for group sockets.
+const groupSocketDir = "/run/filch"
 
 // ParseGroup parses NAME[=RIGHT[:PATH]]. The default right is see, and the default path is /run/filch/NAME.sock.
 func ParseGroup(text string) (g Group, err error) {
@@ -46,15 +46,15 @@ func ParseGroup(text string) (g Group, err error) {
 	right, path, _ := strings.Cut(rest, ":")
 	g = Group{Name: name, Right: RightSee, Path: path}
 	if right != "" {
-		if g.Right = Right(slices.Index(rights, right) + 1); g.Right == 0 {
-			return g, fmt.Errorf("unknown right %q for a group: use one of %s", clip(right), strings.Join(rights, ", "))
+		if g.Right = Right(slices.Index(rightNames, right) + 1); g.Right == 0 {
+			return g, fmt.Errorf("unknown right %q for a group: use one of %s", clip(right), strings.Join(rightNames, ", "))
 		}
 	}
 	switch {
 	case name == "" || strings.ContainsAny(name, "/ "):
 		return g, fmt.Errorf("%q has no valid group name: use NAME=RIGHT, such as lab=run", clip(text))
 	case path == "":
-		g.Path = filepath.Join(groupSockets, name+".sock")
+		g.Path = filepath.Join(groupSocketDir, name+".sock")
 	case !filepath.IsAbs(path):
 		return g, fmt.Errorf("the socket path %q must be absolute", clip(path))
 	}
@@ -113,8 +113,8 @@ func (l peerListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if uid, err := peerOf(c); err == nil {
-			return peerConn{c, peerUser(uid)}, nil
+		if uid, err := peerUID(c); err == nil {
+			return peerConn{c, uidAddr(uid)}, nil
 		}
 		c.Close()
 	}
@@ -122,17 +122,17 @@ func (l peerListener) Accept() (net.Conn, error) {
 
 type peerConn struct {
 	net.Conn
-	user peerUser
+	user uidAddr
 }
 
 // RemoteAddr implements net.Conn.
 func (c peerConn) RemoteAddr() net.Addr { return c.user }
 
-type peerUser uint32
+type uidAddr uint32
 
 // Network implements net.Addr.
-func (peerUser) Network() string  { return "user" }
-func (u peerUser) String() string { return strconv.FormatUint(uint64(u), 10) }
+func (uidAddr) Network() string  { return "user" }
+func (u uidAddr) String() string { return strconv.FormatUint(uint64(u), 10) }
 
 // A localUser is the sender of a request over a group socket.
 type localUser struct {
@@ -151,29 +151,29 @@ func userOf(r *http.Request) *localUser {
 
 // NewGroupGuard returns the guard for a group socket. submitter maps a user ID to the user's name.
 func NewGroupGuard(right Right, submitter func(uid uint32) string) *Guard {
-	return &Guard{right: right, submitter: submitter}
+	return &Guard{right: right, submitterName: submitter}
 }
 
-// identify returns r with the connecting user stored in its context.
-func (g *Guard) identify(r *http.Request) *http.Request {
+// withLocalUser returns r with the connecting user stored in its context.
+func (g *Guard) withLocalUser(r *http.Request) *http.Request {
 	uid, err := strconv.ParseUint(r.RemoteAddr, 10, 32)
 	if err != nil {
 		return r // checkUser refuses it
 	}
-	return r.WithContext(context.WithValue(r.Context(), localUserKey{}, &localUser{g.submitter(uint32(uid)), g.right}))
+	return r.WithContext(context.WithValue(r.Context(), localUserKey{}, &localUser{g.submitterName(uint32(uid)), g.right}))
 }
 
-// seenPaths are the paths that a group may read, in addition to the paths of jobs.
-var seenPaths = []string{"/", "/metrics", "/" + Version + "/node", "/" + Version + "/nodes", "/" + Version + "/work", "/" + Version + "/watch", "/" + Version + "/explain", "/" + Version + "/steals", "/" + Version + "/runs", activityPath, failuresPath, historyPath, usagePath}
+// groupReadPaths are the paths that a group may read, in addition to the paths of jobs.
+var groupReadPaths = []string{"/", "/metrics", "/" + Version + "/node", "/" + Version + "/nodes", "/" + Version + "/work", "/" + Version + "/watch", "/" + Version + "/explain", "/" + Version + "/steals", "/" + Version + "/runs", activityPath, failuresPath, historyPath, usagePath}
 
-// checkUser returns an error if the group's right does not allow the request. mayTouch checks the job's owner.
+// checkUser returns an error if the group's right does not allow the request. checkJobAccess checks the job's owner.
 func (g *Guard) checkUser(r *http.Request) error {
 	needs := Right(0)
-	_, verb := jobPath(r)
+	_, verb := splitJobPath(r)
 	job := strings.HasPrefix(r.URL.Path, "/"+Version+"/jobs/")
 	switch read := r.Method == http.MethodGet || r.Method == http.MethodHead; {
 	case userOf(r) == nil:
-	case read && (job || r.URL.Path == "/"+Version+"/jobs" || slices.Contains(seenPaths, r.URL.Path)), job && verb == "wait":
+	case read && (job || r.URL.Path == "/"+Version+"/jobs" || slices.Contains(groupReadPaths, r.URL.Path)), job && verb == "wait":
 		needs = RightSee
 	case r.URL.Path == "/"+Version+"/jobs", r.URL.Path == cancelPath, job && verb != "take":
 		needs = RightRun
@@ -184,13 +184,13 @@ func (g *Guard) checkUser(r *http.Request) error {
 	case needs == 0:
 		return &Error{http.StatusForbidden, "this request is not allowed on a group's socket", ReasonForbidden, "use the node's own socket, as the user who runs the node"}
 	case needs > g.right:
-		return &Error{http.StatusForbidden, fmt.Sprintf(`your group has the "%s" right on this node, but this request needs the "%s" right`, rights[g.right-1], rights[needs-1]), ReasonForbidden, "the user who runs the node can grant it with filch up --group NAME=" + rights[needs-1]}
+		return &Error{http.StatusForbidden, fmt.Sprintf(`your group has the "%s" right on this node, but this request needs the "%s" right`, rightNames[g.right-1], rightNames[needs-1]), ReasonForbidden, "the user who runs the node can grant it with filch up --group NAME=" + rightNames[needs-1]}
 	}
 	return nil
 }
 
-// mayTouch returns an error if the requesting user may not apply verb to a job, which includes reading its output.
-func (s *Server) mayTouch(r *http.Request, id, verb string) error {
+// checkJobAccess returns an error if the requesting user may not apply verb to a job, which includes reading its output.
+func (s *Server) checkJobAccess(r *http.Request, id, verb string) error {
 	u := userOf(r)
 	if u == nil || u.right == RightSteer || verb == "" || verb == "wait" {
 		return nil
@@ -203,11 +203,11 @@ func (s *Server) mayTouch(r *http.Request, id, verb string) error {
 	return err
 }
 
-// staysHere returns an error if a request from a group socket must not be forwarded. The other member would treat it as
+// checkForwardable returns an error if a request from a group socket must not be forwarded. The other member would treat it as
 // coming from this node's owner.
-func staysHere(r *http.Request) error {
+func checkForwardable(r *http.Request) error {
 	u := userOf(r)
-	if _, verb := jobPath(r); u == nil || r.Method != http.MethodPost || verb == "wait" || u.right == RightSteer && r.URL.Path != "/"+Version+"/jobs" {
+	if _, verb := splitJobPath(r); u == nil || r.Method != http.MethodPost || verb == "wait" || u.right == RightSteer && r.URL.Path != "/"+Version+"/jobs" {
 		return nil
 	}
 	return &Error{http.StatusForbidden, "requests on a group's socket are not forwarded to other nodes", ReasonForbidden, "remove --home, or run the command on that machine"}

@@ -24,12 +24,12 @@ func TestRightsOfGroups(t *testing.T) {
 		"GET /v1/join-string": none, "POST /v1/leave": none, "POST /v1/meet": none, "POST /v1/guest": none, "POST /v1/decide": none, "POST /v1/jobs/n/1.1/take": none, "GET /v1/new": none,
 	} {
 		method, path, _ := strings.Cut(request, " ")
-		for i, right := range rights {
+		for i, right := range rightNames {
 			for _, uid := range []int{1001, 1002} { // jobs are of the first
 				h := NewServer(fake{}, nil).Handler(NewGroupGuard(Right(i+1), func(uid uint32) string { return map[uint32]string{1001: "ann:1001", 1002: "bob:1002"}[uid] }))
 				r := httptest.NewRequest(method, "http://filch"+path, strings.NewReader(`{"commands": [{"line": "x"}]}`))
 				r.RemoteAddr = fmt.Sprint(uid)
-				r.Header.Set(asMember, "1")
+				r.Header.Set(memberHeader, "1")
 				r.Header.Set(ForSubmitter, "ann:1001")
 				w := httptest.NewRecorder()
 				h.ServeHTTP(w, r)
@@ -57,7 +57,7 @@ func TestUsersCancelOnlyTheirOwnJobsTogether(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if strings.Contains(w.Body.String(), "accepted") != test.cancels {
-			t.Errorf("%s with the right to %s: %d %s", test.user, rights[test.right-1], w.Code, w.Body)
+			t.Errorf("%s with the right to %s: %d %s", test.user, rightNames[test.right-1], w.Code, w.Body)
 		}
 	}
 }

@@ -16,18 +16,18 @@ const MinToken = 16
 // A Guard authorizes requests that arrive over TCP, from other members or over a group socket. It is immutable and safe
 // for concurrent use.
 type Guard struct {
-	token  [sha256.Size]byte
-	hosts  []string
-	closed func() error // set for a member guard; see checkMember
+	tokenHash    [sha256.Size]byte
+	hosts        []string
+	memberAccess func() error // set for a member guard; see checkMember
 
-	right     Right // set for a group guard; see checkUser
-	submitter func(uid uint32) string
+	right         Right // set for a group guard; see checkUser
+	submitterName func(uid uint32) string
 }
 
 // NewGuard returns a guard that requires token. It accepts the given names in the Host header, in addition to IP
 // addresses and localhost.
 func NewGuard(token string, hosts ...string) *Guard {
-	return &Guard{token: sha256.Sum256([]byte(token)), hosts: hosts}
+	return &Guard{tokenHash: sha256.Sum256([]byte(token)), hosts: hosts}
 }
 
 // secretPaths are not served over TCP, which is not encrypted.
@@ -37,15 +37,15 @@ var secretPaths = []string{"/" + Version + "/join-string", "/" + Version + "/sec
 // refused regardless of its token.
 func (g *Guard) check(r *http.Request) error {
 	switch {
-	case g.closed != nil:
+	case g.memberAccess != nil:
 		return g.checkMember(r)
 	case g.right > 0:
 		return g.checkUser(r)
-	case !g.knows(r.Host):
+	case !g.allowsHost(r.Host):
 		return &Error{http.StatusForbidden, "this node is not served under the host name " + clip(r.Host), ReasonForbidden, "use its IP address"}
-	case crossSite(r):
+	case isCrossSite(r):
 		return &Error{http.StatusForbidden, "the request comes from a web page of another site", ReasonForbidden, ""}
-	case !g.admits(r.Header.Get("Authorization")):
+	case !g.hasToken(r.Header.Get("Authorization")):
 		return &Error{http.StatusUnauthorized, "the bearer token is missing or wrong", ReasonUnauthorized, `send "Authorization: Bearer TOKEN" with the token from the node's control token file`}
 	case r.Method == http.MethodPost && (r.URL.Path == "/"+Version+"/jobs" || r.URL.Path == sentPath):
 		return &Error{http.StatusForbidden, "jobs cannot be submitted over TCP, where the token could be intercepted", ReasonForbidden, `use the Unix socket: run "filch submit" on the node's machine`}
@@ -55,9 +55,9 @@ func (g *Guard) check(r *http.Request) error {
 	return nil
 }
 
-// knows reports whether host is an IP address, localhost or one of the node's names. This prevents DNS rebinding,
+// allowsHost reports whether host is an IP address, localhost or one of the node's names. This prevents DNS rebinding,
 // because a page whose name was pointed at this machine sends that name as its Host.
-func (g *Guard) knows(host string) bool {
+func (g *Guard) allowsHost(host string) bool {
 	name := host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		name = h
@@ -69,9 +69,9 @@ func (g *Guard) knows(host string) bool {
 	return strings.EqualFold(name, "localhost") || slices.ContainsFunc(g.hosts, func(h string) bool { return strings.EqualFold(h, name) })
 }
 
-// crossSite reports whether a browser marks the request as coming from another site. Other
+// isCrossSite reports whether a browser marks the request as coming from another site. Other
 // programs do not send these headers.
-func crossSite(r *http.Request) bool {
+func isCrossSite(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
 		return true
 	}
@@ -79,10 +79,10 @@ func crossSite(r *http.Request) bool {
 	return origin != "" && !strings.EqualFold(origin, "http://"+r.Host) && !strings.EqualFold(origin, "https://"+r.Host)
 }
 
-// admits reports whether an Authorization header contains the token. It compares fixed-length hashes, so that its
+// hasToken reports whether an Authorization header contains the token. It compares fixed-length hashes, so that its
 // timing reveals nothing about the token.
-func (g *Guard) admits(header string) bool {
+func (g *Guard) hasToken(header string) bool {
 	scheme, token, _ := strings.Cut(header, " ")
 	sum := sha256.Sum256([]byte(strings.TrimSpace(token)))
-	return subtle.ConstantTimeCompare(sum[:], g.token[:]) == 1 && strings.EqualFold(scheme, "Bearer")
+	return subtle.ConstantTimeCompare(sum[:], g.tokenHash[:]) == 1 && strings.EqualFold(scheme, "Bearer")
 }

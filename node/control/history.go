@@ -15,11 +15,11 @@ import (
 // of their home.
 
 const (
-	historyPath  = "/" + Version + "/history"
-	defaultSpans = 2_000 // per node
-	maxSpans     = 40_000
-	maxAllSpans  = 200_000  // for all nodes together
-	maxHistory   = 16 << 20 // bytes in a member's response
+	historyPath     = "/" + Version + "/history"
+	defaultSpans    = 2_000 // per node
+	maxSpans        = 40_000
+	maxTotalSpans   = 200_000  // for all nodes together
+	maxHistoryBytes = 16 << 20 // bytes in a member's response
 )
 
 // A HistoryQuery is a request to GET /v1/history.
@@ -64,11 +64,11 @@ type Span struct {
 	Exit        int       `json:"exit,omitempty"`
 }
 
-func historyQuery(v url.Values) (q HistoryQuery, err error) {
+func parseHistoryQuery(v url.Values) (q HistoryQuery, err error) {
 	q = HistoryQuery{Nodes: v["node"], All: v.Get("all") == "true", Job: v.Get("job")}
 	var errFrom, errTo error
-	q.From, errFrom = timeIn(v, "from", time.RFC3339, exampleTime)
-	q.To, errTo = timeIn(v, "to", time.RFC3339, exampleTime)
+	q.From, errFrom = timeParam(v, "from", time.RFC3339, exampleTime)
+	q.To, errTo = timeParam(v, "to", time.RFC3339, exampleTime)
 	q.Limit, err = strconv.Atoi(cmp.Or(v.Get("limit"), strconv.Itoa(defaultSpans)))
 	switch {
 	case errFrom != nil || errTo != nil:
@@ -77,14 +77,14 @@ func historyQuery(v url.Values) (q HistoryQuery, err error) {
 		return q, badRequest("limit: %q is not between 1 and %d", clip(v.Get("limit")), maxSpans)
 	case !q.To.IsZero() && q.To.Before(q.From):
 		return q, badRequest(`to: the time must not be earlier than "from"`)
-	case len(q.Nodes) > maxShown:
-		return q, badRequest("node: too many nodes: %d (the limit is %d)", len(q.Nodes), maxShown)
+	case len(q.Nodes) > maxNodesPerRequest:
+		return q, badRequest("node: too many nodes: %d (the limit is %d)", len(q.Nodes), maxNodesPerRequest)
 	}
 	return q, nil
 }
 
-func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
-	q, err := historyQuery(r.URL.Query())
+func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) error {
+	q, err := parseHistoryQuery(r.URL.Query())
 	if err != nil {
 		return err
 	}
@@ -92,9 +92,9 @@ func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
 		h, err := s.backend.History(r.Context(), q)
 		return Histories{Nodes: []History{h}, Silent: []Silent{}}, err
 	}
-	if len(q.Nodes) == 0 && !q.All || r.Header.Get(asMember) != "" {
+	if len(q.Nodes) == 0 && !q.All || r.Header.Get(memberHeader) != "" {
 		all, err := own()
-		return answer(w, all, err)
+		return writeJSON(w, all, err)
 	}
 	members, err := s.backend.Members(r.Context())
 	if err != nil {
@@ -105,12 +105,12 @@ func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
 	if q.From.After(since) {
 		since = q.From
 	}
-	for _, m := range s.former(members, since) {
+	for _, m := range s.formerMembers(members, since) {
 		named := func(name string) bool {
 			return name == m.ID || name == m.Name && !slices.ContainsFunc(members, func(o Member) bool { return o.Name == name })
 		}
 		if q.All || slices.ContainsFunc(q.Nodes, named) {
-			all.Silent, q.Nodes = append(all.Silent, m.silent()), slices.DeleteFunc(q.Nodes, named)
+			all.Silent, q.Nodes = append(all.Silent, m.asSilent()), slices.DeleteFunc(q.Nodes, named)
 		}
 	}
 	if sortSilent(all.Silent); !q.All {
@@ -119,28 +119,28 @@ func (s *Server) history(w http.ResponseWriter, r *http.Request) error {
 			members = append(members, Member{ID: name, Name: clip(name)})
 		}
 	}
-	q.Nodes, q.All, q.Limit = nil, false, max(1, min(q.Limit, maxAllSpans/max(1, len(members))))
-	defer patient(w)()
-	ctx, cancel := context.WithTimeout(r.Context(), askAllFor)
+	q.Nodes, q.All, q.Limit = nil, false, max(1, min(q.Limit, maxTotalSpans/max(1, len(members))))
+	defer liftWriteDeadline(w)()
+	ctx, cancel := context.WithTimeout(r.Context(), queryAllTimeout)
 	defer cancel()
-	found, errs := askEach(ctx, s, idsOf(members), q.path(), maxHistory, own)
+	found, errs := queryEach(ctx, s, memberIDs(members), q.path(), maxHistoryBytes, own)
 	for i, err := range errs {
-		if err == nil && !found[i].sound() {
+		if err == nil && !found[i].isValid() {
 			err = errors.New("the node replied with invalid history data")
 		}
 		if err != nil {
-			all.Silent = append(all.Silent, silent(&members[i], err))
+			all.Silent = append(all.Silent, silentEntry(&members[i], err))
 			// The request may name a node twice.
 		} else if is := found[i].Nodes[0]; is.NodeID == "" || !slices.ContainsFunc(all.Nodes, func(h History) bool { return h.NodeID == is.NodeID }) {
 			all.Nodes = append(all.Nodes, is)
 		}
 	}
-	return answer(w, all, nil)
+	return writeJSON(w, all, nil)
 }
 
-// sound reports whether a member's response is valid: it describes exactly one node, and its spans refer only to listed
+// isValid reports whether a member's response is valid: it describes exactly one node, and its spans refer only to listed
 // jobs.
-func (h *Histories) sound() bool {
+func (h *Histories) isValid() bool {
 	return len(h.Nodes) == 1 && !slices.ContainsFunc(h.Nodes[0].Spans, func(s Span) bool { return s.Job < -1 || s.Job >= len(h.Nodes[0].Jobs) })
 }
 
@@ -152,8 +152,8 @@ func (c *Client) History(ctx context.Context, q HistoryQuery) (all Histories, er
 
 func (q HistoryQuery) path() string {
 	v := url.Values{"node": q.Nodes}
-	setTime(v, "from", q.From)
-	setTime(v, "to", q.To)
+	setTimeParam(v, "from", q.From)
+	setTimeParam(v, "to", q.To)
 	if q.All {
 		v.Set("all", "true")
 	}

@@ -243,7 +243,7 @@ func ofTheFirstRelease(socket string) error {
 		return err
 	}
 	r.Header.Set("Connection", "Upgrade")
-	r.Header.Set("Upgrade", guestProtocol)
+	r.Header.Set("Upgrade", legacyRunProtocol)
 	if err := r.Write(conn); err != nil {
 		return err
 	}
@@ -320,7 +320,7 @@ func inVirtualTime(t *testing.T, s slow, f func(t *testing.T, c *Client)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- NewServer(s, nil).Serve(ctx, p, nil) }()
-		f(t, newClient("pipe", answerTimeout, p.dial))
+		f(t, newClient("pipe", responseTimeout, p.dial))
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -432,7 +432,7 @@ func FuzzSeen(f *testing.F) {
 	for i := range MaxSeen {
 		full.Tasks = append(full.Tasks, SeenTask{Index: 1<<20 - i, Start: 1<<32 - 1, Attempt: 1<<32 - 1, Stdout: 1 << 50, Stderr: 1 << 50})
 	}
-	if len(full.String()) > maxHeader/2 {
+	if len(full.String()) > maxHeaderBytes/2 {
 		f.Errorf("%d bytes do not fit into a request", len(full.String()))
 	}
 	for _, text := range []string{SeenNothing, full.String(), "1.2.3.4.5", "1.2.3.4", "1.2.3.4.5.6", "~", "", "zzzzzzz.0.0.0.0", "1.0.0.-1.0", "1.0.0.0.0_"} {
@@ -456,7 +456,7 @@ func FuzzSeen(f *testing.F) {
 
 // TestASubmissionWithoutAnAnswer: the node may have the job on its disk.
 func TestASubmissionWithoutAnAnswer(t *testing.T) {
-	c := newClient("pipe", answerTimeout, func(context.Context, string, string) (net.Conn, error) {
+	c := newClient("pipe", responseTimeout, func(context.Context, string, string) (net.Conn, error) {
 		there, here := net.Pipe()
 		go func() {
 			defer there.Close()

@@ -66,11 +66,11 @@ type JobBackend interface {
 
 // Limits of jobs in the API.
 const (
-	maxSubmission = 256 << 20        // bytes in a job: enough for a million short commands
-	submitTimeout = 2 * time.Minute  // for a submission to arrive
-	maxWait       = 25 * time.Second // longest wait for a job; the client then repeats the request
-	maxPage       = 1000             // tasks per page
-	defaultPage   = 100
+	maxSubmissionBytes = 256 << 20        // bytes in a job: enough for a million short commands
+	submitTimeout      = 2 * time.Minute  // for a submission to arrive
+	maxWait            = 25 * time.Second // longest wait for a job; the client then repeats the request
+	maxPageSize        = 1000             // tasks per page
+	defaultPageSize    = 100
 	// maxRuns limits concurrent runs, so that connections remain for other requests. Each run may open a few more
 	// connections for its files.
 	maxRuns = 64
@@ -78,20 +78,20 @@ const (
 
 // Protocols that a connection can be upgraded to.
 const (
-	RunProtocol   = "filch-run/1"   // for a run that has the node as its home
-	filesProtocol = "filch-files/1" // for a run that offers files to peers; see package carry
-	guestProtocol = "filch-guest/1" // for a run of the first release, which was its own home
+	RunProtocol       = "filch-run/1"   // for a run that has the node as its home
+	filesProtocol     = "filch-files/1" // for a run that offers files to peers; see package carry
+	legacyRunProtocol = "filch-guest/1" // for a run of the first release, which was its own home
 )
 
 func badRequest(format string, args ...any) error {
-	return &Error{http.StatusBadRequest, fmt.Sprintf(format, args...), ReasonBadRequest, seeDocs}
+	return &Error{http.StatusBadRequest, fmt.Sprintf(format, args...), ReasonBadRequest, docsHint}
 }
 
-// seeDocs is the hint for a malformed request.
-const seeDocs = "see docs/api.md"
+// docsHint is the hint for a malformed request.
+const docsHint = "see docs/api.md"
 
-// jobPath splits /v1/jobs/HOME/1.2/VERB into the job's ID and the verb. An ID may contain a slash, escaped or not.
-func jobPath(r *http.Request) (id, verb string) {
+// splitJobPath splits /v1/jobs/HOME/1.2/VERB into the job's ID and the verb. An ID may contain a slash, escaped or not.
+func splitJobPath(r *http.Request) (id, verb string) {
 	rest := strings.TrimPrefix(r.URL.Path, "/"+Version+"/jobs/")
 	for _, v := range []string{"wait", "cancel", "output", "outputs", "continue", "take", "retry", "results", "taken", "fetch"} {
 		if before, ok := strings.CutSuffix(rest, "/"+v); ok {
@@ -101,19 +101,19 @@ func jobPath(r *http.Request) (id, verb string) {
 	return rest, ""
 }
 
-func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
-	if away, err := s.passOn(w, r, r.URL.Query().Get("home")); away || err != nil {
+func (s *Server) handleSubmit(w http.ResponseWriter, r *http.Request) error {
+	if away, err := s.forward(w, r, r.URL.Query().Get("home")); away || err != nil {
 		return err
 	}
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))
 	_ = c.SetWriteDeadline(time.Now().Add(submitTimeout + writeTimeout))
-	sub, err := readBody[Submission](w, r, maxSubmission, "job")
+	sub, err := readBody[Submission](w, r, maxSubmissionBytes, "job")
 	if err != nil {
 		return err
 	}
-	sub.unraw()
-	if by := r.Header.Get(ForSubmitter); r.Header.Get(asMember) != "" {
+	sub.decodeRawFields()
+	if by := r.Header.Get(ForSubmitter); r.Header.Get(memberHeader) != "" {
 		sub.By = &by
 	}
 	if u := userOf(r); u != nil {
@@ -127,67 +127,67 @@ func (s *Server) submit(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		return answer(w, Submitted{all[len(all)-1], all}, nil)
+		return writeJSON(w, Submitted{all[len(all)-1], all}, nil)
 	}
 	j, err := s.jobs.Submit(r.Context(), sub)
-	return answer(w, j, err)
+	return writeJSON(w, j, err)
 }
 
-func tooLarge() error {
+func bodyTooLargeError() error {
 	return &Error{http.StatusRequestEntityTooLarge, "the request body is too large or incomplete", ReasonTooLarge, ""}
 }
 
-func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) error {
-	if away, err := s.passOn(w, r, r.URL.Query().Get("home")); away || err != nil {
+func (s *Server) handleListJobs(w http.ResponseWriter, r *http.Request) error {
+	if away, err := s.forward(w, r, r.URL.Query().Get("home")); away || err != nil {
 		return err
 	}
 	j, err := s.jobs.Jobs(r.Context())
-	return answer(w, Jobs{Jobs: j, Left: s.jobs.Left(), Room: s.jobs.Room()}, err)
+	return writeJSON(w, Jobs{Jobs: j, Left: s.jobs.Left(), Room: s.jobs.Room()}, err)
 }
 
-// job serves requests about one job.
-func (s *Server) job(w http.ResponseWriter, r *http.Request) error {
-	id, verb := jobPath(r)
+// handleJob serves requests about one job.
+func (s *Server) handleJob(w http.ResponseWriter, r *http.Request) error {
+	id, verb := splitJobPath(r)
 	q := r.URL.Query()
 	if verb == "take" {
-		defer patient(w)()
+		defer liftWriteDeadline(w)()
 		t, err := s.jobs.Take(r.Context(), id, q.Get("force") == "true")
-		return answer(w, t, err)
+		return writeJSON(w, t, err)
 	}
 	if verb == "fetch" { // served locally, wherever the job's home is
-		if err := s.mayTouch(r, id, verb); err != nil {
+		if err := s.checkJobAccess(r, id, verb); err != nil {
 			return err
 		}
-		_, err := s.files(w, r, id, verb)
+		_, err := s.handleJobFiles(w, r, id, verb)
 		return err
 	}
 	if next := s.jobs.Follow(id); next != "" {
 		id, r = next, r.Clone(r.Context())
 		r.URL.Path, r.URL.RawPath = strings.TrimSuffix("/"+Version+"/jobs/"+id+"/"+verb, "/"), ""
 	}
-	if err := s.mayTouch(r, id, verb); err != nil {
+	if err := s.checkJobAccess(r, id, verb); err != nil {
 		return err
 	}
-	away, err := s.passOn(w, r, homeOf(id))
+	away, err := s.forward(w, r, homeOf(id))
 	if away || err != nil {
 		return err
 	}
-	if known, err := s.files(w, r, id, verb); known {
+	if known, err := s.handleJobFiles(w, r, id, verb); known {
 		return err
 	}
 	switch verb {
 	case "wait":
-		j, err := withPatience(w, r, q, func(ctx context.Context, id string) (Job, error) {
+		j, err := withRequestTimeout(w, r, q, func(ctx context.Context, id string) (Job, error) {
 			return s.jobs.Wait(ctx, id, q.Get("stuck") == "true")
 		}, id)
-		return answer(w, j, err)
+		return writeJSON(w, j, err)
 	case "cancel":
 		// The cancellation takes effect even if the client disconnects.
-		c, err := withPatience(w, r, q, s.jobs.Cancel, id)
-		return answer(w, c, err)
+		c, err := withRequestTimeout(w, r, q, s.jobs.Cancel, id)
+		return writeJSON(w, c, err)
 	case "continue":
 		j, err := s.jobs.Continue(r.Context(), id)
-		return answer(w, j, err)
+		return writeJSON(w, j, err)
 	case "retry":
 		which := Retrying{}
 		if which.Tasks, err = ParseTasks(q.Get("tasks")); err != nil {
@@ -197,33 +197,33 @@ func (s *Server) job(w http.ResponseWriter, r *http.Request) error {
 			which.States = strings.Split(text, ",")
 		}
 		j, err := s.jobs.Retry(r.Context(), id, which)
-		return answer(w, j, err)
+		return writeJSON(w, j, err)
 	case "output":
-		index, err := number(q, "task", 0, 0, 1<<31-1)
+		index, err := intParam(q, "task", 0, 0, 1<<31-1)
 		if err != nil {
 			return err
 		}
 		o, err := s.jobs.Output(r.Context(), id, index)
-		return answer(w, o, err)
+		return writeJSON(w, o, err)
 	case "outputs":
-		return s.outputs(w, r, id)
+		return s.handleOutputs(w, r, id)
 	}
-	from, err := number(q, "from", 0, 0, 1<<31-1)
+	from, err := intParam(q, "from", 0, 0, 1<<31-1)
 	if err != nil {
 		return err
 	}
-	most, err := number(q, "limit", defaultPage, 0, maxPage)
+	most, err := intParam(q, "limit", defaultPageSize, 0, maxPageSize)
 	if err != nil {
 		return err
 	}
 	d, err := s.taskPage(r.Context(), id, from, most, q.Get("state"))
-	return answer(w, d, err)
+	return writeJSON(w, d, err)
 }
 
-// outputs responds with the output of a job's tasks as soon as any is available.
-func (s *Server) outputs(w http.ResponseWriter, r *http.Request, id string) error {
+// handleOutputs responds with the output of a job's tasks as soon as any is available.
+func (s *Server) handleOutputs(w http.ResponseWriter, r *http.Request, id string) error {
 	q := r.URL.Query()
-	after, err := number(q, "after", 0, 0, 1<<31-1)
+	after, err := intParam(q, "after", 0, 0, 1<<31-1)
 	if err != nil {
 		return err
 	}
@@ -237,27 +237,27 @@ func (s *Server) outputs(w http.ResponseWriter, r *http.Request, id string) erro
 			return badRequest("seen: %v", err)
 		}
 	}
-	o, err := withPatience(w, r, q, func(ctx context.Context, id string) (Outputs, error) {
+	o, err := withRequestTimeout(w, r, q, func(ctx context.Context, id string) (Outputs, error) {
 		return s.jobs.Outputs(ctx, id, after, wanted, seen)
 	}, id)
-	return answer(w, o, err)
+	return writeJSON(w, o, err)
 }
 
-// withPatience calls f with a context that expires after the query's timeout parameter.
-func withPatience[T any](w http.ResponseWriter, r *http.Request, q url.Values, f func(context.Context, string) (T, error), id string) (v T, err error) {
-	within, err := seconds(q, "timeout", maxWait, maxWait)
+// withRequestTimeout calls f with a context that expires after the query's timeout parameter.
+func withRequestTimeout[T any](w http.ResponseWriter, r *http.Request, q url.Values, f func(context.Context, string) (T, error), id string) (v T, err error) {
+	within, err := durationParam(q, "timeout", maxWait, maxWait)
 	if err != nil {
 		return v, err
 	}
-	defer patient(w)()
+	defer liftWriteDeadline(w)()
 	ctx, cancel := context.WithTimeout(r.Context(), within)
 	defer cancel()
 	return f(ctx, id)
 }
 
-// seconds parses the query parameter name as a duration in seconds, capped at most. It returns usual if the parameter
+// durationParam parses the query parameter name as a duration in seconds, capped at most. It returns usual if the parameter
 // is absent.
-func seconds(q url.Values, name string, usual, most time.Duration) (time.Duration, error) {
+func durationParam(q url.Values, name string, usual, most time.Duration) (time.Duration, error) {
 	text := q.Get(name)
 	if text == "" {
 		return usual, nil
@@ -269,7 +269,7 @@ func seconds(q url.Values, name string, usual, most time.Duration) (time.Duratio
 	return min(most, time.Duration(min(n, most.Seconds())*float64(time.Second))), nil
 }
 
-func number(q url.Values, name string, usual, least, most int) (int, error) {
+func intParam(q url.Values, name string, usual, least, most int) (int, error) {
 	text := q.Get(name)
 	if text == "" {
 		return usual, nil
@@ -281,7 +281,7 @@ func number(q url.Values, name string, usual, least, most int) (int, error) {
 	return n, nil
 }
 
-func (s *Server) explain(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) handleExplain(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	which := q.Get("task")
 	if job := q.Get("job"); job != "" {
@@ -291,36 +291,36 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) error {
 		return badRequest("no task was given: use ?task=JOB/INDEX, or ?job=JOB&task=INDEX")
 	}
 	e, err := s.jobs.Explain(r.Context(), which)
-	return answer(w, e, err)
+	return writeJSON(w, e, err)
 }
 
-func (s *Server) runs(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) handleRuns(w http.ResponseWriter, r *http.Request) error {
 	all, err := s.jobs.Runs(r.Context())
-	return answer(w, Runs{Runs: all}, err)
+	return writeJSON(w, Runs{Runs: all}, err)
 }
 
-func (s *Server) tryLimits(w http.ResponseWriter, r *http.Request) error {
-	return answer(w, s.jobs.TryLimits(r.Context()), nil)
+func (s *Server) handleLimits(w http.ResponseWriter, r *http.Request) error {
+	return writeJSON(w, s.jobs.TryLimits(r.Context()), nil)
 }
 
-// visit upgrades the connection of a "filch run" and hands it over to the node.
-func (s *Server) visit(w http.ResponseWriter, r *http.Request) error {
+// handleUpgrade upgrades the connection of a "filch run" and hands it over to the node.
+func (s *Server) handleUpgrade(w http.ResponseWriter, r *http.Request) error {
 	protocol, serve := RunProtocol, s.jobs.Session
 	switch asked := r.Header.Get("Upgrade"); {
 	case strings.EqualFold(asked, filesProtocol):
 		protocol, serve = filesProtocol, s.jobs.Files
-	case strings.EqualFold(asked, guestProtocol):
-		protocol, serve = guestProtocol, refuseGuest
+	case strings.EqualFold(asked, legacyRunProtocol):
+		protocol, serve = legacyRunProtocol, refuseLegacyRun
 	case !strings.EqualFold(asked, RunProtocol):
 		w.Header().Set("Upgrade", RunProtocol)
 		return &Error{http.StatusUpgradeRequired, `this path is only for connections from "filch run"`, ReasonBadRequest, "send Connection: Upgrade and Upgrade: " + RunProtocol}
 	}
 	c := http.NewResponseController(w)
-	s.hosting.Add(1)
-	defer s.hosting.Done()
+	s.hijacked.Add(1)
+	defer s.hijacked.Done()
 	select {
-	case s.visitors <- struct{}{}:
-		defer func() { <-s.visitors }()
+	case s.runSlots <- struct{}{}:
+		defer func() { <-s.runSlots }()
 	default:
 		return &Error{http.StatusTooManyRequests, "too many runs are connected to this node", ReasonBusy, "wait for some to finish, or stop them"}
 	}
@@ -343,11 +343,11 @@ func (s *Server) visit(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// refuseGuest refuses a run of the first release in that release's protocol, giving the reason why the run must execute
+// refuseLegacyRun refuses a run of the first release in that release's protocol, giving the reason why the run must execute
 // its commands itself.
-func refuseGuest(_ context.Context, conn net.Conn) error {
+func refuseLegacyRun(_ context.Context, conn net.Conn) error {
 	const why = "this filch is an older release than the node on this machine"
-	if err := conn.SetDeadline(time.Now().Add(answerTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return err
 	}
 	if _, err := conn.Read(make([]byte, 1<<10)); err != nil { // the run's greeting
@@ -368,7 +368,7 @@ const skippedHeader = "Filch-Skipped"
 func readBody[T any](w http.ResponseWriter, r *http.Request, most int64, what string) (v T, err error) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, most))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return v, tooLarge()
+		return v, bodyTooLargeError()
 	}
 	if err != nil {
 		return v, badRequest("the request body is not a valid %s: %s", what, clip(err.Error()))
@@ -406,7 +406,7 @@ func skipUnknown[T any](w http.ResponseWriter, b []byte) error {
 				"use a node with a newer release, or remove the field"}
 		}
 	}
-	var all map[string]unread
+	var all map[string]ignoredValue
 	_ = json.NewDecoder(bytes.NewReader(b)).Decode(&all) // b is an object, because it had an unknown field
 	var skipped []string
 	for _, field := range slices.Sorted(maps.Keys(all)) {
@@ -420,11 +420,11 @@ func skipUnknown[T any](w http.ResponseWriter, b []byte) error {
 	return nil
 }
 
-// unread discards a JSON value.
-type unread struct{}
+// ignoredValue discards a JSON value.
+type ignoredValue struct{}
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (*unread) UnmarshalJSON([]byte) error { return nil }
+func (*ignoredValue) UnmarshalJSON([]byte) error { return nil }
 
 // hasField reports whether struct type t has a field with the JSON name path. A dot in path descends into a nested
 // struct or slice of structs.
@@ -456,8 +456,8 @@ func unknownField(err error) string {
 	return name
 }
 
-// explained rewrites an older node's error about an unknown field, so that it gives the cause and the remedy.
-func (e *Error) explained(socket string) *Error {
+// rewordUnknownField rewrites an older node's error about an unknown field, so that it gives the cause and the remedy.
+func (e *Error) rewordUnknownField(socket string) *Error {
 	if field := unknownField(errors.New(e.Message)); field != "" && e.Status == http.StatusBadRequest {
 		e.Message = fmt.Sprintf("the node at %s runs an older release of filch, which does not support %q", socket, field)
 		e.Hint = "restart the node with this release, or remove the option that needs it"

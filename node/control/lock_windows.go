@@ -28,8 +28,8 @@ func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, &windows.Overlapped{Offset: 1 << 30})
 }
 
-// ownerOnly does nothing: the directory's access list protects the socket.
-func ownerOnly(_, _ string, _ syscall.RawConn) error { return nil }
+// restrictToOwner does nothing: the directory's access list protects the socket.
+func restrictToOwner(_, _ string, _ syscall.RawConn) error { return nil }
 
 // ownerOf reports no owner, because Windows has no numeric user IDs.
 func ownerOf(os.FileInfo) (uid int, ok bool) { return 0, false }

@@ -12,21 +12,21 @@ type Met struct {
 	Met bool `json:"met"`
 }
 
-// meetFor is the timeout for connecting to the other member.
-const meetFor = 30 * time.Second
+// meetTimeout is the timeout for connecting to the other member.
+const meetTimeout = 30 * time.Second
 
-func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
-	defer patient(w)()
-	ctx, cancel := context.WithTimeout(r.Context(), meetFor)
+func (s *Server) handleMeet(w http.ResponseWriter, r *http.Request) error {
+	defer liftWriteDeadline(w)()
+	ctx, cancel := context.WithTimeout(r.Context(), meetTimeout)
 	defer cancel()
 	q := r.URL.Query()
 	err := s.backend.Meet(ctx, q.Get("id"), q["addr"])
-	return answer(w, Met{err == nil}, err)
+	return writeJSON(w, Met{err == nil}, err)
 }
 
 // Meet makes the node connect to a new member of its cluster, which may be unable to dial the node itself. It returns
 // once they are connected, or after 30 seconds. id and addrs are as in Member.
 func (c *Client) Meet(ctx context.Context, id string, addrs []string) error {
-	patient := newClient(c.socket, meetFor+answerTimeout, c.dial)
+	patient := newClient(c.socket, meetTimeout+responseTimeout, c.dial)
 	return patient.call(ctx, http.MethodPost, "/v1/meet?"+url.Values{"id": {id}, "addr": addrs}.Encode(), new(Met))
 }

@@ -34,31 +34,31 @@ type Acquaintance struct {
 	Clean bool `json:"clean,omitempty"`
 }
 
-// isGone is the Silent reason for a node that gossip has forgotten.
-const isGone = "it is no longer in the cluster"
+// goneReason is the Silent reason for a node that gossip has forgotten.
+const goneReason = "it is no longer in the cluster"
 
-// former returns the nodes that are missing from members but belonged to the cluster at some time after since.
-func (s *Server) former(members []Member, since time.Time) (all []Acquaintance) {
-	ids := idsOf(members)
+// formerMembers returns the nodes that are missing from members but belonged to the cluster at some time after since.
+func (s *Server) formerMembers(members []Member, since time.Time) (all []Acquaintance) {
+	ids := memberIDs(members)
 	known, _ := s.backend.Roster()
 	return slices.DeleteFunc(slices.Clone(known), func(m Acquaintance) bool {
 		return slices.Contains(ids, m.ID) || !m.Gone.IsZero() && m.Gone.Before(since)
 	})
 }
 
-func (m *Acquaintance) silent() Silent { return Silent{cmp.Or(m.Name, m.ID), isGone} }
+func (m *Acquaintance) asSilent() Silent { return Silent{cmp.Or(m.Name, m.ID), goneReason} }
 
 const (
-	manyAtOnce = 32               // concurrent queries in askEach
-	askAllFor  = 20 * time.Second // timeout for all queries together; shorter than the client's
+	maxRecordQueries = 32               // concurrent queries in queryEach
+	queryAllTimeout  = 20 * time.Second // timeout for all queries together; shorter than the client's
 )
 
-// askEach requests path from each member, given by name or ID. Each response is limited to askFor and to most bytes.
+// queryEach requests path from each member, given by name or ID. Each response is limited to queryTimeout and to most bytes.
 // For the local node it calls own instead.
-func askEach[T any](ctx context.Context, s *Server, members []string, path string, most int64, own func() (T, error)) ([]T, []error) {
+func queryEach[T any](ctx context.Context, s *Server, members []string, path string, most int64, own func() (T, error)) ([]T, []error) {
 	found, errs := make([]T, len(members)), make([]error, len(members))
-	AtOnce(len(members), manyAtOnce, func(i int) {
-		ctx, cancel := context.WithTimeout(ctx, askFor)
+	AtOnce(len(members), maxRecordQueries, func(i int) {
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		switch way, err := s.backend.Way(members[i]); {
 		case err != nil:
@@ -66,7 +66,7 @@ func askEach[T any](ctx context.Context, s *Server, members []string, path strin
 		case way == nil:
 			found[i], errs[i] = own()
 		default:
-			if errs[i] = ifEarlier(askMember(ctx, way, path, most, &found[i])); errs[i] != nil && ctx.Err() != nil {
+			if errs[i] = rewordUnsupported(queryMember(ctx, way, path, most, &found[i])); errs[i] != nil && ctx.Err() != nil {
 				errs[i] = errors.New("the node did not answer in time")
 			}
 		}
@@ -74,17 +74,17 @@ func askEach[T any](ctx context.Context, s *Server, members []string, path strin
 	return found, errs
 }
 
-// ifEarlier rewords the error of a member with a release too old to know the requested path.
-func ifEarlier(err error) error {
+// rewordUnsupported rewords the error of a member with a release too old to know the requested path.
+func rewordUnsupported(err error) error {
 	if refusal := new(Error); errors.As(err, &refusal) && (refusal.Reason == ReasonNotFound || strings.HasPrefix(refusal.Message, OtherPath)) {
 		return errors.New("the node runs an older release of filch, which does not support this request")
 	}
 	return err
 }
 
-// silent returns the entry for a member that did not respond. It strips the member's name and the hint about jobs from
+// silentEntry returns the entry for a member that did not respond. It strips the member's name and the hint about jobs from
 // the reason.
-func silent(m *Member, err error) Silent {
+func silentEntry(m *Member, err error) Silent {
 	why := err.Error()
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonUnreachable {
 		_, cause, _ := strings.Cut(refusal.Message, " does not answer: ")
@@ -97,39 +97,39 @@ func sortSilent(all []Silent) {
 	slices.SortStableFunc(all, func(a, b Silent) int { return cmp.Compare(a.Node, b.Node) })
 }
 
-func idsOf(members []Member) (ids []string) {
+func memberIDs(members []Member) (ids []string) {
 	for k := range members {
 		ids = append(ids, members[k].ID)
 	}
 	return ids
 }
 
-// present reports whether the member is alive or suspect, and so may respond.
-func (m *Member) present() bool { return m.State == StateAlive || m.State == StateSuspect }
+// isPresent reports whether the member is alive or suspect, and so may respond.
+func (m *Member) isPresent() bool { return m.State == StateAlive || m.State == StateSuspect }
 
-// kept caches the latest combined response of the other members, so that many viewers cost no more than one. The zero
+// responseCache caches the latest combined response of the other members, so that many viewers cost no more than one. The zero
 // value is an empty cache.
-type kept[T any] struct {
-	mu  sync.Mutex // held while members are queried
-	key string
-	at  time.Time
-	is  T
+type responseCache[T any] struct {
+	mu        sync.Mutex // held while members are queried
+	key       string
+	fetchedAt time.Time
+	value     T
 }
 
 // get returns the value for key, which the caller must not modify. It calls ask unless the cached value has that key
 // and is younger than the lifetime that fresh returns for it.
-func (k *kept[T]) get(key string, fresh func(*T) time.Duration, ask func() T) T {
+func (k *responseCache[T]) get(key string, fresh func(*T) time.Duration, ask func() T) T {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.at.IsZero() || k.key != key || time.Since(k.at) >= fresh(&k.is) {
-		k.is = ask()
-		k.key, k.at = key, time.Now()
+	if k.fetchedAt.IsZero() || k.key != key || time.Since(k.fetchedAt) >= fresh(&k.value) {
+		k.value = ask()
+		k.key, k.fetchedAt = key, time.Now()
 	}
-	return k.is
+	return k.value
 }
 
-// timeIn parses the query parameter name as a time. It returns the zero time if the parameter is absent.
-func timeIn(q url.Values, name, layout, example string) (t time.Time, err error) {
+// timeParam parses the query parameter name as a time. It returns the zero time if the parameter is absent.
+func timeParam(q url.Values, name, layout, example string) (t time.Time, err error) {
 	if text := q.Get(name); text != "" {
 		if t, err = time.Parse(layout, text); err != nil {
 			return t, badRequest("%s: %q is not of the form %s", name, clip(text), example)

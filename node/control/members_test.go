@@ -116,14 +116,14 @@ func TestViewersOfFailuresCostLittle(t *testing.T) {
 				t.Errorf("since %v: %s: %+v", since, got, f)
 			}
 		}
-		if c.asked.Load() != 1 || time.Since(begun) != lookFor {
+		if c.asked.Load() != 1 || time.Since(begun) != quickQueryTimeout {
 			t.Errorf("%d questions in %v", c.asked.Load(), time.Since(begun))
 		}
 		for k := range 100 {
 			c.members[10+k].Working = true
 		}
-		time.Sleep(failuresKept)
-		if f := asks[Failures](t, h, failuresPath); f.Unasked != 103-maxAsked || len(f.Jobs) != 2*maxAsked {
+		time.Sleep(failuresCacheTTL)
+		if f := asks[Failures](t, h, failuresPath); f.Unasked != 103-maxQueriedMembers || len(f.Jobs) != 2*maxQueriedMembers {
 			t.Errorf("%d jobs, %d members unasked", len(f.Jobs), f.Unasked)
 		}
 	})
@@ -156,7 +156,7 @@ func TestThePastNamesNodesThatGossipHasForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		evening := time.Now().Add(-6 * time.Hour)
 		h := NewServer(forgetful{newCrowd(1), []Acquaintance{{"a", "laptop", evening, false}, {"b", "clean", evening, true}, {"c", "sold", evening.Add(-24 * time.Hour), false}}}, nil).Handler(nil)
-		const laptop, clean = "{laptop " + isGone + "}", "{clean " + isGone + "}"
+		const laptop, clean = "{laptop " + goneReason + "}", "{clean " + goneReason + "}"
 		for got, want := range map[string]string{
 			fmt.Sprint("failures ", asks[Failures](t, h, failuresPath).Silent):                             "failures [" + laptop + "]",
 			fmt.Sprint("history ", asks[Histories](t, h, historyPath+"?all=true").Silent):                  "history [" + clean + " " + laptop + "]",

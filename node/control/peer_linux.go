@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// peerOf returns the ID of the connecting user, as reported by the kernel.
-func peerOf(c net.Conn) (uid uint32, err error) {
+// peerUID returns the ID of the connecting user, as reported by the kernel.
+func peerUID(c net.Conn) (uid uint32, err error) {
 	conn, ok := c.(*net.UnixConn)
 	if !ok {
 		return 0, errors.New("cannot identify the connecting user, because the connection is not a Unix socket")

@@ -7,7 +7,7 @@ import (
 	"net"
 )
 
-// peerOf always fails, so group sockets refuse every connection.
-func peerOf(net.Conn) (uid uint32, err error) {
+// peerUID always fails, so group sockets refuse every connection.
+func peerUID(net.Conn) (uid uint32, err error) {
 	return 0, errors.New("group sockets are supported only on Linux")
 }

@@ -113,14 +113,14 @@ func Find(ctx context.Context, socket string, getenv func(string) string) (*Clie
 			return NewClient(path), nil
 		}
 		if errors.Is(err, fs.ErrPermission) {
-			absent.Others = append(absent.Others, another(path))
+			absent.Others = append(absent.Others, describeSocket(path))
 		}
 		if _, missing := os.Lstat(path); missing == nil && absent.Err == nil {
 			absent.Err = err
 		}
 	}
 	if len(places) > 1 { // the user did not choose a socket
-		if all, ok := others(); ok {
+		if all, ok := findLocalNodes(); ok {
 			absent.Others = all
 		}
 	}
@@ -134,19 +134,19 @@ type Another struct {
 	Open   bool   // whether this user may use it
 }
 
-// unixSockets is where Linux lists the Unix sockets of all users.
-const unixSockets = "/proc/net/unix"
+// unixSocketsFile is where Linux lists the Unix sockets of all users.
+const unixSocketsFile = "/proc/net/unix"
 
-// others returns the nodes that are listening on this machine. ok is false if the system does not list sockets.
-func others() (all []Another, ok bool) {
-	list, err := os.ReadFile(unixSockets)
+// findLocalNodes returns the nodes that are listening on this machine. ok is false if the system does not list sockets.
+func findLocalNodes() (all []Another, ok bool) {
+	list, err := os.ReadFile(unixSocketsFile)
 	if err != nil {
 		return nil, false
 	}
-	for _, path := range listening(string(list)) {
+	for _, path := range parseListeningSockets(string(list)) {
 		// The list also includes sockets of other containers.
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-			all = append(all, another(path))
+			all = append(all, describeSocket(path))
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Another) int {
@@ -158,9 +158,9 @@ func others() (all []Another, ok bool) {
 	return all, true
 }
 
-// listening returns the paths of the nodes' listening sockets in list, the content of /proc/net/unix. Its columns are
+// parseListeningSockets returns the paths of the nodes' listening sockets in list, the content of /proc/net/unix. Its columns are
 // number, references, protocol, flags, type, state, inode and path.
-func listening(list string) (paths []string) {
+func parseListeningSockets(list string) (paths []string) {
 	const accepts = "00010000" // the flag of a listening socket
 	for line := range strings.Lines(list) {
 		f := strings.Fields(line)
@@ -175,9 +175,9 @@ func listening(list string) (paths []string) {
 	return paths
 }
 
-// another describes the socket at path and its owner. If the socket is in a directory that this process cannot read, it
+// describeSocket describes the socket at path and its owner. If the socket is in a directory that this process cannot read, it
 // reports the directory's owner.
-func another(path string) Another {
+func describeSocket(path string) Another {
 	a := Another{Socket: path}
 	for at := path; ; at = filepath.Dir(at) {
 		info, err := os.Stat(at)

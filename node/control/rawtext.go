@@ -9,22 +9,22 @@ import (
 // a string is also sent as base64 in a separate field, which the node is required to support. The ordinary field
 // remains as a readable approximation.
 
-// A rawSubmission is the wire form of a Submission.
-type rawSubmission struct {
+// A wireSubmission is the wire form of a Submission.
+type wireSubmission struct {
 	Submission
 	Must []string `json:"must,omitempty"`
 }
 
-// raw returns the wire form of s. It adds base64 fields for strings that are not UTF-8, and lists the fields that the
+// toWire returns the wire form of s. It adds base64 fields for strings that are not UTF-8, and lists the fields that the
 // node must support.
-func (s Submission) raw() rawSubmission {
-	r := rawSubmission{Submission: s}
+func (s Submission) toWire() wireSubmission {
+	r := wireSubmission{Submission: s}
 	must := func(field string) {
 		if !slices.Contains(r.Must, field) {
 			r.Must = append(r.Must, field)
 		}
 	}
-	if r.RawEnv = rawTexts(s.Env); r.RawEnv != nil {
+	if r.RawEnv = rawIfNotUTF8(s.Env); r.RawEnv != nil {
 		must("env_base64")
 	}
 	if !utf8.ValidString(s.Dir) {
@@ -42,7 +42,7 @@ func (s Submission) raw() rawSubmission {
 			must("together")
 			r.Together = nil
 		}
-		raw := one.raw()
+		raw := one.toWire()
 		r.Together = append(r.Together, raw.Submission)
 		for _, field := range raw.Must {
 			must("together." + field)
@@ -51,7 +51,7 @@ func (s Submission) raw() rawSubmission {
 	r.Commands = slices.Clone(s.Commands)
 	for i := range r.Commands {
 		c := &r.Commands[i]
-		if c.RawArgv = rawTexts(c.Argv); c.RawArgv != nil {
+		if c.RawArgv = rawIfNotUTF8(c.Argv); c.RawArgv != nil {
 			must("commands.argv_base64")
 		}
 		if !utf8.ValidString(c.Line) {
@@ -62,8 +62,8 @@ func (s Submission) raw() rawSubmission {
 	return r
 }
 
-// rawTexts converts texts to byte slices if any of them is not UTF-8. Otherwise it returns nil.
-func rawTexts(texts []string) (raw [][]byte) {
+// rawIfNotUTF8 converts texts to byte slices if any of them is not UTF-8. Otherwise it returns nil.
+func rawIfNotUTF8(texts []string) (raw [][]byte) {
 	if !slices.ContainsFunc(texts, func(s string) bool { return !utf8.ValidString(s) }) {
 		return nil
 	}
@@ -73,8 +73,8 @@ func rawTexts(texts []string) (raw [][]byte) {
 	return raw
 }
 
-// unraw moves the content of the base64 fields into the ordinary fields.
-func (s *Submission) unraw() {
+// decodeRawFields moves the content of the base64 fields into the ordinary fields.
+func (s *Submission) decodeRawFields() {
 	put := func(to *[]string, raw *[][]byte) {
 		if *raw == nil {
 			return
@@ -87,7 +87,7 @@ func (s *Submission) unraw() {
 	}
 	put(&s.Env, &s.RawEnv)
 	for i := range s.Together {
-		s.Together[i].unraw()
+		s.Together[i].decodeRawFields()
 	}
 	if s.RawDir != nil {
 		s.Dir, s.RawDir = string(s.RawDir), nil

@@ -40,34 +40,34 @@ type Rotation struct {
 }
 
 const (
-	maxRotation = 4 << 20 // bytes in the body; each member takes about 50
-	// rotateFor is the timeout for querying all members, or for sending them the new secret.
-	rotateFor = 30 * time.Second
+	maxRotationBytes = 4 << 20 // bytes in the body; each member takes about 50
+	// rotateTimeout is the timeout for querying all members, or for sending them the new secret.
+	rotateTimeout = 30 * time.Second
 )
 
-func (s *Server) secret(w http.ResponseWriter, r *http.Request) error {
-	defer patient(w)()
-	ctx, cancel := context.WithTimeout(r.Context(), rotateFor)
+func (s *Server) handleSecret(w http.ResponseWriter, r *http.Request) error {
+	defer liftWriteDeadline(w)()
+	ctx, cancel := context.WithTimeout(r.Context(), rotateTimeout)
 	defer cancel()
 	answered, err := s.backend.Secret(ctx)
-	return answer(w, answered, err)
+	return writeJSON(w, answered, err)
 }
 
-func (s *Server) rotate(w http.ResponseWriter, r *http.Request) error {
-	to, err := readBody[Rotation](w, r, maxRotation, "rotation")
+func (s *Server) handleRotate(w http.ResponseWriter, r *http.Request) error {
+	to, err := readBody[Rotation](w, r, maxRotationBytes, "rotation")
 	if err != nil {
 		return err
 	}
-	defer patient(w)()
-	ctx, cancel := context.WithTimeout(r.Context(), rotateFor)
+	defer liftWriteDeadline(w)()
+	ctx, cancel := context.WithTimeout(r.Context(), rotateTimeout)
 	defer cancel()
 	answered, err := s.backend.Rotate(ctx, to)
-	return answer(w, answered, err)
+	return writeJSON(w, answered, err)
 }
 
 // Secret returns which members have the cluster's secret, and the information needed to rotate it.
 func (c *Client) Secret(ctx context.Context) (is Secret, err error) {
-	patient := newClient(c.socket, rotateFor+answerTimeout, c.dial)
+	patient := newClient(c.socket, rotateTimeout+responseTimeout, c.dial)
 	err = patient.call(ctx, http.MethodGet, "/v1/secret", &is)
 	return is, err
 }
@@ -78,7 +78,7 @@ func (c *Client) Rotate(ctx context.Context, to Rotation) (is Secret, err error)
 	if err != nil {
 		return is, err
 	}
-	patient := newClient(c.socket, rotateFor+answerTimeout, c.dial)
-	err = patient.send(ctx, http.MethodPost, "/v1/secret", bytes.NewReader(b), &is)
+	patient := newClient(c.socket, rotateTimeout+responseTimeout, c.dial)
+	err = patient.callWithBody(ctx, http.MethodPost, "/v1/secret", bytes.NewReader(b), &is)
 	return is, err
 }

@@ -102,6 +102,6 @@ func (s *Seen) Of(index int) *SeenTask {
 func AskHolder(ctx context.Context, way http.RoundTripper, job string, seen *Seen) (o Outputs, err error) {
 	q := url.Values{"timeout": {"0"}, "seen": {seen.String()}}
 	const most = 4 << 20 // bytes; twice the size of a holder's largest response
-	err = askMember(ctx, way, "/"+Version+"/jobs/"+escapeID(job)+"/outputs?"+q.Encode(), most, &o)
+	err = queryMember(ctx, way, "/"+Version+"/jobs/"+escapeID(job)+"/outputs?"+q.Encode(), most, &o)
 	return o, err
 }

@@ -87,25 +87,25 @@ type FilesBackend interface {
 
 const sentPath = "/" + Version + "/sent"
 
-// sender returns the member that a request comes from.
-func sender(r *http.Request) (s Sender, err error) {
-	if r.Header.Get(asMember) == "" {
+// senderOf returns the member that a request comes from.
+func senderOf(r *http.Request) (s Sender, err error) {
+	if r.Header.Get(memberHeader) == "" {
 		return s, &Error{http.StatusForbidden, "only the machine that submitted the job can fetch its results", ReasonForbidden, "run \"filch fetch\" on that machine"}
 	}
 	return Sender{r.RemoteAddr, r.Header.Get(ForSubmitter)}, nil
 }
 
-// send serves POST /v1/sent.
-func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
+// handleSend serves POST /v1/sent.
+func (s *Server) handleSend(w http.ResponseWriter, r *http.Request) error {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(submitTimeout))
-	sub, err := readBody[Submission](w, r, maxSubmission, "job")
+	sub, err := readBody[Submission](w, r, maxSubmissionBytes, "job")
 	if err != nil {
 		return err
 	}
 	_ = c.SetReadDeadline(time.Time{})
-	sub.unraw()
-	if from, err := sender(r); err == nil {
+	sub.decodeRawFields()
+	if from, err := senderOf(r); err == nil {
 		sub.By, sub.From = &from.User, from.Node
 	}
 	begun := false
@@ -115,7 +115,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 			begun = true
 		}
 		_ = c.SetWriteDeadline(time.Now().Add(writeTimeout))
-		if b, err := marshal(line); err == nil {
+		if b, err := marshalLine(line); err == nil {
 			_, _ = w.Write(b) // if the client is gone, the request's context is cancelled
 			_ = c.Flush()
 		}
@@ -136,10 +136,10 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// readSent reads the response to POST /v1/sent. It passes progress lines to the callback and returns the final result.
-func readSent(body io.Reader, tell func(Sent)) (Submitted, error) {
+// readSendResponse reads the response to POST /v1/sent. It passes progress lines to the callback and returns the final result.
+func readSendResponse(body io.Reader, tell func(Sent)) (Submitted, error) {
 	lines := bufio.NewScanner(body)
-	lines.Buffer(nil, maxEvent)
+	lines.Buffer(nil, maxEventBytes)
 	for lines.Scan() {
 		var line Sent
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
@@ -162,44 +162,44 @@ func readSent(body io.Reader, tell func(Sent)) (Submitted, error) {
 
 // Send submits a job and its files to the member home, given by name or ID. It reports progress to the callback.
 func (c *Client) Send(ctx context.Context, home string, s Submission, tell func(Sent)) (j Submitted, err error) {
-	return withOrWithoutTemplates(s, func(s Submission) (Submitted, error) { return c.sendJob(ctx, home, s, tell) })
+	return submitWithFallback(s, func(s Submission) (Submitted, error) { return c.sendJob(ctx, home, s, tell) })
 }
 
 func (c *Client) sendJob(ctx context.Context, home string, s Submission, tell func(Sent)) (j Submitted, err error) {
-	b, err := json.Marshal(s.raw())
+	b, err := json.Marshal(s.toWire())
 	if err != nil {
 		return j, err
 	}
 	patient := newClient(c.socket, submitTimeout, c.dial)
-	body, err := patient.openWith(ctx, http.MethodPost, sentPath+atHome(home), bytes.NewReader(b))
+	body, err := patient.openWithBody(ctx, http.MethodPost, sentPath+homeQuery(home), bytes.NewReader(b))
 	if err != nil {
 		return j, err
 	}
 	defer body.Close()
-	return readSent(body, tell)
+	return readSendResponse(body, tell)
 }
 
 // SendOver submits a job and its files to a member over the transport way.
 func SendOver(ctx context.Context, way http.RoundTripper, s Submission, tell func(Sent)) (j Submitted, err error) {
-	b, err := json.Marshal(s.raw())
+	b, err := json.Marshal(s.toWire())
 	if err != nil {
 		return j, err
 	}
-	body, err := request(ctx, way, http.MethodPost, sentPath, bytes.NewReader(b))
+	body, err := openMemberRequest(ctx, way, http.MethodPost, sentPath, bytes.NewReader(b))
 	if err != nil {
 		return j, err
 	}
 	defer body.Close()
-	return readSent(body, tell)
+	return readSendResponse(body, tell)
 }
 
-// request sends a request to a member and returns the response body. A refusal is returned as an *Error.
-func request(ctx context.Context, way http.RoundTripper, method, path string, content io.Reader) (io.ReadCloser, error) {
+// openMemberRequest sends a request to a member and returns the response body. A refusal is returned as an *Error.
+func openMemberRequest(ctx context.Context, way http.RoundTripper, method, path string, content io.Reader) (io.ReadCloser, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://filch"+path, content)
 	if err != nil {
 		return nil, err
 	}
-	r.Header.Set(asMember, "1")
+	r.Header.Set(memberHeader, "1")
 	resp, err := way.RoundTrip(r)
 	if err != nil {
 		return nil, err
@@ -209,7 +209,7 @@ func request(ctx context.Context, way http.RoundTripper, method, path string, co
 	}
 	defer resp.Body.Close()
 	refusal := &Error{Status: resp.StatusCode}
-	if json.NewDecoder(io.LimitReader(resp.Body, maxEvent)).Decode(refusal) != nil || refusal.Message == "" {
+	if json.NewDecoder(io.LimitReader(resp.Body, maxEventBytes)).Decode(refusal) != nil || refusal.Message == "" {
 		refusal.Message = resp.Status
 	}
 	return nil, refusal
@@ -217,20 +217,20 @@ func request(ctx context.Context, way http.RoundTripper, method, path string, co
 
 // JobOver requests one of a member's own jobs, without its tasks, over the transport way.
 func JobOver(ctx context.Context, way http.RoundTripper, id string) (j JobDetail, err error) {
-	err = askMember(ctx, way, "/"+Version+"/jobs/"+escapeID(id)+"?limit=0", maxEvent, &j)
+	err = queryMember(ctx, way, "/"+Version+"/jobs/"+escapeID(id)+"?limit=0", maxEventBytes, &j)
 	return j, err
 }
 
-// results serves GET /v1/jobs/ID/results.
-func (s *Server) results(w http.ResponseWriter, r *http.Request, id string) error {
-	to, err := sender(r)
+// handleResults serves GET /v1/jobs/ID/results.
+func (s *Server) handleResults(w http.ResponseWriter, r *http.Request, id string) error {
+	to, err := senderOf(r)
 	if err != nil {
 		return err
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	begun := false
 	err = s.jobs.Results(r.Context(), id, to, func(head Result, body io.Reader) error {
-		b, err := marshal(head)
+		b, err := marshalLine(head)
 		if err != nil {
 			return err
 		}
@@ -249,7 +249,7 @@ func (s *Server) results(w http.ResponseWriter, r *http.Request, id string) erro
 // ResultsOver calls take, in order, for each result that a member stores for this node. Any data that take leaves
 // unread is discarded.
 func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take func(Result, io.Reader) error) error {
-	body, err := request(ctx, way, http.MethodGet, "/"+Version+"/jobs/"+escapeID(id)+"/results", nil)
+	body, err := openMemberRequest(ctx, way, http.MethodGet, "/"+Version+"/jobs/"+escapeID(id)+"/results", nil)
 	if err != nil {
 		return err
 	}
@@ -279,7 +279,7 @@ func ResultsOver(ctx context.Context, way http.RoundTripper, id string, take fun
 // TakenOver acknowledges to a member that this node has received all results up to the number upTo.
 func TakenOver(ctx context.Context, way http.RoundTripper, id string, upTo uint64) error {
 	q := url.Values{"upto": {strconv.FormatUint(upTo, 10)}}
-	body, err := request(ctx, way, http.MethodPost, "/"+Version+"/jobs/"+escapeID(id)+"/taken?"+q.Encode(), nil)
+	body, err := openMemberRequest(ctx, way, http.MethodPost, "/"+Version+"/jobs/"+escapeID(id)+"/taken?"+q.Encode(), nil)
 	if err != nil {
 		return err
 	}
@@ -289,7 +289,7 @@ func TakenOver(ctx context.Context, way http.RoundTripper, id string, upTo uint6
 // Fetch makes the node copy the waiting results from a job's home into the job's local directory.
 func (c *Client) Fetch(ctx context.Context, id string) (Fetched, error) {
 	const patience = 24 * time.Hour // results may be large, and the link slow
-	return ofJob[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", nil)
+	return callJob[Fetched](ctx, newClient(c.socket, patience, c.dial), http.MethodPost, id, "fetch", nil)
 }
 
 // Left returns the jobs that the node has sent to other nodes with their files. Older releases return none.
@@ -300,17 +300,17 @@ func (c *Client) Left(ctx context.Context) ([]Job, error) {
 
 // Room returns the number of bytes that a member has available for the files of jobs, or 0 if it accepts none.
 func (c *Client) Room(ctx context.Context, member string) (int64, error) {
-	j, err := get[Jobs](ctx, c, "/v1/jobs"+atHome(member))
+	j, err := get[Jobs](ctx, c, "/v1/jobs"+homeQuery(member))
 	return j.Room, err
 }
 
-// files serves the verbs that concern the files of a sent job. It returns false for any other verb.
-func (s *Server) files(w http.ResponseWriter, r *http.Request, id, verb string) (bool, error) {
+// handleJobFiles serves the verbs that concern the files of a sent job. It returns false for any other verb.
+func (s *Server) handleJobFiles(w http.ResponseWriter, r *http.Request, id, verb string) (bool, error) {
 	switch verb {
 	case "results":
-		return true, s.results(w, r, id)
+		return true, s.handleResults(w, r, id)
 	case "taken":
-		by, err := sender(r)
+		by, err := senderOf(r)
 		if err != nil {
 			return true, err
 		}
@@ -318,11 +318,11 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request, id, verb string) 
 		if err != nil {
 			return true, badRequest("upto: %s is not a number", clip(r.URL.Query().Get("upto")))
 		}
-		return true, answer(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, upTo))
+		return true, writeJSON(w, struct{}{}, s.jobs.Taken(r.Context(), id, by, upTo))
 	case "fetch":
-		defer patient(w)()
+		defer liftWriteDeadline(w)()
 		l, err := s.jobs.Fetch(r.Context(), id)
-		return true, answer(w, l, err)
+		return true, writeJSON(w, l, err)
 	}
 	return false, nil
 }

@@ -46,28 +46,28 @@ type Backend interface {
 
 // Limits of the server. A node has only a few clients, all of them nearby, so the limits guard against broken clients.
 const (
-	maxHeader      = 16 << 10         // bytes in a request's headers
-	maxBody        = 64 << 10         // bytes in a request's body; a job may have maxSubmission
-	maxConnections = 256              // including runs; further connections wait in the kernel's queue
-	maxWatchers    = 32               // leaves connections for other requests
-	readTimeout    = 10 * time.Second // for a whole request to arrive
-	writeTimeout   = 30 * time.Second // for a client to read a response, or a watcher one event
-	idleTimeout    = time.Minute      // for the next request on a connection
-	maxLeave       = 30 * 24 * time.Hour
+	maxHeaderBytes  = 16 << 10         // bytes in a request's headers
+	maxBodyBytes    = 64 << 10         // bytes in a request's body; a job may have maxSubmissionBytes
+	maxConnections  = 256              // including runs; further connections wait in the kernel's queue
+	maxWatchers     = 32               // leaves connections for other requests
+	readTimeout     = 10 * time.Second // for a whole request to arrive
+	writeTimeout    = 30 * time.Second // for a client to read a response, or a watcher one event
+	idleTimeout     = time.Minute      // for the next request on a connection
+	maxDrainTimeout = 30 * 24 * time.Hour
 )
 
 // A Server serves the API for one node.
 type Server struct {
-	backend  Backend
-	jobs     JobBackend // backend, as a JobBackend
-	log      *slog.Logger
-	others   everywhere
-	mirrors  mirrors
-	failed   kept[memberFailures]
-	used     kept[Usage]
-	watchers chan struct{}  // semaphore that limits watchers
-	visitors chan struct{}  // semaphore that limits the connections of runs
-	hosting  sync.WaitGroup // counts hijacked connections, which the HTTP server no longer tracks
+	backend       Backend
+	jobs          JobBackend // backend, as a JobBackend
+	log           *slog.Logger
+	workCache     workCache
+	activityCache activityCache
+	failuresCache responseCache[memberFailures]
+	usageCache    responseCache[Usage]
+	watcherSlots  chan struct{}  // semaphore that limits watchers
+	runSlots      chan struct{}  // semaphore that limits the connections of runs
+	hijacked      sync.WaitGroup // counts hijacked connections, which the HTTP server no longer tracks
 }
 
 // NewServer returns a server without a listener; see Serve and Handler. If log is nil, nothing is logged.
@@ -75,7 +75,7 @@ func NewServer(b Backend, log *slog.Logger) *Server {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	return &Server{backend: b, jobs: b, log: log, watchers: make(chan struct{}, maxWatchers), visitors: make(chan struct{}, maxRuns)}
+	return &Server{backend: b, jobs: b, log: log, watcherSlots: make(chan struct{}, maxWatchers), runSlots: make(chan struct{}, maxRuns)}
 }
 
 // Serve serves requests on l until ctx is done, and then waits up to two seconds for pending requests. It closes l
@@ -90,7 +90,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 		ReadTimeout:       readTimeout,
 		WriteTimeout:      writeTimeout,
 		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeader,
+		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return base },
 	}
@@ -106,7 +106,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 			h.Close()
 		}
 	})
-	defer s.hosting.Wait()
+	defer s.hijacked.Wait()
 	err := h.Serve(netutil.LimitListener(l, maxConnections))
 	if stop() {
 		h.Close()
@@ -123,46 +123,46 @@ func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 // Handler returns the API as an http.Handler. See Serve for the meaning of g.
 func (s *Server) Handler(g *Guard) http.Handler {
 	routes := map[string]route{
-		"/":                            {http.MethodGet, s.index},
-		"/" + Version + "/node":        {http.MethodGet, answers(s.backend.Node)},
-		"/" + Version + "/nodes":       {http.MethodGet, s.nodes},
-		"/" + Version + "/join-string": {http.MethodGet, answers(s.backend.JoinString)},
-		"/" + Version + "/leave":       {http.MethodPost, s.leave},
-		"/" + Version + "/watch":       {http.MethodGet, s.watch},
-		"/" + Version + "/cordon":      {http.MethodPost, s.cordon},
-		"/" + Version + "/meet":        {http.MethodPost, s.meet},
-		"/" + Version + "/secret":      {http.MethodGet, s.secret},
-		"/" + Version + "/work":        {http.MethodGet, s.work},
-		activityPath:                   {http.MethodGet, s.activity},
-		failuresPath:                   {http.MethodGet, s.failures},
-		historyPath:                    {http.MethodGet, s.history},
-		usagePath:                      {http.MethodGet, s.usage},
-		"/" + Version + "/explain":     {http.MethodGet, s.explain},
-		"/" + Version + "/decide":      {http.MethodPost, s.decide},
-		cancelPath:                     {http.MethodPost, s.cancelJobs},
-		"/" + Version + "/steals":      {http.MethodGet, answers(s.jobs.Steals)},
-		"/" + Version + "/runs":        {http.MethodGet, s.runs},
-		"/" + Version + "/limits":      {http.MethodPost, s.tryLimits},
-		"/metrics":                     {http.MethodGet, s.metrics},
+		"/":                            {http.MethodGet, s.handleIndex},
+		"/" + Version + "/node":        {http.MethodGet, jsonHandler(s.backend.Node)},
+		"/" + Version + "/nodes":       {http.MethodGet, s.handleNodes},
+		"/" + Version + "/join-string": {http.MethodGet, jsonHandler(s.backend.JoinString)},
+		"/" + Version + "/leave":       {http.MethodPost, s.handleLeave},
+		"/" + Version + "/watch":       {http.MethodGet, s.handleWatch},
+		"/" + Version + "/cordon":      {http.MethodPost, s.handleCordon},
+		"/" + Version + "/meet":        {http.MethodPost, s.handleMeet},
+		"/" + Version + "/secret":      {http.MethodGet, s.handleSecret},
+		"/" + Version + "/work":        {http.MethodGet, s.handleWork},
+		activityPath:                   {http.MethodGet, s.handleActivity},
+		failuresPath:                   {http.MethodGet, s.handleFailures},
+		historyPath:                    {http.MethodGet, s.handleHistory},
+		usagePath:                      {http.MethodGet, s.handleUsage},
+		"/" + Version + "/explain":     {http.MethodGet, s.handleExplain},
+		"/" + Version + "/decide":      {http.MethodPost, s.handleDecide},
+		cancelPath:                     {http.MethodPost, s.handleCancelJobs},
+		"/" + Version + "/steals":      {http.MethodGet, jsonHandler(s.jobs.Steals)},
+		"/" + Version + "/runs":        {http.MethodGet, s.handleRuns},
+		"/" + Version + "/limits":      {http.MethodPost, s.handleLimits},
+		"/metrics":                     {http.MethodGet, s.handleMetrics},
 	}
 	if g == nil { // only the socket's permissions authenticate a run
-		routes["/"+Version+"/guest"] = route{http.MethodPost, s.visit}
+		routes["/"+Version+"/guest"] = route{http.MethodPost, s.handleUpgrade}
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Filch-Api", Version)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		if g == nil || g.closed == nil { // only members may set these headers
-			r.Header.Del(asMember)
+		if g == nil || g.memberAccess == nil { // only members may set these headers
+			r.Header.Del(memberHeader)
 			r.Header.Del(ForSubmitter)
 		}
 		if g != nil {
 			r = r.WithContext(Outside(r.Context()))
 			if g.right > 0 {
-				r = g.identify(r)
+				r = g.withLocalUser(r)
 			}
 			if err := g.check(r); err != nil {
-				s.refuse(w, r, err)
+				s.writeError(w, r, err)
 				return
 			}
 		}
@@ -170,44 +170,44 @@ func (s *Server) Handler(g *Guard) http.Handler {
 		if !ok {
 			to, ok = s.jobRoute(r)
 		}
-		if own := s.readsBody(r); own != nil {
+		if own := s.bodyHandler(r); own != nil {
 			if err := own(w, r); err != nil {
-				s.refuse(w, r, err)
+				s.writeError(w, r, err)
 			}
 			return
 		}
-		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+		r.Body = http.MaxBytesReader(w, r.Body, maxBodyBytes)
 		switch {
 		case !ok:
-			s.refuse(w, r, &Error{http.StatusNotFound, "there is no " + clip(r.URL.Path), ReasonNotFound, "GET / lists the available paths; a newer version of filch may have more"})
+			s.writeError(w, r, &Error{http.StatusNotFound, "there is no " + clip(r.URL.Path), ReasonNotFound, "GET / lists the available paths; a newer version of filch may have more"})
 		case r.Method != to.method && !(to.method == http.MethodGet && r.Method == http.MethodHead):
 			w.Header().Set("Allow", to.method)
-			s.refuse(w, r, &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not allowed for " + r.URL.Path, ReasonMethod, "use " + to.method})
+			s.writeError(w, r, &Error{http.StatusMethodNotAllowed, clip(r.Method) + " is not allowed for " + r.URL.Path, ReasonMethod, "use " + to.method})
 		default:
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
-				s.refuse(w, r, tooLarge())
+				s.writeError(w, r, bodyTooLargeError())
 				return
 			}
 			if err := to.serve(w, r); err != nil {
-				s.refuse(w, r, err)
+				s.writeError(w, r, err)
 			}
 		}
 	})
 }
 
-// readsBody returns the handler for a request that takes a body, or nil for any other request.
-func (s *Server) readsBody(r *http.Request) func(http.ResponseWriter, *http.Request) error {
+// bodyHandler returns the handler for a request that takes a body, or nil for any other request.
+func (s *Server) bodyHandler(r *http.Request) func(http.ResponseWriter, *http.Request) error {
 	switch r.Method + " " + r.URL.Path {
 	case "POST /" + Version + "/jobs":
-		return s.submit
+		return s.handleSubmit
 	case "POST /" + Version + "/decide":
-		return s.decide
+		return s.handleDecide
 	case "POST /" + Version + "/secret":
-		return s.rotate
+		return s.handleRotate
 	case "POST " + cancelPath:
-		return s.cancelJobs
+		return s.handleCancelJobs
 	case "POST " + sentPath:
-		return s.send
+		return s.handleSend
 	}
 	return nil
 }
@@ -220,52 +220,52 @@ type route struct {
 // jobRoute returns the route of a path below /v1/jobs.
 func (s *Server) jobRoute(r *http.Request) (route, bool) {
 	if r.URL.Path == "/"+Version+"/jobs" {
-		return route{http.MethodGet, s.listJobs}, true
+		return route{http.MethodGet, s.handleListJobs}, true
 	}
 	if !strings.HasPrefix(r.URL.Path, "/"+Version+"/jobs/") {
 		return route{}, false
 	}
-	switch id, verb := jobPath(r); {
+	switch id, verb := splitJobPath(r); {
 	case id == "":
 		return route{}, false
 	case verb == "wait", verb == "cancel", verb == "continue", verb == "take", verb == "retry", verb == "taken", verb == "fetch":
-		return route{http.MethodPost, s.job}, true
+		return route{http.MethodPost, s.handleJob}, true
 	}
-	return route{http.MethodGet, s.job}, true
+	return route{http.MethodGet, s.handleJob}, true
 }
 
 // clip truncates a string from a request, so that it can be quoted in a response.
 func clip(s string) string { return task.Clip(s, 100) }
 
-// refuse writes err as the response.
-func (s *Server) refuse(w http.ResponseWriter, r *http.Request, err error) {
+// writeError writes err as the response.
+func (s *Server) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	var e *Error
 	if !errors.As(err, &e) {
 		e = &Error{http.StatusInternalServerError, err.Error(), ReasonInternal, ""}
 		s.log.Warn("control request failed", "path", clip(r.URL.Path), "err", err)
 	}
-	if skipped := w.Header().Get(skippedHeader); skipped != "" && (e.Hint == "" || e.Hint == seeDocs) {
+	if skipped := w.Header().Get(skippedHeader); skipped != "" && (e.Hint == "" || e.Hint == docsHint) {
 		with := *e
-		with.Hint = "this release does not support " + skipped + " and ignored it: " + seeDocs
+		with.Hint = "this release does not support " + skipped + " and ignored it: " + docsHint
 		e = &with
 	}
 	Refuse(w, e)
 }
 
-// answers returns a handler that responds with the result of ask.
-func answers[T any](ask func(context.Context) (T, error)) func(http.ResponseWriter, *http.Request) error {
+// jsonHandler returns a handler that responds with the result of ask.
+func jsonHandler[T any](ask func(context.Context) (T, error)) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		v, err := ask(r.Context())
-		return answer(w, v, err)
+		return writeJSON(w, v, err)
 	}
 }
 
-// answer writes v as a JSON response. If err is not nil, it writes nothing and returns err.
-func answer(w http.ResponseWriter, v any, err error) error {
+// writeJSON writes v as a JSON response. If err is not nil, it writes nothing and returns err.
+func writeJSON(w http.ResponseWriter, v any, err error) error {
 	if err != nil {
 		return err
 	}
-	b, err := marshal(v)
+	b, err := marshalLine(v)
 	if err != nil {
 		return err
 	}
@@ -274,8 +274,8 @@ func answer(w http.ResponseWriter, v any, err error) error {
 	return nil
 }
 
-func (s *Server) index(w http.ResponseWriter, _ *http.Request) error {
-	return answer(w, map[string][]string{
+func (s *Server) handleIndex(w http.ResponseWriter, _ *http.Request) error {
+	return writeJSON(w, map[string][]string{
 		"versions": {Version},
 		"paths": {
 			"GET /v1/node", "GET /v1/nodes", "GET /v1/join-string", "POST /v1/leave", "GET /v1/watch", "GET /metrics",
@@ -286,19 +286,19 @@ func (s *Server) index(w http.ResponseWriter, _ *http.Request) error {
 	}, nil)
 }
 
-func (s *Server) nodes(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) handleNodes(w http.ResponseWriter, r *http.Request) error {
 	m, err := s.backend.Members(r.Context())
-	return answer(w, Members{Nodes: m}, err)
+	return writeJSON(w, Members{Nodes: m}, err)
 }
 
-func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
-	within, err := seconds(r.URL.Query(), "timeout", 0, maxLeave)
+func (s *Server) handleLeave(w http.ResponseWriter, r *http.Request) error {
+	within, err := durationParam(r.URL.Query(), "timeout", 0, maxDrainTimeout)
 	if err != nil {
 		return err
 	}
 	// The node leaves even if the client disconnects. The write deadline is lifted because the node enforces its own
 	// drain timeout, which may give running tasks hours.
-	done := patient(w)
+	done := liftWriteDeadline(w)
 	err = s.backend.Leave(context.WithoutCancel(r.Context()), within)
 	done()
 	left := LeftJobs{Left: Left{Left: true}, Unfinished: []Job{}}
@@ -314,26 +314,26 @@ func (s *Server) leave(w http.ResponseWriter, r *http.Request) error {
 			}
 		}
 	}
-	return answer(w, left, err)
+	return writeJSON(w, left, err)
 }
 
-// patient removes the write deadline for a response that may start late. done restores the usual deadline.
-func patient(w http.ResponseWriter) (done func()) {
+// liftWriteDeadline removes the write deadline for a response that may start late. done restores the usual deadline.
+func liftWriteDeadline(w http.ResponseWriter) (done func()) {
 	c := http.NewResponseController(w)
 	_ = c.SetWriteDeadline(time.Time{})
 	return func() { _ = c.SetWriteDeadline(time.Now().Add(writeTimeout)) }
 }
 
-func (s *Server) metrics(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) handleMetrics(w http.ResponseWriter, r *http.Request) error {
 	s.backend.Metrics().ServeHTTP(w, r)
 	return nil
 }
 
-// watch streams events as lines of JSON for as long as the client reads them.
-func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
+// handleWatch streams events as lines of JSON for as long as the client reads them.
+func (s *Server) handleWatch(w http.ResponseWriter, r *http.Request) error {
 	select {
-	case s.watchers <- struct{}{}:
-		defer func() { <-s.watchers }()
+	case s.watcherSlots <- struct{}{}:
+		defer func() { <-s.watcherSlots }()
 	default:
 		return &Error{http.StatusTooManyRequests, "too many clients are watching this node", ReasonBusy, "close some of them, or poll /v1/nodes instead"}
 	}
@@ -344,7 +344,7 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 	for e := range s.backend.Watch(r.Context()) {
-		b, err := marshal(e)
+		b, err := marshalLine(e)
 		if err != nil {
 			return nil
 		}

@@ -36,7 +36,7 @@ func Listen(path string) (*Socket, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
 	}
-	lock, err := lockBeside(path)
+	lock, err := lockSocket(path)
 	if err != nil {
 		return nil, err
 	}
@@ -48,8 +48,8 @@ func Listen(path string) (*Socket, error) {
 	return &Socket{Listener: l, lock: lock}, nil
 }
 
-// lockBeside locks the socket's lock file and writes this process's ID into it.
-func lockBeside(path string) (*os.File, error) {
+// lockSocket locks the socket's lock file and writes this process's ID into it.
+func lockSocket(path string) (*os.File, error) {
 	f, err := os.OpenFile(path+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
@@ -87,7 +87,7 @@ func listenLocked(path string) (net.Listener, error) {
 			return nil, fmt.Errorf("control socket: cannot remove the stale socket: %w", err)
 		}
 	}
-	lc := net.ListenConfig{Control: ownerOnly}
+	lc := net.ListenConfig{Control: restrictToOwner}
 	l, err := lc.Listen(context.Background(), "unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)
@@ -105,8 +105,8 @@ func (s *Socket) Close() error {
 	return errors.Join(s.Listener.Close(), s.lock.Close())
 }
 
-// maxOwner is the number of bytes that LockedBy reads from a lock file.
-const maxOwner = 64
+// maxLockFileBytes is the number of bytes that LockedBy reads from a lock file.
+const maxLockFileBytes = 64
 
 // WriteOwner writes this process's ID into a lock file that it has locked.
 func WriteOwner(f *os.File) error {
@@ -123,7 +123,7 @@ func WriteOwner(f *os.File) error {
 
 // LockedBy returns the owner of a lock file as " (process 12)", or "" if the file does not contain it.
 func LockedBy(f *os.File) string {
-	b := make([]byte, maxOwner)
+	b := make([]byte, maxLockFileBytes)
 	n, _ := f.ReadAt(b, 0)
 	if pid, err := strconv.Atoi(strings.TrimSpace(string(b[:n]))); err == nil && pid > 0 {
 		return fmt.Sprintf(" (process %d)", pid)

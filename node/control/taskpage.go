@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// mostSearched limits how many tasks are scanned for one page that is filtered by state. The client continues from the
+// maxScannedTasks limits how many tasks are scanned for one page that is filtered by state. The client continues from the
 // index where the scan stopped.
-const mostSearched = 20 * maxPage
+const maxScannedTasks = 20 * maxPageSize
 
 // taskPage returns up to most tasks of a job, starting at index from. states is a comma-separated list of the task
 // states to include, or "" for all.
@@ -26,8 +26,8 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 		return s.jobs.Job(ctx, id, from, most)
 	}
 	found := []Task{}
-	for end := from + mostSearched; ; {
-		d, err := s.jobs.Job(ctx, id, from, maxPage)
+	for end := from + maxScannedTasks; ; {
+		d, err := s.jobs.Job(ctx, id, from, maxPageSize)
 		if err != nil {
 			return d, err
 		}
@@ -50,5 +50,5 @@ func (s *Server) taskPage(ctx context.Context, id string, from, most int, states
 // TasksIn is like Job, but returns only tasks in the given states. A page may be empty even though Next is not 0.
 func (c *Client) TasksIn(ctx context.Context, id string, from, most int, states []string) (JobDetail, error) {
 	q := url.Values{"from": {strconv.Itoa(from)}, "limit": {strconv.Itoa(most)}, "state": {strings.Join(states, ",")}}
-	return ofJob[JobDetail](ctx, c, http.MethodGet, id, "", q)
+	return callJob[JobDetail](ctx, c, http.MethodGet, id, "", q)
 }

@@ -46,7 +46,7 @@ func TestTasksInAStateAreFoundAtTheirHome(t *testing.T) {
 	if found != 100 || requests < 14 {
 		t.Errorf("%d tasks by %d requests", found, requests)
 	}
-	if d, _ := s.taskPage(t.Context(), "j", 0, 5, "cancelled"); len(d.Page) != 0 || d.Next != mostSearched {
+	if d, _ := s.taskPage(t.Context(), "j", 0, 5, "cancelled"); len(d.Page) != 0 || d.Next != maxScannedTasks {
 		t.Errorf("a search without a result ends at %d", d.Next)
 	}
 	w := httptest.NewRecorder()

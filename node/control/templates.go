@@ -35,12 +35,12 @@ type CommandList struct {
 	templates []Command
 	index     map[string]int // maps a template's encoded text to its position in templates
 	values    []byte
-	n         int
-	key       []byte // reused by Add
+	count     int
+	keyBuf    []byte // reused by Add
 }
 
 // Len returns the number of commands.
-func (l *CommandList) Len() int { return l.n }
+func (l *CommandList) Len() int { return l.count }
 
 // Add appends a command. values are the parts of its text that probably differ from one command to the next. They only
 // affect how much memory the list takes.
@@ -48,19 +48,19 @@ func (l *CommandList) Add(c Command, values []string) {
 	values = values[:min(len(values), MaxValues)]
 	used := 0
 	template := c.mapText(func(text string) string { return cutValues(text, values, &used) })
-	l.key = append(strconv.AppendInt(l.key[:0], int64(len(template.Line)), 10), ' ')
-	l.key = append(l.key, template.Line...)
+	l.keyBuf = append(strconv.AppendInt(l.keyBuf[:0], int64(len(template.Line)), 10), ' ')
+	l.keyBuf = append(l.keyBuf, template.Line...)
 	for _, word := range template.Argv {
-		l.key = append(append(strconv.AppendInt(append(l.key, ' '), int64(len(word)), 10), ' '), word...)
+		l.keyBuf = append(append(strconv.AppendInt(append(l.keyBuf, ' '), int64(len(word)), 10), ' '), word...)
 	}
-	k, known := l.index[string(l.key)]
+	k, known := l.index[string(l.keyBuf)]
 	if !known {
 		k, l.templates = len(l.templates), append(l.templates, template)
 		if l.index == nil {
 			l.index = make(map[string]int)
 		}
 		if k < maxTemplates {
-			l.index[string(l.key)] = k
+			l.index[string(l.keyBuf)] = k
 		}
 	}
 	l.values = append(strconv.AppendInt(l.values, int64(k), 10), 0)
@@ -70,7 +70,7 @@ func (l *CommandList) Add(c Command, values []string) {
 		}
 		l.values = append(l.values, 0)
 	}
-	l.n++
+	l.count++
 }
 
 // cutValues replaces the values in a text by their numbers, preferring the longest one at each position. It raises
@@ -103,7 +103,7 @@ func cutValues(text string, values []string, used *int) string {
 // Fill sets the commands of a submission. A small job gets plain commands, which nodes of every release accept.
 func (l *CommandList) Fill(s *Submission) error {
 	s.Commands, s.Values = l.templates, l.values
-	if l.n <= maxPlainTasks {
+	if l.count <= maxPlainTasks {
 		return s.Expand()
 	}
 	return nil
@@ -122,13 +122,13 @@ func (c *Command) mapText(f func(string) string) Command {
 type CommandTable struct {
 	templates []tableTemplate
 	values    []byte
-	starts    []uint32 // where each task begins in values
+	offsets   []uint32 // where each task begins in values
 }
 
 type tableTemplate struct {
 	Command
-	uses  []int // how often each value occurs
-	bytes int   // approximate JSON size without the values
+	valueCounts []int // how often each value occurs
+	bytes       int   // approximate JSON size without the values
 }
 
 // Table checks the templates and values of a submission, and returns its commands. There is at least one. The table
@@ -147,21 +147,21 @@ func (s *Submission) Table() (*CommandTable, error) {
 	}
 	var values [MaxValues][]byte
 	total := int64(0)
-	for rest := s.Values; len(rest) > 0 || len(t.starts) == 0; {
-		if len(t.starts) == maxTableTasks {
+	for rest := s.Values; len(rest) > 0 || len(t.offsets) == 0; {
+		if len(t.offsets) == maxTableTasks {
 			return nil, fmt.Errorf("%s: there are more than %d tasks: submit them as several jobs", valuesField, maxTableTasks)
 		}
-		t.starts = append(t.starts, uint32(len(s.Values)-len(rest)))
+		t.offsets = append(t.offsets, uint32(len(s.Values)-len(rest)))
 		var template *tableTemplate
-		if template, rest = t.read(rest, &values); template == nil {
-			return nil, fmt.Errorf("%s: task %d needs the index of a template and that template's values, each followed by a NUL", valuesField, len(t.starts)-1)
+		if template, rest = t.readTask(rest, &values); template == nil {
+			return nil, fmt.Errorf("%s: task %d needs the index of a template and that template's values, each followed by a NUL", valuesField, len(t.offsets)-1)
 		}
 		total += int64(template.bytes)
-		for k, n := range template.uses {
+		for k, n := range template.valueCounts {
 			total += int64(n) * int64(len(values[k]))
 		}
-		if total > maxSubmission {
-			return nil, fmt.Errorf("the job has more than %d MiB of commands: submit it in parts", maxSubmission>>20)
+		if total > maxSubmissionBytes {
+			return nil, fmt.Errorf("the job has more than %d MiB of commands: submit it in parts", maxSubmissionBytes>>20)
 		}
 	}
 	return t, nil
@@ -180,8 +180,8 @@ func parseTemplate(c Command) (t tableTemplate, ok bool) {
 				return t, false
 			}
 			if k := int(after[0] - '0'); after[0] != 0 {
-				t.uses = append(t.uses, make([]int, max(0, k+1-len(t.uses)))...)
-				t.uses[k]++
+				t.valueCounts = append(t.valueCounts, make([]int, max(0, k+1-len(t.valueCounts)))...)
+				t.valueCounts[k]++
 			}
 			text = after[1:]
 		}
@@ -189,15 +189,15 @@ func parseTemplate(c Command) (t tableTemplate, ok bool) {
 	return t, true
 }
 
-// read parses the fields of one task into values. It returns the task's template, or nil if the fields are invalid, and
+// readTask parses the fields of one task into values. It returns the task's template, or nil if the fields are invalid, and
 // the data that follows them.
-func (t *CommandTable) read(data []byte, values *[MaxValues][]byte) (_ *tableTemplate, rest []byte) {
+func (t *CommandTable) readTask(data []byte, values *[MaxValues][]byte) (_ *tableTemplate, rest []byte) {
 	index, rest, ok := bytes.Cut(data, []byte{0})
 	k, err := strconv.Atoi(string(index))
 	if !ok || err != nil || k < 0 || k >= len(t.templates) {
 		return nil, nil
 	}
-	for i := range t.templates[k].uses {
+	for i := range t.templates[k].valueCounts {
 		if values[i], rest, ok = bytes.Cut(rest, []byte{0}); !ok {
 			return nil, nil
 		}
@@ -206,12 +206,12 @@ func (t *CommandTable) read(data []byte, values *[MaxValues][]byte) (_ *tableTem
 }
 
 // Len returns the number of commands.
-func (t *CommandTable) Len() int { return len(t.starts) }
+func (t *CommandTable) Len() int { return len(t.offsets) }
 
 // At returns the command of task i.
 func (t *CommandTable) At(i int) Command {
 	var values [MaxValues][]byte
-	template, _ := t.read(t.values[t.starts[i]:], &values)
+	template, _ := t.readTask(t.values[t.offsets[i]:], &values)
 	return template.mapText(func(text string) string {
 		before, after, found := strings.Cut(text, "\x00")
 		if !found {
@@ -254,9 +254,9 @@ func (s *Submission) Expand() error {
 	return nil
 }
 
-// withOrWithoutTemplates calls submit, and calls it again with plain commands if the node runs a release that refuses
+// submitWithFallback calls submit, and calls it again with plain commands if the node runs a release that refuses
 // templates. Nothing was submitted in that case.
-func withOrWithoutTemplates(s Submission, submit func(Submission) (Submitted, error)) (Submitted, error) {
+func submitWithFallback(s Submission, submit func(Submission) (Submitted, error)) (Submitted, error) {
 	j, err := submit(s)
 	if refusal := new(Error); !errors.As(err, &refusal) || refusal.Status != http.StatusBadRequest || !strings.Contains(refusal.Message, valuesField+`"`) {
 		return j, err

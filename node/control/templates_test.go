@@ -83,9 +83,9 @@ func TestANodeWithoutTemplatesGetsPlainCommands(t *testing.T) {
 		`the body is no job: json: unknown field "values_base64"`,
 	} {
 		all := []Submission{largeSubmission(t)}
-		j, err := withOrWithoutTemplates(Submission{Together: all}, func(s Submission) (Submitted, error) {
+		j, err := submitWithFallback(Submission{Together: all}, func(s Submission) (Submitted, error) {
 			if s.Together[0].Values != nil {
-				return Submitted{}, (&Error{Status: http.StatusBadRequest, Message: refusal}).explained("socket")
+				return Submitted{}, (&Error{Status: http.StatusBadRequest, Message: refusal}).rewordUnknownField("socket")
 			}
 			return Submitted{Job: Job{Tasks: len(s.Together[0].Commands)}}, nil
 		})

@@ -220,7 +220,7 @@ func (e *Error) Error() string {
 	return e.Message + ": " + e.Hint
 }
 
-func marshal(v any) ([]byte, error) {
+func marshalLine(v any) ([]byte, error) {
 	b, err := json.Marshal(v)
 	return append(b, '\n'), err
 }

@@ -14,11 +14,11 @@ import (
 // executed, and the queried node adds up the members' totals.
 
 const (
-	usagePath   = "/" + Version + "/usage"
-	defaultDays = 30
-	maxUsage    = 8 << 20 // bytes in a member's response
-	// Querying a large cluster is expensive, so responses are cached for usageKeptEach per member, within these bounds.
-	usageKeptEach, leastUsageKept, mostUsageKept = time.Second, 5 * time.Second, time.Minute
+	usagePath     = "/" + Version + "/usage"
+	defaultDays   = 30
+	maxUsageBytes = 8 << 20 // bytes in a member's response
+	// Querying a large cluster is expensive, so responses are cached for usageTTLPerMember per member, within these bounds.
+	usageTTLPerMember, minUsageTTL, maxUsageTTL = time.Second, 5 * time.Second, time.Minute
 )
 
 // Usage is the response to GET /v1/usage.
@@ -44,10 +44,10 @@ type Used struct {
 // Others is the tenant under which a node counts work beyond the first 256 pairs of tenant and user in a day.
 const Others = "(others)"
 
-// daysIn returns the first and the last day of a query.
-func daysIn(q url.Values) (first, last time.Time, err error) {
-	first, errFirst := timeIn(q, "from", time.DateOnly, "2026-01-02")
-	last, errLast := timeIn(q, "to", time.DateOnly, "2026-01-02")
+// parseDayRange returns the first and the last day of a query.
+func parseDayRange(q url.Values) (first, last time.Time, err error) {
+	first, errFirst := timeParam(q, "from", time.DateOnly, "2026-01-02")
+	last, errLast := timeParam(q, "to", time.DateOnly, "2026-01-02")
 	if last.IsZero() {
 		last = time.Now().UTC().Truncate(24 * time.Hour)
 	}
@@ -60,8 +60,8 @@ func daysIn(q url.Values) (first, last time.Time, err error) {
 	return first, last, err
 }
 
-func (s *Server) usage(w http.ResponseWriter, r *http.Request) error {
-	first, last, err := daysIn(r.URL.Query())
+func (s *Server) handleUsage(w http.ResponseWriter, r *http.Request) error {
+	first, last, err := parseDayRange(r.URL.Query())
 	if err != nil {
 		return err
 	}
@@ -70,45 +70,45 @@ func (s *Server) usage(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	var others Usage
-	if r.Header.Get(asMember) == "" {
-		defer patient(w)()
+	if r.Header.Get(memberHeader) == "" {
+		defer liftWriteDeadline(w)()
 		fresh := func(u *Usage) time.Duration {
-			return min(max(time.Duration(u.Nodes)*usageKeptEach, leastUsageKept), mostUsageKept)
+			return min(max(time.Duration(u.Nodes)*usageTTLPerMember, minUsageTTL), maxUsageTTL)
 		}
-		others = s.used.get(usageQuery(first, last), fresh, func() Usage { return s.askUsage(context.WithoutCancel(r.Context()), first, last) })
+		others = s.usageCache.get(usageQuery(first, last), fresh, func() Usage { return s.queryUsage(context.WithoutCancel(r.Context()), first, last) })
 	}
 	all := Usage{
-		From: first.Format(time.DateOnly), To: last.Format(time.DateOnly), Rows: summed(own.Rows, others.Rows), Nodes: 1 + others.Nodes,
+		From: first.Format(time.DateOnly), To: last.Format(time.DateOnly), Rows: sumUsage(own.Rows, others.Rows), Nodes: 1 + others.Nodes,
 		Silent: append(append([]Silent{}, own.Silent...), others.Silent...),
 	}
 	sortSilent(all.Silent)
-	return answer(w, all, nil)
+	return writeJSON(w, all, nil)
 }
 
-// askUsage returns the combined usage of the other members.
-func (s *Server) askUsage(ctx context.Context, first, last time.Time) (all Usage) {
+// queryUsage returns the combined usage of the other members.
+func (s *Server) queryUsage(ctx context.Context, first, last time.Time) (all Usage) {
 	members, _ := s.backend.Members(ctx) // the node has just answered, so it is ready
 	members = slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.Self || m.Gone != nil && m.Gone.Before(first) })
-	ids := idsOf(members)
-	ctx, cancel := context.WithTimeout(ctx, askAllFor)
+	ids := memberIDs(members)
+	ctx, cancel := context.WithTimeout(ctx, queryAllTimeout)
 	defer cancel()
-	found, errs := askEach(ctx, s, ids, usageQuery(first, last), maxUsage, func() (none Usage, _ error) { return none, nil })
+	found, errs := queryEach(ctx, s, ids, usageQuery(first, last), maxUsageBytes, func() (none Usage, _ error) { return none, nil })
 	for i, err := range errs {
 		if err != nil {
-			all.Silent = append(all.Silent, silent(&members[i], err))
+			all.Silent = append(all.Silent, silentEntry(&members[i], err))
 			continue
 		}
 		all.Rows, all.Silent, all.Nodes = append(all.Rows, found[i].Rows...), append(all.Silent, found[i].Silent...), all.Nodes+1
 	}
-	for _, m := range s.former(members, first) {
-		all.Silent = append(all.Silent, m.silent())
+	for _, m := range s.formerMembers(members, first) {
+		all.Silent = append(all.Silent, m.asSilent())
 	}
-	all.Rows = summed(all.Rows)
+	all.Rows = sumUsage(all.Rows)
 	return all
 }
 
-// summed merges lists into one row for each tenant and user, sorted by descending core-hours.
-func summed(lists ...[]Used) []Used {
+// sumUsage merges lists into one row for each tenant and user, sorted by descending core-hours.
+func sumUsage(lists ...[]Used) []Used {
 	sums := make(map[[2]string]Used)
 	for _, u := range slices.Concat(lists...) {
 		key := [2]string{u.Tenant, u.User}

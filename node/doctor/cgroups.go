@@ -19,16 +19,16 @@ import (
 // cgroups differ from this process's. The command is not a job, so it is neither listed nor logged.
 
 const (
-	// triedMemory, in bytes, and triedCores are the limits of the test command.
-	triedMemory = 96 << 20
-	triedCores  = 1
+	// probeMemory, in bytes, and probeCores are the limits of the test command.
+	probeMemory = 96 << 20
+	probeCores  = 1
 
-	tryTimeout = 5 * time.Second
+	probeTimeout = 5 * time.Second
 )
 
-// tryLimits is a script that prints the limits of its own shell: memory in bytes and CPU time in microseconds. A value
+// probeScript is a script that prints the limits of its own shell: memory in bytes and CPU time in microseconds. A value
 // is missing if there is no limit, or if the limit is not visible from inside the cgroup.
-const tryLimits = `of() { sed -n "s/^[0-9]*:\([^:]*,\)*$1\(,[^:]*\)*:\(.*\)/\3/p" /proc/self/cgroup; }
+const probeScript = `of() { sed -n "s/^[0-9]*:\([^:]*,\)*$1\(,[^:]*\)*:\(.*\)/\3/p" /proc/self/cgroup; }
 two=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)
 one() { cat "/sys/fs/cgroup/$1$(of "$1")/$2" 2>/dev/null; }
 echo "memory $(cat "$two/memory.max" 2>/dev/null || one memory memory.limit_in_bytes)"
@@ -48,10 +48,10 @@ func checkCgroups(ctx context.Context, p Patient) Finding {
 	if c.version == 0 {
 		return judgeCgroups(c)
 	}
-	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if p.Client != nil {
-		c.tryAtNode(ctx, p.Client)
+		c.probeAtNode(ctx, p.Client)
 	} else {
 		c.Limits = TryLimits(ctx)
 	}
@@ -60,7 +60,7 @@ func checkCgroups(ctx context.Context, p Patient) Finding {
 
 // readCgroups reads the cgroup file systems below a root directory.
 func readCgroups(root string) cgroupFacts {
-	if list := line(root + "sys/fs/cgroup/cgroup.controllers"); list != "" {
+	if list := readFirstLine(root + "sys/fs/cgroup/cgroup.controllers"); list != "" {
 		return cgroupFacts{version: 2, controllers: strings.Fields(list)}
 	}
 	if _, err := os.Stat(root + "sys/fs/cgroup/memory"); err == nil {
@@ -69,8 +69,8 @@ func readCgroups(root string) cgroupFacts {
 	return cgroupFacts{}
 }
 
-// tryAtNode asks the node to run the test command.
-func (c *cgroupFacts) tryAtNode(ctx context.Context, node *control.Client) {
+// probeAtNode asks the node to run the test command.
+func (c *cgroupFacts) probeAtNode(ctx context.Context, node *control.Client) {
 	l, err := node.TryLimits(ctx)
 	if errors.As(err, new(*control.Error)) {
 		err = fmt.Errorf("the running node refused to run a test command, probably because it is an older release: restart the node: %w", err)
@@ -89,25 +89,25 @@ func TryLimits(ctx context.Context) (l control.Limits) {
 		return l
 	}
 	defer r.Close()
-	command := proc.Command{Shell: tryLimits, Memory: triedMemory, MilliCores: 1000 * triedCores}
+	command := proc.Command{Shell: probeScript, Memory: probeMemory, MilliCores: 1000 * probeCores}
 	memory, cpu := r.NoCgroup(command)
-	l.Memory, l.CPU = reason(memory), reason(cpu)
+	l.Memory, l.CPU = errorText(memory), errorText(cpu)
 	res := r.Run(ctx, command)
 	out, err := io.ReadAll(res.Stdout.Reader())
 	err = errors.Join(res.Err, err, res.Stdout.Close(), res.Stderr.Close())
-	l.Printed, l.Failed = string(out), reason(err)
+	l.Printed, l.Failed = string(out), errorText(err)
 	return l
 }
 
-func reason(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
 	return err.Error()
 }
 
-// found returns the limit that the test command printed for a resource.
-func (c *cgroupFacts) found(resource string) string {
+// printedLimit returns the limit that the test command printed for a resource.
+func (c *cgroupFacts) printedLimit(resource string) string {
 	for l := range strings.Lines(c.Printed) {
 		if v, ok := strings.CutPrefix(strings.TrimSpace(l), resource+" "); ok {
 			return v
@@ -121,15 +121,15 @@ func judgeCgroups(c cgroupFacts) Finding {
 		without  = "filch polls the memory use of commands instead of having the kernel limit it"
 		delegate = "start the node as a systemd service with Delegate=yes (docs/filch.service); the node's log has details"
 	)
-	memory := c.found("memory") == fmt.Sprint(triedMemory)
-	cpu := strings.HasPrefix(c.found("cpu"), "100000")
+	memory := c.printedLimit("memory") == fmt.Sprint(probeMemory)
+	cpu := strings.HasPrefix(c.printedLimit("cpu"), "100000")
 	switch {
 	case c.version == 0:
 		return Finding{"cgroups", Warning, "no cgroups are visible to this process; " + without, ""}
 	case c.Failed != "":
 		return Finding{"cgroups", Warning, "a test command with limits failed to run: " + c.Failed, "check the node's log"}
 	case memory && cpu:
-		return Finding{"cgroups", OK, fmt.Sprintf("version %d; a test command was limited to %d MiB of memory and %d core", c.version, triedMemory>>20, triedCores), ""}
+		return Finding{"cgroups", OK, fmt.Sprintf("version %d; a test command was limited to %d MiB of memory and %d core", c.version, probeMemory>>20, probeCores), ""}
 	case c.version == 2 && !slices.Contains(c.controllers, "memory"):
 		return Finding{"cgroups", Warning, "the memory controller is disabled, which is the default on Raspberry Pi OS; " + without, "add cgroup_enable=memory to the kernel's command line"}
 	case !memory && c.Memory != "":

@@ -44,16 +44,16 @@ type Patient struct {
 
 // Examine runs all checks in a fixed order. It takes a few seconds at most.
 func Examine(ctx context.Context, p Patient) []Finding {
-	node, running := askNode(ctx, p)
+	node, running := checkNode(ctx, p)
 	all := running
 	all = append(all, checkDataDir(p.DataDir)...)
 	all = append(all, checkSocket(p.Socket))
 	if node != nil {
-		all = append(all, checkHeld(node.Listen))
-		members := askMembers(ctx, p)
+		all = append(all, checkBoundPorts(node.Listen))
+		members := fetchMembers(ctx, p)
 		all = append(all, judgePeers(members)...)
 		all = append(all, judgeGauges(members)...)
-		all = append(all, judgeJobs(askJobs(ctx, p))...)
+		all = append(all, judgeJobs(fetchJobs(ctx, p))...)
 	} else {
 		all = append(all, checkPorts(p.Listen))
 	}
@@ -65,8 +65,8 @@ func Examine(ctx context.Context, p Patient) []Finding {
 		checkQuota(),
 		judgeMemory(new(proc.Pressure).Short(0)),
 		checkDisk(p.DataDir),
-		checkFiles(),
-		checkBuffers(),
+		checkOpenFileLimit(),
+		checkUDPBuffers(),
 	)
 }
 

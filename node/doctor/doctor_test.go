@@ -29,11 +29,11 @@ func TestJudgements(t *testing.T) {
 		{"no quota", judgeQuota(8, 8, 0, ""), OK},
 		{"memory that is short", judgeMemory(true), Warning},
 		{"memory", judgeMemory(false), OK},
-		{"files", judgeFiles(65536), OK},
-		{"few files", judgeFiles(256), Wrong},
-		{"buffers", judgeBuffers("8000000", "8000000"), OK},
-		{"small buffers", judgeBuffers("212992", "8000000"), Warning},
-		{"unknown buffers", judgeBuffers("", ""), Skipped},
+		{"files", judgeOpenFileLimit(65536), OK},
+		{"few files", judgeOpenFileLimit(256), Wrong},
+		{"buffers", judgeUDPBuffers("8000000", "8000000"), OK},
+		{"small buffers", judgeUDPBuffers("212992", "8000000"), Warning},
+		{"unknown buffers", judgeUDPBuffers("", ""), Skipped},
 		{"disk", judgeDisk("/", 1<<30), OK},
 		{"full disk", judgeDisk("/", 1<<20), Wrong},
 		{"multicast", judgeMulticast([]string{"eth0"}, nil), OK},
@@ -42,8 +42,8 @@ func TestJudgements(t *testing.T) {
 		{"no interface", judgeMulticast(nil, nil), Warning},
 		{"members", judgePeers([]control.Member{{Self: true, State: "alive"}, {State: "alive"}, {State: "left"}})[0], OK},
 		{"failed members", judgePeers([]control.Member{{State: "failed"}, {State: "suspect"}})[0], Warning},
-		{"mode", judgeMode("secret", "/d/secret", 0o600), OK},
-		{"open mode", judgeMode("secret", "/d/secret", 0o604), Wrong},
+		{"mode", judgeFileMode("secret", "/d/secret", 0o600), OK},
+		{"open mode", judgeFileMode("secret", "/d/secret", 0o604), Wrong},
 	} {
 		if c.f.Status != c.want || c.f.Found == "" || c.f.Status == Wrong && c.f.Do == "" {
 			t.Errorf("%s: %+v, want %s", c.name, c.f, c.want)
@@ -64,7 +64,7 @@ func TestAnotherUsersNodeIsNamed(t *testing.T) {
 		{&control.NotRunningError{}, "no node is running on this machine"},
 		{&control.NotRunningError{Others: []control.Another{{Socket: "/a/control.sock", User: "ann"}}}, "a node of user ann is running on this machine; its socket is /a/control.sock"},
 	} {
-		if _, got := askNode(t.Context(), Patient{Absent: c.absent}); len(got) != 1 || got[0].Found != c.want || got[0].Status != Skipped {
+		if _, got := checkNode(t.Context(), Patient{Absent: c.absent}); len(got) != 1 || got[0].Found != c.want || got[0].Status != Skipped {
 			t.Errorf("%v: %+v, want %s", c.absent, got, c.want)
 		}
 	}

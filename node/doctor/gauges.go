@@ -13,8 +13,8 @@ import (
 // This file checks the gauges that members announce, so that running doctor on any machine finds slow nodes and full
 // disks in the whole cluster.
 
-// mostNamed is the maximum number of members that a finding names.
-const mostNamed = 5
+// maxNamedMembers is the maximum number of members that a finding names.
+const maxNamedMembers = 5
 
 // judgeGauges reports the present members that are slow or whose disk is filling up. It returns no finding for a
 // quantity that no member has measured.
@@ -30,7 +30,7 @@ func judgeGauges(members []control.Member) (all []Finding) {
 	}
 	switch {
 	case len(slow) > 0:
-		all = append(all, Finding{"speed", Warning, "tasks of the same jobs take longer than elsewhere on " + named(slow), `check those machines for other programs, overheating or a slow disk; "filch cordon NODE" stops new tasks on a node`})
+		all = append(all, Finding{"speed", Warning, "tasks of the same jobs take longer than elsewhere on " + joinNames(slow), `check those machines for other programs, overheating or a slow disk; "filch cordon NODE" stops new tasks on a node`})
 	case len(timed) > 0:
 		all = append(all, Finding{"speed", OK, fmt.Sprintf("no node is unusually slow (nodes compared: %d)", len(timed)), ""})
 	}
@@ -41,7 +41,7 @@ func judgeGauges(members []control.Member) (all []Finding) {
 		}
 	}
 	if len(filling) > 0 {
-		all = append(all, Finding{"disks", Warning, named(filling), "free up space there for the data directory and temporary files"})
+		all = append(all, Finding{"disks", Warning, joinNames(filling), "free up space there for the data directory and temporary files"})
 	}
 	return all
 }
@@ -56,10 +56,10 @@ func describeDisk(m *control.Member) string {
 	return text
 }
 
-// named joins the first mostNamed strings with commas, and adds the number of omitted strings.
-func named(all []string) string {
-	if len(all) > mostNamed {
-		return fmt.Sprintf("%s and %d more", strings.Join(all[:mostNamed], ", "), len(all)-mostNamed)
+// joinNames joins the first maxNamedMembers strings with commas, and adds the number of omitted strings.
+func joinNames(all []string) string {
+	if len(all) > maxNamedMembers {
+		return fmt.Sprintf("%s and %d more", strings.Join(all[:maxNamedMembers], ", "), len(all)-maxNamedMembers)
 	}
 	return strings.Join(all, ", ")
 }

@@ -22,16 +22,16 @@ type clockFacts struct {
 	known        bool // whether synchronized is known
 }
 
-// noSooner is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates tolerate
+// earliestValidTime is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates tolerate
 // only a day of clock error, so every node rejects a machine that boots in 1970.
-var noSooner = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+var earliestValidTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func checkClock() Finding { return judgeClock(readClock(time.Now())) }
 
 func judgeClock(c clockFacts) Finding {
 	at := c.now.UTC().Format(time.RFC3339)
 	switch {
-	case c.now.Before(noSooner):
+	case c.now.Before(earliestValidTime):
 		return Finding{"clock", Wrong, "the time is " + at + ", which is in the past: other nodes will reject this node's certificates", "set the clock and enable time synchronisation (timedatectl set-ntp true)"}
 	case c.known && !c.synchronized:
 		return Finding{"clock", Warning, "the time is " + at + " and the clock is not synchronised; filch tolerates an error of up to a day", "timedatectl set-ntp true"}
@@ -69,32 +69,32 @@ func judgeMemory(short bool) Finding {
 	return Finding{"memory", OK, "enough memory is free", ""}
 }
 
-// minFiles is the lowest acceptable limit on a node's open files. Each connection takes one, and each command several.
-const minFiles = 1024
+// minOpenFiles is the lowest acceptable limit on a node's open files. Each connection takes one, and each command several.
+const minOpenFiles = 1024
 
-func judgeFiles(limit uint64) Finding {
-	if limit < minFiles {
+func judgeOpenFileLimit(limit uint64) Finding {
+	if limit < minOpenFiles {
 		return Finding{"open files", Wrong, fmt.Sprintf("at most %d per process", limit), "raise the limit with ulimit -n 65536, or with LimitNOFILE= in the systemd unit"}
 	}
 	return Finding{"open files", OK, fmt.Sprintf("at most %d per process", limit), ""}
 }
 
-// wantBuffer is the UDP buffer size in bytes that QUIC requests from the kernel. With a smaller buffer, it loses
+// wantedUDPBuffer is the UDP buffer size in bytes that QUIC requests from the kernel. With a smaller buffer, it loses
 // packets during bursts.
-const wantBuffer = 7 << 20
+const wantedUDPBuffer = 7 << 20
 
-func checkBuffers() Finding {
-	return judgeBuffers(line("/proc/sys/net/core/rmem_max"), line("/proc/sys/net/core/wmem_max"))
+func checkUDPBuffers() Finding {
+	return judgeUDPBuffers(readFirstLine("/proc/sys/net/core/rmem_max"), readFirstLine("/proc/sys/net/core/wmem_max"))
 }
 
-func judgeBuffers(rmem, wmem string) Finding {
+func judgeUDPBuffers(rmem, wmem string) Finding {
 	r, err := strconv.ParseInt(rmem, 10, 64)
 	w, err2 := strconv.ParseInt(wmem, 10, 64)
 	switch {
 	case err != nil || err2 != nil:
 		return Finding{"udp buffers", Skipped, "cannot read the buffer limits on this system", ""}
-	case min(r, w) < wantBuffer:
-		return Finding{"udp buffers", Warning, fmt.Sprintf("at most %d KiB to receive and %d KiB to send; large transfers over QUIC are slower than they could be", r>>10, w>>10), fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d", wantBuffer+(1<<19))}
+	case min(r, w) < wantedUDPBuffer:
+		return Finding{"udp buffers", Warning, fmt.Sprintf("at most %d KiB to receive and %d KiB to send; large transfers over QUIC are slower than they could be", r>>10, w>>10), fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d", wantedUDPBuffer+(1<<19))}
 	}
 	return Finding{"udp buffers", OK, fmt.Sprintf("at most %d KiB", min(r, w)>>10), ""}
 }
@@ -127,7 +127,7 @@ func checkDataDir(dir string) []Finding {
 		case err != nil:
 			all = append(all, Finding{name, Wrong, err.Error(), "start filch as the directory's owner"})
 		default:
-			if f := judgeMode(name, path, info.Mode()); f.Status != OK {
+			if f := judgeFileMode(name, path, info.Mode()); f.Status != OK {
 				all = append(all, f)
 			}
 		}
@@ -152,8 +152,8 @@ func judgeDirMode(dir string, mode fs.FileMode) Finding {
 	return Finding{"data directory", OK, fmt.Sprintf("%s, writable only by its owner", dir), ""}
 }
 
-// judgeMode requires that a node's private files are closed to other users.
-func judgeMode(check, path string, mode fs.FileMode) Finding {
+// judgeFileMode requires that a node's private files are closed to other users.
+func judgeFileMode(check, path string, mode fs.FileMode) Finding {
 	if mode.Perm()&0o077 != 0 && runtime.GOOS != "windows" {
 		return Finding{check, Wrong, fmt.Sprintf("%s has mode %04o: other users can read the cluster's secret", path, mode.Perm()), "chmod go-rwx " + path}
 	}
@@ -174,23 +174,23 @@ func checkSocket(path string) Finding {
 	case info.Mode().Type() != fs.ModeSocket:
 		return Finding{"socket", Wrong, path + " is not a socket", "remove it, or choose another path with --socket"}
 	}
-	return judgeMode("socket", path, info.Mode())
+	return judgeFileMode("socket", path, info.Mode())
 }
 
-// minFree is the minimum free disk space for a node. A node stores little, but on a full disk it cannot record its next
+// minFreeDisk is the minimum free disk space for a node. A node stores little, but on a full disk it cannot record its next
 // incarnation, and so cannot start.
-const minFree = 64 << 20 // bytes
+const minFreeDisk = 64 << 20 // bytes
 
 // judgeDisk checks the free space of the data directory's disk.
 func judgeDisk(dir string, free uint64) Finding {
-	if free < minFree {
+	if free < minFreeDisk {
 		return Finding{"disk", Wrong, fmt.Sprintf("only %d MiB free at %s: a node cannot start if it cannot write to its data directory", free>>20, dir), "free up disk space"}
 	}
 	return Finding{"disk", OK, fmt.Sprintf("%d MiB are free at %s", free>>20, dir), ""}
 }
 
-// existing returns the nearest existing directory at or above path.
-func existing(path string) string {
+// nearestExistingDir returns the nearest existing directory at or above path.
+func nearestExistingDir(path string) string {
 	for {
 		if _, err := os.Stat(path); err == nil {
 			return path
@@ -203,8 +203,8 @@ func existing(path string) string {
 	}
 }
 
-// line returns the first line of a small file, or "" if it cannot be read.
-func line(path string) string {
+// readFirstLine returns the first line of a small file, or "" if it cannot be read.
+func readFirstLine(path string) string {
 	text, _ := os.ReadFile(path)
 	first, _, _ := strings.Cut(string(text), "\n")
 	return strings.TrimSpace(first)

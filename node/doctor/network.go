@@ -62,13 +62,13 @@ func CanListen(hostPort string) error {
 // checkUDP sends a datagram from each of this machine's addresses to itself. It detects a local firewall that drops
 // UDP, but not a firewall elsewhere.
 func checkUDP() Finding {
-	addrs, err := ownAddrs()
+	addrs, err := localAddrs()
 	if err != nil {
 		return Finding{"udp", Skipped, err.Error(), ""}
 	}
 	var blocked []string
 	for _, a := range addrs {
-		if err := loop(a); err != nil {
+		if err := probeUDP(a); err != nil {
 			blocked = append(blocked, fmt.Sprintf("%s: %v", a, err))
 		}
 	}
@@ -78,9 +78,9 @@ func checkUDP() Finding {
 	return Finding{"udp", OK, fmt.Sprintf("not blocked on this machine (%d addresses tried)", len(addrs)), ""}
 }
 
-// ownAddrs returns up to eight of this machine's addresses. A machine may have hundreds, and testing them all is
+// localAddrs returns up to eight of this machine's addresses. A machine may have hundreds, and testing them all is
 // unnecessary.
-func ownAddrs() ([]netip.Addr, error) {
+func localAddrs() ([]netip.Addr, error) {
 	const most = 8
 	all, err := net.InterfaceAddrs()
 	if err != nil {
@@ -96,8 +96,8 @@ func ownAddrs() ([]netip.Addr, error) {
 	return addrs, nil
 }
 
-// loop sends a datagram from addr to addr and waits for it.
-func loop(addr netip.Addr) error {
+// probeUDP sends a datagram from addr to addr and waits for it.
+func probeUDP(addr netip.Addr) error {
 	to, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 0)))
 	if err != nil {
 		return err
@@ -108,11 +108,11 @@ func loop(addr netip.Addr) error {
 		return err
 	}
 	defer from.Close()
-	return exchange(from, to, from.Write)
+	return sendAndReceive(from, to, from.Write)
 }
 
-// exchange writes a datagram with send, and waits until to receives it.
-func exchange(from, to net.Conn, send func([]byte) (int, error)) error {
+// sendAndReceive writes a datagram with send, and waits until to receives it.
+func sendAndReceive(from, to net.Conn, send func([]byte) (int, error)) error {
 	token := []byte("filch doctor " + rand.Text())
 	if err := errors.Join(from.SetDeadline(time.Now().Add(packetTimeout)), to.SetDeadline(time.Now().Add(packetTimeout))); err != nil {
 		return err
@@ -151,7 +151,7 @@ func checkMulticast() Finding {
 		if !hasIPv4(i) {
 			continue
 		}
-		if err := multicast(i); err != nil {
+		if err := probeMulticast(i); err != nil {
 			bad = append(bad, fmt.Sprintf("%s (%v)", i.Name, err))
 		} else {
 			good = append(good, i.Name)
@@ -181,8 +181,8 @@ func hasIPv4(i net.Interface) bool {
 	})
 }
 
-// multicast sends to the group through an interface and waits for the packet.
-func multicast(i net.Interface) error {
+// probeMulticast sends to the group through an interface and waits for the packet.
+func probeMulticast(i net.Interface) error {
 	to, err := net.ListenMulticastUDP("udp4", &i, &net.UDPAddr{IP: mdnsGroup, Port: 0})
 	if err != nil {
 		return err
@@ -194,10 +194,10 @@ func multicast(i net.Interface) error {
 		return err
 	}
 	defer from.Close()
-	if err := through(from, i); err != nil {
+	if err := setMulticastInterface(from, i); err != nil {
 		return err
 	}
-	return exchange(from, to, func(b []byte) (int, error) {
+	return sendAndReceive(from, to, func(b []byte) (int, error) {
 		return from.WriteToUDP(b, &net.UDPAddr{IP: mdnsGroup, Port: port})
 	})
 }
@@ -212,8 +212,8 @@ func firstIPv4(i net.Interface) net.IP {
 	return nil
 }
 
-// through configures c to send multicast packets through interface i, and to loop them back to this machine.
-func through(c *net.UDPConn, i net.Interface) error {
+// setMulticastInterface configures c to send multicast packets through interface i, and to loop them back to this machine.
+func setMulticastInterface(c *net.UDPConn, i net.Interface) error {
 	p := ipv4.NewPacketConn(c)
 	return errors.Join(p.SetMulticastInterface(&i), p.SetMulticastLoopback(true))
 }

@@ -12,15 +12,15 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// askTimeout is the timeout for one request to the node, which normally responds in milliseconds.
-const askTimeout = 3 * time.Second
+// requestTimeout is the timeout for one request to the node, which normally responds in milliseconds.
+const requestTimeout = 3 * time.Second
 
-// askNode fetches and checks the node's description of itself. It is not an error if no node is running.
-func askNode(ctx context.Context, p Patient) (*control.Node, []Finding) {
+// checkNode fetches and checks the node's description of itself. It is not an error if no node is running.
+func checkNode(ctx context.Context, p Patient) (*control.Node, []Finding) {
 	if p.Client == nil {
-		return nil, judgeAbsence(p.Absent)
+		return nil, judgeMissingNode(p.Absent)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	n, err := p.Client.Node(ctx)
 	if err != nil {
@@ -29,8 +29,8 @@ func askNode(ctx context.Context, p Patient) (*control.Node, []Finding) {
 	return &n, judgeNode(n)
 }
 
-// judgeAbsence reports that the user has no running node, and names any other nodes on this machine.
-func judgeAbsence(why error) []Finding {
+// judgeMissingNode reports that the user has no running node, and names any other nodes on this machine.
+func judgeMissingNode(why error) []Finding {
 	var absent *control.NotRunningError
 	if !errors.As(why, &absent) || len(absent.Others) == 0 {
 		return []Finding{{"node", Skipped, "no node is running on this machine", `start one with "filch up"; the other checks show whether it would work`}}
@@ -71,17 +71,17 @@ func judgeJobs(jobs []control.Job) (all []Finding) {
 	return all
 }
 
-func askJobs(ctx context.Context, p Patient) []control.Job {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func fetchJobs(ctx context.Context, p Patient) []control.Job {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	jobs, _ := p.Client.Jobs(ctx) // askNode has already reported an unresponsive node
+	jobs, _ := p.Client.Jobs(ctx) // checkNode has already reported an unresponsive node
 	return jobs
 }
 
-func askMembers(ctx context.Context, p Patient) []control.Member {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func fetchMembers(ctx context.Context, p Patient) []control.Member {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	m, _ := p.Client.Members(ctx) // askNode has already reported an unresponsive node
+	m, _ := p.Client.Members(ctx) // checkNode has already reported an unresponsive node
 	return m
 }
 
@@ -100,29 +100,29 @@ func judgePeers(members []control.Member) []Finding {
 	}
 	switch {
 	case len(gone) > 0:
-		return []Finding{{"members", Warning, fmt.Sprintf("other nodes that answer: %d; not answering: %s", there, named(gone)), "if they are running, check for a firewall or network problem between the machines"}}
+		return []Finding{{"members", Warning, fmt.Sprintf("other nodes that answer: %d; not answering: %s", there, joinNames(gone)), "if they are running, check for a firewall or network problem between the machines"}}
 	case there == 0:
 		return []Finding{{"members", OK, "the cluster has no other nodes", ""}}
 	}
 	return []Finding{{"members", OK, fmt.Sprintf("%d besides this node, all alive", there), ""}}
 }
 
-// checkHeld checks that the node holds the ports it lists, by trying to bind them. It does not connect to them, because
+// checkBoundPorts checks that the node holds the ports it lists, by trying to bind them. It does not connect to them, because
 // the node would log and count that as a connection from a stranger.
-func checkHeld(listen []string) Finding {
+func checkBoundPorts(listen []string) Finding {
 	if len(listen) == 0 {
 		return Finding{"port", OK, "the node does not listen, as configured", ""}
 	}
 	for _, l := range listen {
-		if !held(l) {
+		if !isPortInUse(l) {
 			return Finding{"port", Wrong, fmt.Sprintf("the node reports that it listens on %s, but nothing is listening there", l), "the machine may have lost that address: restart the node"}
 		}
 	}
 	return Finding{"port", OK, "listening on UDP and TCP: " + strings.Join(listen, " ") + " (reachability can be tested only from another machine)", ""}
 }
 
-// held reports whether a HOST:PORT is in use, on both UDP and TCP.
-func held(hostPort string) bool {
+// isPortInUse reports whether a HOST:PORT is in use, on both UDP and TCP.
+func isPortInUse(hostPort string) bool {
 	t, errTCP := net.Listen("tcp", hostPort)
 	if errTCP == nil {
 		t.Close()

@@ -9,18 +9,18 @@ import (
 // checkDisk checks the free space on the disk that holds, or will hold, the data directory.
 func checkDisk(dir string) Finding {
 	var s unix.Statfs_t
-	at := existing(dir)
+	at := nearestExistingDir(dir)
 	if err := unix.Statfs(at, &s); err != nil {
 		return Finding{"disk", Skipped, err.Error(), ""}
 	}
 	return judgeDisk(at, uint64(s.Bavail)*uint64(s.Bsize))
 }
 
-// checkFiles checks the limit on open files. Go has already raised the soft limit to the hard limit.
-func checkFiles() Finding {
+// checkOpenFileLimit checks the limit on open files. Go has already raised the soft limit to the hard limit.
+func checkOpenFileLimit() Finding {
 	var l unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &l); err != nil {
 		return Finding{"open files", Skipped, err.Error(), ""}
 	}
-	return judgeFiles(uint64(l.Cur))
+	return judgeOpenFileLimit(uint64(l.Cur))
 }

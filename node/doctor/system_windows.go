@@ -3,7 +3,7 @@ package doctor
 // checkDisk is not implemented on Windows.
 func checkDisk(string) Finding { return Finding{"disk", Skipped, "not checked on this system", ""} }
 
-// checkFiles is not implemented on Windows.
-func checkFiles() Finding {
+// checkOpenFileLimit is not implemented on Windows.
+func checkOpenFileLimit() Finding {
 	return Finding{"open files", Skipped, "not checked on this system", ""}
 }

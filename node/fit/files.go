@@ -25,7 +25,7 @@ func MayKeepFiles(t *core.Terms, members []control.Member) error {
 		Require: slices.DeleteFunc(slices.Clone(t.Where.Require), func(l string) bool { return strings.HasPrefix(l, "arch=") || strings.HasPrefix(l, "os=") }),
 		Avoid:   slices.DeleteFunc(slices.Clone(t.Where.Avoid), func(a core.PeerID) bool { return !strings.Contains(string(a), "=") }),
 	}
-	if why := keepsFrom(&bounds, &members[i]); why != "" {
+	if why := exclusionReason(&bounds, &members[i]); why != "" {
 		return fmt.Errorf("%s is not allowed to store the job's files: %s", members[i].Name, why)
 	}
 	return nil
@@ -40,11 +40,11 @@ func KeepsFromOrigin(t *core.Terms, origin *control.Member) string {
 	case t.Gang > 0 || slices.ContainsFunc(t.Needs.Named, func(n task.Need) bool { return !task.IsClusterWide(n.Name) }):
 		return "commands of a gang, or commands that need devices, cannot be sent back to the submitting machine"
 	}
-	return keepsFrom(&task.Bounds[core.PeerID]{Require: t.Where.Require, On: t.Where.On, Avoid: t.Where.Avoid}, origin)
+	return exclusionReason(&task.Bounds[core.PeerID]{Require: t.Where.Require, On: t.Where.On, Avoid: t.Where.Avoid}, origin)
 }
 
-// keepsFrom returns the reason why the node names and labels in b exclude m, or "" if they do not.
-func keepsFrom(b *task.Bounds[core.PeerID], m *control.Member) string {
+// exclusionReason returns the reason why the node names and labels in b exclude m, or "" if they do not.
+func exclusionReason(b *task.Bounds[core.PeerID], m *control.Member) string {
 	switch bar, of := b.Bar(&task.Site[core.PeerID]{ID: core.PeerID(m.ID), Home: true, Labels: Labels(m.Labels, m.OS, m.Arch)}); bar {
 	case task.BarOn:
 		return "it is not listed in --on"

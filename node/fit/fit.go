@@ -69,43 +69,45 @@ type Verdict struct {
 }
 
 // A judge decides which members could take a job.
-type judge struct {
-	terms *core.Terms
-	lacks []core.Lack                             // members that have reported lacking the job's directory
-	knows func(*control.Member) (yes, known bool) // whether a member has the called function; nil if all do
+type jobMatcher struct {
+	terms       *core.Terms
+	missingDir  []core.Lack                             // members that have reported lacking the job's directory
+	hasFunction func(*control.Member) (yes, known bool) // whether a member has the called function; nil if all do
 }
 
 // Check determines which members could take a job that is submitted on the member marked Self. That member can run the
 // job regardless of which tasks it accepts from other nodes.
-func Check(t *core.Terms, members []control.Member) Verdict { return judge{terms: t}.all(members) }
+func Check(t *core.Terms, members []control.Member) Verdict {
+	return jobMatcher{terms: t}.checkAll(members)
+}
 
 // CheckKnowing is like Check for a function call. knows reports whether a member has the function, and whether that
 // information is available.
 func CheckKnowing(t *core.Terms, members []control.Member, knows func(*control.Member) (yes, known bool)) Verdict {
-	return judge{terms: t, knows: knows}.all(members)
+	return jobMatcher{terms: t, hasFunction: knows}.checkAll(members)
 }
 
 // UsableCores returns the total cores of the members that could take a job and are not cordoned. lacks lists the
 // members that have reported that they lack the job's directory.
 func UsableCores(t *core.Terms, members []control.Member, lacks []core.Lack) (cores int) {
 	for k := range members {
-		if why, _ := (judge{terms: t, lacks: lacks}).one(&members[k]); why == 0 && !members[k].Cordoned {
+		if why, _ := (jobMatcher{terms: t, missingDir: lacks}).checkMember(&members[k]); why == 0 && !members[k].Cordoned {
 			cores += members[k].Cores
 		}
 	}
 	return cores
 }
 
-func (j judge) all(members []control.Member) (v Verdict) {
+func (j jobMatcher) checkAll(members []control.Member) (v Verdict) {
 	for k := range members {
 		m := &members[k]
 		if m.State == control.StateLeft && !slices.Contains(j.terms.Where.On, core.PeerID(m.ID)) {
 			continue // no longer a member
 		}
-		switch why, of := j.one(m); {
+		switch why, of := j.checkMember(m); {
 		case why != 0:
-			v.count(why, of, m)
-		case of == unknown:
+			v.addReason(why, of, m)
+		case of == detailUnknown:
 			v.Unknown++
 		default:
 			v.Able++
@@ -117,24 +119,24 @@ func (j judge) all(members []control.Member) (v Verdict) {
 	return v
 }
 
-// unknown is the detail that judge.one returns, with reason 0, for a member that has not announced enough to decide.
-const unknown = "unknown"
+// detailUnknown is the detail that judge.one returns, with reason 0, for a member that has not announced enough to decide.
+const detailUnknown = "unknown"
 
 // Values of Count.Of, other than a task kind, when the reason is Kind.
 const (
-	onlyWasm    = "only wasm"    // the node accepts only WebAssembly programs
-	onlyCarried = "carried wasm" // the job is WebAssembly, but needs a directory that the node does not expose
-	oldForWasm  = "no wasm"      // the node accepts commands, but cannot run WebAssembly
+	detailOnlyWasm   = "only wasm"    // the node accepts only WebAssembly programs
+	detailNeedsCarry = "carried wasm" // the job is WebAssembly, but needs a directory that the node does not expose
+	detailNoWasm     = "no wasm"      // the node accepts commands, but cannot run WebAssembly
 )
 
-// reasons maps the results of task.Bounds.Bar to Reasons.
-var reasons = map[task.Bar]Reason{
+// reasonByBar maps the results of task.Bounds.Bar to Reasons.
+var reasonByBar = map[task.Bar]Reason{
 	"": 0, task.BarOn: On, task.BarAvoid: Avoid, task.BarLocal: Away, task.BarKind: Kind, task.BarLabel: Label, task.BarMemory: Memory, task.BarCores: Cores,
 	task.BarNamed: Resource, task.BarKept: Kept,
 }
 
-// one returns the reason why m cannot take the job, with its detail, or 0 if m may be able to.
-func (j judge) one(m *control.Member) (why Reason, of string) {
+// checkMember returns the reason why m cannot take the job, with its detail, or 0 if m may be able to.
+func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 	t, w := j.terms, &j.terms.Where
 	bounds := task.Bounds[core.PeerID]{Kind: cmp.Or(t.Kind, task.KindProc), Needs: &t.Needs, Require: w.Require,
 		On: w.On, Avoid: w.Avoid, Local: w.Local, Shares: w.Dir != nil}
@@ -142,7 +144,7 @@ func (j judge) one(m *control.Member) (why Reason, of string) {
 		ID: core.PeerID(m.ID), Home: m.Self, Kinds: Kinds(m.Kinds), Labels: Labels(m.Labels, m.OS, m.Arch),
 		Cores: m.Cores, Memory: m.MemoryBytes, Has: task.ParseSupplies(m.Has),
 	})
-	switch why = reasons[bar]; {
+	switch why = reasonByBar[bar]; {
 	case why == On || why == Avoid || why == Away:
 		return why, of
 	case m.State == control.StateFailed:
@@ -150,15 +152,15 @@ func (j judge) one(m *control.Member) (why Reason, of string) {
 	case m.State == control.StateLeft:
 		return Gone, ""
 	case !m.Self && m.Cores == 0:
-		return 0, unknown
+		return 0, detailUnknown
 	case m.Conflict != "":
 		return Version, strings.Trim(m.Version, "()") // a local build reports "(devel)"
 	case why == Kind && slices.Contains(w.Require, task.WebAssembly) && slices.Contains(m.Kinds, kindExec):
-		return why, oldForWasm
+		return why, detailNoWasm
 	case why == Kind && slices.Contains(m.Kinds, kindWasm) && slices.Contains(w.Require, task.WebAssembly):
-		return why, onlyCarried
+		return why, detailNeedsCarry
 	case why == Kind && slices.Contains(m.Kinds, kindWasm):
-		return why, onlyWasm
+		return why, detailOnlyWasm
 	case why == Kind:
 		return why, string(bounds.Kind)
 	case why == Memory:
@@ -170,18 +172,18 @@ func (j judge) one(m *control.Member) (why Reason, of string) {
 	case why != 0:
 		return why, of
 	}
-	if j.knows != nil {
-		if yes, known := j.knows(m); !known {
-			return 0, unknown
+	if j.hasFunction != nil {
+		if yes, known := j.hasFunction(m); !known {
+			return 0, detailUnknown
 		} else if !yes {
 			return Function, t.Name
 		}
 	}
-	k := slices.IndexFunc(j.lacks, func(l core.Lack) bool { return string(l.Peer) == m.ID })
+	k := slices.IndexFunc(j.missingDir, func(l core.Lack) bool { return string(l.Peer) == m.ID })
 	switch {
 	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // it may have the directory when it returns
 		return 0, ""
-	case strings.Contains(j.lacks[k].Reason, "permission denied"):
+	case strings.Contains(j.missingDir[k].Reason, "permission denied"):
 		return Unreadable, w.Dir.Path
 	}
 	return Directory, w.Dir.Path
@@ -213,7 +215,7 @@ func Labels(own map[string]string, system, arch string) []string {
 	return list
 }
 
-func (v *Verdict) count(why Reason, of string, m *control.Member) {
+func (v *Verdict) addReason(why Reason, of string, m *control.Member) {
 	i := slices.IndexFunc(v.Counts, func(c Count) bool { return c.Reason == why && c.Of == of })
 	if i < 0 {
 		v.Counts = append(v.Counts, Count{Reason: why, Of: of, Name: cmp.Or(m.Name, m.ID)})
@@ -241,14 +243,14 @@ func (r *Refusal) Error() string {
 	return r.Message() + ": " + r.Hint()
 }
 
-// maxCounts is the maximum number of reasons in a message.
-const maxCounts = 6
+// maxListedReasons is the maximum number of reasons in a message.
+const maxListedReasons = 6
 
 // Message lists the reasons with their counts.
 func (r *Refusal) Message() string {
 	var parts []string
 	for k, c := range r.Counts {
-		if k == maxCounts {
+		if k == maxListedReasons {
 			parts = append(parts, fmt.Sprintf("and %d more reasons", len(r.Counts)-k))
 			break
 		}
@@ -278,16 +280,16 @@ func (r *Refusal) Hint() string {
 	case Kind:
 		if c.Of == string(task.KindFunc) {
 			return "start a program that defines the function on that machine"
-		} else if c.Of == oldForWasm {
+		} else if c.Of == detailNoWasm {
 			return "upgrade filch on that machine"
-		} else if c.Of == onlyCarried {
+		} else if c.Of == detailNeedsCarry {
 			return "use --carry to send the files to other nodes"
 		}
 		return "start a node with filch up --accept exec"
 	case Function:
 		return "run the same program on that machine, or one that defines this version of the function"
 	case Label:
-		if c.machine() != "" {
+		if c.missingPlatform() != "" {
 			return "start a node on such a machine, or build the program for the machines that you have"
 		}
 		return "start a node with --label " + c.Of + ", or require a label that a node has (see filch nodes)"
@@ -305,8 +307,8 @@ func (r *Refusal) Hint() string {
 	return "choose other nodes (see filch nodes)"
 }
 
-// machine returns the operating system or architecture that the members lack, or "" if the reason is something else.
-func (c Count) machine() string {
+// missingPlatform returns the operating system or architecture that the members lack, or "" if the reason is something else.
+func (c Count) missingPlatform() string {
 	for _, kind := range []string{labelOS, labelArch} {
 		if what, ok := strings.CutPrefix(c.Of, kind); ok && c.Reason == Label {
 			return what
@@ -336,18 +338,18 @@ func (c Count) String() string {
 	case Kind:
 		if c.Of == string(task.KindFunc) {
 			return is("runs no functions", "run no functions")
-		} else if c.Of == onlyWasm {
+		} else if c.Of == detailOnlyWasm {
 			return is("takes", "take") + " only WebAssembly"
-		} else if c.Of == onlyCarried {
+		} else if c.Of == detailNeedsCarry {
 			return is("takes", "take") + " WebAssembly only with --carry"
-		} else if c.Of == oldForWasm {
+		} else if c.Of == detailNoWasm {
 			return is("does not support", "do not support") + " WebAssembly"
 		}
 		return is("does not accept commands", "do not accept commands")
 	case Function:
 		return is("does not know", "do not know") + " the function " + c.Of
 	case Label:
-		if m := c.machine(); m != "" {
+		if m := c.missingPlatform(); m != "" {
 			return is("does not run on", "do not run on") + " " + m
 		}
 		return is("lacks", "lack") + " the label " + c.Of
@@ -393,7 +395,7 @@ func Returning(t *core.Terms, members []control.Member) (names []string) {
 		m.State = control.StateAlive
 		named := slices.Contains(t.Where.On, core.PeerID(m.ID))
 		// The resources of a member without cores are unknown, so it counts only if the job names it.
-		if why, _ := (judge{terms: t}).one(&m); why == 0 && (named || m.Cores > 0) {
+		if why, _ := (jobMatcher{terms: t}).checkMember(&m); why == 0 && (named || m.Cores > 0) {
 			names = append(names, cmp.Or(m.Name, m.ID))
 		}
 	}
@@ -405,14 +407,14 @@ func Returning(t *core.Terms, members []control.Member) (names []string) {
 // nodes named in On, nodes on other machines, nodes without a battery, and nearby nodes. On is only a preference, so
 // that a job restricted to one node can have replicas too.
 func Keepers(t *core.Terms, members []control.Member, k int) (ids []string, err error) {
-	may := judge{terms: &core.Terms{Where: core.Where{Require: t.Where.Require, Avoid: t.Where.Avoid}}}
+	may := jobMatcher{terms: &core.Terms{Where: core.Where{Require: t.Where.Require, Avoid: t.Where.Avoid}}}
 	others, left := 0, []control.Member{}
 	for _, m := range members {
 		if m.Self || m.State != control.StateAlive || !slices.Contains(m.Kinds, kindExec) {
 			continue
 		}
 		others++
-		if why, _ := may.one(&m); why == 0 {
+		if why, _ := may.checkMember(&m); why == 0 {
 			left = append(left, m)
 		}
 	}

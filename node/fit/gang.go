@@ -26,7 +26,7 @@ func Admit(t *core.Terms, members []control.Member) error {
 
 // CheckSpread returns an error if no member has the label that the job's tasks are to be spread over.
 func CheckSpread(t *core.Terms, members []control.Member) error {
-	if t.Spread == "" || anyHas(members, func(l string) bool { return strings.HasPrefix(l, t.Spread+"=") }) {
+	if t.Spread == "" || anyHasLabel(members, func(l string) bool { return strings.HasPrefix(l, t.Spread+"=") }) {
 		return nil
 	}
 	return fmt.Errorf("no node has the label %s that --spread uses: add it to nodes "+
@@ -36,16 +36,16 @@ func CheckSpread(t *core.Terms, members []control.Member) error {
 // Unpreferred returns a warning about preferred labels that no member has, or "" if there are none. This is not an
 // error, because the job would then be refused whenever the only such node is off.
 func Unpreferred(prefer []string, members []control.Member) string {
-	lacked := slices.DeleteFunc(slices.Clone(prefer), func(l string) bool { return anyHas(members, func(has string) bool { return has == l }) })
+	lacked := slices.DeleteFunc(slices.Clone(prefer), func(l string) bool { return anyHasLabel(members, func(has string) bool { return has == l }) })
 	if len(lacked) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", listed(lacked), lacked[0])
+	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", joinNames(lacked), lacked[0])
 }
 
-// anyHas reports whether any member has a label that satisfies like, or might have one because it has not announced
+// anyHasLabel reports whether any member has a label that satisfies like, or might have one because it has not announced
 // itself yet.
-func anyHas(members []control.Member, like func(label string) bool) bool {
+func anyHasLabel(members []control.Member, like func(label string) bool) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		silent := m.Cores == 0 && m.State != control.StateLeft
 		return silent || slices.ContainsFunc(Labels(m.Labels, m.OS, m.Arch), like)
@@ -58,15 +58,15 @@ func checkGang(t *core.Terms, members []control.Member) error {
 	able, most := 0, int(t.Gang)
 	for k := range members {
 		m := &members[k]
-		why, of := (judge{terms: t}).one(m)
-		if why == 0 && of == unknown {
+		why, of := (jobMatcher{terms: t}).checkMember(m)
+		if why == 0 && of == detailUnknown {
 			return nil
 		}
 		if why == 0 && m.State != control.StateLeft {
-			able += atOnce(t, m)
+			able += concurrentTasks(t, m)
 		}
 		if m.Self { // the home accounts for cluster-wide resources
-			most = fitting(t.Needs.ClusterWide(), m, most)
+			most = tasksThatFit(t.Needs.ClusterWide(), m, most)
 		}
 	}
 	if able = min(able, most); able >= int(t.Gang) {
@@ -75,18 +75,18 @@ func checkGang(t *core.Terms, members []control.Member) error {
 	return fmt.Errorf("gang: %d commands must start together, each with %v, but the eligible nodes have room for only %d: use a smaller gang, or add nodes", t.Gang, t.Needs, able)
 }
 
-// atOnce returns how many tasks of a job a member can run at a time.
-func atOnce(t *core.Terms, m *control.Member) int {
+// concurrentTasks returns how many tasks of a job a member can run at a time.
+func concurrentTasks(t *core.Terms, m *control.Member) int {
 	n := int(task.Count(m.Cores) / t.Needs.CoresOrOne())
 	if t.Needs.Memory > 0 && m.MemoryBytes > 0 {
 		n = min(n, int(m.MemoryBytes/t.Needs.Memory))
 	}
 	own := slices.DeleteFunc(slices.Clone(t.Needs.Named), func(need task.Need) bool { return task.IsClusterWide(need.Name) })
-	return fitting(own, m, n)
+	return tasksThatFit(own, m, n)
 }
 
-// fitting returns how many tasks with the given needs m has resources for, capped at most.
-func fitting(needs []task.Need, m *control.Member, most int) int {
+// tasksThatFit returns how many tasks with the given needs m has resources for, capped at most.
+func tasksThatFit(needs []task.Need, m *control.Member, most int) int {
 	has := task.ParseSupplies(m.Has)
 	for _, need := range needs {
 		for _, s := range has {

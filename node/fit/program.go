@@ -21,7 +21,7 @@ const (
 // WebAssembly program, that is task.WebAssembly. It returns none for a script, or for a program outside dir, which the
 // executing node supplies itself.
 func Program(dir, line string) []string {
-	if labels, inside := program(dir, line); inside {
+	if labels, inside := inspectProgram(dir, line); inside {
 		return labels
 	}
 	return nil
@@ -30,12 +30,12 @@ func Program(dir, line string) []string {
 // WebAssemblyOutside reports whether a command line starts with the path of a WebAssembly program that is outside dir,
 // and so is not sent with the directory.
 func WebAssemblyOutside(dir, line string) bool {
-	labels, inside := program(dir, line)
+	labels, inside := inspectProgram(dir, line)
 	return !inside && slices.Contains(labels, task.WebAssembly)
 }
 
-// program is like Program for a file in any directory. It also reports whether the file is inside dir.
-func program(dir, line string) (labels []string, inside bool) {
+// inspectProgram is like Program for a file in any directory. It also reports whether the file is inside dir.
+func inspectProgram(dir, line string) (labels []string, inside bool) {
 	var file string
 	for _, word := range strings.Fields(line) {
 		if file = strings.Trim(word, `'"`); !strings.Contains(word, "=") {
@@ -61,14 +61,14 @@ func program(dir, line string) (labels []string, inside bool) {
 		return nil, false
 	}
 	within, err := filepath.Rel(dir, file)
-	return executedBy(head), err == nil && filepath.IsLocal(within)
+	return labelsForHeader(head), err == nil && filepath.IsLocal(within)
 }
 
 // elfMachines maps ELF machine numbers to Go's architecture names.
 var elfMachines = map[uint16]string{40: "arm", 62: "amd64", 183: "arm64", 243: "riscv64", 258: "loong64"}
 
-// executedBy returns the labels that a program requires, given the first 20 bytes of its file.
-func executedBy(head []byte) (labels []string) {
+// labelsForHeader returns the labels that a program requires, given the first 20 bytes of its file.
+func labelsForHeader(head []byte) (labels []string) {
 	const (
 		linux, anySystem = 3, 0
 		machO64          = "\xcf\xfa\xed\xfe"

@@ -16,9 +16,9 @@ import (
 
 // Limits on a job's demands.
 const (
-	MaxNamed = 64      // labels or nodes in one list
-	maxTitle = 256     // bytes
-	maxCores = 1 << 16 // per task
+	MaxNamed      = 64      // labels or nodes in one list
+	maxTitleBytes = 256     // bytes
+	maxCores      = 1 << 16 // per task
 )
 
 // Terms validates a job's demands and converts them to the terms under which its home leases the tasks. It omits On and
@@ -35,13 +35,13 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 		return t, fmt.Errorf("mem: the memory size must not be negative, but is %d bytes", d.Memory)
 	case d.MaxRunning < 0:
 		return t, fmt.Errorf("max-running: the number of tasks must not be negative, but is %d", d.MaxRunning)
-	case len(d.Title) > maxTitle || strings.ContainsFunc(d.Title, task.Unprintable):
-		return t, fmt.Errorf("name: a job name must have at most %d bytes and no control characters", maxTitle)
+	case len(d.Title) > maxTitleBytes || strings.ContainsFunc(d.Title, task.Unprintable):
+		return t, fmt.Errorf("name: a job name must have at most %d bytes and no control characters", maxTitleBytes)
 	}
 	t = core.Terms{Nice: int8(d.Nice), Retries: uint8(d.Retries), Idempotent: d.Idempotent, As: d.As, Prefer: d.Prefer,
 		Spread: d.Spread}
 	t.Where = core.Where{Require: slices.Clone(d.Require), Local: d.Local, MaxRunning: uint32(min(d.MaxRunning, 1<<30))}
-	if t.Needs, err = needs(d); err != nil {
+	if t.Needs, err = parseNeeds(d); err != nil {
 		return t, err
 	}
 	if d.As != "" {
@@ -77,8 +77,8 @@ func Terms(d *control.Demands) (t core.Terms, err error) {
 		}))
 }
 
-// needs returns the resources that each task holds.
-func needs(d *control.Demands) (r task.Resources, err error) {
+// parseNeeds returns the resources that each task holds.
+func parseNeeds(d *control.Demands) (r task.Resources, err error) {
 	r = task.Resources{Cores: task.Count(d.Cores), Memory: d.Memory}
 	for _, text := range d.Needs {
 		if err := r.Set(text); err != nil {
@@ -137,8 +137,8 @@ func TermsAmong(d *control.Demands, members []control.Member) (t core.Terms, err
 	return t, nil
 }
 
-// minSuffix is the length of the shortest suffix of a peer ID that may identify a node.
-const minSuffix = 6
+// minIDSuffix is the length of the shortest suffix of a peer ID that may identify a node.
+const minIDSuffix = 6
 
 // Named resolves node names, peer IDs and suffixes of peer IDs to peer IDs. If several nodes match, it chooses the one
 // that is present. If all of them have failed or left, it returns them all, since any of them may return.
@@ -147,7 +147,7 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		var there, away []core.PeerID
 		for _, m := range members {
 			switch {
-			case m.Name != name && m.ID != name && (len(name) < minSuffix || !strings.HasSuffix(m.ID, name)):
+			case m.Name != name && m.ID != name && (len(name) < minIDSuffix || !strings.HasSuffix(m.ID, name)):
 			case m.State == control.StateLeft || m.State == control.StateFailed:
 				away = append(away, core.PeerID(m.ID))
 			default:
@@ -158,7 +158,7 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		switch {
 		case len(there) > 1:
 			return nil, fmt.Errorf("several nodes are called %q: use one of their IDs: %s", task.Clip(name, 60),
-				listed(there))
+				joinNames(there))
 		case len(there) == 1:
 			ids = append(ids, there[0])
 		case len(away) > 0:
@@ -166,14 +166,14 @@ func Named(names []string, members []control.Member) (ids []core.PeerID, err err
 		case unknown == nil: // a valid peer ID, which may join later
 			ids = append(ids, core.PeerID(name))
 		default:
-			return nil, unknownName(name, members)
+			return nil, unknownNameError(name, members)
 		}
 	}
 	return ids, nil
 }
 
-// namesOf returns the names of the members that have not left.
-func namesOf(members []control.Member) (names []string) {
+// memberNames returns the names of the members that have not left.
+func memberNames(members []control.Member) (names []string) {
 	for _, m := range members {
 		if m.State != control.StateLeft && m.Name != "" && !slices.Contains(names, m.Name) {
 			names = append(names, m.Name)
@@ -185,16 +185,16 @@ func namesOf(members []control.Member) (names []string) {
 // ErrNamesMissing is wrapped by the error for an unknown name if a new member has not yet announced its name.
 var ErrNamesMissing = errors.New("the names of newly joined nodes are not known yet; try again")
 
-func unknownName(name string, members []control.Member) error {
-	err := fmt.Errorf("no node is called %q: the nodes are %s", task.Clip(name, 60), listed(namesOf(members)))
+func unknownNameError(name string, members []control.Member) error {
+	err := fmt.Errorf("no node is called %q: the nodes are %s", task.Clip(name, 60), joinNames(memberNames(members)))
 	if slices.ContainsFunc(members, func(m control.Member) bool { return m.Name == "" && m.State == control.StateAlive }) {
 		return fmt.Errorf("%w; %w", err, ErrNamesMissing)
 	}
 	return err
 }
 
-// listed joins the first few names with commas, and adds the number of omitted names.
-func listed[S ~string](names []S) string {
+// joinNames joins the first few names with commas, and adds the number of omitted names.
+func joinNames[S ~string](names []S) string {
 	const most = 8
 	var text strings.Builder
 	for k, name := range names {

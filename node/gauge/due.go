@@ -8,37 +8,37 @@ import (
 // Each member must receive each reading several times, and a datagram holds about ten readings. The intervals between
 // readings therefore grow with the cluster.
 const (
-	leastGap     = 2 * time.Second
-	gapPerMember = 150 * time.Millisecond
+	minInterval       = 2 * time.Second
+	intervalPerMember = 150 * time.Millisecond
 
 	// An unchanged reading is announced again for members that missed it.
-	leastRefresh     = time.Minute
-	refreshPerMember = 30 * time.Second
-	mostRefresh      = 6 * time.Hour
+	minRefreshInterval = time.Minute
+	refreshPerMember   = 30 * time.Second
+	maxRefreshInterval = 6 * time.Hour
 )
 
 // Due reports whether a node should announce the reading is. was is the previous reading, ago is the time since it was
 // announced, and members is the size of the cluster.
 func Due(was, is *Reading, ago time.Duration, members int) bool {
 	n := time.Duration(members)
-	return ago >= min(max(leastRefresh, n*refreshPerMember), mostRefresh) || ago >= max(leastGap, n*gapPerMember) && notable(was, is)
+	return ago >= min(max(minRefreshInterval, n*refreshPerMember), maxRefreshInterval) || ago >= max(minInterval, n*intervalPerMember) && changedNotably(was, is)
 }
 
-// notable reports whether the difference between two readings would be visible to a reader.
-func notable(was, is *Reading) bool {
+// changedNotably reports whether the difference between two readings would be visible to a reader.
+func changedNotably(was, is *Reading) bool {
 	const busy, cpu = 10, 15 // percent
 	memory := is.MemoryUsed + is.MemoryFree
-	return apart(was.Busy, is.Busy, busy) || (was.Busy == 0) != (is.Busy == 0) ||
-		apart(was.CPU, is.CPU, cpu) || (was.CPU < 0) != (is.CPU < 0) ||
-		apart(was.MemoryUsed, is.MemoryUsed, memory/20) || apart(was.DiskFree, is.DiskFree, max(was.DiskFree/20, 16<<20)) || was.Filling() != is.Filling() ||
+	return differByMore(was.Busy, is.Busy, busy) || (was.Busy == 0) != (is.Busy == 0) ||
+		differByMore(was.CPU, is.CPU, cpu) || (was.CPU < 0) != (is.CPU < 0) ||
+		differByMore(was.MemoryUsed, is.MemoryUsed, memory/20) || differByMore(was.DiskFree, is.DiskFree, max(was.DiskFree/20, 16<<20)) || was.Filling() != is.Filling() ||
 		was.Open != is.Open || was.Failed != is.Failed || !slices.Equal(was.Held, is.Held) ||
-		!slices.EqualFunc(was.Jobs, is.Jobs, alikeJobs) || !alikeTimes(was.Times, is.Times)
+		!slices.EqualFunc(was.Jobs, is.Jobs, similarJobs) || !similarTimes(was.Times, is.Times)
 }
 
-func apart[T int | int64](a, b, by T) bool { return a-b > by || b-a > by }
+func differByMore[T int | int64](a, b, by T) bool { return a-b > by || b-a > by }
 
-// alikeJobs reports whether a and b describe one job in one state, with counts that differ by at most 5 % of its tasks.
-func alikeJobs(a, b Job) bool {
+// similarJobs reports whether a and b describe one job in one state, with counts that differ by at most 5 % of its tasks.
+func similarJobs(a, b Job) bool {
 	return a.Seq == b.Seq && a.Ended == b.Ended && (a.Failed == 0) == (b.Failed == 0) &&
-		!apart(a.Done+a.Failed, b.Done+b.Failed, b.Tasks/20) && !apart(a.Tasks, b.Tasks, b.Tasks/20)
+		!differByMore(a.Done+a.Failed, b.Done+b.Failed, b.Tasks/20) && !differByMore(a.Tasks, b.Tasks, b.Tasks/20)
 }

@@ -168,8 +168,8 @@ func TestASlowNodeIsFoundAndUnknownStaysUnknown(t *testing.T) {
 			t.Errorf("member %d: %+v, want %v", m, got, want)
 		}
 	}
-	usual, longer := []Times{{1, 5000, 40}}, []Times{{1, 5000 + perLog/2, 40}} // 1.65 times as long, by 2.3 standard errors
-	if got := Speeds([][]Times{usual, usual, longer})[2]; got.Slow || got.Factor == 0 || got.Factor > 1/slowBy {
+	usual, longer := []Times{{1, 5000, 40}}, []Times{{1, 5000 + logScale/2, 40}} // 1.65 times as long, by 2.3 standard errors
+	if got := Speeds([][]Times{usual, usual, longer})[2]; got.Slow || got.Factor == 0 || got.Factor > 1/slowFactor {
 		t.Errorf("a member that may be slower by chance: %+v", got)
 	}
 	mixed := func() time.Duration { return []time.Duration{time.Second / 10, time.Minute}[rng.IntN(2)] }
@@ -188,9 +188,9 @@ func TestASlowNodeIsFoundAndUnknownStaysUnknown(t *testing.T) {
 func TestRunsOfOneCommandDoNotPushOutTimes(t *testing.T) {
 	var timer Timer
 	for k := range uint64(1000) {
-		timer.Add(time.Duration(k), core.JobID{Home: "home", Seq: max(k, leastTimed)}, 1, time.Second)
+		timer.Add(time.Duration(k), core.JobID{Home: "home", Seq: max(k, minSamples)}, 1, time.Second)
 	}
-	if got := timer.Times(time.Hour, "self"); len(got) != 1 || len(timer.jobs) > maxTimed || len(timer.Times(25*time.Hour, "self")) != 0 {
+	if got := timer.Times(time.Hour, "self"); len(got) != 1 || len(timer.jobs) > maxTrackedJobs || len(timer.Times(25*time.Hour, "self")) != 0 {
 		t.Errorf("%+v, of %d jobs", got, len(timer.jobs))
 	}
 }

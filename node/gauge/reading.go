@@ -17,8 +17,8 @@ const (
 	// MaxDevices is the maximum number of devices whose holders a Reading reports.
 	MaxDevices = 64
 
-	maxName = 24 // bytes
-	maxHeld = 8  // holders that are listed separately
+	maxNameBytes = 24 // bytes
+	maxHolders   = 8  // holders that are listed separately
 )
 
 // A Reading is one announcement of a node's measurements. Sizes are in bytes, and are encoded with a precision of about
@@ -75,9 +75,9 @@ func (r Reading) Encode() []byte {
 	for {
 		b := r.encode()
 		switch last := len(r.Held) - 1; {
-		case len(b) <= MaxLen && last < maxHeld:
+		case len(b) <= MaxLen && last < maxHolders:
 			return b
-		case last >= maxHeld || last > len(r.Jobs):
+		case last >= maxHolders || last > len(r.Jobs):
 			r.Held = append(r.Held[:last-1], Held{Devices: r.Held[last-1].Devices | r.Held[last].Devices})
 		case len(r.Jobs) > 0:
 			r.Jobs, r.More = r.Jobs[:len(r.Jobs)-1], r.More+1
@@ -93,7 +93,7 @@ func (r *Reading) encode() []byte {
 		b = binary.BigEndian.AppendUint16(b, packSize(size))
 	}
 	b = appendNumbers(b, int(r.FullIn/time.Minute), r.Open, r.Failed, r.More)
-	b = appendRuns(b, r.Past[max(0, len(r.Past)-(Steps-1)):])
+	b = appendRunLengths(b, r.Past[max(0, len(r.Past)-(Steps-1)):])
 	times := r.Times[:min(len(r.Times), maxTimes)]
 	b = append(b, byte(len(times)))
 	for _, t := range times {
@@ -122,15 +122,15 @@ func appendNumbers(b []byte, all ...int) []byte {
 }
 
 func appendName(b []byte, name string) []byte {
-	if len(name) > maxName {
-		name = task.Clip(name, maxName-len("…"))
+	if len(name) > maxNameBytes {
+		name = task.Clip(name, maxNameBytes-len("…"))
 	}
 	return append(append(b, byte(len(name))), name...)
 }
 
-// appendRuns appends values in run-length encoding, preceded by the number of runs. Each run is one byte, with the
+// appendRunLengths appends values in run-length encoding, preceded by the number of runs. Each run is one byte, with the
 // value in the upper four bits and the number of repetitions in the lower four.
-func appendRuns(b []byte, values []uint8) []byte {
+func appendRunLengths(b []byte, values []uint8) []byte {
 	count := len(b)
 	b = append(b, 0)
 	for k, v := range values {
@@ -161,7 +161,7 @@ func Decode(b []byte) (r Reading, ok bool) {
 	in := reader{rest: b}
 	r.Busy, r.CPU = min(int(in.byte()), 100), min(max(int(int8(in.byte())), -1), 100)
 	for _, size := range []*int64{&r.MemoryUsed, &r.MemoryFree, &r.DiskFree, &r.DiskSize} {
-		w := in.short()
+		w := in.uint16()
 		*size = int64(w&(1<<11-1)) << (w>>11 + 10)
 	}
 	r.FullIn, r.Open, r.Failed, r.More = time.Duration(min(in.number(), 24*60))*time.Minute, in.number(), in.number(), in.number()
@@ -172,15 +172,15 @@ func Decode(b []byte) (r Reading, ok bool) {
 		}
 	}
 	for range in.byte() {
-		r.Times = append(r.Times, Times{Job: uint32(in.short())<<16 | uint32(in.short()), Mean: in.short(), Doubt: in.byte()})
+		r.Times = append(r.Times, Times{Job: uint32(in.uint16())<<16 | uint32(in.uint16()), Mean: in.uint16(), Doubt: in.byte()})
 	}
 	for range in.byte() {
-		r.Jobs = append(r.Jobs, Job{Seq: in.whole(), Ended: in.number() != 0, Tasks: in.number(), Done: in.number(), Failed: in.number(), Name: in.name()})
+		r.Jobs = append(r.Jobs, Job{Seq: in.uvarint(), Ended: in.number() != 0, Tasks: in.number(), Done: in.number(), Failed: in.number(), Name: in.name()})
 	}
 	for range in.byte() {
-		r.Held = append(r.Held, Held{in.whole(), in.name(), in.name()})
+		r.Held = append(r.Held, Held{in.uvarint(), in.name(), in.name()})
 	}
-	if in.cut {
+	if in.truncated {
 		return Reading{}, false
 	}
 	return r, true
@@ -188,28 +188,28 @@ func Decode(b []byte) (r Reading, ok bool) {
 
 // A reader decodes fields from a byte slice. Past the end, it returns zeros and sets cut.
 type reader struct {
-	rest []byte
-	cut  bool
+	rest      []byte
+	truncated bool
 }
 
 func (in *reader) take(n int) (b []byte) {
 	if n > len(in.rest) {
-		in.rest, in.cut = nil, true
+		in.rest, in.truncated = nil, true
 		return make([]byte, n)
 	}
 	b, in.rest = in.rest[:n], in.rest[n:]
 	return b
 }
 
-func (in *reader) byte() byte    { return in.take(1)[0] }
-func (in *reader) short() uint16 { return binary.BigEndian.Uint16(in.take(2)) }
-func (in *reader) name() string  { return string(in.take(int(in.byte()))) }
-func (in *reader) number() int   { return int(min(in.whole(), math.MaxInt32)) }
+func (in *reader) byte() byte     { return in.take(1)[0] }
+func (in *reader) uint16() uint16 { return binary.BigEndian.Uint16(in.take(2)) }
+func (in *reader) name() string   { return string(in.take(int(in.byte()))) }
+func (in *reader) number() int    { return int(min(in.uvarint(), math.MaxInt32)) }
 
-func (in *reader) whole() uint64 {
+func (in *reader) uvarint() uint64 {
 	v, n := binary.Uvarint(in.rest)
 	if n <= 0 {
-		in.rest, in.cut = nil, true
+		in.rest, in.truncated = nil, true
 		return 0
 	}
 	in.rest = in.rest[n:]

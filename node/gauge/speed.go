@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	maxTimes   = 3  // jobs in a Reading
-	maxTimed   = 64 // jobs that a Timer tracks
-	leastTimed = 5  // pieces that a job needs before its times are announced
-	timedFor   = 24 * time.Hour
-	// leastRan is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup, which
+	maxTimes       = 3  // jobs in a Reading
+	maxTrackedJobs = 64 // jobs that a Timer tracks
+	minSamples     = 5  // pieces that a job needs before its times are announced
+	timesTTL       = 24 * time.Hour
+	// minMeanDuration is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup, which
 	// differs between a run and a node.
-	leastRan = 20 * time.Millisecond
-	// memory caps the number of pieces in the moving averages, so that they reveal a node that becomes slow.
-	memory = 1000
+	minMeanDuration = 20 * time.Millisecond
+	// averagingWindow caps the number of pieces in the moving averages, so that they reveal a node that becomes slow.
+	averagingWindow = 1000
 
-	perLog    = 256  // units of Times per factor of e
-	mostDoubt = 0.25 // standard error of a speed's logarithm above which the speed is unknown
-	slowBy    = 1.5
+	logScale    = 256  // units of Times per factor of e
+	maxStdError = 0.25 // standard error of a speed's logarithm above which the speed is unknown
+	slowFactor  = 1.5
 )
 
 // Times summarizes how long the tasks of one job took on a node.
@@ -36,14 +36,14 @@ type Times struct {
 // A Timer tracks how long the tasks of recent jobs take. The zero value is ready to use. Its methods must not be called
 // concurrently.
 type Timer struct {
-	jobs map[core.JobID]*timed
-	last *timed
+	jobs map[core.JobID]*jobTiming
+	last *jobTiming
 }
 
-type timed struct {
-	id                     core.JobID
-	at                     time.Duration // time of the latest piece
-	n, mean, variance, ran float64       // ran is the mean duration of whole pieces, in seconds
+type jobTiming struct {
+	id                                   core.JobID
+	lastSampleAt                         time.Duration // time of the latest piece
+	samples, mean, variance, meanSeconds float64       // ran is the mean duration of whole pieces, in seconds
 }
 
 // Add records that the given number of a job's tasks are done, and that together they took the time ran.
@@ -52,46 +52,48 @@ func (t *Timer) Add(now time.Duration, id core.JobID, tasks uint64, ran time.Dur
 		return
 	}
 	if t.last == nil || t.last.id != id {
-		t.last = t.timedOf(id)
+		t.last = t.timingFor(id)
 	}
 	j := t.last
-	j.at, j.n = now, min(j.n+1, memory)
+	j.lastSampleAt, j.samples = now, min(j.samples+1, averagingWindow)
 	off := math.Log(max(1, float64(ran)/float64(tasks))) - j.mean
-	j.mean += off / j.n
-	j.variance += (off*off*(1-1/j.n) - j.variance) / j.n
-	j.ran += (ran.Seconds() - j.ran) / j.n
+	j.mean += off / j.samples
+	j.variance += (off*off*(1-1/j.samples) - j.variance) / j.samples
+	j.meanSeconds += (ran.Seconds() - j.meanSeconds) / j.samples
 }
 
-func (t *Timer) timedOf(id core.JobID) *timed {
+func (t *Timer) timingFor(id core.JobID) *jobTiming {
 	if j := t.jobs[id]; j != nil {
 		return j
 	}
 	if t.jobs == nil {
-		t.jobs = make(map[core.JobID]*timed)
+		t.jobs = make(map[core.JobID]*jobTiming)
 	}
-	if len(t.jobs) >= maxTimed { // evict jobs with few samples first, such as runs of a single command
-		var drop *timed
+	if len(t.jobs) >= maxTrackedJobs { // evict jobs with few samples first, such as runs of a single command
+		var drop *jobTiming
 		for _, j := range t.jobs {
-			if drop == nil || cmp.Or(cmp.Compare(min(j.n, leastTimed), min(drop.n, leastTimed)), cmp.Compare(j.at, drop.at)) < 0 {
+			if drop == nil || cmp.Or(cmp.Compare(min(j.samples, minSamples), min(drop.samples, minSamples)), cmp.Compare(j.lastSampleAt, drop.lastSampleAt)) < 0 {
 				drop = j
 			}
 		}
 		delete(t.jobs, drop.id)
 	}
-	t.jobs[id] = &timed{id: id}
+	t.jobs[id] = &jobTiming{id: id}
 	return t.jobs[id]
 }
 
 // Times returns the times of the most recent jobs, for a Reading. It includes at most one of the node's own jobs,
 // because other nodes may not run such jobs at all.
 func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
-	var latest []*timed
+	var latest []*jobTiming
 	for _, j := range t.jobs {
-		if j.n >= leastTimed && j.ran >= leastRan.Seconds() && now-j.at < timedFor {
+		if j.samples >= minSamples && j.meanSeconds >= minMeanDuration.Seconds() && now-j.lastSampleAt < timesTTL {
 			latest = append(latest, j)
 		}
 	}
-	slices.SortFunc(latest, func(a, b *timed) int { return cmp.Or(cmp.Compare(b.at, a.at), cmp.Compare(a.id.Seq, b.id.Seq)) })
+	slices.SortFunc(latest, func(a, b *jobTiming) int {
+		return cmp.Or(cmp.Compare(b.lastSampleAt, a.lastSampleAt), cmp.Compare(a.id.Seq, b.id.Seq))
+	})
 	own := false
 	for _, j := range latest {
 		if len(all) == maxTimes || own && j.id.Home == self {
@@ -99,17 +101,17 @@ func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 		}
 		own = own || j.id.Home == self
 		// A few equal samples do not prove that the variance is zero, so assume one more sample that is off by 0.5.
-		doubt := math.Sqrt((j.variance + 0.25/j.n) / (j.n - 1))
-		all = append(all, Times{crc32.ChecksumIEEE([]byte(j.id.String())), uint16(j.mean * perLog), uint8(min(math.Ceil(doubt*perLog), math.MaxUint8))})
+		doubt := math.Sqrt((j.variance + 0.25/j.samples) / (j.samples - 1))
+		all = append(all, Times{crc32.ChecksumIEEE([]byte(j.id.String())), uint16(j.mean * logScale), uint8(min(math.Ceil(doubt*logScale), math.MaxUint8))})
 	}
 	slices.SortFunc(all, func(a, b Times) int { return cmp.Compare(a.Job, b.Job) })
 	return all
 }
 
-// alikeTimes reports whether a and b cover identical jobs, with means within about 10 % and similar standard errors.
-func alikeTimes(a, b []Times) bool {
+// similarTimes reports whether a and b cover identical jobs, with means within about 10 % and similar standard errors.
+func similarTimes(a, b []Times) bool {
 	return slices.EqualFunc(a, b, func(a, b Times) bool {
-		return a.Job == b.Job && !apart(int(a.Mean), int(b.Mean), perLog/10) && !apart(int(a.Doubt), int(b.Doubt), max(int(b.Doubt)/2, perLog/32))
+		return a.Job == b.Job && !differByMore(int(a.Mean), int(b.Mean), logScale/10) && !differByMore(int(a.Doubt), int(b.Doubt), max(int(b.Doubt)/2, logScale/32))
 	})
 }
 
@@ -147,20 +149,20 @@ func Speeds(members [][]Times) []Speed {
 				return all[i]
 			}
 			e, low, high := all[k], other((len(all)-2)/2), other((len(all)-1)/2)
-			weight := 1 / max(square(max(e.Doubt, usual))+square(max(low.Doubt, high.Doubt)), 1e-4)
-			sums[e.member] += weight * ((float64(low.Mean)+float64(high.Mean))/2 - float64(e.Mean)) / perLog
+			weight := 1 / max(varianceOf(max(e.Doubt, usual))+varianceOf(max(low.Doubt, high.Doubt)), 1e-4)
+			sums[e.member] += weight * ((float64(low.Mean)+float64(high.Mean))/2 - float64(e.Mean)) / logScale
 			weights[e.member] += weight
 		}
 	}
 	speeds := make([]Speed, len(members))
 	for m, weight := range weights {
-		if doubt := 1 / math.Sqrt(weight); doubt <= mostDoubt {
+		if doubt := 1 / math.Sqrt(weight); doubt <= maxStdError {
 			log := sums[m] / weight
-			speeds[m] = Speed{math.Exp(log), -log >= max(math.Log(slowBy), 3*doubt)}
+			speeds[m] = Speed{math.Exp(log), -log >= max(math.Log(slowFactor), 3*doubt)}
 		}
 	}
 	return speeds
 }
 
-// square converts a Times.Doubt to a variance.
-func square(doubt uint8) float64 { return float64(doubt) * float64(doubt) / (perLog * perLog) }
+// varianceOf converts a Times.Doubt to a variance.
+func varianceOf(doubt uint8) float64 { return float64(doubt) * float64(doubt) / (logScale * logScale) }

@@ -16,19 +16,19 @@ const (
 
 // Loads is the history of a node's load. The zero value starts at time 0.
 type Loads struct {
-	at   time.Duration // the time up to which the load is recorded
-	sum  float64       // the current step's share of the cores, integrated over seconds
-	past []uint8
+	recordedUntil time.Duration // the time up to which the load is recorded
+	stepSum       float64       // the current step's share of the cores, integrated over seconds
+	past          []uint8
 }
 
 // Add records that tasks held a share of the cores, from 0 to 1, from the last call until now.
 func (l *Loads) Add(now time.Duration, share float64) {
-	l.at = max(l.at, now-Steps*Step)
-	for l.at < now {
-		end := l.at.Truncate(Step) + Step
-		l.sum += min(max(share, 0), 1) * (min(end, now) - l.at).Seconds()
-		if l.at = min(end, now); l.at == end {
-			l.past, l.sum = append(l.past[max(0, len(l.past)-(Steps-2)):], uint8(math.Round(10*l.sum/Step.Seconds()))), 0
+	l.recordedUntil = max(l.recordedUntil, now-Steps*Step)
+	for l.recordedUntil < now {
+		end := l.recordedUntil.Truncate(Step) + Step
+		l.stepSum += min(max(share, 0), 1) * (min(end, now) - l.recordedUntil).Seconds()
+		if l.recordedUntil = min(end, now); l.recordedUntil == end {
+			l.past, l.stepSum = append(l.past[max(0, len(l.past)-(Steps-2)):], uint8(math.Round(10*l.stepSum/Step.Seconds()))), 0
 		}
 	}
 }
@@ -50,14 +50,14 @@ func (r *Reading) History(age time.Duration) []int {
 }
 
 const (
-	diskLooks = 11 // samples kept, one minute apart
-	leastLook = 4  // samples required, so that one large file is not taken for a trend
+	maxDiskSamples = 11 // samples kept, one minute apart
+	minDiskSamples = 4  // samples required, so that one large file is not taken for a trend
 )
 
 // A Disk tracks the free space on one disk. The zero value is ready to use.
-type Disk struct{ looks []diskLook }
+type Disk struct{ samples []diskSample }
 
-type diskLook struct {
+type diskSample struct {
 	at   time.Duration
 	free int64
 }
@@ -65,19 +65,19 @@ type diskLook struct {
 // Add records the number of free bytes and returns Reading.FullIn, extrapolated from the median consumption per minute
 // in the last few minutes.
 func (d *Disk) Add(now time.Duration, free int64) (fullIn time.Duration) {
-	if n := len(d.looks); n == 0 || now-d.looks[n-1].at >= time.Minute {
-		d.looks = append(d.looks[max(0, n+1-diskLooks):], diskLook{now, free})
+	if n := len(d.samples); n == 0 || now-d.samples[n-1].at >= time.Minute {
+		d.samples = append(d.samples[max(0, n+1-maxDiskSamples):], diskSample{now, free})
 	}
-	if len(d.looks) < leastLook {
+	if len(d.samples) < minDiskSamples {
 		return 0
 	}
 	var paces []float64 // bytes per minute
-	for k, l := range d.looks[1:] {
-		paces = append(paces, float64(d.looks[k].free-l.free)/(l.at-d.looks[k].at).Minutes())
+	for k, l := range d.samples[1:] {
+		paces = append(paces, float64(d.samples[k].free-l.free)/(l.at-d.samples[k].at).Minutes())
 	}
 	slices.Sort(paces)
 	// Cap the pace at the net consumption, so that temporary files do not count.
-	first := d.looks[0]
+	first := d.samples[0]
 	pace := min(paces[(len(paces)-1)/2], float64(first.free-free)/(now-first.at).Minutes())
 	if pace <= 0 || float64(free)/pace > 24*60 {
 		return 0

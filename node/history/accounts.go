@@ -38,19 +38,19 @@ type Tab struct {
 	Damaged bool  `json:"damaged,omitempty"` // part of the stored totals could not be read
 
 	byPayer map[Payer]int
-	last    int // index in Rows of the most recent payer
+	lastRow int // index in Rows of the most recent payer
 }
 
 // Add adds u to its payer's totals.
 func (t *Tab) Add(u Use) {
-	if t.last >= len(t.Rows) || t.Rows[t.last].Payer != u.Payer {
-		t.last = t.rowOf(u.Payer)
+	if t.lastRow >= len(t.Rows) || t.Rows[t.lastRow].Payer != u.Payer {
+		t.lastRow = t.rowFor(u.Payer)
 	}
-	sum := &t.Rows[t.last]
+	sum := &t.Rows[t.lastRow]
 	sum.Cores, sum.GPUs, sum.Tasks, sum.Failed = sum.Cores+u.Cores, sum.GPUs+u.GPUs, sum.Tasks+u.Tasks, sum.Failed+u.Failed
 }
 
-func (t *Tab) rowOf(p Payer) int {
+func (t *Tab) rowFor(p Payer) int {
 	k, ok := t.byPayer[p]
 	if !ok && len(t.Rows) >= maxPayers {
 		p = Payer{Tenant: Others}
@@ -76,13 +76,13 @@ type Accounts struct {
 
 // Add charges u to the day that contains now, which is a time since the Unix epoch.
 func (a *Accounts) Add(now time.Duration, u Use) {
-	a.days.change(int64(now/oneDay), Days).Add(u)
+	a.days.modify(int64(now/oneDay), Days).Add(u)
 	a.added.Add(u)
 }
 
 // Restore adds the stored tab of a day. Days are numbered from the Unix epoch.
 func (a *Accounts) Restore(day int64, stored *Tab) {
-	t := a.days.restore(day, Days)
+	t := a.days.getOrCreate(day, Days)
 	t.Damaged = stored.Damaged
 	for _, u := range stored.Rows {
 		t.Add(u)
@@ -90,7 +90,7 @@ func (a *Accounts) Restore(day int64, stored *Tab) {
 }
 
 // Changes returns copies of the tabs that have changed since the last call, keyed by day. A dropped tab is nil.
-func (a *Accounts) Changes() map[int64]*Tab { return a.days.changes((*Tab).clone) }
+func (a *Accounts) Changes() map[int64]*Tab { return a.days.takeChanges((*Tab).clone) }
 
 // Added returns the totals of all calls to Add. They never decrease.
 func (a *Accounts) Added() []Use { return slices.Clone(a.added.Rows) }
@@ -98,12 +98,12 @@ func (a *Accounts) Added() []Use { return slices.Clone(a.added.Rows) }
 // Between returns the rows of the days from first to last, inclusive, with one row per payer and day. missing is a day
 // in that range whose data is damaged or may have been dropped, or -1 if there is none.
 func (a *Accounts) Between(first, last int64) (rows []Use, missing int64) {
-	days := slices.Sorted(maps.Keys(a.days.by))
+	days := slices.Sorted(maps.Keys(a.days.byNumber))
 	if missing = -1; len(days) == Days && first < days[0] {
 		missing = first
 	}
 	for _, day := range days {
-		if t := a.days.by[day]; first <= day && day <= last {
+		if t := a.days.byNumber[day]; first <= day && day <= last {
 			if rows = append(rows, t.Rows...); t.Damaged {
 				missing = day
 			}

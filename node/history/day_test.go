@@ -45,7 +45,7 @@ func TestABurstKeepsCountsLongTasksAndEarlierHours(t *testing.T) {
 	}
 	for _, most := range []int{math.MaxInt, 100, 2} {
 		got, more := Select(d.Sheets(noon), func(j *Job, _ *Span) bool { return *j == burst }, most)
-		if tasks, held := totals(got); tasks[Done] != 200_000 || held != 50_000 || more != 0 || len(got.Spans) > min(most, sheetSpans) || len(got.Spans) < min(most, sheetSpans)/4 {
+		if tasks, held := totals(got); tasks[Done] != 200_000 || held != 50_000 || more != 0 || len(got.Spans) > min(most, maxSheetSpans) || len(got.Spans) < min(most, maxSheetSpans)/4 {
 			t.Errorf("at most %d: %d spans with %v tasks and %v core-seconds, %d more", most, len(got.Spans), tasks, held, more)
 		}
 	}
@@ -79,7 +79,7 @@ func TestADayIsBounded(t *testing.T) {
 	}
 	for _, d := range []*Day{&d, &back} {
 		all, _ := Select(d.Sheets(0), everything, math.MaxInt)
-		if tasks, _ := totals(all); tasks[Done]+tasks[Failed]+tasks[Cancelled] != added-3 || len(all.Spans) > sheetSpans+sheetFailed+Hours || d.Since() != noon+3*time.Hour || len(d.Changes()) != 0 {
+		if tasks, _ := totals(all); tasks[Done]+tasks[Failed]+tasks[Cancelled] != added-3 || len(all.Spans) > maxSheetSpans+maxSheetFailures+Hours || d.Since() != noon+3*time.Hour || len(d.Changes()) != 0 {
 			t.Errorf("%d spans since %v have %v of %d tasks", len(all.Spans), d.Since(), tasks, added)
 		}
 	}

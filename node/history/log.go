@@ -15,9 +15,9 @@ const (
 	// Window is how far back a Log reaches at least, however short the tasks are.
 	Window = 2 * time.Minute
 
-	maxJobs   = 192 // jobs in a Log; the oldest attempts are dropped to make room
-	maxName   = 48  // bytes in a job's name, program and user
-	maxTenant = 128 // bytes; no tenant is longer, so clipping never merges two tenants
+	maxJobs        = 192 // jobs in a Log; the oldest attempts are dropped to make room
+	maxNameBytes   = 48  // bytes in a job's name, program and user
+	maxTenantBytes = 128 // bytes; no tenant is longer, so clipping never merges two tenants
 )
 
 // A Job describes the job that attempts belong to.
@@ -32,7 +32,7 @@ type Job struct {
 
 // clipped returns j with the given ID and with its strings truncated to the stored lengths.
 func (j Job) clipped(id core.JobID) Job {
-	return Job{id, task.Clip(j.Name, maxName), task.Clip(j.Runs, maxName), task.Clip(j.User, maxName), task.Clip(j.Tenant, maxTenant)}
+	return Job{id, task.Clip(j.Name, maxNameBytes), task.Clip(j.Runs, maxNameBytes), task.Clip(j.User, maxNameBytes), task.Clip(j.Tenant, maxTenantBytes)}
 }
 
 // An Attempt is one execution of a task, or several short consecutive executions on one group of cores.
@@ -53,35 +53,35 @@ type Rows struct{ First, N int }
 
 // A record is an Attempt packed into 32 bytes.
 type record struct {
-	start time.Duration
-	took  float32 // in seconds
-	busy  float32
-	task  uint32
-	tasks uint32
-	job   uint16 // index in Log.jobs; 0 for several jobs
-	first uint16 // the first row
-	rows  uint16
-	state uint8
-	exit  uint8
+	start    time.Duration
+	took     float32 // in seconds
+	busy     float32
+	task     uint32
+	tasks    uint32
+	job      uint16 // index in Log.jobs; 0 for several jobs
+	firstRow uint16 // the first row
+	rows     uint16
+	state    uint8
+	exit     uint8
 }
 
 type jobEntry struct {
 	Job
-	used int // reference count, from records and running pieces
+	refs int // reference count, from records and running pieces
 }
 
 // A Log holds one node's running and recent attempts. The zero Log is empty. Its methods must not be called
 // concurrently.
 type Log struct {
-	records []record // a ring buffer
-	next    uint64   // number of the next record; its index is next % Capacity
-	first   uint64   // number of the oldest valid record
-	last    []uint64 // for each row, the number of its latest record plus 1
-	jobs    []jobEntry
-	byID    map[core.JobID]uint16
-	rows    rows
-	running []*Running // unordered
-	spare   []*Running // free list
+	records     []record // a ring buffer
+	next        uint64   // number of the next record; its index is next % Capacity
+	oldest      uint64   // number of the oldest valid record
+	latestByRow []uint64 // for each row, the number of its latest record plus 1
+	jobs        []jobEntry
+	byID        map[core.JobID]uint16
+	rows        rowAllocator
+	running     []*Running // unordered
+	freeList    []*Running // free list
 }
 
 // A Running describes a piece that has not ended.
@@ -97,37 +97,37 @@ type Running struct {
 	Named       bool          // it needs resources other than cores and memory
 	Charged     time.Duration // the time up to which it has been added to the Accounts
 
-	job uint16 // index in Log.jobs
-	at  int    // index in Log.running
+	jobIndex     uint16 // index in Log.jobs
+	runningIndex int    // index in Log.running
 }
 
 // Begin records that a piece starts on the given number of cores; of is the node's total. It calls about for the job's
 // description if the Log does not have one. The result is valid until End.
 func (l *Log) Begin(now time.Duration, id core.JobID, about func() Job, tasks core.Span, cores, of int) *Running {
 	var r *Running
-	if last := len(l.spare) - 1; last >= 0 {
-		r, l.spare = l.spare[last], l.spare[:last]
+	if last := len(l.freeList) - 1; last >= 0 {
+		r, l.freeList = l.freeList[last], l.freeList[:last]
 	} else {
 		r = new(Running)
 	}
-	r.job = l.jobOf(id, about)
-	r.Job, r.Tasks, r.Start, r.Charged, r.Bodies = l.jobs[r.job].Job, tasks, now, now, nil
-	if r.job == 0 {
+	r.jobIndex = l.acquireJob(id, about)
+	r.Job, r.Tasks, r.Start, r.Charged, r.Bodies = l.jobs[r.jobIndex].Job, tasks, now, now, nil
+	if r.jobIndex == 0 {
 		r.Job = about().clipped(id) // all job entries are in use by running pieces
 	}
-	r.Rows = l.rows.take(r.Rows[:0], max(1, cores), of)
-	r.at, l.running = len(l.running), append(l.running, r)
+	r.Rows = l.rows.allocate(r.Rows[:0], max(1, cores), of)
+	r.runningIndex, l.running = len(l.running), append(l.running, r)
 	return r
 }
 
 // End records how a piece ended. tasks may cover fewer tasks than were passed to Begin.
 func (l *Log) End(r *Running, now time.Duration, tasks core.Span, state task.State, exit int) {
 	last := len(l.running) - 1
-	l.running[r.at], l.running[last].at = l.running[last], r.at
+	l.running[r.runningIndex], l.running[last].runningIndex = l.running[last], r.runningIndex
 	l.running[last], l.running = nil, l.running[:last]
-	defer l.release(r.job)
+	defer l.releaseJob(r.jobIndex)
 	l.rows.free(r.Rows)
-	l.spare = append(l.spare, r)
+	l.freeList = append(l.freeList, r)
 	if tasks.Len() == 0 {
 		return
 	}
@@ -135,7 +135,7 @@ func (l *Log) End(r *Running, now time.Duration, tasks core.Span, state task.Sta
 	for _, rows := range r.Rows {
 		l.add(record{
 			start: r.Start, took: took, busy: took, task: uint32(min(tasks.Lo, math.MaxUint32)), tasks: uint32(min(tasks.Len(), math.MaxUint32)),
-			first: uint16(rows.First), rows: uint16(rows.N), state: uint8(state), exit: uint8(min(max(exit, 0), math.MaxUint8)), job: r.job,
+			firstRow: uint16(rows.First), rows: uint16(rows.N), state: uint8(state), exit: uint8(min(max(exit, 0), math.MaxUint8)), job: r.jobIndex,
 		})
 	}
 }
@@ -158,78 +158,78 @@ func (l *Log) Each(f func(*Running)) {
 	}
 }
 
-func (l *Log) at(number uint64) *record { return &l.records[number%Capacity] }
+func (l *Log) recordAt(number uint64) *record { return &l.records[number%Capacity] }
 
-// short returns the maximum duration of a merged record in seconds. It is chosen so that two records per row in each
+// mergeThreshold returns the maximum duration of a merged record in seconds. It is chosen so that two records per row in each
 // such interval would fill the log in Window.
-func (l *Log) short() float32 {
-	return float32(Window.Seconds()) * float32(l.rows.most) * 2 / Capacity
+func (l *Log) mergeThreshold() float32 {
+	return float32(Window.Seconds()) * float32(l.rows.highWater) * 2 / Capacity
 }
 
 // add appends a record, or merges it into the latest record on its rows.
 func (l *Log) add(r record) {
-	for len(l.last) < int(r.first)+int(r.rows) {
-		l.last = append(l.last, 0)
+	for len(l.latestByRow) < int(r.firstRow)+int(r.rows) {
+		l.latestByRow = append(l.latestByRow, 0)
 	}
-	if n := l.last[r.first]; n > l.first {
-		if old := l.at(n - 1); old.sum(&r, l.short()) {
+	if n := l.latestByRow[r.firstRow]; n > l.oldest {
+		if old := l.recordAt(n - 1); old.tryMerge(&r, l.mergeThreshold()) {
 			if old.job != r.job {
-				l.release(old.job)
+				l.releaseJob(old.job)
 				old.job = 0
 			}
 			return
 		}
 	}
-	if l.next-l.first == Capacity {
-		l.forget()
+	if l.next-l.oldest == Capacity {
+		l.dropOldest()
 	}
 	if len(l.records) < Capacity {
 		l.records = append(l.records, r)
 	} else {
-		*l.at(l.next) = r
+		*l.recordAt(l.next) = r
 	}
-	l.jobs[r.job].used++
+	l.jobs[r.job].refs++
 	l.next++
 	for k := range r.rows {
-		l.last[r.first+k] = l.next
+		l.latestByRow[r.firstRow+k] = l.next
 	}
 }
 
-// sum merges a later record into r, and reports whether it did. It merges only records that have equal rows and
+// tryMerge merges a later record into r, and reports whether it did. It merges only records that have equal rows and
 // outcomes and together span at most most seconds.
-func (r *record) sum(later *record, most float32) bool {
+func (r *record) tryMerge(later *record, most float32) bool {
 	took := float32((later.start - r.start).Seconds()) + later.took
-	if r.first != later.first || r.rows != later.rows || r.state != later.state || r.exit != later.exit || took > most || later.start < r.start {
+	if r.firstRow != later.firstRow || r.rows != later.rows || r.state != later.state || r.exit != later.exit || took > most || later.start < r.start {
 		return false
 	}
 	r.took, r.busy, r.tasks = took, r.busy+later.busy, r.tasks+later.tasks
 	return true
 }
 
-// forget drops the oldest record.
-func (l *Log) forget() {
-	l.release(l.at(l.first).job)
-	l.first++
+// dropOldest drops the oldest record.
+func (l *Log) dropOldest() {
+	l.releaseJob(l.recordAt(l.oldest).job)
+	l.oldest++
 }
 
-// jobOf returns the index of a job's entry, creating it if necessary, and increments its reference count. It returns 0
+// acquireJob returns the index of a job's entry, creating it if necessary, and increments its reference count. It returns 0
 // if running jobs occupy all entries.
-func (l *Log) jobOf(id core.JobID, about func() Job) uint16 {
+func (l *Log) acquireJob(id core.JobID, about func() Job) uint16 {
 	if k, ok := l.byID[id]; ok {
-		l.jobs[k].used++
+		l.jobs[k].refs++
 		return k
 	}
 	if l.byID == nil {
 		l.byID = make(map[core.JobID]uint16)
 		l.jobs = append(l.jobs, jobEntry{})
 	}
-	for len(l.byID) == maxJobs && l.first < l.next {
-		l.forget()
+	for len(l.byID) == maxJobs && l.oldest < l.next {
+		l.dropOldest()
 	}
 	if len(l.byID) == maxJobs {
 		return 0
 	}
-	k := 1 + slices.IndexFunc(l.jobs[1:], func(j jobEntry) bool { return j.used == 0 })
+	k := 1 + slices.IndexFunc(l.jobs[1:], func(j jobEntry) bool { return j.refs == 0 })
 	if k == 0 {
 		k, l.jobs = len(l.jobs), append(l.jobs, jobEntry{})
 	}
@@ -237,13 +237,13 @@ func (l *Log) jobOf(id core.JobID, about func() Job) uint16 {
 	return uint16(k)
 }
 
-// release decrements the reference count of a job's entry, and frees the entry at zero.
-func (l *Log) release(k uint16) {
+// releaseJob decrements the reference count of a job's entry, and frees the entry at zero.
+func (l *Log) releaseJob(k uint16) {
 	if k == 0 {
 		return
 	}
 	j := &l.jobs[k]
-	if j.used--; j.used == 0 {
+	if j.refs--; j.refs == 0 {
 		delete(l.byID, j.ID)
 		j.Job = Job{}
 	}
@@ -253,19 +253,19 @@ func (l *Log) release(k uint16) {
 // attempts that share cores, and then omits the oldest if necessary.
 func (l *Log) Lately(now time.Duration, most int) []Attempt {
 	var all []record
-	for n := l.first; n < l.next; n++ {
-		if r := l.at(n); r.start+seconds(r.took) >= now-Window {
+	for n := l.oldest; n < l.next; n++ {
+		if r := l.recordAt(n); r.start+secondsToDuration(r.took) >= now-Window {
 			all = append(all, *r)
 		}
 	}
-	for short := l.short(); len(all) > most && short <= float32(Window.Seconds()); short *= 2 {
-		all = summed(all, short)
+	for short := l.mergeThreshold(); len(all) > most && short <= float32(Window.Seconds()); short *= 2 {
+		all = mergeRecords(all, short)
 	}
 	all = all[max(0, len(all)-most):]
 	list := make([]Attempt, 0, len(all))
 	for _, r := range all {
 		a := Attempt{
-			Task: uint64(r.task), Tasks: uint64(r.tasks), Rows: Rows{int(r.first), int(r.rows)}, Start: r.start, Took: seconds(r.took), Busy: seconds(r.busy),
+			Task: uint64(r.task), Tasks: uint64(r.tasks), Rows: Rows{int(r.firstRow), int(r.rows)}, Start: r.start, Took: secondsToDuration(r.took), Busy: secondsToDuration(r.busy),
 			State: task.State(r.state), Exit: int(r.exit),
 		}
 		if r.job != 0 {
@@ -276,23 +276,25 @@ func (l *Log) Lately(now time.Duration, most int) []Attempt {
 	return list
 }
 
-// summed merges, in place, consecutive records on a row that together span at most short seconds.
-func summed(all []record, short float32) []record {
+// mergeRecords merges, in place, consecutive records on a row that together span at most short seconds.
+func mergeRecords(all []record, short float32) []record {
 	latest := make(map[uint16]int) // maps a row to its latest record in kept
 	kept := all[:0]
 	for _, r := range all {
-		if k, ok := latest[r.first]; ok && kept[k].sum(&r, short) {
+		if k, ok := latest[r.firstRow]; ok && kept[k].tryMerge(&r, short) {
 			if kept[k].job != r.job {
 				kept[k].job = 0
 			}
 			continue
 		}
 		for k := range r.rows {
-			latest[r.first+k] = len(kept)
+			latest[r.firstRow+k] = len(kept)
 		}
 		kept = append(kept, r)
 	}
 	return kept
 }
 
-func seconds(s float32) time.Duration { return time.Duration(float64(s) * float64(time.Second)) }
+func secondsToDuration(s float32) time.Duration {
+	return time.Duration(float64(s) * float64(time.Second))
+}

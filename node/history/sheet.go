@@ -34,11 +34,11 @@ type Span struct {
 
 // Limits of one hour's sheet. Each span limit leaves room for one span per job and state, so merging always succeeds.
 const (
-	sheetJobs   = 256
-	sheetSpans  = 1024 // done or cancelled spans
-	sheetFailed = 512  // all other spans, which have their own limit so that they are merged later
-	// latest bounds times and grains, so that doubling a grain cannot overflow. As a time, it is in the year 2109.
-	latest = time.Millisecond << 42
+	maxSheetJobs     = 256
+	maxSheetSpans    = 1024 // done or cancelled spans
+	maxSheetFailures = 512  // all other spans, which have their own limit so that they are merged later
+	// maxTime bounds times and grains, so that doubling a grain cannot overflow. As a time, it is in the year 2109.
+	maxTime = time.Millisecond << 42
 )
 
 // A Sheet is a list of spans with their jobs. The zero Sheet is empty.
@@ -49,14 +49,14 @@ type Sheet struct {
 	// are merged. If it is 0, nothing is merged.
 	Grain [2]time.Duration `json:"grain"`
 
-	byID   map[core.JobID]int
-	last   int // index in Jobs of the most recent span's job
-	bySlot map[slot]int
-	count  [2]int // number of spans in each class
+	byID         map[core.JobID]int
+	lastJob      int // index in Jobs of the most recent span's job
+	bySlot       map[slotKey]int
+	countByClass [2]int // number of spans in each class
 }
 
 // A slot is the key shared by attempts that are merged into one span.
-type slot struct {
+type slotKey struct {
 	number int64
 	job    int32
 	state  int32
@@ -70,11 +70,11 @@ func (s *Span) class() int {
 	return 1
 }
 
-// jobOf returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet already
+// indexJob returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet already
 // has most jobs.
-func (t *Sheet) jobOf(j *Job, most int) int {
-	if t.last < len(t.Jobs) && t.Jobs[t.last].ID == j.ID {
-		return t.last
+func (t *Sheet) indexJob(j *Job, most int) int {
+	if t.lastJob < len(t.Jobs) && t.Jobs[t.lastJob].ID == j.ID {
+		return t.lastJob
 	}
 	k, ok := t.byID[j.ID]
 	if !ok {
@@ -87,40 +87,40 @@ func (t *Sheet) jobOf(j *Job, most int) int {
 		k, t.Jobs = len(t.Jobs), append(t.Jobs, *j)
 		t.byID[j.ID] = k
 	}
-	t.last = k
+	t.lastJob = k
 	return k
 }
 
 // Add adds a span of job j, merging spans as needed to stay within an hour's limits. It overwrites s.Job.
 func (t *Sheet) Add(j *Job, s Span) {
-	s.Job = t.jobOf(j, sheetJobs)
-	s.Start = min(max(s.Start, 0), latest-1)
-	s.End = min(max(s.End, s.Start), latest-1)
-	t.put(s)
-	if c, most := s.class(), [2]int{sheetSpans, sheetFailed}; t.count[c] > most[c] {
-		for t.count[c] > most[c]*3/4 && t.coarsen(c) {
+	s.Job = t.indexJob(j, maxSheetJobs)
+	s.Start = min(max(s.Start, 0), maxTime-1)
+	s.End = min(max(s.End, s.Start), maxTime-1)
+	t.addOrMerge(s)
+	if c, most := s.class(), [2]int{maxSheetSpans, maxSheetFailures}; t.countByClass[c] > most[c] {
+		for t.countByClass[c] > most[c]*3/4 && t.coarsen(c) {
 		}
 	}
 }
 
-// put appends a span, or merges it into the existing span of its slot.
-func (t *Sheet) put(s Span) {
+// addOrMerge appends a span, or merges it into the existing span of its slot.
+func (t *Sheet) addOrMerge(s Span) {
 	if grain := t.Grain[s.class()]; s.End-s.Start < grain {
-		at := slot{int64(s.Start / grain), int32(s.Job), int32(s.State)}
+		at := slotKey{int64(s.Start / grain), int32(s.Job), int32(s.State)}
 		if k, ok := t.bySlot[at]; ok {
-			t.Spans[k].sum(&s)
+			t.Spans[k].merge(&s)
 			return
 		}
 		if t.bySlot == nil {
-			t.bySlot = make(map[slot]int)
+			t.bySlot = make(map[slotKey]int)
 		}
 		t.bySlot[at] = len(t.Spans)
 	}
 	t.Spans = append(t.Spans, s)
-	t.count[s.class()]++
+	t.countByClass[s.class()]++
 }
 
-func (s *Span) sum(other *Span) {
+func (s *Span) merge(other *Span) {
 	if other.Start < s.Start {
 		s.Start, s.Task, s.Exit = other.Start, other.Task, other.Exit
 	}
@@ -129,15 +129,15 @@ func (s *Span) sum(other *Span) {
 
 // coarsen doubles the grain of a class and merges the spans again. It returns false if the grain is at its maximum.
 func (t *Sheet) coarsen(class int) bool {
-	if t.Grain[class] >= latest {
+	if t.Grain[class] >= maxTime {
 		return false
 	}
 	t.Grain[class] = max(2*t.Grain[class], time.Millisecond)
 	all := t.Spans
-	t.Spans, t.count = all[:0], [2]int{}
+	t.Spans, t.countByClass = all[:0], [2]int{}
 	clear(t.bySlot)
 	for _, s := range all {
-		t.put(s)
+		t.addOrMerge(s)
 	}
 	return true
 }

@@ -31,9 +31,9 @@ import (
 
 // A Cluster is a set of in-memory nodes that form one cluster. Its methods may be called concurrently.
 type Cluster struct {
-	t     testing.TB
-	world *memnet.World
-	setup []func(i int, c *node.Config)
+	t       testing.TB
+	network *memnet.World
+	setup   []func(i int, c *node.Config)
 
 	mu    sync.Mutex
 	nodes []*member
@@ -51,7 +51,7 @@ type member struct {
 // down when the test ends.
 func Start(t testing.TB, n int, setup ...func(i int, c *node.Config)) *Cluster {
 	t.Helper()
-	c := &Cluster{t: t, world: memnet.New(1), setup: setup}
+	c := &Cluster{t: t, network: memnet.New(1), setup: setup}
 	t.Cleanup(c.close)
 	for range n {
 		c.Add()
@@ -94,7 +94,7 @@ func (c *Cluster) start() *node.Node {
 	}
 	m := new(member)
 	inmemory.Use(&config, func(id peer.ID) inmemory.Network {
-		m.net = c.world.Node(id)
+		m.net = c.network.Node(id)
 		return m.net
 	})
 	ctx, stop := context.WithCancelCause(context.Background())
@@ -144,20 +144,20 @@ func (c *Cluster) WaitKnown() {
 	all := c.Nodes()
 	for _, n := range all {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		known := knows(n, all)
+		known := seesAll(n, all)
 		for range n.Watch(ctx) {
-			if known = known || knows(n, all); known {
+			if known = known || seesAll(n, all); known {
 				break
 			}
 		}
 		cancel()
-		if !known && !knows(n, all) {
+		if !known && !seesAll(n, all) {
 			c.t.Fatalf("%v has not discovered all %d nodes after a minute", n.ID(), len(all))
 		}
 	}
 }
 
-func knows(n *node.Node, all []*node.Node) bool {
+func seesAll(n *node.Node, all []*node.Node) bool {
 	alive := make(map[string]bool)
 	for _, m := range n.Members() {
 		alive[m.ID] = m.State == "alive" && m.Cores > 0
@@ -195,15 +195,15 @@ func (c *Cluster) Cut(i int) {
 			rest = append(rest, m.net.ID())
 		}
 	}
-	c.world.Partition([]peer.ID{c.nodes[i].net.ID()}, rest)
+	c.network.Partition([]peer.ID{c.nodes[i].net.ID()}, rest)
 }
 
 // Heal removes all partitions that Cut has created.
-func (c *Cluster) Heal() { c.world.Heal() }
+func (c *Cluster) Heal() { c.network.Heal() }
 
 // Latency sets the one-way network delay between any two nodes.
 func (c *Cluster) Latency(d time.Duration) {
-	c.world.SetLatency(func(peer.ID, peer.ID) time.Duration { return d })
+	c.network.SetLatency(func(peer.ID, peer.ID) time.Duration { return d })
 }
 
 func (c *Cluster) close() {

@@ -22,7 +22,7 @@ func TestOneLookAtManyNodes(t *testing.T) {
 	}
 	const tasks = 1_000_000
 	socket := filepath.Join(t.TempDir(), "s")
-	c := &Cluster{t: t, world: memnet.New(1), setup: []func(int, *node.Config){func(i int, c *node.Config) {
+	c := &Cluster{t: t, network: memnet.New(1), setup: []func(int, *node.Config){func(i int, c *node.Config) {
 		c.Accept = []string{node.KindExec}
 		if i == 0 {
 			c.Socket = socket

@@ -25,13 +25,13 @@ import (
 )
 
 const (
-	maxPeaks    = 100  // per program
-	maxPrograms = 1000 // the most recently measured programs are kept
-	maxFile     = 4 << 20
-	maxFresh    = 10_000 // unsaved measurements
+	maxPeaks     = 100  // per program
+	maxPrograms  = 1000 // the most recently measured programs are kept
+	maxFileBytes = 4 << 20
+	maxUnsaved   = 10_000 // unsaved measurements
 
-	// saveEvery is how often Add saves.
-	saveEvery = time.Minute
+	// saveInterval is how often Add saves.
+	saveInterval = time.Minute
 )
 
 // FileName is the usual name of the file in the data directory of a node.
@@ -42,9 +42,9 @@ const FileName = "peaks"
 type Peaks struct {
 	path string
 
-	mu    sync.Mutex // guards the fields below
-	fresh []peak     // not yet saved
-	saved time.Time
+	mu       sync.Mutex // guards the fields below
+	unsaved  []peak     // not yet saved
+	lastSave time.Time
 }
 
 type peak struct {
@@ -53,7 +53,7 @@ type peak struct {
 }
 
 // At returns the measurements stored in the file at path. Neither the file nor its directory needs to exist.
-func At(path string) *Peaks { return &Peaks{path: path, saved: time.Now()} }
+func At(path string) *Peaks { return &Peaks{path: path, lastSave: time.Now()} }
 
 // Add records a command's peak memory use in bytes. It ignores 0, which means unknown. It saves the measurements about
 // once a minute.
@@ -62,11 +62,11 @@ func (p *Peaks) Add(program string, bytes int64) {
 		return
 	}
 	p.mu.Lock()
-	if len(p.fresh) >= maxFresh { // saving keeps failing, as on a full disk
-		p.fresh = p.fresh[maxFresh/2:]
+	if len(p.unsaved) >= maxUnsaved { // saving keeps failing, as on a full disk
+		p.unsaved = p.unsaved[maxUnsaved/2:]
 	}
-	p.fresh = append(p.fresh, peak{program, bytes})
-	due := time.Since(p.saved) >= saveEvery
+	p.unsaved = append(p.unsaved, peak{program, bytes})
+	due := time.Since(p.lastSave) >= saveInterval
 	p.mu.Unlock()
 	if due {
 		_ = p.Save() // a later Save retries
@@ -78,11 +78,11 @@ func (p *Peaks) Request(program string) int64 {
 	if p == nil {
 		return 0
 	}
-	all, _ := read(p.path) // without the file, only this process's measurements count
+	all, _ := readFile(p.path) // without the file, only this process's measurements count
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := slices.Clone(all[program])
-	for _, f := range p.fresh {
+	for _, f := range p.unsaved {
 		if f.program == program {
 			known = append(known, f.bytes)
 		}
@@ -95,8 +95,8 @@ func (p *Peaks) Request(program string) int64 {
 	return known[(len(known)*percent+99)/100-1]
 }
 
-// maxGrow is how many times a command may be restarted with twice its memory.
-const maxGrow = 4
+// maxDoublings is how many times a command may be restarted with twice its memory.
+const maxDoublings = 4
 
 // Give sets the memory request in r to the 95th percentile of the program's peaks, and the limit to twice that. The
 // result is the number of restarts with more memory to allow in proc.Command. If the program has never been measured,
@@ -107,7 +107,7 @@ func (p *Peaks) Give(r *task.Resources, program string) (grow int) {
 		return 0
 	}
 	r.Memory, r.MemoryLimit = most, 2*most
-	return maxGrow
+	return maxDoublings
 }
 
 // Save adds the measurements since the last Save to the file.
@@ -117,12 +117,12 @@ func (p *Peaks) Save() error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.saved = time.Now()
-	if len(p.fresh) == 0 {
+	p.lastSave = time.Now()
+	if len(p.unsaved) == 0 {
 		return nil
 	}
-	all, order := read(p.path)
-	for _, f := range p.fresh {
+	all, order := readFile(p.path)
+	for _, f := range p.unsaved {
 		list := append(all[f.program], f.bytes)
 		all[f.program] = list[max(0, len(list)-maxPeaks):]
 		order = append(slices.DeleteFunc(order, func(name string) bool { return name == f.program }), f.program)
@@ -142,14 +142,14 @@ func (p *Peaks) Save() error {
 	if err != nil {
 		return fmt.Errorf("cannot save the measured memory use of commands: %w", err)
 	}
-	p.fresh = nil
+	p.unsaved = nil
 	return nil
 }
 
-// read returns the peaks in a file, and its programs in order. It skips anything that it cannot read.
-func read(path string) (all map[string][]int64, order []string) {
+// readFile returns the peaks in a file, and its programs in order. It skips anything that it cannot read.
+func readFile(path string) (all map[string][]int64, order []string) {
 	info, err := os.Stat(path)
-	if err != nil || info.Size() > maxFile || info.Mode().Type() != fs.FileMode(0) {
+	if err != nil || info.Size() > maxFileBytes || info.Mode().Type() != fs.FileMode(0) {
 		return map[string][]int64{}, nil
 	}
 	text, _ := os.ReadFile(path)

@@ -40,7 +40,7 @@ func TestARequestIsThe95thPercentile(t *testing.T) {
 	if err := p.Save(); err != nil {
 		t.Fatal(err)
 	}
-	if all, _ := read(path); len(all["gcc"]) != maxPeaks || all["gcc"][98] != 1000 || all["gcc"][99] != 2000 {
+	if all, _ := readFile(path); len(all["gcc"]) != maxPeaks || all["gcc"][98] != 1000 || all["gcc"][99] != 2000 {
 		t.Errorf("two processes: %v", all["gcc"])
 	}
 	if err := os.WriteFile(path, []byte("gcc\tmany\nnoise"), 0o600); err != nil {

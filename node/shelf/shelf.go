@@ -21,8 +21,8 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// maxPage is the maximum number of bytes read from a file.
-const maxPage = 16 << 20
+// maxPageBytes is the maximum number of bytes read from a file.
+const maxPageBytes = 16 << 20
 
 // A Shelf is a directory that one process uses exclusively. Its methods must not be called concurrently.
 type Shelf struct {
@@ -42,14 +42,14 @@ type Page struct {
 	err  error
 }
 
-// file is the content of a page.
-type file struct {
+// pageFile is the content of a page.
+type pageFile struct {
 	Version int             `json:"version"`
 	Sum     uint32          `json:"crc32"` // covers the page's name and Data
 	Data    json.RawMessage `json:"data"`
 }
 
-func sumOf(name string, data []byte) uint32 {
+func checksum(name string, data []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE([]byte(name)), crc32.IEEETable, data)
 }
 
@@ -70,11 +70,11 @@ func (s *Shelf) Read() (all []Page, err error) {
 		if !e.Type().IsRegular() {
 			continue
 		}
-		var f file
+		var f pageFile
 		switch p.err = readFile(p.Path, &f); {
 		case f.Version > s.version:
 			return nil, fmt.Errorf("%s has format %d, but this version of filch reads only up to format %d; upgrade filch, or delete the directory", p.Path, f.Version, s.version)
-		case p.err == nil && f.Sum != sumOf(p.Name, f.Data):
+		case p.err == nil && f.Sum != checksum(p.Name, f.Data):
 			p.err = errors.New("the file is damaged: its checksum is wrong")
 		}
 		p.data = f.Data
@@ -89,7 +89,7 @@ func readFile(path string, into any) error {
 		return err
 	}
 	defer f.Close()
-	return json.NewDecoder(io.LimitReader(f, maxPage)).Decode(into)
+	return json.NewDecoder(io.LimitReader(f, maxPageBytes)).Decode(into)
 }
 
 // Decode returns the value of a page. If the page is damaged, it returns the fallback value instead, with an error.
@@ -119,6 +119,6 @@ func (s *Shelf) Write(name string, v any) error {
 	if err := os.Mkdir(s.dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	text := fmt.Appendf(nil, `{"version":%d,"crc32":%d,"data":%s}`+"\n", s.version, sumOf(name, data), data)
+	text := fmt.Appendf(nil, `{"version":%d,"crc32":%d,"data":%s}`+"\n", s.version, checksum(name, data), data)
 	return durable.Replace(path, bytes.NewReader(text))
 }

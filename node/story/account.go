@@ -29,17 +29,17 @@ type Clock struct {
 	Wall time.Time // the wall-clock time that corresponds to Now
 }
 
-func (c Clock) at(t time.Duration) time.Time { return c.Wall.Add(t - c.Now) }
+func (c Clock) wallTime(t time.Duration) time.Time { return c.Wall.Add(t - c.Now) }
 
 // Of converts a process's record of a task to an account. The account has node IDs but no names; see Name.
 func Of(by core.PeerID, s *core.Story, c Clock) control.Account {
 	a := control.Account{
 		ByID: string(by), Home: s.Home, State: s.State, Older: s.Older, Events: []control.Incident{}, Holders: []control.Holder{},
-		Refusals: refusals(s.Refusals), Waits: append([]string{}, s.Waits...),
+		Refusals: toRefusals(s.Refusals), Waits: append([]string{}, s.Waits...),
 		Failures: s.Failures, Losses: s.Losses, Blamed: s.Blamed, Suspect: s.Suspect,
 	}
 	for k := range s.Lines {
-		a.Events = append(a.Events, incident(&s.Lines[k], c))
+		a.Events = append(a.Events, toIncident(&s.Lines[k], c))
 	}
 	for _, l := range s.Attempts {
 		a.Holders = append(a.Holders, control.Holder{NodeID: string(l.Peer), Attempt: l.Attempt.N, State: l.State, LentTo: string(l.To)})
@@ -60,8 +60,8 @@ func Empty(a *control.Account) bool {
 	return !a.Home && len(a.Events)+len(a.Holders)+len(a.Refusals)+len(a.Waits) == 0
 }
 
-func incident(l *core.Line, c Clock) control.Incident {
-	e := control.Incident{Time: c.at(l.At), What: l.What, Tasks: l.Span.String(), Attempt: l.Attempt.N, NodeID: string(l.Peer), Why: l.Why}
+func toIncident(l *core.Line, c Clock) control.Incident {
+	e := control.Incident{Time: c.wallTime(l.At), What: l.What, Tasks: l.Span.String(), Attempt: l.Attempt.N, NodeID: string(l.Peer), Why: l.Why}
 	if x := l.Choice; x != (core.Choice{}) {
 		e.Estimates = &control.Estimates{
 			Level: gossipcore.Level(x.Level).String(), Here: x.Here.Seconds(), Queue: x.Queue.Seconds(), Transfer: x.Transfer.Seconds(),
@@ -71,7 +71,7 @@ func incident(l *core.Line, c Clock) control.Incident {
 	return e
 }
 
-func refusals(list []core.RefusalCount) []control.Refusal {
+func toRefusals(list []core.RefusalCount) []control.Refusal {
 	all := []control.Refusal{}
 	for _, r := range list {
 		all = append(all, control.Refusal{NodeID: string(r.Peer), Reason: r.Reason, Tasks: r.Tasks, Times: r.Times})

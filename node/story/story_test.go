@@ -116,7 +116,7 @@ func TestFramesThatAnnounceTooMuch(t *testing.T) {
 	near, far := net.Pipe()
 	go func() {
 		var q control.Explaining
-		_ = read(near, &q, maxAsk)
+		_ = readMessage(near, &q, maxRequestBytes)
 		near.Write([]byte{0xff, 0xff, 0xff, 0xff})
 	}()
 	if _, err := Ask(far, control.Explaining{}); err == nil || !strings.Contains(err.Error(), "4294967295 bytes") {

@@ -14,15 +14,15 @@ import (
 // Accounts name events and states in the scheduler's terms, which are part of the API and the same in all releases.
 // These tables translate them for users. A term without an entry is shown as it is.
 var (
-	// decisions are the events whose reason follows after "because".
-	decisions = map[string]string{
+	// decisionPhrases are the events whose reason follows after "because".
+	decisionPhrases = map[string]string{
 		"granted to": "sent to",
 		"lent on to": "passed on to",
 		"started at": "started on",
 		"cancelled":  "cancelled",
 	}
-	// events are the other events, whose details follow after a colon.
-	events = map[string]string{
+	// eventPhrases are the other events, whose details follow after a colon.
+	eventPhrases = map[string]string{
 		"ended at":       "stopped on",
 		"failed at":      "an attempt failed on",
 		"refused by":     "rejected by",
@@ -30,23 +30,23 @@ var (
 		"committed from": "finished on",
 		"committed":      "finished",
 	}
-	// endings refine the event "ended at" by the first word of its reason.
-	endings = map[string]string{
+	// endingPhrases refine the event "ended at" by the first word of its reason.
+	endingPhrases = map[string]string{
 		"returned":         "handed back by",
 		"dropped":          "withdrawn from",
 		"killed":           "stopped on",
 		"lost":             "lost on",
 		"with its outcome": "finished on",
 	}
-	// homeStates describe the state of a task on its home node.
-	homeStates = map[string]string{
+	// homeStatePhrases describe the state of a task on its home node.
+	homeStatePhrases = map[string]string{
 		"queued":    "the task is queued on its home node",
 		"held":      "the task is assigned to a node",
 		"committed": "the task has finished, and its outcome is recorded",
 		"unknown":   "the home node does not know the task",
 	}
-	// holderStates describe the state of a task on a node that has it. The node's name follows.
-	holderStates = map[string]string{
+	// holderStatePhrases describe the state of a task on a node that has it. The node's name follows.
+	holderStatePhrases = map[string]string{
 		"granted":          "currently assigned to",
 		"unstarted":        "currently queued on",
 		"started":          "currently running on",
@@ -69,36 +69,36 @@ func Lines(accounts []control.Account) (lines []string) {
 		if k > 0 && !Empty(a) {
 			lines = append(lines, "reported by "+a.By+":")
 		}
-		lines = append(lines, linesOf(a)...)
+		lines = append(lines, formatAccount(a)...)
 	}
 	return lines
 }
 
-func linesOf(a *control.Account) (lines []string) {
+func formatAccount(a *control.Account) (lines []string) {
 	say := func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
 	if a.Older > 0 {
-		say("the node no longer stores %s of the job", count(a.Older, "older event"))
+		say("the node no longer stores %s of the job", pluralize(a.Older, "older event"))
 	}
 	for k := range a.Events {
-		lines = append(lines, line(&a.Events[k]))
+		lines = append(lines, formatEvent(&a.Events[k]))
 	}
 	if a.Home && a.State != "" {
-		lines = append(lines, cmp.Or(homeStates[a.State], "the task is "+a.State))
+		lines = append(lines, cmp.Or(homeStatePhrases[a.State], "the task is "+a.State))
 	}
 	if a.Failures > 0 {
-		say("%s failed", count(a.Failures, "attempt"))
+		say("%s failed", pluralize(a.Failures, "attempt"))
 	}
 	if a.Losses > 0 {
-		say("filch lost %s because the node running the task stopped or became unreachable", count(a.Losses, "attempt"))
+		say("filch lost %s because the node running the task stopped or became unreachable", pluralize(a.Losses, "attempt"))
 	}
 	if a.Blamed > 0 {
-		say("%s could not start, which does not count against --retries", count(a.Blamed, "attempt"))
+		say("%s could not start, which does not count against --retries", pluralize(a.Blamed, "attempt"))
 	}
 	if a.Suspect {
 		say("the task may have crashed a node, so it is no longer sent to nodes together with other tasks")
 	}
 	for _, h := range a.Holders {
-		text := cmp.Or(holderStates[h.State], h.State+" on") + " " + cmp.Or(h.Node, "another node")
+		text := cmp.Or(holderStatePhrases[h.State], h.State+" on") + " " + cmp.Or(h.Node, "another node")
 		if h.LentTo != "" {
 			text += ", which passed it on to " + h.LentTo
 		}
@@ -109,25 +109,25 @@ func linesOf(a *control.Account) (lines []string) {
 	}
 	for _, r := range a.Refusals {
 		n := cmp.Or(r.Times, r.Tasks) // the home of an older release counts only tasks
-		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), count(n, "time"), core.Reword(r.Reason))
+		say("%s did not take tasks of this job (%s): %s", cmp.Or(r.Node, "other nodes"), pluralize(n, "time"), core.Reword(r.Reason))
 	}
 	return lines
 }
 
-// count returns a number with its noun, such as "1 attempt" or "2 attempts".
-func count[N int | uint64](n N, noun string) string {
+// pluralize returns a number with its noun, such as "1 attempt" or "2 attempts".
+func pluralize[N int | uint64](n N, noun string) string {
 	if n != 1 {
 		noun += "s"
 	}
 	return fmt.Sprintf("%d %s", n, noun)
 }
 
-func line(e *control.Incident) string {
-	what, link, why := cmp.Or(events[e.What], e.What), ": ", e.Why
-	if decision, ok := decisions[e.What]; ok {
+func formatEvent(e *control.Incident) string {
+	what, link, why := cmp.Or(eventPhrases[e.What], e.What), ": ", e.Why
+	if decision, ok := decisionPhrases[e.What]; ok {
 		what, link = decision, " because "
-	} else if first, rest, _ := strings.Cut(why, ": "); e.What == "ended at" && endings[first] != "" {
-		what, why = endings[first], rest
+	} else if first, rest, _ := strings.Cut(why, ": "); e.What == "ended at" && endingPhrases[first] != "" {
+		what, why = endingPhrases[first], rest
 	}
 	text := e.Time.Format("15:04:05.000 ") + what
 	if e.Node != "" {
@@ -140,12 +140,12 @@ func line(e *control.Incident) string {
 		text += link + core.Reword(why)
 	}
 	if x := e.Estimates; x != nil {
-		text += "; " + estimates(x)
+		text += "; " + formatEstimates(x)
 	}
 	return text
 }
 
-func estimates(x *control.Estimates) string {
+func formatEstimates(x *control.Estimates) string {
 	d := func(seconds float64) string {
 		v := time.Duration(seconds * float64(time.Second))
 		switch {

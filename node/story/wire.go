@@ -15,30 +15,30 @@ const Protocol = "/filch/explain/1"
 
 // Limits of messages.
 const (
-	maxAsk    = 4 << 10 // bytes
-	maxAnswer = 1 << 20 // bytes
+	maxRequestBytes  = 4 << 10 // bytes
+	maxResponseBytes = 1 << 20 // bytes
 	// Patience is the timeout for a response.
 	Patience = 5 * time.Second
 )
 
 // Ask sends a request on a stream and reads the response.
 func Ask(s io.ReadWriter, q control.Explaining) (a control.Explained, err error) {
-	if err := write(s, q, maxAsk); err != nil {
+	if err := writeMessage(s, q, maxRequestBytes); err != nil {
 		return a, err
 	}
-	return a, read(s, &a, maxAnswer)
+	return a, readMessage(s, &a, maxResponseBytes)
 }
 
 // Answer reads one request from a stream and responds with the result of f.
 func Answer(s io.ReadWriter, f func(control.Explaining) control.Explained) error {
 	var q control.Explaining
-	if err := read(s, &q, maxAsk); err != nil {
+	if err := readMessage(s, &q, maxRequestBytes); err != nil {
 		return err
 	}
-	return write(s, f(q), maxAnswer)
+	return writeMessage(s, f(q), maxResponseBytes)
 }
 
-func write(w io.Writer, v any, most int) error {
+func writeMessage(w io.Writer, v any, most int) error {
 	b, err := json.Marshal(v)
 	if err == nil && len(b) > most {
 		err = errors.New("the message about a task's history is too long to send to another node")
@@ -49,7 +49,7 @@ func write(w io.Writer, v any, most int) error {
 	return steal.WriteFrame(w, b)
 }
 
-func read(r io.Reader, v any, most uint32) error {
+func readMessage(r io.Reader, v any, most uint32) error {
 	b, err := steal.ReadFrame(r, most)
 	if err != nil {
 		return err

@@ -80,14 +80,14 @@ func guessUTF16(b []byte) binary.ByteOrder {
 	return nil
 }
 
-// joinString matches anything that looks like a join string within other text.
-var joinString = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)\bfilch[0-9][a-z2-7]+`) })
+// joinStringPattern matches anything that looks like a join string within other text.
+var joinStringPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)\bfilch[0-9][a-z2-7]+`) })
 
-// upPrints matches the lines that "filch up" prints in addition to its join string.
-var upPrints = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(node|cluster|listen|socket)\s`) })
+// upOutputPattern matches the lines that "filch up" prints in addition to its join string.
+var upOutputPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(node|cluster|listen|socket)\s`) })
 
-// unseen removes the zero-width characters that chat programs and web pages insert into long words.
-var unseen = strings.NewReplacer("\u200b", "", "\u200c", "", "\u200d", "", "\u2060", "", "\ufeff", "", "\u00ad", "")
+// zeroWidthRemover removes the zero-width characters that chat programs and web pages insert into long words.
+var zeroWidthRemover = strings.NewReplacer("\u200b", "", "\u200c", "", "\u200d", "", "\u2060", "", "\ufeff", "", "\u00ad", "")
 
 // JoinStrings extracts the join strings from a text. They may be on their own lines, with or without quotes, or within
 // a command line or the output of "filch up". A join string that was wrapped over several lines is reassembled. Empty
@@ -95,24 +95,24 @@ var unseen = strings.NewReplacer("\u200b", "", "\u200c", "", "\u200d", "", "\u20
 // can report the problem.
 func JoinStrings(text string) (all []string) {
 	broken := "" // a truncated join string that the next line may continue
-	for line := range strings.Lines(unseen.Replace(string(Decode([]byte(text))))) {
+	for line := range strings.Lines(zeroWidthRemover.Replace(string(Decode([]byte(text))))) {
 		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") || upPrints().MatchString(line) {
+		if line == "" || strings.HasPrefix(line, "#") || upOutputPattern().MatchString(line) {
 			continue
 		}
-		if broken != "" && !joinString().MatchString(line) {
-			if whole := broken + strings.Trim(line, `"'`); !wrong(whole) || cutShort(whole) {
+		if broken != "" && !joinStringPattern().MatchString(line) {
+			if whole := broken + strings.Trim(line, `"'`); !isInvalid(whole) || isTruncated(whole) {
 				all[len(all)-1], broken = whole, whole
 				continue
 			}
 		}
 		found := []string{line}
-		if some := joinString().FindAllString(line, -1); wrong(line) && len(some) > 0 {
+		if some := joinStringPattern().FindAllString(line, -1); isInvalid(line) && len(some) > 0 {
 			found = some
 		}
 		all = append(all, found...)
 		broken = ""
-		if last := found[len(found)-1]; cutShort(last) {
+		if last := found[len(found)-1]; isTruncated(last) {
 			broken = last
 		}
 	}
@@ -127,12 +127,12 @@ func LeadsElsewhere(join string) bool {
 	})
 }
 
-func wrong(text string) bool {
+func isInvalid(text string) bool {
 	_, err := identity.ParseInvitation(text)
 	return err != nil
 }
 
-func cutShort(text string) bool {
+func isTruncated(text string) bool {
 	_, err := identity.ParseInvitation(text)
 	return errors.Is(err, identity.ErrTruncated)
 }

@@ -31,13 +31,13 @@ type Process struct {
 	Args              []string // the command line that starts it: the program and its arguments before the name
 	Said              spaces.Log
 
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	out io.Reader
+	cmd    *exec.Cmd
+	stdin  io.WriteCloser
+	stdout io.Reader
 
-	mu      sync.Mutex
-	asked   int
-	waiting map[int]chan Reply // closed when the process ends; guarded by mu
+	mu            sync.Mutex
+	lastRequestID int
+	pending       map[int]chan Reply // closed when the process ends; guarded by mu
 }
 
 // Add makes a namespace (n0, n1 …) for a node that is started by args.
@@ -95,8 +95,8 @@ func (p *Process) Launch(t *testing.T, join string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.in = in
-	p.out, err = p.cmd.StdoutPipe()
+	p.stdin = in
+	p.stdout, err = p.cmd.StdoutPipe()
 	if err == nil {
 		err = p.cmd.Start()
 	}
@@ -108,15 +108,15 @@ func (p *Process) Launch(t *testing.T, join string) {
 // AwaitStart waits until a launched node has printed its join string, and returns that string.
 func (p *Process) AwaitStart(t *testing.T) string {
 	t.Helper()
-	lines := bufio.NewScanner(p.out)
+	lines := bufio.NewScanner(p.stdout)
 	lines.Buffer(nil, 64<<20)
 	for lines.Scan() {
 		if word, rest, _ := strings.Cut(lines.Text(), " "); word == "join" {
 			p.mu.Lock()
 			waiting := make(map[int]chan Reply)
-			p.waiting = waiting
+			p.pending = waiting
 			p.mu.Unlock()
-			go p.listen(lines, waiting)
+			go p.readReplies(lines, waiting)
 			return strings.TrimSpace(rest)
 		}
 	}
@@ -124,8 +124,8 @@ func (p *Process) AwaitStart(t *testing.T) string {
 	return ""
 }
 
-// listen dispatches replies until the process has ended.
-func (p *Process) listen(lines *bufio.Scanner, waiting map[int]chan Reply) {
+// readReplies dispatches replies until the process has ended.
+func (p *Process) readReplies(lines *bufio.Scanner, waiting map[int]chan Reply) {
 	for lines.Scan() {
 		var r Reply
 		if json.Unmarshal(lines.Bytes(), &r) != nil {
@@ -143,7 +143,7 @@ func (p *Process) listen(lines *bufio.Scanner, waiting map[int]chan Reply) {
 	for _, c := range waiting {
 		close(c)
 	}
-	if p.waiting = nil; lines.Err() != nil {
+	if p.pending = nil; lines.Err() != nil {
 		fmt.Fprintln(&p.Said, "what it wrote cannot be read:", lines.Err())
 	}
 }
@@ -154,16 +154,16 @@ func (p *Process) Ask(t *testing.T, q Request) <-chan Reply {
 	t.Helper()
 	to := make(chan Reply, 1)
 	p.mu.Lock()
-	p.asked++
-	q.ID = p.asked
-	if p.waiting == nil {
+	p.lastRequestID++
+	q.ID = p.lastRequestID
+	if p.pending == nil {
 		t.Fatalf("%s has ended: %s", p.Name, &p.Said)
 	}
-	p.waiting[q.ID] = to
+	p.pending[q.ID] = to
 	p.mu.Unlock()
 	b, err := json.Marshal(q)
 	if err == nil {
-		_, err = p.in.Write(append(b, '\n'))
+		_, err = p.stdin.Write(append(b, '\n'))
 	}
 	if err != nil {
 		t.Fatalf("%s: %v", p.Name, err)
@@ -201,7 +201,7 @@ func (p *Process) Stop() (below []string) {
 	below = p.Below()
 	late := time.AfterFunc(15*time.Second, func() { p.cmd.Process.Kill() })
 	defer late.Stop()
-	p.in.Close()
+	p.stdin.Close()
 	p.cmd.Process.Signal(syscall.SIGTERM)
 	p.cmd.Wait()
 	return below
@@ -284,38 +284,38 @@ func Assemble(t *testing.T, all []*Process, level func(a, b *Process) string) {
 }
 
 // A stat is the entry of a process in /proc.
-type stat struct {
+type procStat struct {
 	pid, parent int
 	state       byte
-	started     string // start time: a pid may be reused, but not with the same start
-	line        string
+	startTime   string // start time: a pid may be reused, but not with the same start
+	cmdline     string
 }
 
-func stats() (all []stat) {
+func readProcStats() (all []procStat) {
 	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range paths {
 		b, err := os.ReadFile(path)
 		if err != nil {
 			continue // it has just ended
 		}
-		var s stat
+		var s procStat
 		s.pid, _ = strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-		s.state, s.started = fields[0][0], fields[19]
+		s.state, s.startTime = fields[0][0], fields[19]
 		s.parent, _ = strconv.Atoi(fields[1])
 		line, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "cmdline"))
-		s.line = strings.TrimSpace(string(bytes.ReplaceAll(line, []byte{0}, []byte{' '})))
+		s.cmdline = strings.TrimSpace(string(bytes.ReplaceAll(line, []byte{0}, []byte{' '})))
 		all = append(all, s)
 	}
 	return all
 }
 
-func (s stat) name() string { return fmt.Sprintf("%d/%s", s.pid, s.started) }
+func (s procStat) name() string { return fmt.Sprintf("%d/%s", s.pid, s.startTime) }
 
 // descendants returns the names of the processes below pid.
 func descendants(pid int) (names []string) {
-	children := make(map[int][]stat)
-	for _, s := range stats() {
+	children := make(map[int][]procStat)
+	for _, s := range readProcStats() {
 		children[s.parent] = append(children[s.parent], s)
 	}
 	for next := children[pid]; len(next) > 0; next = next[1:] {
@@ -331,9 +331,9 @@ func Alive(names []string) (alive []string) {
 	for _, n := range names {
 		was[n] = true
 	}
-	for _, s := range stats() {
+	for _, s := range readProcStats() {
 		if was[s.name()] && s.state != 'Z' && s.state != 'X' { // orphans are not reaped here
-			alive = append(alive, fmt.Sprintf("%d %s (%s)", s.pid, s.line, string(s.state)))
+			alive = append(alive, fmt.Sprintf("%d %s (%s)", s.pid, s.cmdline, string(s.state)))
 		}
 	}
 	return alive

@@ -110,7 +110,7 @@ var nodeFaults = []fault{
 	{
 		name: "the token is not looked at",
 		file: "node/control/guard.go",
-		old:  `case !g.admits(r.Header.Get("Authorization")):`,
+		old:  `case !g.hasToken(r.Header.Get("Authorization")):`,
 		new:  `case r.Header.Get("Authorization") == "":`,
 		test: controlGuard,
 		says: "wrong token: 200",
@@ -126,7 +126,7 @@ var nodeFaults = []fault{
 	{
 		name: "a body of any size is taken",
 		file: "node/control/server.go",
-		old:  `http.MaxBytesReader(w, r.Body, maxBody)`,
+		old:  `http.MaxBytesReader(w, r.Body, maxBodyBytes)`,
 		new:  `http.MaxBytesReader(w, r.Body, 1<<40)`,
 		test: check{folder: "node/control", run: "FuzzRequests"},
 		says: "is taken",

@@ -93,7 +93,7 @@ var ownerFaults = []fault{
 	{
 		name: "a run alone does not wait for the leases of peers",
 		file: "testbed/sim/runs.go",
-		old:  `return x.away && x.here == nil`,
+		old:  `return x.described && x.local == nil`,
 		new:  `return false`,
 		test: runWorlds("rough"),
 		says: "copies:",
@@ -101,16 +101,16 @@ var ownerFaults = []fault{
 	{
 		name: "a run counts that wait from when its node is silent",
 		file: "testbed/sim/runs.go",
-		old:  "\t\t\tp.leave()\n\t\t}\n\t\trows",
-		new:  "\t\t\tp.leave()\n\t\t\tp.closed()\n\t\t}\n\t\trows",
+		old:  "\t\t\tp.closeFromRun()\n\t\t}\n\t\trows",
+		new:  "\t\t\tp.closeFromRun()\n\t\t\tp.closeFromNode()\n\t\t}\n\t\trows",
 		test: check{folder: "testbed/sim", run: "^TestARunWaitsForTheEndOfItsNode$"},
 		says: "copies:",
 	},
 	{
 		name: "a run describes tasks for a node that it has left",
 		file: "testbed/sim/runs.go",
-		old:  `p.run.gone || p.left || x.post != p || x.state != 0 || x.here != nil {`,
-		new:  `p.run.gone {`,
+		old:  `p.run.exited || p.closedByRun || x.job != p || x.state != 0 || x.local != nil {`,
+		new:  `p.run.exited {`,
 		test: check{folder: "testbed/sim", run: "^TestARunDescribesNothingForANodeThatItHasLeft$"},
 		says: "copies:",
 	},
@@ -173,7 +173,7 @@ var ownerFaults = []fault{
 	{
 		name: "a run describes what it executes",
 		file: "testbed/sim/runs.go",
-		old:  `x.state != 0 || x.here != nil {`,
+		old:  `x.state != 0 || x.local != nil {`,
 		new:  `x.state != 0 {`,
 		test: runWorlds("gentle"),
 		says: "copies:",

@@ -13,40 +13,40 @@ import (
 // This file has the ceilings of tenants over the whole cluster, in worlds with tenants. Homes hear late of each other's use, and may exceed a ceiling together only by what
 // they have not heard of.
 
-// hearing is how long it takes until each home has heard of every other one.
-const hearing = 8 * time.Second
+// usagePropagationDelay is how long it takes until each home has heard of every other one.
+const usagePropagationDelay = 8 * time.Second
 
-// useAge is how long a node counts what a home has used that it does not hear of any more, as in gossip/core.
-const useAge = time.Minute
+// usageTTL is how long a node counts what a home has used that it does not hear of any more, as in gossip/core.
+const usageTTL = time.Minute
 
 // A heard use is what a node knows of another home.
-type heard struct {
-	uses []core.Use
-	at   time.Duration
+type usageReport struct {
+	uses       []core.Use
+	receivedAt time.Duration
 }
 
-// hearUses has a node hear what most other homes use now.
-func (n *node) hearUses() {
+// receiveUsage has a node hear what most other homes use now.
+func (n *node) receiveUsage() {
 	w := n.w
 	if len(w.shares) == 0 {
 		return
 	}
-	if w.ears == nil { // random numbers of their own, so that the rest of a world stays the same
-		w.ears = rand.New(rand.NewPCG(w.seed, 0x54))
+	if w.usageRand == nil { // random numbers of their own, so that the rest of a world stays the same
+		w.usageRand = rand.New(rand.NewPCG(w.seed, 0x54))
 	}
-	if n.heard == nil {
-		n.heard = make(map[*node]heard)
+	if n.usageByHome == nil {
+		n.usageByHome = make(map[*node]usageReport)
 	}
 	var list []core.HomeUse
 	for _, o := range w.nodes {
-		if o != n && o.alive && !o.frozen && !w.isBlocked(o, n) && w.ears.IntN(4) > 0 {
-			n.heard[o] = heard{o.core.Uses(), w.now}
+		if o != n && o.alive && !o.frozen && !w.isBlocked(o, n) && w.usageRand.IntN(4) > 0 {
+			n.usageByHome[o] = usageReport{o.core.Uses(), w.now}
 		}
-		if w.now-n.heard[o].at >= useAge {
-			delete(n.heard, o)
+		if w.now-n.usageByHome[o].receivedAt >= usageTTL {
+			delete(n.usageByHome, o)
 		}
-		for _, u := range n.heard[o].uses {
-			u.Idle += w.now - n.heard[o].at
+		for _, u := range n.usageByHome[o].uses {
+			u.Idle += w.now - n.usageByHome[o].receivedAt
 			list = append(list, core.HomeUse{Home: o.id, Use: u})
 		}
 	}
@@ -77,8 +77,8 @@ func (w *world) ceilingKey() uint32 {
 	return 0
 }
 
-// usesBelowCeiling returns what a home holds under the world's ceiling.
-func (n *node) usesBelowCeiling() (sum task.Amount) {
+// ceilingUsage returns what a home holds under the world's ceiling.
+func (n *node) ceilingUsage() (sum task.Amount) {
 	if n.alive {
 		for _, u := range n.core.Uses() {
 			if u.Ceiling == n.w.ceilingKey() {
@@ -93,45 +93,45 @@ func (n *node) usesBelowCeiling() (sum task.Amount) {
 func (c *checker) checkCeiling() {
 	for _, s := range c.w.shares {
 		for _, most := range s.Max {
-			c.checkUses(s.Tenant, most)
+			c.checkTenantCeiling(s.Tenant, most)
 		}
 	}
 }
 
-func (c *checker) checkUses(tenant string, most task.Need) {
+func (c *checker) checkTenantCeiling(tenant string, most task.Need) {
 	for _, n := range c.w.nodes {
-		n.used = append(n.used, n.usesBelowCeiling())
-		if len(n.used) > int(hearing/watching) {
-			n.used = n.used[1:]
+		n.recentUsage = append(n.recentUsage, n.ceilingUsage())
+		if len(n.recentUsage) > int(usagePropagationDelay/tenantCheckInterval) {
+			n.recentUsage = n.recentUsage[1:]
 		}
 	}
 	for _, n := range c.w.nodes {
-		if last := len(n.used) - 1; last > 0 && n.used[last] > n.used[last-1] {
-			has := n.used[last]
+		if last := len(n.recentUsage) - 1; last > 0 && n.recentUsage[last] > n.recentUsage[last-1] {
+			has := n.recentUsage[last]
 			others := task.Amount(0)
 			for _, o := range c.w.nodes {
 				if o != n {
-					others += slices.Min(o.used)
+					others += slices.Min(o.recentUsage)
 				}
 			}
 			if has+others > most.Amount {
-				c.breaks("ceiling: %s takes %v of %s for %s, where others have held %v for %v, and the ceiling is %v", n.name, has, most.Name, tenant, others, hearing, most.Amount)
+				c.fail("ceiling: %s takes %v of %s for %s, where others have held %v for %v, and the ceiling is %v", n.name, has, most.Name, tenant, others, usagePropagationDelay, most.Amount)
 			}
 		}
 	}
 }
 
-// capped reports whether a ceiling may keep the next task of a job from starting at its home: too little is left, or another home comes first.
-func (c *checker) capped(f *fate, of string) bool {
+// blockedByCeiling reports whether a ceiling may keep the next task of a job from starting at its home: too little is left, or another home comes first.
+func (c *checker) blockedByCeiling(f *jobState, of string) bool {
 	tenant := f.tenantAt(f.home)
 	most := c.w.ceiling(tenant, of)
 	if most < 0 || needOf(&f.terms, of) == 0 {
 		return false
 	}
-	for _, o := range c.order {
+	for _, o := range c.jobList {
 		if !o.done && o.home != f.home && o.tenantAt(o.home) == tenant {
 			return true
 		}
 	}
-	return f.home.usesBelowCeiling()+needOf(&f.terms, of) > most
+	return f.home.ceilingUsage()+needOf(&f.terms, of) > most
 }

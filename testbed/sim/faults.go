@@ -8,10 +8,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// fault counts a fault and records when it is over.
-func (w *world) fault(lasts time.Duration, format string, args ...any) {
+// recordFault counts a fault and records when it is over.
+func (w *world) recordFault(lasts time.Duration, format string, args ...any) {
 	w.faults++
-	w.lastFault = max(w.lastFault, w.now+lasts)
+	w.lastFaultEnd = max(w.lastFaultEnd, w.now+lasts)
 	w.logf("FAULT "+format, args...)
 }
 
@@ -25,31 +25,31 @@ func (n *node) crash() {
 	n.life++
 	n.inbox = nil
 	n.loseUnsynced()
-	for _, f := range w.check.order { // a pause is not durable
+	for _, f := range w.check.jobList { // a pause is not durable
 		f.paused = f.paused && f.home != n
 	}
 	for _, c := range w.conns {
 		if c.holder == n || c.grantor == n {
-			w.sever(c, true)
+			w.breakConn(c, true)
 		}
 	}
-	for _, x := range append([]*execution(nil), n.engine.runs...) {
+	for _, x := range append([]*execution(nil), n.engine.running...) {
 		e := &n.engine
-		b := w.tasks[x.Piece.Job]
-		if x.Terms.Kind == task.KindFunc || x.paused {
-			e.drop(x)
+		b := w.specs[x.Piece.Job]
+		if x.Terms.Kind == task.KindFunc || x.suspended {
+			e.remove(x)
 			w.check.recordEnd(x, b, false)
 			continue
 		}
-		x.over = true
-		left := w.between(0, 2*time.Second)
-		n.clean = max(n.clean, w.now+left)
-		w.in(left, func() { w.check.recordEnd(x, b, false) })
+		x.ended = true
+		left := w.randDuration(0, 2*time.Second)
+		n.commandsDeadAt = max(n.commandsDeadAt, w.now+left)
+		w.after(left, func() { w.check.recordEnd(x, b, false) })
 	}
-	n.engine.runs = nil
+	n.engine.running = nil
 	for _, r := range w.runs {
 		if r.node == n {
-			r.bereaved()
+			r.handleNodeCrash()
 		}
 	}
 }
@@ -60,8 +60,8 @@ func (n *node) reboot() {
 		return
 	}
 	w := n.w
-	if n.disk != nil && len(n.disk.jobs) > 0 && w.now < n.clean { // a node with durable jobs waits for the end of its former commands
-		w.in(n.clean-w.now+1, n.reboot)
+	if n.disk != nil && len(n.disk.jobs) > 0 && w.now < n.commandsDeadAt { // a node with durable jobs waits for the end of its former commands
+		w.after(n.commandsDeadAt-w.now+1, n.reboot)
 		return
 	}
 	if n.disk != nil {
@@ -73,11 +73,11 @@ func (n *node) reboot() {
 		w.nodes = append(w.nodes, &m)
 		m.boot()
 	}
-	n.announce()
+	n.announceMembers()
 }
 
-// announce tells the others which nodes there are now.
-func (n *node) announce() {
+// announceMembers tells the others which nodes there are now.
+func (n *node) announceMembers() {
 	for _, o := range n.w.nodes {
 		if o.alive && o != n {
 			o.step(core.Members{List: n.w.members(o)})
@@ -88,28 +88,28 @@ func (n *node) announce() {
 // probe answers whether the process of a peer has ended, if its machine is on and can be reached.
 func (n *node) probe(id core.PeerID) {
 	w, since, life := n.w, n.clock(), n.life
-	w.in(w.betweenExtra(0, time.Second), func() {
-		o := w.find(id)
-		if n.life != life || n.frozen || o == nil || o.alive || o.dark || w.blocked[[2]string{n.name, o.name}] > 0 || w.blocked[[2]string{o.name, n.name}] > 0 {
+	w.after(w.extraDuration(0, time.Second), func() {
+		o := w.findNode(id)
+		if n.life != life || n.frozen || o == nil || o.alive || o.poweredOff || w.blocked[[2]string{n.name, o.name}] > 0 || w.blocked[[2]string{o.name, n.name}] > 0 {
 			return
 		}
 		n.step(core.Down{Peer: id, Since: since})
 	})
 }
 
-// crashed has a poisonous task kill its node.
-func (n *node) crashed(x *execution) {
-	if x.over || !n.alive {
+// crashFromPoison has a poisonous task kill its node.
+func (n *node) crashFromPoison(x *execution) {
+	if x.ended || !n.alive {
 		return
 	}
-	back := n.w.between(time.Second, 4*time.Second)
-	n.w.fault(back, "%s dies of poison", n.name)
+	back := n.w.randDuration(time.Second, 4*time.Second)
+	n.w.recordFault(back, "%s dies of poison", n.name)
 	n.crash()
-	n.w.in(back, n.reboot)
+	n.w.after(back, n.reboot)
 }
 
-// inject causes one random fault of the given kinds.
-func (w *world) inject(kinds []string) {
+// injectFault causes one random fault of the given kinds.
+func (w *world) injectFault(kinds []string) {
 	var live []*node
 	for _, n := range w.nodes {
 		if n.alive {
@@ -121,37 +121,37 @@ func (w *world) inject(kinds []string) {
 	}
 	n := live[w.rng.IntN(len(live))]
 	o := live[w.rng.IntN(len(live))]
-	lasts := w.between(200*time.Millisecond, 25*time.Second)
+	lasts := w.randDuration(200*time.Millisecond, 25*time.Second)
 	if w.chance(0.5) {
-		lasts = w.between(100*time.Millisecond, 3*time.Second)
+		lasts = w.randDuration(100*time.Millisecond, 3*time.Second)
 	}
 	switch kind := kinds[w.rng.IntN(len(kinds))]; kind {
 	case "crash", "restart":
 		if kind == "restart" {
-			lasts = w.between(100*time.Millisecond, 2*time.Second)
+			lasts = w.randDuration(100*time.Millisecond, 2*time.Second)
 		}
-		w.fault(lasts, "%s crashes, back after %v", n.name, lasts)
+		w.recordFault(lasts, "%s crashes, back after %v", n.name, lasts)
 		n.crash()
-		w.in(lasts, n.reboot)
+		w.after(lasts, n.reboot)
 	case "full":
-		w.fill(lasts)
+		w.fillDisk(lasts)
 	case "recant":
-		w.recant(n, min(lasts, 5*time.Second))
+		w.crashDuringCancel(n, min(lasts, 5*time.Second))
 	case "freeze", "suspend", "coma":
 		if n.frozen {
 			return
 		}
 		if kind == "coma" {
-			lasts = giveUp + w.between(0, 20*time.Second)
+			lasts = giveUpTimeout + w.randDuration(0, 20*time.Second)
 		}
-		w.fault(lasts, "%s: %s for %v", n.name, kind, lasts)
+		w.recordFault(lasts, "%s: %s for %v", n.name, kind, lasts)
 		n.frozen = true
 		if kind == "suspend" || kind == "coma" && w.chance(0.5) {
 			n.suspended = true
 			n.engine.suspend()
 		}
 		life := n.life
-		w.in(lasts, func() {
+		w.after(lasts, func() {
 			if n.life == life {
 				n.thaw()
 			}
@@ -160,12 +160,12 @@ func (w *world) inject(kinds []string) {
 		if n == o {
 			return
 		}
-		w.fault(lasts, "%s %s %s for %v", kind, n.name, o.name, lasts)
+		w.recordFault(lasts, "%s %s %s for %v", kind, n.name, o.name, lasts)
 		w.block(n, o)
 		if kind == "cut" {
 			w.block(o, n)
 		}
-		w.in(lasts, func() {
+		w.after(lasts, func() {
 			w.unblock(n, o)
 			if kind == "cut" {
 				w.unblock(o, n)
@@ -173,14 +173,14 @@ func (w *world) inject(kinds []string) {
 		})
 	case "isolate", "exile":
 		if kind == "exile" {
-			lasts = giveUp + w.between(0, 30*time.Second)
+			lasts = giveUpTimeout + w.randDuration(0, 30*time.Second)
 		}
-		w.fault(lasts, "%s is cut off for %v", n.name, lasts)
+		w.recordFault(lasts, "%s is cut off for %v", n.name, lasts)
 		for _, p := range live {
 			if p != n {
 				w.block(n, p)
 				w.block(p, n)
-				w.in(lasts, func() { w.unblock(n, p); w.unblock(p, n) })
+				w.after(lasts, func() { w.unblock(n, p); w.unblock(p, n) })
 			}
 		}
 	case "split":
@@ -192,95 +192,95 @@ func (w *world) inject(kinds []string) {
 				right = append(right, p)
 			}
 		}
-		w.fault(lasts, "the cluster is split for %v: %d on this side of %s", lasts, len(left), n.name)
+		w.recordFault(lasts, "the cluster is split for %v: %d on this side of %s", lasts, len(left), n.name)
 		for _, p := range left {
 			for _, q := range right {
 				w.block(p, q)
 				w.block(q, p)
-				w.in(lasts, func() { w.unblock(p, q); w.unblock(q, p) })
+				w.after(lasts, func() { w.unblock(p, q); w.unblock(q, p) })
 			}
 		}
 	case "night": // a home is off, for longer than leases last, or than its holders wait
 		home := w.nodes[w.rng.IntN(2)]
-		lasts = w.between(6*time.Second, 2*giveUp)
+		lasts = w.randDuration(6*time.Second, 2*giveUpTimeout)
 		if home != n && w.chance(0.5) { // it has granted elsewhere what runs at n, and then ends
-			cut := w.between(core.LeaseTTL, 2*core.LeaseTTL)
-			w.fault(cut+lasts, "cut %s %s for %v, and then %s is off for %v", n.name, home.name, cut, home.name, lasts)
+			cut := w.randDuration(core.LeaseTTL, 2*core.LeaseTTL)
+			w.recordFault(cut+lasts, "cut %s %s for %v, and then %s is off for %v", n.name, home.name, cut, home.name, lasts)
 			w.block(home, n)
 			w.block(n, home)
-			w.in(cut, func() {
+			w.after(cut, func() {
 				w.unblock(home, n)
 				w.unblock(n, home)
 				home.crash()
-				w.in(lasts, home.reboot)
+				w.after(lasts, home.reboot)
 			})
 			return
 		}
-		home.dark = w.chance(0.5)
-		w.fault(lasts, "%s is off for %v, its machine too: %v", home.name, lasts, home.dark)
+		home.poweredOff = w.chance(0.5)
+		w.recordFault(lasts, "%s is off for %v, its machine too: %v", home.name, lasts, home.poweredOff)
 		home.crash()
-		w.in(lasts, home.reboot)
+		w.after(lasts, home.reboot)
 	case "break":
-		w.fault(0, "connections of %s and %s break", n.name, o.name)
+		w.recordFault(0, "connections of %s and %s break", n.name, o.name)
 		for _, c := range w.conns {
 			if c.holder == n && c.grantor == o || c.holder == o && c.grantor == n {
-				w.sever(c, w.chance(0.7))
+				w.breakConn(c, w.chance(0.7))
 			}
 		}
 	case "slow":
-		w.fault(lasts, "frames are slow for %v", lasts)
-		w.slowest = w.between(10*time.Millisecond, 2*time.Second)
-		w.in(lasts, func() { w.slowest = 0 })
+		w.recordFault(lasts, "frames are slow for %v", lasts)
+		w.maxExtraDelay = w.randDuration(10*time.Millisecond, 2*time.Second)
+		w.after(lasts, func() { w.maxExtraDelay = 0 })
 	case "twice":
-		w.fault(lasts, "frames come twice for %v", lasts)
-		w.dupes = true
-		w.in(lasts, func() { w.dupes = false })
+		w.recordFault(lasts, "frames come twice for %v", lasts)
+		w.duplicateFrames = true
+		w.after(lasts, func() { w.duplicateFrames = false })
 	case "jump":
 		if n.frozen {
 			return
 		}
-		d := w.between(time.Second/10, 30*time.Second)
-		w.fault(0, "the clock of %s jumps by %v", n.name, d)
-		n.offset += d
-		for key := uint64(1); key <= uint64(len(n.engine.leashes)); key++ {
+		d := w.randDuration(time.Second/10, 30*time.Second)
+		w.recordFault(0, "the clock of %s jumps by %v", n.name, d)
+		n.clockOffset += d
+		for key := uint64(1); key <= uint64(len(n.engine.leaseDeadlines)); key++ {
 			n.engine.endExpired(key)
 		}
-		n.ticked = -1
+		n.nextTick = -1
 		n.step(core.Tick{})
 	case "forget": // drops what a home has done since its last message to others
 		home := w.nodes[w.rng.IntN(2)]
 		if home == n || home.disk == nil || !home.alive || home.frozen {
 			return
 		}
-		lasts = w.between(0, 14*time.Second)
-		back := w.between(0, time.Second)
-		w.fault(lasts+back, "%s gets nothing from %s, which restarts after %v", n.name, home.name, lasts)
+		lasts = w.randDuration(0, 14*time.Second)
+		back := w.randDuration(0, time.Second)
+		w.recordFault(lasts+back, "%s gets nothing from %s, which restarts after %v", n.name, home.name, lasts)
 		w.block(home, n)
-		w.in(lasts, func() {
+		w.after(lasts, func() {
 			home.crash()
-			w.in(back, home.reboot)
-			w.in(w.between(0, back), func() { w.unblock(home, n) })
+			w.after(back, home.reboot)
+			w.after(w.randDuration(0, back), func() { w.unblock(home, n) })
 		})
 	case "leave": // for good, as it announces; some peers receive that only after it is back
 		if n.draining || n.frozen {
 			return
 		}
-		lasts = w.between(0, 5*time.Second)
-		back := w.between(0, 10*time.Second)
-		w.fault(lasts+back+3*time.Second, "%s leaves after %v, and comes back after %v", n.name, lasts, back)
+		lasts = w.randDuration(0, 5*time.Second)
+		back := w.randDuration(0, 10*time.Second)
+		w.recordFault(lasts+back+3*time.Second, "%s leaves after %v, and comes back after %v", n.name, lasts, back)
 		n.draining = true
 		n.step(core.Drain{})
 		life := n.life
-		w.in(lasts, func() {
+		w.after(lasts, func() {
 			if n.life != life {
 				return
 			}
 			n.crash()
-			w.in(back, n.reboot)
+			w.after(back, n.reboot)
 			for _, o := range w.nodes {
 				if o != n {
 					life := o.life
-					w.in(w.between(0, 3*time.Second), func() { w.hint(o, life, core.Left{Peer: n.id}) })
+					w.after(w.randDuration(0, 3*time.Second), func() { w.notify(o, life, core.Left{Peer: n.id}) })
 				}
 			}
 		})
@@ -288,14 +288,14 @@ func (w *world) inject(kinds []string) {
 		if n.mute {
 			return
 		}
-		w.fault(lasts, "%s says nothing for %v", n.name, lasts)
+		w.recordFault(lasts, "%s says nothing for %v", n.name, lasts)
 		n.mute = true
-		w.in(lasts, func() { n.mute = false })
+		w.after(lasts, func() { n.mute = false })
 	case "lie":
 		for _, home := range live {
 			if home != n {
-				w.fault(0, "%s lies to %s", n.name, home.name)
-				w.lie(n, home)
+				w.recordFault(0, "%s lies to %s", n.name, home.name)
+				w.sendForgedReport(n, home)
 			}
 		}
 	case "drain":
@@ -307,17 +307,17 @@ func (w *world) inject(kinds []string) {
 		}
 		if !n.draining && left > 0 && n != w.nodes[0] {
 			n.draining = true
-			w.fault(0, "%s drains", n.name)
+			w.recordFault(0, "%s drains", n.name)
 			n.step(core.Drain{})
-			w.in(5*time.Second, n.announce)
+			w.after(5*time.Second, n.announceMembers)
 		}
 	}
 }
 
-// chain cuts all nodes but one off from the homes, until the end of all faults: tasks reach the others only as
+// isolateFromHomes cuts all nodes but one off from the homes, until the end of all faults: tasks reach the others only as
 // sub-grants.
-func (w *world) chain() {
-	w.fault(faultTime, "all but n1 are cut off from the homes")
+func (w *world) isolateFromHomes() {
+	w.recordFault(faultWindow, "all but n1 are cut off from the homes")
 	for _, home := range w.nodes[:min(2, len(w.nodes))] {
 		for _, n := range w.nodes {
 			if n == home || n == w.nodes[1] || home == w.nodes[1] {
@@ -325,16 +325,16 @@ func (w *world) chain() {
 			}
 			w.block(n, home)
 			w.block(home, n)
-			w.in(faultTime, func() { w.unblock(n, home); w.unblock(home, n) })
+			w.after(faultWindow, func() { w.unblock(n, home); w.unblock(home, n) })
 		}
 	}
 }
 
-// lie has n report ends and outcomes of tasks that others run, with a made-up warrant, and ends of attempts
+// sendForgedReport has n report ends and outcomes of tasks that others run, with a made-up warrant, and ends of attempts
 // that it does not have of tasks that it has. It does not lie about tasks that home has entrusted to it, also
 // in an earlier life: home cannot detect such lies.
-func (w *world) lie(n, home *node) {
-	c := w.openConn(n, home)
+func (w *world) sendForgedReport(n, home *node) {
+	c := w.findOpenConn(n, home)
 	if c == nil {
 		return
 	}
@@ -346,34 +346,34 @@ func (w *world) lie(n, home *node) {
 		}
 		lies.Ends = append(lies.Ends, core.End{Piece: p, Kind: core.EndReturned, Warrant: mine})
 	}
-	for _, f := range w.check.order {
+	for _, f := range w.check.jobList {
 		if f.home != home {
 			continue
 		}
 		for i := range f.tasks {
 			t := &f.tasks[i]
-			for _, x := range t.now {
+			for _, x := range t.running {
 				switch {
 				case x.n == n:
 					p := x.Piece
 					p.Attempt.N += 1 + w.rng.Uint32N(3)
 					tell(p, false)
-				case t.good == 0 && !n.core.Holding(home.id, x.Piece) && !home.core.Entrusted(n.id, x.Piece):
+				case t.successes == 0 && !n.core.Holding(home.id, x.Piece) && !home.core.Entrusted(n.id, x.Piece):
 					tell(x.Piece, true)
 				}
 			}
 		}
 	}
-	k := stream(true, true)
-	frame := core.Frame{Inc: n.inc, Epoch: c.epoch, Data: true, Seq: c.seq[k] + 1 - c.lied[k], Msg: lies}
+	k := streamIndex(true, true)
+	frame := core.Frame{Inc: n.incarnation, Epoch: c.epoch, Data: true, Seq: c.lastSeq[k] + 1 - c.forgedFrames[k], Msg: lies}
 	w.send(n, core.Send{To: home.id, Up: true, Frame: frame})
-	c.lied[k]++
+	c.forgedFrames[k]++
 }
 
-// openConn returns the open connection over which n holds tasks from home, or nil.
-func (w *world) openConn(n, home *node) *conn {
+// findOpenConn returns the open connection over which n holds tasks from home, or nil.
+func (w *world) findOpenConn(n, home *node) *conn {
 	for k := len(w.conns) - 1; k >= 0; k-- {
-		if c := w.conns[k]; !c.closed && c.holder == n && c.grantor == home && c.hlife == n.life {
+		if c := w.conns[k]; !c.closed && c.holder == n && c.grantor == home && c.holderLife == n.life {
 			return c
 		}
 	}

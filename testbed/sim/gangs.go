@@ -19,46 +19,46 @@ func (w *world) gangTerms(t core.Terms) core.Terms {
 			cores += n.cores
 		}
 	}
-	g := core.Terms{Name: t.Name, Kind: task.KindProc, Retries: t.Retries, Durable: t.Durable, Gang: uint32(max(1, min(cores, 2+w.extra.IntN(2))))}
-	if w.extra.IntN(3) == 0 {
+	g := core.Terms{Name: t.Name, Kind: task.KindProc, Retries: t.Retries, Durable: t.Durable, Gang: uint32(max(1, min(cores, 2+w.extraRand.IntN(2))))}
+	if w.extraRand.IntN(3) == 0 {
 		g.Where.MaxRunning = g.Gang + 1
 	}
 	return g
 }
 
 const (
-	// gangApart is how far apart the members of a gang start if nothing is wrong: a message and its answer over the longest lines.
-	gangApart = 2 * time.Second
-	// gangBroken is for how long a part of a gang may run: until a lease is over here, twice if the home suspects itself, and its end has gone to the others.
-	gangBroken = 3 * core.LeaseTTL
+	// maxGangSkew is how far apart the members of a gang start if nothing is wrong: a message and its answer over the longest lines.
+	maxGangSkew = 2 * time.Second
+	// maxPartialGangTime is for how long a part of a gang may run: until a lease is over here, twice if the home suspects itself, and its end has gone to the others.
+	maxPartialGangTime = 3 * core.LeaseTTL
 )
 
 // checkGang checks, some time after a member of a gang has started, that the others have, too. With faults the member may have been stopped instead.
-func (c *checker) checkGang(f *fate, x *execution) {
+func (c *checker) checkGang(f *jobState, x *execution) {
 	size := uint64(f.terms.Gang)
 	if size == 0 {
 		return
 	}
 	t := &f.tasks[x.Piece.Lo]
-	t.began = append(t.began, c.w.now)
-	within, calm := gangBroken, c.w.faults == 0
+	t.startTimes = append(t.startTimes, c.w.now)
+	within, calm := maxPartialGangTime, c.w.faults == 0
 	if calm {
-		within = gangApart
+		within = maxGangSkew
 	}
-	c.w.in(within, func() {
-		if c.w.faults > 0 && (calm || x.over || x.halting || x.paused || x.n.frozen || f.home.frozen) || f.accepted || f.lost() {
+	c.w.after(within, func() {
+		if c.w.faults > 0 && (calm || x.ended || x.halting || x.suspended || x.n.frozen || f.home.frozen) || f.cancelAccepted || f.isLost() {
 			return
 		}
 		first := x.Piece.Lo / size * size
 		for i := first; i < min(first+size, uint64(len(f.tasks))); i++ {
-			if !f.tasks[i].givenUp && !slices.ContainsFunc(f.tasks[i].began, func(at time.Duration) bool { return max(at-x.since, x.since-at) <= within }) {
-				c.blame(f, i, "gang: %v has run at %s without task %d for %v", x.Piece, x.n.name, i, within)
+			if !f.tasks[i].cancelledAlone && !slices.ContainsFunc(f.tasks[i].startTimes, func(at time.Duration) bool { return max(at-x.startedAt, x.startedAt-at) <= within }) {
+				c.failTask(f, i, "gang: %v has run at %s without task %d for %v", x.Piece, x.n.name, i, within)
 			}
 		}
 	})
 }
 
-// ofBrokenGang reports whether a task has failed since its gang could not start again as a whole.
-func (f *fate) ofBrokenGang(e *core.Commit) bool {
+// failedWithGang reports whether a task has failed since its gang could not start again as a whole.
+func (f *jobState) failedWithGang(e *core.Commit) bool {
 	return f.terms.Gang > 0 && e.State == task.Failed && strings.Contains(e.Reason, "the gang cannot be restarted")
 }

@@ -31,12 +31,12 @@ const (
 	// costNews is the cost of sending or receiving a datagram of load news.
 	costNews = 10 * time.Microsecond
 
-	dialRounds = 3 // round trips of a new connection before the first frame: 154 ms at an RTT of 50
+	dialRoundTrips = 3 // round trips of a new connection before the first frame: 154 ms at an RTT of 50
 
-	perByte   = 8 * time.Nanosecond // 1 Gbit/s, each way
-	headers   = 90                  // bytes around a frame: TLS record, yamux, TCP/IP, its share of acknowledgements
-	dialBytes = 4000                // each way
-	newsBytes = 28 + 40 + 28 + 8*20 // headers, seal, and at most eight entries
+	timePerByte = 8 * time.Nanosecond // 1 Gbit/s, each way
+	headerBytes = 90                  // bytes around a frame: TLS record, yamux, TCP/IP, its share of acknowledgements
+	dialBytes   = 4000                // each way
+	newsBytes   = 28 + 40 + 28 + 8*20 // headers, seal, and at most eight entries
 )
 
 // Latency one way, by level.
@@ -48,7 +48,7 @@ const (
 	levelRack
 	levelZone
 	levelRemote
-	levels
+	numLevels
 )
 
 // Sizes of the parts of frames: a libp2p peer ID is 38 bytes, a job's name is one and a number; a warrant is an
@@ -60,9 +60,9 @@ const (
 	bytesTerms   = 40
 )
 
-// weigh returns the size of a frame and the number of its records. args and results are the bytes per task of
+// frameSize returns the size of a frame and the number of its records. args and results are the bytes per task of
 // arguments and results.
-func weigh(m core.Message, args, result int) (size, records int) {
+func frameSize(m core.Message, args, result int) (size, records int) {
 	size = bytesFrame
 	add := func(n, each int) {
 		size += n * each
@@ -103,5 +103,5 @@ func weigh(m core.Message, args, result int) (size, records int) {
 	case core.News:
 		size += 50
 	}
-	return size + headers, records
+	return size + headerBytes, records
 }

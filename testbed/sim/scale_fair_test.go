@@ -27,27 +27,27 @@ func sized[T any](cheap, full T) T {
 }
 
 // fairShape returns the usual shape with the seed of -from.
-func fairShape(nodes int) shape {
+func fairShape(nodes int) scaleConfig {
 	s := atScale(nodes)
 	s.seed, s.mayStarve = *flagFrom, *flagMayStarve
 	return s
 }
 
 // mustRun runs the plant and ends the test at the first violation.
-func (p *plant) mustRun(t *testing.T, until time.Duration) {
+func (p *scaleWorld) mustRun(t *testing.T, until time.Duration) {
 	t.Helper()
-	if p.run(until); p.wrong != "" {
-		t.Fatalf("seed %d: %s", p.seed, p.wrong)
+	if p.run(until); p.violation != "" {
+		t.Fatalf("seed %d: %s", p.seed, p.violation)
 	}
 }
 
 // framesPerTask returns the frames that were sent for each committed task.
-func (p *plant) framesPerTask() float64 {
+func (p *scaleWorld) framesPerTask() float64 {
 	frames := uint64(0)
 	for _, n := range p.frames {
 		frames += n
 	}
-	return float64(frames) / float64(p.tasks-p.left)
+	return float64(frames) / float64(p.tasks-p.uncommitted)
 }
 
 // A contender is a job that never runs out of tasks.
@@ -132,11 +132,11 @@ func TestJobsShareTheCluster(t *testing.T) {
 
 func (c contest) play(t *testing.T) {
 	s := fairShape(cmp.Or(c.nodes, 16))
-	s.cores, s.perRack = cmp.Or(c.cores, s.cores), cmp.Or(c.perRack, s.perRack)
+	s.cores, s.nodesPerRack = cmp.Or(c.cores, s.cores), cmp.Or(c.perRack, s.nodesPerRack)
 	s.shares = []task.Share{{Tenant: "lab", Weight: 3}, {Tenant: "team", Weight: 1}}
-	p, cores := newPlant(s), float64(s.nodes*s.cores)
+	p, cores := newScaleWorld(s), float64(s.nodes*s.cores)
 	const step, second = 100 * time.Millisecond, settled + 10*time.Second
-	var loads []*load
+	var loads []*workload
 	var parts float64
 	for k, j := range c.jobs {
 		at, work := second, 200*time.Second*time.Duration(cores)
@@ -144,8 +144,8 @@ func (c contest) play(t *testing.T) {
 			at, work = settled, 3*work
 		}
 		mean := cmp.Or(j.mean, time.Second)
-		l := p.bag(fmt.Sprint("job", k), j.home, at, uint64(work/mean), mean, 0.5)
-		l.nice, l.as, l.where.MaxRunning = j.nice, j.as, j.most
+		l := p.addBag(fmt.Sprint("job", k), j.home, at, uint64(work/mean), mean, 0.5)
+		l.nice, l.tenant, l.where.MaxRunning = j.nice, j.as, j.most
 		for _, n := range j.on {
 			l.where.On = append(l.where.On, p.nodes[n].id)
 		}
@@ -195,14 +195,14 @@ func TestNoJobStarves(t *testing.T) {
 	for _, seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		s := fairShape(4 + rng.IntN(20))
-		s.seed, s.cores, s.perRack = seed, 1+rng.IntN(4), 4+rng.IntN(20)
+		s.seed, s.cores, s.nodesPerRack = seed, 1+rng.IntN(4), 4+rng.IntN(20)
 		s.shares = []task.Share{{Tenant: "lab", Weight: float64(1 + rng.IntN(3))}}
-		p, cores := newPlant(s), s.nodes*s.cores
+		p, cores := newScaleWorld(s), s.nodes*s.cores
 		for k := range 2 + rng.IntN(5) {
 			mean := []time.Duration{300 * time.Millisecond, time.Second, time.Second, 5 * time.Second}[rng.IntN(4)]
 			work := time.Duration(cores*(10+rng.IntN(60))) * time.Second
-			l := p.bag(fmt.Sprint("job", k), rng.IntN(s.nodes), settled+time.Duration(k*rng.IntN(5000))*time.Millisecond, uint64(work/mean), mean, 0.5)
-			l.nice, l.as = []int8{0, 0, 0, 5, -5}[rng.IntN(5)], []string{"", "", "lab"}[rng.IntN(3)]
+			l := p.addBag(fmt.Sprint("job", k), rng.IntN(s.nodes), settled+time.Duration(k*rng.IntN(5000))*time.Millisecond, uint64(work/mean), mean, 0.5)
+			l.nice, l.tenant = []int8{0, 0, 0, 5, -5}[rng.IntN(5)], []string{"", "", "lab"}[rng.IntN(3)]
 			switch {
 			case k == 1 && rng.IntN(2) == 0: // only one job is confined, so that its share is easy to compute
 				for _, n := range rng.Perm(s.nodes)[:s.nodes/2] {
@@ -212,8 +212,8 @@ func TestNoJobStarves(t *testing.T) {
 				l.where.MaxRunning = uint32(1 + rng.IntN(cores))
 			}
 		}
-		if p.run(settled + time.Minute); p.wrong != "" {
-			t.Errorf("seed %d: %s", seed, p.wrong)
+		if p.run(settled + time.Minute); p.violation != "" {
+			t.Errorf("seed %d: %s", seed, p.violation)
 		}
 		longest = max(longest, p.longestStarved)
 	}

@@ -8,23 +8,23 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// figures are the counters of a run of the large simulation.
-type figures struct {
-	steps, news, dials, streams uint64
-	frames                      [16]uint64 // by message
-	grants, stolen              [levels]uint64
-	bytes                       [levels]uint64
-	tasks, away                 uint64
-	submitted                   int
-	ran                         time.Duration
+// scaleStats are the counters of a run of the large simulation.
+type scaleStats struct {
+	steps, datagramsSent, dials, streams uint64
+	frames                               [16]uint64 // by message
+	grants, stolen                       [numLevels]uint64
+	bytes                                [numLevels]uint64
+	tasks, remoteTasks                   uint64
+	submitted                            int
+	totalRunTime                         time.Duration
 
 	longestStarved time.Duration
 
-	busyNow int
-	reached [3]time.Duration // when half, 90 % and 99 % of the cores were busy for the first time
-	fell    [3]time.Duration // the last time at which they were
+	busyCores   int
+	firstBusyAt [3]time.Duration // when half, 90 % and 99 % of the cores were busy for the first time
+	lastBusyAt  [3]time.Duration // the last time at which they were
 
-	granted map[int32]struct{} // by the first load's home, directly
+	directHolders map[int32]struct{} // by the first load's home, directly
 }
 
 // The messages that figures counts by.
@@ -60,13 +60,13 @@ func messageKind(m core.Message) int {
 	return 12
 }
 
-func (p *plant) count(m core.Message, from, to int32, level, size int) {
+func (p *scaleWorld) countFrame(m core.Message, from, to int32, level, size int) {
 	p.frames[messageKind(m)]++
 	p.bytes[level] += uint64(size)
 	if g, ok := m.(core.Grant); ok {
 		p.grants[level]++
 		if len(p.loads) > 0 && p.loads[0].home == from {
-			p.granted[to] = struct{}{}
+			p.directHolders[to] = struct{}{}
 		}
 		for k := range g.Parts {
 			p.stolen[level] += g.Parts[k].Len()
@@ -74,36 +74,36 @@ func (p *plant) count(m core.Message, from, to int32, level, size int) {
 	}
 }
 
-var busyShares = [...]float64{0.5, 0.9, 0.99}
+var busyThresholds = [...]float64{0.5, 0.9, 0.99}
 
-func (p *plant) coresAt(share float64) int { return int(share * float64(len(p.nodes)*p.cores)) }
+func (p *scaleWorld) coresAt(share float64) int { return int(share * float64(len(p.nodes)*p.cores)) }
 
-func (p *plant) growBusy(at time.Duration) {
-	p.busyNow++
-	for k, share := range busyShares {
-		if p.reached[k] == 0 && p.busyNow >= p.coresAt(share) {
-			p.reached[k] = at
+func (p *scaleWorld) addBusyCore(at time.Duration) {
+	p.busyCores++
+	for k, share := range busyThresholds {
+		if p.firstBusyAt[k] == 0 && p.busyCores >= p.coresAt(share) {
+			p.firstBusyAt[k] = at
 		}
 	}
 }
 
-func (p *plant) shrinkBusy() {
-	for k, share := range busyShares {
-		if p.busyNow == p.coresAt(share) {
-			p.fell[k] = p.now
+func (p *scaleWorld) removeBusyCore() {
+	for k, share := range busyThresholds {
+		if p.busyCores == p.coresAt(share) {
+			p.lastBusyAt[k] = p.now
 		}
 	}
-	p.busyNow--
+	p.busyCores--
 }
 
-// greedy returns the time that a list scheduler without any latency takes, oldest task first. Without knowledge
+// listScheduleTime returns the time that a list scheduler without any latency takes, oldest task first. Without knowledge
 // of run times no scheduler is much faster.
-func (l *load) greedy(cores int) time.Duration {
+func (l *workload) listScheduleTime(cores int) time.Duration {
 	type at struct {
 		seed  uint64
 		depth uint8
 	}
-	now, busy, ready, next := time.Duration(0), make(ends, 0, cores), []at{}, uint64(0)
+	now, busy, ready, next := time.Duration(0), make(taskEndHeap, 0, cores), []at{}, uint64(0)
 	if l.tree != nil {
 		ready = append(ready, at{l.seeds[0], 0})
 	}
@@ -120,42 +120,42 @@ func (l *load) greedy(cores int) time.Duration {
 			if x.seed == 0 { // no task has seed 0
 				break
 			}
-			heap.Push(&busy, ending{now + lognormal(x.seed, l.mean, l.sigma), x.seed, x.depth})
+			heap.Push(&busy, taskEnd{now + lognormal(x.seed, l.mean, l.sigma), x.seed, x.depth})
 		}
 		if len(busy) == 0 {
 			return now
 		}
-		e := heap.Pop(&busy).(ending)
+		e := heap.Pop(&busy).(taskEnd)
 		now = e.at
 		if l.tree != nil {
-			for k := range l.tree.children(e.seed, e.depth) {
-				ready = append(ready, at{child(e.seed, k), e.depth + 1})
+			for k := range l.tree.childCount(e.seed, e.depth) {
+				ready = append(ready, at{childSeed(e.seed, k), e.depth + 1})
 			}
 		}
 	}
 }
 
 // An ending is when a task ends.
-type ending struct {
+type taskEnd struct {
 	at    time.Duration
 	seed  uint64
 	depth uint8
 }
 
-type ends []ending
+type taskEndHeap []taskEnd
 
-func (m ends) Len() int           { return len(m) }
-func (m ends) Less(i, j int) bool { return m[i].at < m[j].at }
-func (m ends) Swap(i, j int)      { m[i], m[j] = m[j], m[i] }
-func (m *ends) Push(x any)        { *m = append(*m, x.(ending)) }
-func (m *ends) Pop() any {
+func (m taskEndHeap) Len() int           { return len(m) }
+func (m taskEndHeap) Less(i, j int) bool { return m[i].at < m[j].at }
+func (m taskEndHeap) Swap(i, j int)      { m[i], m[j] = m[j], m[i] }
+func (m *taskEndHeap) Push(x any)        { *m = append(*m, x.(taskEnd)) }
+func (m *taskEndHeap) Pop() any {
 	last := len(*m) - 1
 	x := (*m)[last]
 	*m = (*m)[:last]
 	return x
 }
 
-func percent(part, whole uint64) string {
+func formatPercent(part, whole uint64) string {
 	if whole == 0 {
 		return "-"
 	}

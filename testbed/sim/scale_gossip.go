@@ -14,120 +14,120 @@ import (
 // of.
 
 // An entry is one node's report of its surplus.
-type entry struct {
-	peer    int32
-	surplus time.Duration // 0: it has ended
-	said    time.Duration
-	home    bool // of jobs that have not ended
+type surplusEntry struct {
+	peer       int32
+	surplus    time.Duration // 0: it has ended
+	reportedAt time.Duration
+	isHome     bool // of jobs that have not ended
 }
 
-// A useLine is one node's report of what its jobs hold for tenants (gossip/core/uses.go).
-type useLine struct {
-	peer int32
-	uses []core.Use // empty: they have ended
-	said time.Duration
+// A usageEntry is one node's report of what its jobs hold for tenants (gossip/core/uses.go).
+type usageEntry struct {
+	peer       int32
+	uses       []core.Use // empty: they have ended
+	reportedAt time.Duration
 }
 
 // A datagram is the load news that one node sends to another.
 type datagram struct {
-	entries []entry
-	uses    []useLine
+	entries []surplusEntry
+	uses    []usageEntry
 }
 
 type gossiper struct {
-	known        []entry   // latest entries of others, one for each
-	uses         []useLine // latest lines of others, freshest first
-	reportedUses bool      // it has sent uses of its own
-	standing     bool      // it has reported a surplus
-	tokens       float64   // for urgent datagrams
-	filled       time.Duration
+	known        []surplusEntry // latest entries of others, one for each
+	uses         []usageEntry   // latest lines of others, freshest first
+	reportedUses bool           // it has sent uses of its own
+	hasSurplus   bool           // it has reported a surplus
+	tokens       float64        // for urgent datagrams
+	refilledAt   time.Duration
 }
 
 const (
-	surplusOn  = 100 * time.Millisecond // as in gossip/core/member.go
-	surplusOff = 20 * time.Millisecond
-	newsLasts  = 30 * time.Second
-	overLasts  = 10 * time.Second
-	mostKnown  = 48 // entries; the oldest go first
-	tellUses   = 8  // lines in a datagram
-	urgentMost = 8  // datagrams at once, one more every two seconds
+	surplusOnThreshold  = 100 * time.Millisecond // as in gossip/core/member.go
+	surplusOffThreshold = 20 * time.Millisecond
+	surplusTTL          = 30 * time.Second
+	endedSurplusTTL     = 10 * time.Second
+	maxKnownEntries     = 48 // entries; the oldest go first
+	maxUsageEntries     = 8  // lines in a datagram
+	maxUrgentBurst      = 8  // datagrams at once, one more every two seconds
 )
 
-func (p *plant) ownEntry(m *machine, n int32) entry {
+func (p *scaleWorld) ownEntry(m *scaleNode, n int32) surplusEntry {
 	s := m.core.Surplus()
-	if s < surplusOff || !m.gossip.standing && s < surplusOn {
+	if s < surplusOffThreshold || !m.gossip.hasSurplus && s < surplusOnThreshold {
 		s = 0
 	}
-	m.gossip.standing = s > 0
-	return entry{n, s, p.now, m.open > 0}
+	m.gossip.hasSurplus = s > 0
+	return surplusEntry{n, s, p.now, m.uncommitted > 0}
 }
 
-// gossipTurn sends news to a random peer.
-func (p *plant) gossipTurn(m *machine, n int32) {
+// gossipRound sends news to a random peer.
+func (p *scaleWorld) gossipRound(m *scaleNode, n int32) {
 	if to, ok := p.choosePeer(n); ok {
-		p.tell(m, n, to, p.ownEntry(m, n))
+		p.sendNews(m, n, to, p.ownEntry(m, n))
 	}
-	p.queue.add(occasion{at: p.now + time.Duration(float64(time.Second)*(0.8+0.4*p.rng.Float64())), kind: onGossip, node: n})
+	p.queue.add(scaleEvent{at: p.now + time.Duration(float64(time.Second)*(0.8+0.4*p.rng.Float64())), kind: onGossip, node: n})
 }
 
 // noticeSurplus spreads a new surplus at once if this node knows of no other.
-func (p *plant) noticeSurplus(m *machine, n int32) {
-	was := m.gossip.standing
+func (p *scaleWorld) noticeSurplus(m *scaleNode, n int32) {
+	was := m.gossip.hasSurplus
 	e := p.ownEntry(m, n)
-	if !was && e.surplus > 0 && m.gossip.heard(p.now) < 2 {
-		p.spread(m, n, e)
+	if !was && e.surplus > 0 && m.gossip.countSurpluses(p.now) < 2 {
+		p.sendUrgentNews(m, n, e)
 	}
 }
 
-func (p *plant) spread(m *machine, n int32, own entry) {
+func (p *scaleWorld) sendUrgentNews(m *scaleNode, n int32, own surplusEntry) {
 	g := &m.gossip
-	g.tokens = min(urgentMost, g.tokens+(p.now-g.filled).Seconds()/2)
-	if g.filled == 0 {
-		g.tokens = urgentMost
+	g.tokens = min(maxUrgentBurst, g.tokens+(p.now-g.refilledAt).Seconds()/2)
+	if g.refilledAt == 0 {
+		g.tokens = maxUrgentBurst
 	}
-	g.filled = p.now
+	g.refilledAt = p.now
 	for range 4 {
 		if g.tokens < 1 {
 			return
 		}
 		g.tokens--
 		if to, ok := p.choosePeer(n); ok {
-			p.tell(m, n, to, own)
+			p.sendNews(m, n, to, own)
 		}
 	}
 }
 
-func (g *gossiper) heard(now time.Duration) (n int) {
+func (g *gossiper) countSurpluses(now time.Duration) (n int) {
 	for _, e := range g.known {
-		if e.surplus > 0 && now-e.said < newsLasts {
+		if e.surplus > 0 && now-e.reportedAt < surplusTTL {
 			n++
 		}
 	}
 	return n
 }
 
-func (p *plant) choosePeer(n int32) (int32, bool) {
+func (p *scaleWorld) choosePeer(n int32) (int32, bool) {
 	to := p.rng.Int32N(int32(len(p.nodes)))
-	if first := n / int32(p.perRack) * int32(p.perRack); p.rng.IntN(2) == 0 {
-		to = min(first+p.rng.Int32N(int32(p.perRack)), int32(len(p.nodes)-1))
+	if first := n / int32(p.nodesPerRack) * int32(p.nodesPerRack); p.rng.IntN(2) == 0 {
+		to = min(first+p.rng.Int32N(int32(p.nodesPerRack)), int32(len(p.nodes)-1))
 	}
 	return to, to != n
 }
 
-func (p *plant) tell(m *machine, n, to int32, own entry) {
-	list := make([]entry, 1, 6)
+func (p *scaleWorld) sendNews(m *scaleNode, n, to int32, own surplusEntry) {
+	list := make([]surplusEntry, 1, 6)
 	list[0] = own
-	list = m.gossip.freshest(list, to, 3, func(e *entry) bool { return e.surplus > 0 && p.now-e.said < newsLasts })
-	list = m.gossip.freshest(list, to, 2, func(e *entry) bool { return e.surplus == 0 && p.now-e.said < overLasts })
-	m.spent += costNews
+	list = m.gossip.appendFreshest(list, to, 3, func(e *surplusEntry) bool { return e.surplus > 0 && p.now-e.reportedAt < surplusTTL })
+	list = m.gossip.appendFreshest(list, to, 2, func(e *surplusEntry) bool { return e.surplus == 0 && p.now-e.reportedAt < endedSurplusTTL })
+	m.cpuTime += costNews
 	level := p.level(n, to)
-	p.news++
+	p.datagramsSent++
 	p.bytes[level] += newsBytes
-	p.queue.add(occasion{at: max(p.now, m.loopFree) + latency[level], kind: onNews, node: to, what: p.papers.put(datagram{list, p.useLines(m, n)})})
+	p.queue.add(scaleEvent{at: max(p.now, m.loopFreeAt) + latency[level], kind: onNews, node: to, payload: p.datagrams.put(datagram{list, p.usageEntries(m, n)})})
 }
 
-// freshest appends the n youngest entries that fit.
-func (g *gossiper) freshest(list []entry, not int32, n int, fits func(*entry) bool) []entry {
+// appendFreshest appends the n youngest entries that fit.
+func (g *gossiper) appendFreshest(list []surplusEntry, not int32, n int, fits func(*surplusEntry) bool) []surplusEntry {
 	from := len(list)
 	for k := range g.known {
 		e := &g.known[k]
@@ -135,14 +135,14 @@ func (g *gossiper) freshest(list []entry, not int32, n int, fits func(*entry) bo
 			continue
 		}
 		at := len(list)
-		for at > from && list[at-1].said < e.said {
+		for at > from && list[at-1].reportedAt < e.reportedAt {
 			at--
 		}
 		if at == from+n {
 			continue
 		}
 		if len(list) < from+n {
-			list = append(list, entry{})
+			list = append(list, surplusEntry{})
 		}
 		copy(list[at+1:], list[at:])
 		list[at] = *e
@@ -150,88 +150,88 @@ func (g *gossiper) freshest(list []entry, not int32, n int, fits func(*entry) bo
 	return list
 }
 
-// useLines returns the uses that a node sends: its own, and the freshest that it knows of others.
-func (p *plant) useLines(m *machine, n int32) (lines []useLine) {
+// usageEntries returns the uses that a node sends: its own, and the freshest that it knows of others.
+func (p *scaleWorld) usageEntries(m *scaleNode, n int32) (lines []usageEntry) {
 	g := &m.gossip
 	if own := m.core.Uses(); len(own) > 0 || g.reportedUses {
-		lines, g.reportedUses = append(lines, useLine{n, own, p.now}), true
+		lines, g.reportedUses = append(lines, usageEntry{n, own, p.now}), true
 	}
-	return append(lines, g.uses[:min(len(g.uses), tellUses-len(lines))]...)
+	return append(lines, g.uses[:min(len(g.uses), maxUsageEntries-len(lines))]...)
 }
 
-// usesArrived stores the lines that are newer than the stored ones, and passes all uses to the core.
-func (p *plant) usesArrived(m *machine, n int32, lines []useLine) {
+// receiveUsage stores the lines that are newer than the stored ones, and passes all uses to the core.
+func (p *scaleWorld) receiveUsage(m *scaleNode, n int32, lines []usageEntry) {
 	g, changed := &m.gossip, false
 	for _, l := range lines {
-		switch k := slices.IndexFunc(g.uses, func(o useLine) bool { return o.peer == l.peer }); {
+		switch k := slices.IndexFunc(g.uses, func(o usageEntry) bool { return o.peer == l.peer }); {
 		case l.peer == n:
 		case k < 0:
 			g.uses, changed = append(g.uses, l), true
-		case g.uses[k].said < l.said:
+		case g.uses[k].reportedAt < l.reportedAt:
 			g.uses[k], changed = l, true
 		}
 	}
 	if !changed {
 		return
 	}
-	slices.SortStableFunc(g.uses, func(a, b useLine) int { return cmp.Compare(b.said, a.said) })
+	slices.SortStableFunc(g.uses, func(a, b usageEntry) int { return cmp.Compare(b.reportedAt, a.reportedAt) })
 	var list []core.HomeUse
 	for _, l := range g.uses {
 		for _, u := range l.uses {
 			list = append(list, core.HomeUse{Home: p.nodes[l.peer].id, Use: u})
 		}
 	}
-	p.enqueue(m, n, inboxItem{letter: -1, ev: core.UsedElsewhere{List: list}})
+	p.enqueue(m, n, inboxItem{frame: -1, ev: core.UsedElsewhere{List: list}})
 }
 
-func (p *plant) newsArrived(m *machine, n int32, news datagram) {
-	m.spent += costNews
-	p.usesArrived(m, n, news.uses)
+func (p *scaleWorld) receiveNews(m *scaleNode, n int32, news datagram) {
+	m.cpuTime += costNews
+	p.receiveUsage(m, n, news.uses)
 	var fresh []core.Candidate
 	g := &m.gossip
 	for _, e := range news.entries {
-		if e.peer == n || !g.adopt(p.now, e) {
+		if e.peer == n || !g.mergeEntry(p.now, e) {
 			continue
 		}
 		level := p.level(n, e.peer)
-		c := core.Candidate{Peer: p.nodes[e.peer].id, Level: uint8(level), Surplus: e.surplus, Age: p.now - e.said, RTT: 2 * latency[level], Home: e.home}
-		if p.blind {
+		c := core.Candidate{Peer: p.nodes[e.peer].id, Level: uint8(level), Surplus: e.surplus, Age: p.now - e.reportedAt, RTT: 2 * latency[level], Home: e.isHome}
+		if p.hideLevels {
 			c.Level, c.RTT = levelRack, 0
 		}
 		fresh = append(fresh, c)
-		if e.surplus > 0 && p.now-e.said < 2*time.Second && g.heard(p.now) <= 2 {
-			p.spread(m, n, p.ownEntry(m, n))
+		if e.surplus > 0 && p.now-e.reportedAt < 2*time.Second && g.countSurpluses(p.now) <= 2 {
+			p.sendUrgentNews(m, n, p.ownEntry(m, n))
 		}
 	}
 	if len(fresh) > 0 {
-		p.enqueue(m, n, inboxItem{letter: -1, ev: core.Candidates{List: fresh}})
+		p.enqueue(m, n, inboxItem{frame: -1, ev: core.Candidates{List: fresh}})
 	}
 }
 
-// adopt stores an entry that is newer than the stored one, and reports whether that changes anything.
-func (g *gossiper) adopt(now time.Duration, e entry) bool {
+// mergeEntry stores an entry that is newer than the stored one, and reports whether that changes anything.
+func (g *gossiper) mergeEntry(now time.Duration, e surplusEntry) bool {
 	oldest := 0
 	for k := range g.known {
 		o := &g.known[k]
 		if o.peer == e.peer {
-			if e.said <= o.said {
+			if e.reportedAt <= o.reportedAt {
 				return false
 			}
 			changed := e.surplus > 0 || o.surplus > 0
 			*o = e
 			return changed
 		}
-		if o.said < g.known[oldest].said {
+		if o.reportedAt < g.known[oldest].reportedAt {
 			oldest = k
 		}
 	}
 	if e.surplus == 0 {
 		return false // it was not listed with a surplus either
 	}
-	if len(g.known) < mostKnown {
+	if len(g.known) < maxKnownEntries {
 		g.known = append(g.known, e)
 	} else {
 		g.known[oldest] = e
 	}
-	return now-e.said < newsLasts
+	return now-e.reportedAt < surplusTTL
 }

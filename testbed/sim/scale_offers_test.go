@@ -12,14 +12,14 @@ import (
 func TestThievesDoNotChaseLeftovers(t *testing.T) {
 	const nodes, tasksPerCore, maxFramesPerTask = 30, 10, 2.5
 	s := atScale(nodes)
-	s.perRack = 10
-	p := newPlant(s)
-	p.bag("bag", 0, settled, uint64(nodes*s.cores*tasksPerCore), 2*time.Second, 0.02)
+	s.nodesPerRack = 10
+	p := newScaleWorld(s)
+	p.addBag("bag", 0, settled, uint64(nodes*s.cores*tasksPerCore), 2*time.Second, 0.02)
 	p.run(settled - 1)
 	idle := p.frames
 	p.run(24 * time.Hour)
-	if p.wrong != "" {
-		t.Fatal(p.wrong)
+	if p.violation != "" {
+		t.Fatal(p.violation)
 	}
 	var frames uint64
 	for _, m := range []core.Message{core.Hello{}, core.Offer{}, core.Withdraw{}, core.NoWork{}, core.News{}} {

@@ -4,38 +4,38 @@ import "time"
 
 // The events of the large simulation. An occasion is a number and two operands instead of a closure: ten
 // thousand nodes make hundreds of millions.
-type occasionKind uint8
+type scaleEventKind uint8
 
 const (
-	onArrival occasionKind = iota // letter what arrives at a node
-	onWake                        // a node's loop is free again
-	onTick                        // a node's alarm
-	onEnd                         // run what ends at a node
-	onGossip                      // a node sends news
-	onNews                        // datagram what reaches a node
-	onSubmit                      // errand what is due
-	onCheck                       // the check for starvation is due
+	onArrival  scaleEventKind = iota // letter what arrives at a node
+	onWake                           // a node's loop is free again
+	onTick                           // a node's alarm
+	onPieceEnd                       // run what ends at a node
+	onGossip                         // a node sends news
+	onNews                           // datagram what reaches a node
+	onSubmit                         // errand what is due
+	onCheck                          // the check for starvation is due
 )
 
-type occasion struct {
-	at   time.Duration
-	seq  uint32
-	kind occasionKind
-	node int32
-	what int32
+type scaleEvent struct {
+	at      time.Duration
+	seq     uint32
+	kind    scaleEventKind
+	node    int32
+	payload int32
 }
 
-func (a *occasion) before(b *occasion) bool {
+func (a *scaleEvent) before(b *scaleEvent) bool {
 	return a.at < b.at || a.at == b.at && int32(a.seq-b.seq) < 0
 }
 
-// calendar is a heap with four children per node: half as deep as a binary one.
-type calendar struct {
-	list []occasion
+// scaleQueue is a heap with four children per node: half as deep as a binary one.
+type scaleQueue struct {
+	list []scaleEvent
 	seq  uint32
 }
 
-func (c *calendar) add(o occasion) {
+func (c *scaleQueue) add(o scaleEvent) {
 	c.seq++
 	o.seq = c.seq
 	c.list = append(c.list, o)
@@ -51,7 +51,7 @@ func (c *calendar) add(o occasion) {
 	c.list[i] = o
 }
 
-func (c *calendar) pop() occasion {
+func (c *scaleQueue) pop() scaleEvent {
 	top := c.list[0]
 	n := len(c.list) - 1
 	last := c.list[n]

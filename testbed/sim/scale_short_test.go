@@ -14,14 +14,14 @@ const hugeJobs = 4
 
 // planShortBesideHuge plans a load of 90 % for a time. Four huge jobs, which come first in the result, make two thirds
 // of the work. The rest is short jobs of 8 to 64 one-second tasks, which arrive at random at the given home nodes.
-func (p *plant) planShortBesideHuge(lasts time.Duration, homes []int) (loads []*load) {
+func (p *scaleWorld) planShortBesideHuge(lasts time.Duration, homes []int) (loads []*workload) {
 	rng, cores := rand.New(rand.NewPCG(p.seed, 1)), float64(len(p.nodes)*p.cores)
 	for k := range hugeJobs {
 		at, tasks := settled+lasts*time.Duration(k)/hugeJobs, uint64(0.6*cores*lasts.Seconds()/hugeJobs/2)
-		loads = append(loads, p.bag("huge", k*len(p.nodes)/hugeJobs, at, tasks, 2*time.Second, 0.5))
+		loads = append(loads, p.addBag("huge", k*len(p.nodes)/hugeJobs, at, tasks, 2*time.Second, 0.5))
 	}
 	for at := settled; at < settled+lasts; at += time.Duration(rng.ExpFloat64() * 36 / (0.3 * cores) * float64(time.Second)) {
-		loads = append(loads, p.bag("short", homes[rng.IntN(len(homes))], at, 8+rng.Uint64N(57), time.Second, 0.5))
+		loads = append(loads, p.addBag("short", homes[rng.IntN(len(homes))], at, 8+rng.Uint64N(57), time.Second, 0.5))
 	}
 	return loads
 }
@@ -36,10 +36,10 @@ func everyNth(n, nodes int) (list []int) {
 
 // againstCentral returns the median and the 90th percentile of the short jobs' response times, each divided by that of
 // a central fair scheduler on the same tasks.
-func (p *plant) againstCentral(t *testing.T, loads []*load) (median, p90 float64) {
+func (p *scaleWorld) againstCentral(t *testing.T, loads []*workload) (median, p90 float64) {
 	var got []time.Duration
 	for _, l := range loads {
-		got = append(got, l.over-l.begun)
+		got = append(got, l.finishedAt-l.submittedAt)
 	}
 	summarize := func(name string, took []time.Duration) (median, p90 float64) {
 		short := slices.Sorted(slices.Values(took[hugeJobs:]))
@@ -57,7 +57,7 @@ func (p *plant) againstCentral(t *testing.T, loads []*load) (median, p90 float64
 // TestShortJobsBesideHugeOnes checks that short jobs finish almost as soon as under a central fair scheduler.
 func TestShortJobsBesideHugeOnes(t *testing.T) {
 	s := fairShape(32)
-	p := newPlant(s)
+	p := newScaleWorld(s)
 	loads := p.planShortBesideHuge(sized(160*time.Second, 600*time.Second), everyNth(1, s.nodes))
 	p.mustRun(t, 24*time.Hour)
 	if median, p90 := p.againstCentral(t, loads); max(median, p90) > 1.15 {
@@ -74,39 +74,39 @@ func TestSmallHomeNodesStayInTheirRacks(t *testing.T) {
 		name     string
 		before   float64 // megabytes with release 331f348, which has no fair shares, and seed 1
 		fullOnly bool
-		plan     func(*plant) []*load
+		plan     func(*scaleWorld) []*workload
 	}{
-		{"all-at-once", 15.1, false, func(p *plant) []*load {
+		{"all-at-once", 15.1, false, func(p *scaleWorld) []*workload {
 			for k, home := range homes {
-				p.bag("small", home, settled+time.Duration(k)*10*time.Millisecond, 200, time.Second, 0.5)
+				p.addBag("small", home, settled+time.Duration(k)*10*time.Millisecond, 200, time.Second, 0.5)
 			}
 			return nil
 		}},
-		{"steady", 10.3, true, func(p *plant) []*load {
+		{"steady", 10.3, true, func(p *scaleWorld) []*workload {
 			for _, home := range homes {
-				p.bag("small", home, settled, 600, time.Second, 0.5)
+				p.addBag("small", home, settled, 600, time.Second, 0.5)
 			}
 			return nil
 		}},
-		{"arriving", 54.5, true, func(p *plant) []*load {
+		{"arriving", 54.5, true, func(p *scaleWorld) []*workload {
 			rng := rand.New(rand.NewPCG(p.seed, 2))
 			for at := settled; at < settled+30*time.Second; at += time.Duration(rng.ExpFloat64() * 36 / 720 * float64(time.Second)) {
-				p.bag("small", homes[rng.IntN(len(homes))], at, 8+rng.Uint64N(57), time.Second, 0.5)
+				p.addBag("small", homes[rng.IntN(len(homes))], at, 8+rng.Uint64N(57), time.Second, 0.5)
 			}
 			return nil
 		}},
-		{"beside-huge", 54.3, true, func(p *plant) []*load { return p.planShortBesideHuge(40*time.Second, homes) }},
+		{"beside-huge", 54.3, true, func(p *scaleWorld) []*workload { return p.planShortBesideHuge(40*time.Second, homes) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.fullOnly && !*flagFull {
 				t.Skip("runs with -full")
 			}
 			s := fairShape(200)
-			s.perRack, s.racksPerZone = 20, 5
-			p := newPlant(s)
+			s.nodesPerRack, s.racksPerZone = 20, 5
+			p := newScaleWorld(s)
 			loads := c.plan(p)
 			p.mustRun(t, settled-1)
-			idle := p.figures
+			idle := p.scaleStats
 			p.mustRun(t, 24*time.Hour)
 			crossed := p.bytes[levelZone] + p.bytes[levelRemote] - idle.bytes[levelZone] - idle.bytes[levelRemote]
 			megabytes := float64(crossed) / 1e6
@@ -124,15 +124,15 @@ func TestSmallHomeNodesStayInTheirRacks(t *testing.T) {
 
 // central returns the response time of each job under a central fair scheduler without latency. It gives each free core
 // to the home node that holds the fewest cores, and there to the job that holds the fewest.
-func central(loads []*load, cores int) []time.Duration {
+func central(loads []*workload, cores int) []time.Duration {
 	took, next, held, homes := make([]time.Duration, len(loads)), make([]uint64, len(loads)), make([]int, len(loads)), make(map[int32]int)
-	var busy ends
+	var busy taskEndHeap
 	for now := time.Duration(0); ; {
 		best, comes := -1, time.Duration(math.MaxInt64)
 		for k, l := range loads {
 			switch {
-			case l.begun > now:
-				comes = min(comes, l.begun)
+			case l.submittedAt > now:
+				comes = min(comes, l.submittedAt)
 			case next[k] == l.n:
 			case best < 0, homes[l.home] < homes[loads[best].home], l.home == loads[best].home && held[k] < held[best]:
 				best = k
@@ -141,14 +141,14 @@ func central(loads []*load, cores int) []time.Duration {
 		switch {
 		case best >= 0 && len(busy) < cores:
 			l := loads[best]
-			heap.Push(&busy, ending{at: now + lognormal(l.seed(next[best]), l.mean, l.sigma), seed: uint64(best)})
+			heap.Push(&busy, taskEnd{at: now + lognormal(l.seed(next[best]), l.mean, l.sigma), seed: uint64(best)})
 			next[best]++
 			held[best]++
 			homes[l.home]++
 		case len(busy) > 0 && busy[0].at <= comes:
-			e := heap.Pop(&busy).(ending)
+			e := heap.Pop(&busy).(taskEnd)
 			l := loads[e.seed]
-			now, took[e.seed] = e.at, e.at-l.begun
+			now, took[e.seed] = e.at, e.at-l.submittedAt
 			held[e.seed]--
 			homes[l.home]--
 		case comes < math.MaxInt64:

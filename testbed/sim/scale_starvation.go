@@ -12,23 +12,23 @@ import (
 // really runs, by handing out the cluster in small portions as a central scheduler would.
 
 const (
-	// starvationEvery is the time between two checks.
-	starvationEvery = 250 * time.Millisecond
+	// starvationInterval is the time between two checks.
+	starvationInterval = 250 * time.Millisecond
 	// starvationLimit is how long a job may be starved, in addition to the time that cores need to come free. Functions
 	// are not preempted, so that time is counted as twice the mean run time of the slowest running job.
 	starvationLimit = 10 * time.Second
-	// A job is far below its share with less than farBelow times the share, and far above it with more than farAbove
+	// A job is far below its share with less than starvedFactor times the share, and far above it with more than aheadFactor
 	// times the share. In both cases the difference must also be at least one core.
-	farBelow, farAbove = 0.5, 1.1
+	starvedFactor, aheadFactor = 0.5, 1.1
 	// sharePortions is the number of portions in which the checker hands out the cluster.
 	sharePortions = 512
 )
 
 // A party is a home node or a declared tenant, which shares the cluster with the other parties by weight.
-type party struct {
+type shareGroup struct {
 	weight, cores float64
 	homes         map[int32]float64 // the part of cores at each home node
-	jobs          []*load
+	jobs          []*workload
 }
 
 // niceWeight returns the weight of a nice value relative to nice 0. Each step is a factor of 1.25.
@@ -44,7 +44,7 @@ func niceWeight(nice int8) float64 {
 }
 
 // demand returns how many cores a bag could use now.
-func (p *plant) demand(l *load) float64 {
+func (p *scaleWorld) demand(l *workload) float64 {
 	n := l.n - l.committed
 	if most := l.where.MaxRunning; most > 0 {
 		n = min(n, uint64(most))
@@ -55,25 +55,25 @@ func (p *plant) demand(l *load) float64 {
 	return float64(n)
 }
 
-// parties groups jobs by the party whose weight they share.
-func (p *plant) parties(jobs []*load) (all []*party) {
+// shareGroups groups jobs by the party whose weight they share.
+func (p *scaleWorld) shareGroups(jobs []*workload) (all []*shareGroup) {
 	type key struct {
 		home   core.PeerID
 		tenant string
 	}
-	byKey := make(map[key]*party)
+	byKey := make(map[key]*shareGroup)
 	for _, l := range jobs {
-		k, weight := key{p.nodes[l.home].id, l.as}, 1.0
-		if l.as == "" {
+		k, weight := key{p.nodes[l.home].id, l.tenant}, 1.0
+		if l.tenant == "" {
 			weight = min(1, niceWeight(l.nice))
 		}
 		for _, s := range p.shares {
-			if s.Tenant == l.as {
+			if s.Tenant == l.tenant {
 				k.home, weight = "", s.Weight
 			}
 		}
 		if byKey[k] == nil {
-			byKey[k] = &party{homes: make(map[int32]float64)}
+			byKey[k] = &shareGroup{homes: make(map[int32]float64)}
 			all = append(all, byKey[k])
 		}
 		byKey[k].weight, byKey[k].jobs = max(byKey[k].weight, weight), append(byKey[k].jobs, l)
@@ -81,8 +81,8 @@ func (p *plant) parties(jobs []*load) (all []*party) {
 	return all
 }
 
-// neediest returns the party's job that gets its next portion, or nil if all of its jobs have enough.
-func (p *plant) neediest(of *party) (best *load) {
+// neediestJob returns the party's job that gets its next portion, or nil if all of its jobs have enough.
+func (p *scaleWorld) neediestJob(of *shareGroup) (best *workload) {
 	for _, l := range of.jobs {
 		if l.share < p.demand(l) && (best == nil || cmp.Or(cmp.Compare(of.homes[l.home], of.homes[best.home]),
 			cmp.Compare(l.share/niceWeight(l.nice), best.share/niceWeight(best.nice))) < 0) {
@@ -93,11 +93,11 @@ func (p *plant) neediest(of *party) (best *load) {
 }
 
 // setShares sets the share of each job.
-func (p *plant) setShares(jobs []*load) {
+func (p *scaleWorld) setShares(jobs []*workload) {
 	for _, l := range jobs {
 		l.share = 0
 	}
-	parties, left := p.parties(jobs), float64(len(p.nodes)*p.cores)
+	parties, left := p.shareGroups(jobs), float64(len(p.nodes)*p.cores)
 	for portion := left / sharePortions; left > 0 && len(parties) > 0; {
 		next := 0
 		for k, x := range parties {
@@ -106,7 +106,7 @@ func (p *plant) setShares(jobs []*load) {
 			}
 		}
 		x := parties[next]
-		l := p.neediest(x)
+		l := p.neediestJob(x)
 		if l == nil {
 			parties = append(parties[:next], parties[next+1:]...)
 			continue
@@ -118,9 +118,9 @@ func (p *plant) setShares(jobs []*load) {
 
 // checkStarvation fails the run if a bag has been starved for too long. Trees are left out, because their children
 // run in place of their parents.
-func (p *plant) checkStarvation() {
-	p.queue.add(occasion{at: p.now + starvationEvery, kind: onCheck})
-	var jobs []*load
+func (p *scaleWorld) checkStarvation() {
+	p.queue.add(scaleEvent{at: p.now + starvationInterval, kind: onCheck})
+	var jobs []*workload
 	for _, l := range p.loads {
 		if l.tree == nil && l.committed < l.n {
 			jobs = append(jobs, l)
@@ -130,10 +130,10 @@ func (p *plant) checkStarvation() {
 		return
 	}
 	p.setShares(jobs)
-	var ahead *load
+	var ahead *workload
 	limit := starvationLimit
 	for _, l := range jobs {
-		if held := float64(l.running); held > farAbove*l.share && held >= l.share+1 {
+		if held := float64(l.running); held > aheadFactor*l.share && held >= l.share+1 {
 			ahead = l
 		}
 		if l.running > 0 {
@@ -141,14 +141,14 @@ func (p *plant) checkStarvation() {
 		}
 	}
 	for _, l := range jobs {
-		if held := float64(l.running); ahead == nil || held >= farBelow*l.share || held > l.share-1 {
-			l.starved = 0
+		if held := float64(l.running); ahead == nil || held >= starvedFactor*l.share || held > l.share-1 {
+			l.starvedFor = 0
 			continue
 		}
-		l.starved += starvationEvery
-		if p.longestStarved = max(p.longestStarved, l.starved); l.starved > limit && !p.mayStarve {
+		l.starvedFor += starvationInterval
+		if p.longestStarved = max(p.longestStarved, l.starvedFor); l.starvedFor > limit && !p.mayStarve {
 			p.fail("starvation: %s at %s has run on %d cores of its share of %.1f for %v, while %s at %s has %d of %.1f",
-				l.name, p.nodes[l.home].id, l.running, l.share, l.starved, ahead.name, p.nodes[ahead.home].id, ahead.running, ahead.share)
+				l.name, p.nodes[l.home].id, l.running, l.share, l.starvedFor, ahead.name, p.nodes[ahead.home].id, ahead.running, ahead.share)
 		}
 	}
 }

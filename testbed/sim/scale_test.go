@@ -14,12 +14,12 @@ var (
 )
 
 // atScale makes a cluster of the usual shape.
-func atScale(nodes int) shape {
+func atScale(nodes int) scaleConfig {
 	racks := 25
 	if nodes < 1000 {
 		racks = 4 // so that there is more than one zone
 	}
-	return shape{nodes: nodes, cores: 4, perRack: 40, racksPerZone: racks, args: 256, results: 64, seed: 1}
+	return scaleConfig{nodes: nodes, cores: 4, nodesPerRack: 40, racksPerZone: racks, argBytes: 256, resultBytes: 64, seed: 1}
 }
 
 // settled is the time in which the nodes place their standing offers.
@@ -48,23 +48,23 @@ func TestScale(t *testing.T) {
 		}
 		t.Run(c.name, func(t *testing.T) {
 			s := atScale(nodes)
-			s.check = nodes <= 100 && tasks <= 1000
-			p := newPlant(s)
+			s.checkInvariants = nodes <= 100 && tasks <= 1000
+			p := newScaleWorld(s)
 			home := nodes / 3
-			var l *load
+			var l *workload
 			if c.tree {
-				tr := tree{branch: 3.6, depth: 8, wide: 100} // 1,070,256 tasks
+				tr := taskTree{meanChildren: 3.6, maxDepth: 8, rootChildren: 100} // 1,070,256 tasks
 				if tasks < 100_000 {
-					tr.depth = 5
+					tr.maxDepth = 5
 				}
-				l = p.unbalanced(c.name, home, settled, tr, c.mean, 0.5)
+				l = p.addTree(c.name, home, settled, tr, c.mean, 0.5)
 			} else {
-				l = p.bag(c.name, home, settled, tasks, c.mean, 0.5)
+				l = p.addBag(c.name, home, settled, tasks, c.mean, 0.5)
 			}
 			begin := time.Now()
 			p.run(settled - 1)
-			idle := p.figures
-			p.figures = figures{submitted: idle.submitted, granted: idle.granted}
+			idle := p.scaleStats
+			p.scaleStats = scaleStats{submitted: idle.submitted, directHolders: idle.directHolders}
 			before := p.nodes[home]
 			p.run(24 * time.Hour)
 			p.judge(t, l, c.least, &before, time.Since(begin))
@@ -72,17 +72,17 @@ func TestScale(t *testing.T) {
 	}
 }
 
-func (p *plant) judge(t *testing.T, l *load, least float64, before *machine, wall time.Duration) {
+func (p *scaleWorld) judge(t *testing.T, l *workload, least float64, before *scaleNode, wall time.Duration) {
 	t.Helper()
-	if p.wrong != "" {
-		t.Fatal(p.wrong)
+	if p.violation != "" {
+		t.Fatal(p.violation)
 	}
-	took := p.now - l.begun
-	sum, longest, n := l.work()
+	took := p.now - l.submittedAt
+	sum, longest, n := l.totalWork()
 	cores := len(p.nodes) * p.cores
 	ideal := max(sum/time.Duration(cores), longest) + 2*latency[levelRemote]
-	if p.left > 0 || p.tasks < n {
-		t.Errorf("%d of %d tasks are not committed, %d there should be", p.left, p.tasks, n)
+	if p.uncommitted > 0 || p.tasks < n {
+		t.Errorf("%d of %d tasks are not committed, %d there should be", p.uncommitted, p.tasks, n)
 	}
 	if twice := p.tasks - n; twice > 0 { // children are part of their parent's attempt, and the slowest parents had two
 		t.Logf("%d tasks were spawned a second time, by second attempts at their parents", twice)
@@ -98,19 +98,19 @@ func (p *plant) judge(t *testing.T, l *load, least float64, before *machine, wal
 	}
 	got := float64(ideal) / float64(took)
 	t.Logf("%s, %d nodes: %v, bound %v (work %v, chain %v): %.3f", l.name, len(p.nodes), took.Round(time.Millisecond), ideal.Round(time.Millisecond), (sum / time.Duration(cores)).Round(time.Millisecond), longest.Round(time.Millisecond), got)
-	g := l.greedy(cores)
+	g := l.listScheduleTime(cores)
 	t.Logf("  greedy without latency %v (%.3f of the bound): %.3f of it", g.Round(time.Millisecond), float64(ideal)/float64(g), float64(g)/float64(took))
-	t.Logf("  half of the cores busy after %v, 90%% after %v, 99%% after %v; until %v, %v, %v", since(p.reached[0], l), since(p.reached[1], l), since(p.reached[2], l),
-		since(p.fell[0], l), since(p.fell[1], l), since(p.fell[2], l))
+	t.Logf("  half of the cores busy after %v, 90%% after %v, 99%% after %v; until %v, %v, %v", since(p.firstBusyAt[0], l), since(p.firstBusyAt[1], l), since(p.firstBusyAt[2], l),
+		since(p.lastBusyAt[0], l), since(p.lastBusyAt[1], l), since(p.lastBusyAt[2], l))
 	busiest := time.Duration(0)
 	for k := range p.nodes {
 		if int32(k) != l.home {
-			busiest = max(busiest, p.nodes[k].spent)
+			busiest = max(busiest, p.nodes[k].cpuTime)
 		}
 	}
 	t.Logf("  home: %d peers more than before, %d were granted something; %d frames in, %.0f/s; its loop was busy for %s, the busiest other for %s; dials %d, streams %d",
-		home.degree-before.degree, len(p.granted), home.frames-before.frames, float64(home.frames-before.frames)/took.Seconds(), percent(uint64(home.spent-before.spent), uint64(took)), percent(uint64(busiest), uint64(took)), p.dials, p.streams)
-	t.Logf("  %.2f frames a task, %.2f news; away %s;%s", float64(total)/float64(p.tasks), float64(p.news)/float64(p.tasks), percent(p.away, p.tasks), text)
+		home.connCount-before.connCount, len(p.directHolders), home.framesReceived-before.framesReceived, float64(home.framesReceived-before.framesReceived)/took.Seconds(), formatPercent(uint64(home.cpuTime-before.cpuTime), uint64(took)), formatPercent(uint64(busiest), uint64(took)), p.dials, p.streams)
+	t.Logf("  %.2f frames a task, %.2f news; away %s;%s", float64(total)/float64(p.tasks), float64(p.datagramsSent)/float64(p.tasks), formatPercent(p.remoteTasks, p.tasks), text)
 	t.Logf("  grants by level %v, tasks %v, bytes %v", p.grants[1:], p.stolen[1:], p.bytes[1:])
 	t.Logf("  %d steps in %v", p.steps, wall.Round(time.Millisecond))
 	if got < least {
@@ -118,32 +118,32 @@ func (p *plant) judge(t *testing.T, l *load, least float64, before *machine, wal
 	}
 }
 
-func since(at time.Duration, l *load) string {
+func since(at time.Duration, l *workload) string {
 	if at == 0 {
 		return "never"
 	}
-	return (at - l.begun).Round(time.Millisecond).String()
+	return (at - l.submittedAt).Round(time.Millisecond).String()
 }
 
 // TestNearStealsFirst: there is a home in each rack, some with much and some with little work. The test
 // compares the traffic between racks with that of nodes without information about racks, which choose victims
 // at random, on the same work.
 func TestNearStealsFirst(t *testing.T) {
-	run := func(blind bool) *plant {
+	run := func(blind bool) *scaleWorld {
 		s := atScale(200)
-		s.perRack, s.racksPerZone, s.blind, s.args, s.results = 20, 5, blind, 64<<10, 4<<10
-		p := newPlant(s)
-		for rack := range s.nodes / s.perRack {
-			p.bag("rack", rack*s.perRack+7, settled, uint64(1200+100*(rack%3)), 300*time.Millisecond, 0.5)
+		s.nodesPerRack, s.racksPerZone, s.hideLevels, s.argBytes, s.resultBytes = 20, 5, blind, 64<<10, 4<<10
+		p := newScaleWorld(s)
+		for rack := range s.nodes / s.nodesPerRack {
+			p.addBag("rack", rack*s.nodesPerRack+7, settled, uint64(1200+100*(rack%3)), 300*time.Millisecond, 0.5)
 		}
 		p.run(24 * time.Hour)
-		if p.wrong != "" {
-			t.Fatal(p.wrong)
+		if p.violation != "" {
+			t.Fatal(p.violation)
 		}
 		t.Logf("blind %v: %v; grants by level %v, tasks %v, bytes %v", blind, p.now-settled, p.grants[1:], p.stolen[1:], p.bytes[1:])
 		return p
 	}
-	crossed := func(p *plant) float64 { return float64(p.bytes[levelZone] + p.bytes[levelRemote]) }
+	crossed := func(p *scaleWorld) float64 { return float64(p.bytes[levelZone] + p.bytes[levelRemote]) }
 	near, blind := run(false), run(true)
 	ratio := crossed(blind) / crossed(near)
 	t.Logf("bytes across racks fall by %.1f", ratio)
@@ -158,22 +158,22 @@ func TestNearStealsFirst(t *testing.T) {
 // TestShares: one task of one home beside a thousand of another's, and an owner's own tasks on a node that is
 // full of its peers' work.
 func TestShares(t *testing.T) {
-	p := newPlant(atScale(20))
-	many := p.bag("many", 3, settled, 1000, time.Second, 0.5)
-	one := p.bag("one", 11, settled+3*time.Second, 1, time.Second, 0.5)
-	own := p.bag("own", 16, settled+4*time.Second, 40, time.Second, 0.5)
+	p := newScaleWorld(atScale(20))
+	many := p.addBag("many", 3, settled, 1000, time.Second, 0.5)
+	one := p.addBag("one", 11, settled+3*time.Second, 1, time.Second, 0.5)
+	own := p.addBag("own", 16, settled+4*time.Second, 40, time.Second, 0.5)
 	p.run(24 * time.Hour)
-	if p.wrong != "" {
-		t.Fatal(p.wrong)
+	if p.violation != "" {
+		t.Fatal(p.violation)
 	}
-	for _, l := range []*load{many, one, own} {
-		t.Logf("%-4s of %4d: first start after %v, mean wait %v, over after %v", l.name, l.n, l.firstRun.Round(time.Millisecond),
-			(l.waited / time.Duration(l.starts)).Round(time.Millisecond), (l.over - l.begun).Round(time.Millisecond))
+	for _, l := range []*workload{many, one, own} {
+		t.Logf("%-4s of %4d: first start after %v, mean wait %v, over after %v", l.name, l.n, l.firstStartDelay.Round(time.Millisecond),
+			(l.totalWait / time.Duration(l.starts)).Round(time.Millisecond), (l.finishedAt - l.submittedAt).Round(time.Millisecond))
 	}
-	if one.firstRun > 3*time.Second {
-		t.Errorf("the only task of a home waited for %v behind a thousand of another's", one.firstRun)
+	if one.firstStartDelay > 3*time.Second {
+		t.Errorf("the only task of a home waited for %v behind a thousand of another's", one.firstStartDelay)
 	}
-	if most := 4 * time.Second; own.firstRun > most {
-		t.Errorf("an owner's own tasks waited for %v behind its peers'", own.firstRun)
+	if most := 4 * time.Second; own.firstStartDelay > most {
+		t.Errorf("an owner's own tasks waited for %v behind its peers'", own.firstStartDelay)
 	}
 }

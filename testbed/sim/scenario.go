@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	faultTime = 40 * time.Second // in which faults and submissions happen
-	giveUp    = 20 * time.Second // how long work runs on after its home became silent; ten minutes in production
-	leaseTime = 3 * core.LeaseTTL
-	longest   = 125 * time.Second // a task of 25 s on the slowest node
+	faultWindow   = 40 * time.Second // in which faults and submissions happen
+	giveUpTimeout = 20 * time.Second // how long work runs on after its home became silent; ten minutes in production
+	recoveryTime  = 3 * core.LeaseTTL
+	maxTaskTime   = 125 * time.Second // a task of 25 s on the slowest node
 
-	longestDeath = 2200 * time.Millisecond // of a command that ignores TERM: package proc's grace, and a check
+	maxKillDelay = 2200 * time.Millisecond // of a command that ignores TERM: package proc's grace, and a check
 )
 
-// allKinds are the faults from which a seed chooses some.
-var allKinds = []string{
+// allFaultKinds are the faults from which a seed chooses some.
+var allFaultKinds = []string{
 	"crash", "crash", "restart", "restart", "restart", "freeze", "suspend", "coma", "cut", "half-cut", "split", "isolate", "exile",
 	"break", "break", "slow", "twice", "jump", "jump", "mute", "lie", "drain",
 }
@@ -44,13 +44,13 @@ var themes = map[string][]string{
 
 // newWorld makes the cluster of a seed, with any faults or those of a theme.
 func newWorld(seed uint64, trace bool, theme ...string) *world {
-	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x51)), extra: rand.New(rand.NewPCG(seed, 0x53)), tasks: make(map[core.JobID]*batch), blocked: make(map[[2]string]int), keep: trace}
-	w.narrow = seed%5 == 0 && len(theme) == 0
-	w.ganged = slices.Contains(theme, "gangs")
-	w.check = checker{w: w, jobs: make(map[core.JobID]*fate), proofs: make(map[proofKey]bool)}
+	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x51)), extraRand: rand.New(rand.NewPCG(seed, 0x53)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace}
+	w.scarceResources = seed%5 == 0 && len(theme) == 0
+	w.hasGangs = slices.Contains(theme, "gangs")
+	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range 2 + w.rng.IntN(5) {
-		n := &node{w: w, name: fmt.Sprintf("n%d", k), id: core.PeerID(fmt.Sprintf("n%d", k)), cores: 1 + w.rng.IntN(3), slow: 1,
-			rate: 1 + (w.rng.Float64()-0.5)*0.04, offset: w.between(0, time.Hour), loose: w.chance(0.5)}
+		n := &node{w: w, name: fmt.Sprintf("n%d", k), id: core.PeerID(fmt.Sprintf("n%d", k)), cores: 1 + w.rng.IntN(3), slowdown: 1,
+			clockRate: 1 + (w.rng.Float64()-0.5)*0.04, clockOffset: w.randDuration(0, time.Hour), loose: w.chance(0.5)}
 		if w.chance(0.5) || k < 2 && slices.Contains(theme, "night") {
 			n.disk = &disk{}
 		}
@@ -58,7 +58,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 			n.labels = []string{"gpu"}
 		}
 		if w.chance(0.2) {
-			n.slow = 1 + 4*w.rng.Float64()
+			n.slowdown = 1 + 4*w.rng.Float64()
 		}
 		if k > 0 && w.chance(0.1) {
 			n.liar = true
@@ -66,26 +66,26 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 		w.nodes = append(w.nodes, n)
 	}
 	if w.chance(0.4) {
-		w.far = w.between(time.Millisecond, 300*time.Millisecond)
+		w.farDelay = w.randDuration(time.Millisecond, 300*time.Millisecond)
 	}
 	if w.chance(0.2) {
 		w.nodes[0].cores, w.nodes[0].labels = 0, nil // it runs no tasks itself: peers must steal all of them
 	}
-	w.loseWrites(theme)
+	w.enableLossyJournals(theme)
 	for _, n := range w.nodes {
 		n.hasDir = w.chance(0.6)
 		if w.nodes[0].cores > 0 {
-			n.onlyFuncs = w.chance(0.15) && !w.ganged
+			n.onlyFuncs = w.chance(0.15) && !w.hasGangs
 			if w.chance(0.1) {
 				n.funcs = []string{"f1", "f2", "f3"}
 			}
 		}
 	}
 	if slices.Contains(theme, "tenants") {
-		w.divideAmongTenants()
+		w.declareTenants()
 	}
 	if slices.Contains(theme, "places") {
-		w.arrangePlaces()
+		w.assignRacks()
 	}
 	for _, n := range w.nodes {
 		n.boot()
@@ -95,35 +95,35 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 			n.step(core.Members{List: w.members(n)})
 		}
 	}
-	w.plan(theme)
+	w.planEvents(theme)
 	return w
 }
 
-// plan chooses the submissions, cancels, recalls and faults of a world, and their times.
-func (w *world) plan(kinds []string) {
+// planEvents chooses the submissions, cancels, recalls and faults of a world, and their times.
+func (w *world) planEvents(kinds []string) {
 	themed := len(kinds) > 0
-	w.nights = slices.Contains(kinds, "night")
+	w.longOutages = slices.Contains(kinds, "night")
 	homes := 1 + w.rng.IntN(2)
 	for k := range 2 + w.rng.IntN(4) {
 		home := w.nodes[w.rng.IntN(min(homes, len(w.nodes)))]
 		ref := uint64(k + 1)
-		w.in(w.between(0, faultTime*3/4), func() { w.submit(home, ref) })
+		w.after(w.randDuration(0, faultWindow*3/4), func() { w.submit(home, ref) })
 	}
 	n := 1 + w.rng.IntN(9)
 	if len(kinds) == 0 {
 		for range 1 + w.rng.IntN(3) {
-			kinds = append(kinds, allKinds[w.rng.IntN(len(allKinds))])
+			kinds = append(kinds, allFaultKinds[w.rng.IntN(len(allFaultKinds))])
 		}
 	} else {
 		n += 6
 	}
 	if kinds[0] == "chain" {
 		kinds = kinds[1:]
-		w.in(0, w.chain)
+		w.after(0, w.isolateFromHomes)
 	}
 	if kinds[0] == "places" || kinds[0] == "gangs" {
 		kinds = kinds[1:]
-		if w.ganged {
+		if w.hasGangs {
 			n *= int(w.seed % 2)
 		}
 	}
@@ -132,29 +132,29 @@ func (w *world) plan(kinds []string) {
 		n *= int(w.seed % 2)
 	}
 	if !slices.Contains(kinds, "jump") { // a jump uses up a lease's reserve for clock errors
-		w.dying = time.Duration(w.seed%12) * longestDeath / 11
+		w.killDelay = time.Duration(w.seed%12) * maxKillDelay / 11
 	}
 	if w.chance(0.1) {
 		n = 0
 	}
 	for range n {
-		w.in(w.between(time.Second/2, faultTime), func() { w.inject(kinds) })
+		w.after(w.randDuration(time.Second/2, faultWindow), func() { w.injectFault(kinds) })
 	}
 	for range w.rng.IntN(8) {
-		w.in(w.between(time.Second, faultTime), w.meddle)
+		w.after(w.randDuration(time.Second, faultWindow), w.randomUserAction)
 	}
-	w.in(time.Second, w.sweeping)
+	w.after(time.Second, w.sweepPeriodically)
 	w.addVariations(themed)
 }
 
-func (w *world) sweeping() { w.sweep(); w.in(time.Second, w.sweeping) }
+func (w *world) sweepPeriodically() { w.removeClosedConns(); w.after(time.Second, w.sweepPeriodically) }
 
 // submit makes a job with tasks that behave in all ways.
 func (w *world) submit(home *node, ref uint64) {
 	if !home.alive || home.draining {
 		return
 	}
-	b := &batch{home: home, ref: ref}
+	b := &jobSpec{home: home, ref: ref}
 	b.terms = core.Terms{Name: fmt.Sprintf("f%d", ref), Kind: task.KindFunc, Retries: uint8(w.rng.IntN(3)), Durable: home.disk != nil && w.chance(0.6)}
 	if w.chance(0.5) {
 		b.terms.Kind = task.KindProc
@@ -174,82 +174,82 @@ func (w *world) submit(home *node, ref uint64) {
 	if w.chance(0.1) {
 		b.terms.Needs.Cores = task.Count(2)
 	}
-	b.terms.Needs.Memory, b.terms.Needs.Named = w.needs(ref), w.gpus(ref)
+	b.terms.Needs.Memory, b.terms.Needs.Named = w.memoryNeed(ref), w.gpuNeeds(ref)
 	b.terms.Nice = int8(w.rng.IntN(40) - 20)
-	w.restrict(home, &b.terms)
-	b.terms.Child = w.lends && w.extra.IntN(4) == 0
-	short := b.terms.Kind == task.KindFunc && w.extra.IntN(3) == 0 // started many at once, and most of them match their estimate
+	w.restrictPlacement(home, &b.terms)
+	b.terms.Child = w.hasIdleCores && w.extraRand.IntN(4) == 0
+	short := b.terms.Kind == task.KindFunc && w.extraRand.IntN(3) == 0 // started many at once, and most of them match their estimate
 	if short {
 		b.terms.Estimate = 20 * time.Microsecond
 	}
-	if w.nights && home.disk != nil && ref > 1 {
+	if w.longOutages && home.disk != nil && ref > 1 {
 		b.terms = core.Terms{Name: b.terms.Name, Kind: task.KindProc, Retries: b.terms.Retries, Durable: true, Sleep: true}
 		n, mean, short = 1+w.rng.IntN(15), 9, false
 	}
-	if w.placed {
-		w.placeTerms(&b.terms)
+	if w.hasPlacement {
+		w.addPlacementTerms(&b.terms)
 	}
 	if len(w.shares) > 0 {
 		b.terms = w.tenantTerms(b.terms)
-		n, mean, short, poison = 1+w.extra.IntN(12), 1+9*w.extra.Float64(), false, false
+		n, mean, short, poison = 1+w.extraRand.IntN(12), 1+9*w.extraRand.Float64(), false, false
 	}
-	if w.ganged {
+	if w.hasGangs {
 		b.terms = w.gangTerms(b.terms)
-		n, short, poison, b.again = int(b.terms.Gang)*(1+w.extra.IntN(3)), false, false, true
+		n, short, poison, b.mayRerun = int(b.terms.Gang)*(1+w.extraRand.IntN(3)), false, false, true
 	}
 	for range n {
-		nat := nature{takes: time.Duration(mean * math.Exp(w.rng.NormFloat64()*0.7) * float64(time.Second))}
-		nat.takes = min(nat.takes, 25*time.Second)
-		if short && w.extra.IntN(8) != 0 {
-			nat.takes = time.Duration(w.extra.IntN(int(100 * time.Microsecond)))
+		nat := taskBehavior{duration: time.Duration(mean * math.Exp(w.rng.NormFloat64()*0.7) * float64(time.Second))}
+		nat.duration = min(nat.duration, 25*time.Second)
+		if short && w.extraRand.IntN(8) != 0 {
+			nat.duration = time.Duration(w.extraRand.IntN(int(100 * time.Microsecond)))
 		}
 		switch {
 		case w.chance(0.05):
-			nat.fails = 1 + w.rng.IntN(3)
-		case w.chance(0.03) && !w.ganged:
-			nat.smells = w.nodes[w.rng.IntN(len(w.nodes))].name
-			nat.takes = min(nat.takes, 50*time.Millisecond) // a command that cannot start fails soon
+			nat.failuresLeft = 1 + w.rng.IntN(3)
+		case w.chance(0.03) && !w.hasGangs:
+			nat.unstartableOn = w.nodes[w.rng.IntN(len(w.nodes))].name
+			nat.duration = min(nat.duration, 50*time.Millisecond) // a command that cannot start fails soon
 		case poison && w.chance(0.1):
 			nat.poison = true
 		}
-		b.natures = append(b.natures, nat)
+		b.behaviors = append(b.behaviors, nat)
 	}
-	w.tasks[core.JobID{Seq: ref}] = b
-	w.logf("%s submits job %d: %d tasks %+v", home.name, ref, len(b.natures), b.terms)
+	w.specs[core.JobID{Seq: ref}] = b
+	w.logf("%s submits job %d: %d tasks %+v", home.name, ref, len(b.behaviors), b.terms)
 	home.submit(b)
 }
 
-// meddle cancels, recalls or hedges a job or task.
-func (w *world) meddle() {
-	if len(w.check.order) == 0 {
+// randomUserAction cancels, recalls or hedges a job or task.
+func (w *world) randomUserAction() {
+	if len(w.check.jobList) == 0 {
 		return
 	}
-	f := w.check.order[w.rng.IntN(len(w.check.order))]
-	if !f.home.alive || f.lost() || f.nameless {
+	f := w.check.jobList[w.rng.IntN(len(w.check.jobList))]
+	if !f.home.alive || f.isLost() || f.unacknowledged {
 		return
 	}
 	switch w.rng.IntN(8) {
 	case 0, 1:
-		w.cancel(f)
+		w.cancelJob(f)
 	case 2:
-		if !f.terms.Receipts || !slices.ContainsFunc(f.tasks, func(t taskFate) bool { return !t.synced }) { // home remembers outcomes that are not on disk
+		if !f.terms.Receipts || !slices.ContainsFunc(f.tasks, func(t taskState) bool { return !t.synced }) { // home remembers outcomes that are not on disk
 			f.home.step(core.Forget{Job: f.id})
 		}
 	case 3:
-		if b := w.tasks[f.id]; !f.accepted && !b.terms.Durable && !w.ganged && f.home.core.Knows(f.id) && !f.home.frozen {
+		if b := w.specs[f.id]; !f.cancelAccepted && !b.terms.Durable && !w.hasGangs && f.home.core.Knows(f.id) && !f.home.frozen {
 			f.done = false
 			for range 3 {
-				b.natures = append(b.natures, nature{takes: time.Second})
-				f.grow()
+				b.behaviors = append(b.behaviors, taskBehavior{duration: time.Second})
+				f.addTask()
 			}
 			f.home.step(core.Extend{Job: f.id, N: 3})
 		}
 	case 7:
-		w.pause(f)
+		w.pauseJob(f)
 	case 4:
 		f.home.step(core.RecallJob{Job: f.id, Span: core.Span{Lo: 0, Hi: uint64(len(f.tasks))}})
 	default:
-		w.tasks[f.id].hedged = true
+		w.specs[f.id].hedged = true
 		for range 10 {
 			p := w.nodes[w.rng.IntN(len(w.nodes))]
 			f.home.step(core.HedgeTask{Job: f.id, Index: w.rng.Uint64N(uint64(len(f.tasks))), Peer: p.id})
@@ -257,8 +257,8 @@ func (w *world) meddle() {
 	}
 }
 
-// pause pauses a job for some seconds.
-func (w *world) pause(f *fate) {
+// pauseJob pauses a job for some seconds.
+func (w *world) pauseJob(f *jobState) {
 	if f.paused || f.home.frozen {
 		return
 	}
@@ -267,10 +267,10 @@ func (w *world) pause(f *fate) {
 	if w.seed%3 == 0 { // it is said to begin at some time, which may be wrong
 		ev.In = most / 2
 	}
-	f.awaited = ev.In > 0
+	f.mayReserve = ev.In > 0
 	f.home.step(ev)
 	f.paused = true
-	w.in(w.between(0, most), func() {
+	w.after(w.randDuration(0, most), func() {
 		if f.terms.Receipts && f.home.disk.full {
 			return
 		}
@@ -283,42 +283,42 @@ func (w *world) pause(f *fate) {
 
 // play runs a seed to its end and returns the broken promise, or "".
 func (w *world) play() string {
-	w.run(faultTime, func() bool { return false })
-	for w.check.broken == "" { // faults that began late end later; poisonous tasks cause new ones
-		last := w.lastFault
+	w.run(faultWindow, func() bool { return false })
+	for w.check.violation == "" { // faults that began late end later; poisonous tasks cause new ones
+		last := w.lastFaultEnd
 		w.run(max(w.now, last), func() bool { return false })
-		if w.lastFault <= w.now {
+		if w.lastFaultEnd <= w.now {
 			break
 		}
 	}
-	done := func() bool { _, _, any := w.check.unfinished(); return !any && w.now > w.lastFault }
-	for w.check.broken == "" && !done() {
-		since, freed, last := w.coresFreeSince(), w.freed, w.lastFault
-		bound := since + w.allowance() // time for the remaining work from when its cores were available; a poisonous task may cause a late fault
-		w.run(bound, func() bool { return done() || w.freed != freed || w.lastFault != last })
+	done := func() bool { _, _, any := w.check.firstUnfinished(); return !any && w.now > w.lastFaultEnd }
+	for w.check.violation == "" && !done() {
+		since, freed, last := w.coresFreeSince(), w.lastFreedAt, w.lastFaultEnd
+		bound := since + w.completionBound() // time for the remaining work from when its cores were available; a poisonous task may cause a late fault
+		w.run(bound, func() bool { return done() || w.lastFreedAt != freed || w.lastFaultEnd != last })
 		if w.now >= bound && w.coresFreeSince() == since {
 			break
 		}
 	}
-	if f, i, any := w.check.unfinished(); any {
-		w.check.blame(f, i, "ends: task %d of %v has no outcome %v after the last fault", i, f.id, w.now-w.lastFault)
+	if f, i, any := w.check.firstUnfinished(); any {
+		w.check.failTask(f, i, "ends: task %d of %v has no outcome %v after the last fault", i, f.id, w.now-w.lastFaultEnd)
 	}
-	w.drainOut()
-	for _, f := range w.check.order {
-		if f.accepted && !f.lost() && !f.stopped && w.faults == 0 {
-			w.run(w.now+longest, func() bool { return f.stopped })
+	w.awaitNoHolders()
+	for _, f := range w.check.jobList {
+		if f.cancelAccepted && !f.isLost() && !f.stopped && w.faults == 0 {
+			w.run(w.now+maxTaskTime, func() bool { return f.stopped })
 		}
-		if f.accepted && !f.lost() && !f.stopped && w.faults == 0 {
-			w.check.blame(f, 0, "stopped: %v was cancelled in a calm world, and is not stopped", f.id)
+		if f.cancelAccepted && !f.isLost() && !f.stopped && w.faults == 0 {
+			w.check.failTask(f, 0, "stopped: %v was cancelled in a calm world, and is not stopped", f.id)
 		}
 	}
-	return w.check.broken
+	return w.check.violation
 }
 
-// drainOut waits until no node holds tasks for others: duplicates run to their end, and work of a lost home ends.
-func (w *world) drainOut() {
+// awaitNoHolders waits until no node holds tasks for others: duplicates run to their end, and work of a lost home ends.
+func (w *world) awaitNoHolders() {
 	var holder *node
-	for end := w.now + giveUp + 2*core.LeaseTTL + longest; w.now < end && w.check.broken == ""; {
+	for end := w.now + giveUpTimeout + 2*core.LeaseTTL + maxTaskTime; w.now < end && w.check.violation == ""; {
 		w.run(w.now+time.Second, func() bool { return false })
 		holder = nil
 		for _, n := range w.nodes {
@@ -331,34 +331,34 @@ func (w *world) drainOut() {
 		}
 	}
 	if holder != nil {
-		w.check.breaks("clean: %s still holds %d tasks for others", holder.name, holder.core.Held())
+		w.check.fail("clean: %s still holds %d tasks for others", holder.name, holder.core.Held())
 	}
 }
 
-// troubleEnds returns the time at which the last fault was over, or could have been.
-func (w *world) troubleEnds() time.Duration { return max(w.lastFault, faultTime) }
+// faultsEndAt returns the time at which the last fault was over, or could have been.
+func (w *world) faultsEndAt() time.Duration { return max(w.lastFaultEnd, faultWindow) }
 
 // coresFreeSince returns the time from which all cores were available for tasks without outcome: after the last
 // fault, and after the end of functions that are no longer needed, which cannot be stopped.
 func (w *world) coresFreeSince() time.Duration {
 	for _, n := range w.nodes {
-		for _, x := range n.engine.runs {
+		for _, x := range n.engine.running {
 			if w.noLongerNeeded(x) {
 				return w.now
 			}
 		}
 	}
-	return max(w.troubleEnds(), w.freed)
+	return max(w.faultsEndAt(), w.lastFreedAt)
 }
 
 // noLongerNeeded reports whether a run began before the end of the faults, and its result is no longer needed: all
 // its tasks have outcomes, or its job is lost.
 func (w *world) noLongerNeeded(x *execution) bool {
-	f := w.check.fate(x.Piece.Job)
-	if x.since >= w.troubleEnds() {
+	f := w.check.job(x.Piece.Job)
+	if x.startedAt >= w.faultsEndAt() {
 		return false
 	}
-	for i := x.Piece.Lo; i < x.Piece.Hi && !f.lost(); i++ {
+	for i := x.Piece.Lo; i < x.Piece.Hi && !f.isLost(); i++ {
 		if f.tasks[i].committed == 0 {
 			return false
 		}
@@ -366,19 +366,19 @@ func (w *world) noLongerNeeded(x *execution) bool {
 	return true
 }
 
-// besideOthers is the work of tasks that have outcomes, as cancelled ones do, and are executed together with some that have none.
-func (w *world) besideOthers() (work time.Duration) {
+// piggybackedWork is the work of tasks that have outcomes, as cancelled ones do, and are executed together with some that have none.
+func (w *world) piggybackedWork() (work time.Duration) {
 	for _, n := range w.nodes {
 		if !n.alive {
 			continue
 		}
-		for _, x := range n.engine.runs {
-			f, open, ended := w.check.fate(x.Piece.Job), false, time.Duration(0)
-			for i := x.Piece.Lo; i < x.Piece.Hi && !f.lost(); i++ {
+		for _, x := range n.engine.running {
+			f, open, ended := w.check.job(x.Piece.Job), false, time.Duration(0)
+			for i := x.Piece.Lo; i < x.Piece.Hi && !f.isLost(); i++ {
 				if f.tasks[i].committed == 0 {
 					open = true
 				} else {
-					ended += time.Duration(float64(w.tasks[f.id].natures[i].takes) * n.slow)
+					ended += time.Duration(float64(w.specs[f.id].behaviors[i].duration) * n.slowdown)
 				}
 			}
 			if open {
@@ -389,20 +389,20 @@ func (w *world) besideOthers() (work time.Duration) {
 	return work
 }
 
-// allowance is 3 leases + work/capacity, after the last fault. Capacity is one core, since all others may be
+// completionBound is 3 leases + work/capacity, after the last fault. Capacity is one core, since all others may be
 // too slow, draining, or busy with something else; the constant covers back-offs.
-func (w *world) allowance() time.Duration {
-	work := w.besideOthers()
-	for _, f := range w.check.order {
-		if f.lost() {
+func (w *world) completionBound() time.Duration {
+	work := w.piggybackedWork()
+	for _, f := range w.check.jobList {
+		if f.isLost() {
 			continue
 		}
-		for i, nat := range w.tasks[f.id].natures {
+		for i, nat := range w.specs[f.id].behaviors {
 			slowest := 5.0
-			if f.tasks[i].committed == 0 || w.now < w.lastFault {
-				work += time.Duration(float64(nat.takes) * slowest * float64(1+max(0, nat.fails)))
+			if f.tasks[i].committed == 0 || w.now < w.lastFaultEnd {
+				work += time.Duration(float64(nat.duration) * slowest * float64(1+max(0, nat.failuresLeft)))
 			}
 		}
 	}
-	return leaseTime + work + 5*time.Second
+	return recoveryTime + work + 5*time.Second
 }

@@ -123,24 +123,24 @@ func (w *world) playWithinMemory() string {
 
 // story returns the history of the failed task, as its home explains it.
 func (w *world) story() string {
-	f := w.check.jobs[w.check.about]
+	f := w.check.jobs[w.check.blamedJob]
 	if f == nil {
 		return ""
 	}
 	if !f.home.alive {
 		return "its home is down"
 	}
-	return fmt.Sprintf("the story of task %d of %v, by its home %s at %v of its clock:\n  %s", w.check.index, f.id, f.home.name, f.home.clock(),
-		strings.Join(f.home.core.Explain(f.id, w.check.index), "\n  "))
+	return fmt.Sprintf("the story of task %d of %v, by its home %s at %v of its clock:\n  %s", w.check.blamedTask, f.id, f.home.name, f.home.clock(),
+		strings.Join(f.home.core.Explain(f.id, w.check.blamedTask), "\n  "))
 }
 
 // calm makes a cluster without faults or other work than the test's.
 func calm(seed uint64, nodes, cores int) *world {
-	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x52)), tasks: make(map[core.JobID]*batch), blocked: make(map[[2]string]int)}
-	w.check = checker{w: w, jobs: make(map[core.JobID]*fate), proofs: make(map[proofKey]bool)}
+	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x52)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int)}
+	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
 	for k := range nodes {
 		id := fmt.Sprintf("n%02d", k)
-		w.nodes = append(w.nodes, &node{w: w, name: id, id: core.PeerID(id), cores: cores, slow: 1, rate: 1})
+		w.nodes = append(w.nodes, &node{w: w, name: id, id: core.PeerID(id), cores: cores, slowdown: 1, clockRate: 1})
 	}
 	for _, n := range w.nodes {
 		n.boot()
@@ -148,20 +148,20 @@ func calm(seed uint64, nodes, cores int) *world {
 	for _, n := range w.nodes {
 		n.step(core.Members{List: w.members(n)})
 	}
-	w.in(time.Second, w.sweeping)
+	w.after(time.Second, w.sweepPeriodically)
 	return w
 }
 
 // timeToRun submits equal tasks at a node, and returns the time until all have ended.
 func (w *world) timeToRun(t *testing.T, home *node, terms core.Terms, n int, takes time.Duration) time.Duration {
 	t.Helper()
-	b := &batch{home: home, terms: terms, natures: slices.Repeat([]nature{{takes: takes}}, n)}
-	w.tasks[core.JobID{Seq: 1}] = b
+	b := &jobSpec{home: home, terms: terms, behaviors: slices.Repeat([]taskBehavior{{duration: takes}}, n)}
+	w.specs[core.JobID{Seq: 1}] = b
 	begin := w.now
 	home.step(core.Submit{Ref: 1, Terms: terms, N: uint64(n)})
-	w.run(begin+time.Hour, func() bool { _, _, any := w.check.unfinished(); return !any })
-	if w.check.broken != "" {
-		t.Fatal(w.check.broken)
+	w.run(begin+time.Hour, func() bool { _, _, any := w.check.firstUnfinished(); return !any })
+	if w.check.violation != "" {
+		t.Fatal(w.check.violation)
 	}
 	return w.now - begin
 }
@@ -174,9 +174,9 @@ func TestIdleClusterFallsSilent(t *testing.T) {
 	w := calm(1, 20, 2)
 	never := func() bool { return false }
 	w.run(10*time.Second, never)
-	w.keep = true
+	w.tracing = true
 	talk, beats := 0, 0
-	w.overhears = func(m core.Message) {
+	w.onSend = func(m core.Message) {
 		switch m.(type) {
 		case core.Offer, core.Withdraw, core.News, core.NoWork, core.Hello:
 			talk++
@@ -251,7 +251,7 @@ func TestNobodySleepsBesideWork(t *testing.T) {
 				terms.Where.On = []core.PeerID{w.nodes[rng.IntN(len(w.nodes))].id}
 				cores = home.cores
 			}
-			w.keep, w.trace = *flagSeed != 0, nil
+			w.tracing, w.trace = *flagSeed != 0, nil
 			need := takes * time.Duration((n+cores-1)/cores)
 			late := w.timeToRun(t, home, terms, n, takes) - need
 			worst = max(worst, late-takes)
@@ -260,7 +260,7 @@ func TestNobodySleepsBesideWork(t *testing.T) {
 				t.Errorf("-seed %d: %d tasks of %v on %v of %d nodes of %d cores take %v longer than %v", seed, n, takes, terms.Where.On, len(w.nodes), home.cores, late, need)
 			}
 			w.run(w.now+time.Hour, func() bool { // second attempts may ignore a halt
-				return !slices.ContainsFunc(w.nodes, func(n *node) bool { return len(n.engine.runs) > 0 })
+				return !slices.ContainsFunc(w.nodes, func(n *node) bool { return len(n.engine.running) > 0 })
 			})
 			w.advance(time.Duration(rng.Int64N(int64(1+rng.IntN(3000)) * int64(time.Millisecond))))
 		}
@@ -272,9 +272,9 @@ func TestNobodySleepsBesideWork(t *testing.T) {
 func TestAWorldInWhichTimeStandsStillFails(t *testing.T) {
 	w := calm(1, 1, 1)
 	var again func()
-	again = func() { w.in(0, again) }
+	again = func() { w.after(0, again) }
 	again()
-	if w.advance(time.Second); !strings.Contains(w.check.broken, "livelock:") {
-		t.Errorf("the checker reports %q", w.check.broken)
+	if w.advance(time.Second); !strings.Contains(w.check.violation, "livelock:") {
+		t.Errorf("the checker reports %q", w.check.violation)
 	}
 }

@@ -16,15 +16,15 @@ import (
 // take back from running commands. The simulator computes shares in its own way, by pouring each resource out in small portions.
 
 const (
-	// patience is how long a tenant may lack its share: a second, two looks of the node at what it lacks, and one of the checker.
-	patience = time.Second + 400*time.Millisecond
-	watching = 100 * time.Millisecond
-	portions = 2000 // of a resource that is poured out
+	// maxShareWait is how long a tenant may lack its share: a second, two looks of the node at what it lacks, and one of the checker.
+	maxShareWait        = time.Second + 400*time.Millisecond
+	tenantCheckInterval = 100 * time.Millisecond
+	resourcePortions    = 2000 // of a resource that is poured out
 )
 
-// divideAmongTenants declares tenants on all nodes. Half of these worlds have no faults: there nothing excuses a tenant's wait.
-func (w *world) divideAmongTenants() {
-	w.narrow = true
+// declareTenants declares tenants on all nodes. Half of these worlds have no faults: there nothing excuses a tenant's wait.
+func (w *world) declareTenants() {
+	w.scarceResources = true
 	for _, text := range []string{
 		fmt.Sprintf("a=%d", 1+w.seed%3),
 		[]string{"b=1", "b=1,min=gpu:1", "b=0.5,min=mem:40"}[w.seed/3%3],
@@ -36,12 +36,12 @@ func (w *world) divideAmongTenants() {
 		}
 		w.shares = append(w.shares, s)
 	}
-	w.in(0, w.watchTenants)
+	w.after(0, w.watchTenants)
 }
 
 // tenantTerms returns the terms of a job in such a world.
 func (w *world) tenantTerms(t core.Terms) core.Terms {
-	pick := func(n int) int { return w.extra.IntN(n) }
+	pick := func(n int) int { return w.extraRand.IntN(n) }
 	t = core.Terms{Name: t.Name, Kind: task.KindProc, Retries: t.Retries, Durable: t.Durable, As: []string{"a", "a/x", "b", "c", ""}[pick(5)], Yield: task.Yield(pick(3))}
 	t.Needs.Cores = []task.Amount{0, 0, task.One / 2}[pick(3)]
 	t.Needs.Memory = []int64{0, 0, 20, 25, 30, 50}[pick(6)]
@@ -54,8 +54,8 @@ func (w *world) tenantTerms(t core.Terms) core.Terms {
 	return t
 }
 
-// resources are what tenants divide.
-var resources = []string{task.Cores, task.Memory, task.GPU}
+// sharedResources are what tenants divide.
+var sharedResources = []string{task.Cores, task.Memory, task.GPU}
 
 // capacity returns what a node has of a resource.
 func (n *node) capacity(of string) task.Amount {
@@ -74,7 +74,7 @@ func needOf(t *core.Terms, of string) task.Amount {
 }
 
 // tenantAt returns the name at the top of the tree under which a node has a job.
-func (f *fate) tenantAt(n *node) string {
+func (f *jobState) tenantAt(n *node) string {
 	top, _, _ := strings.Cut(f.terms.As, "/")
 	switch {
 	case top != "":
@@ -85,10 +85,10 @@ func (f *fate) tenantAt(n *node) string {
 	return task.PeersTenant
 }
 
-// holds returns what the running commands of a tenant hold, of all tenants if it has no name. What is about to end for another tenant does not count as theirs.
-func (n *node) holds(tenant, of string) (sum task.Amount) {
-	for _, x := range n.engine.runs {
-		mine := tenant == "" || !x.yields && n.w.check.fate(x.Piece.Job).tenantAt(n) == tenant
+// tenantUsage returns what the running commands of a tenant hold, of all tenants if it has no name. What is about to end for another tenant does not count as theirs.
+func (n *node) tenantUsage(tenant, of string) (sum task.Amount) {
+	for _, x := range n.engine.running {
+		mine := tenant == "" || !x.preempting && n.w.check.job(x.Piece.Job).tenantAt(n) == tenant
 		if mine && !(of == task.Cores && x.frozen) {
 			sum += needOf(&x.Terms, of)
 		}
@@ -96,11 +96,11 @@ func (n *node) holds(tenant, of string) (sum task.Amount) {
 	return sum
 }
 
-// share returns what a tenant is entitled to at a node when so many are present.
-func (n *node) share(tenant, of string, present map[string]bool) float64 {
+// fairShare returns what a tenant is entitled to at a node when so many are present.
+func (n *node) fairShare(tenant, of string, present map[string]bool) float64 {
 	type glass struct{ has, weight, most float64 }
 	all := map[string]*glass{}
-	left, portion := float64(n.capacity(of)), float64(n.capacity(of))/portions
+	left, portion := float64(n.capacity(of)), float64(n.capacity(of))/resourcePortions
 	amount := func(list []task.Need, other float64) float64 {
 		for _, need := range list {
 			if need.Name == of {
@@ -134,30 +134,30 @@ func (n *node) share(tenant, of string, present map[string]bool) float64 {
 	return all[tenant].has
 }
 
-// present returns the tenants that have something at a node: those that run or wait there, or all that might.
-func (n *node) present(might bool) map[string]bool {
+// presentTenants returns the tenants that have something at a node: those that run or wait there, or all that might.
+func (n *node) presentTenants(might bool) map[string]bool {
 	all := map[string]bool{}
-	for _, x := range n.engine.runs {
-		all[n.w.check.fate(x.Piece.Job).tenantAt(n)] = true
+	for _, x := range n.engine.running {
+		all[n.w.check.job(x.Piece.Job).tenantAt(n)] = true
 	}
-	for _, f := range n.w.check.order {
-		if might && !f.done || n.waits(f) {
+	for _, f := range n.w.check.jobList {
+		if might && !f.done || n.hasWaitingTasks(f) {
 			all[f.tenantAt(n)] = true
 		}
 	}
 	return all
 }
 
-// waits reports whether tasks of a job wait at their home for room there. What could not start there may wait for another node, and the rest of its job
+// hasWaitingTasks reports whether tasks of a job wait at their home for room there. What could not start there may wait for another node, and the rest of its job
 // with it if none has run there.
-func (n *node) waits(f *fate) bool {
-	if f.home != n || f.paused || f.accepted || f.lost() || !n.core.Knows(f.id) {
+func (n *node) hasWaitingTasks(f *jobState) bool {
+	if f.home != n || f.paused || f.cancelAccepted || f.isLost() || !n.core.Knows(f.id) {
 		return false
 	}
 	queued, _, _ := n.core.Counts(f.id)
 	for i := range f.tasks {
-		if t := &f.tasks[i]; queued > 0 && t.lacked > 0 && t.committed == 0 && len(t.now) == 0 {
-			if !f.ran[n] {
+		if t := &f.tasks[i]; queued > 0 && t.startFailures > 0 && t.committed == 0 && len(t.running) == 0 {
+			if !f.ranOn[n] {
 				return false
 			}
 			queued--
@@ -166,8 +166,8 @@ func (n *node) waits(f *fate) bool {
 	return queued > 0
 }
 
-// keeps reports whether a node holds tasks of another home's job.
-func (n *node) keeps(f *fate) bool {
+// holdsTasksOf reports whether a node holds tasks of another home's job.
+func (n *node) holdsTasksOf(f *jobState) bool {
 	for i := range f.tasks {
 		if len(n.core.ExplainTask(f.id, uint64(i)).Attempts) > 0 {
 			return true
@@ -179,47 +179,47 @@ func (n *node) keeps(f *fate) bool {
 // checkYield checks that no tenant is pushed below its share when a command is frozen, or ended for another tenant. It knows the least that the share can
 // be. Jobs of one tenant may take from each other, so it skips tenants that have several.
 func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
-	f := c.fate(p.Job)
+	f := c.job(p.Job)
 	tenant := f.tenantAt(n)
-	if n.thawing || slices.ContainsFunc(c.order, func(o *fate) bool { return o != f && !o.done && o.tenantAt(n) == tenant }) {
+	if n.thawing || slices.ContainsFunc(c.jobList, func(o *jobState) bool { return o != f && !o.done && o.tenantAt(n) == tenant }) {
 		return
 	}
 	if f.terms.Yield < task.YieldFreeze || !freeze && f.terms.Yield < task.YieldRequeue {
-		c.blame(f, p.Lo, "yield: %v at %s is stopped for another tenant, and its job does not allow that", p, n.name)
+		c.failTask(f, p.Lo, "yield: %v at %s is stopped for another tenant, and its job does not allow that", p, n.name)
 	}
-	present, why := n.present(true), ""
+	present, why := n.presentTenants(true), ""
 	present[tenant] = true
-	for _, of := range resources {
+	for _, of := range sharedResources {
 		need := needOf(&f.terms, of)
 		if need == 0 || freeze != (of == task.Cores) {
 			continue
 		}
-		left, share := float64(n.holds(tenant, of)-need), n.share(tenant, of, present)
-		if left >= share*(1-3.0/portions) {
+		left, share := float64(n.tenantUsage(tenant, of)-need), n.fairShare(tenant, of, present)
+		if left >= share*(1-3.0/resourcePortions) {
 			return
 		}
-		if whole := n.capacity(of); !freeze && need >= whole && share <= float64(whole)*(0.5+3.0/portions) {
+		if whole := n.capacity(of); !freeze && need >= whole && share <= float64(whole)*(0.5+3.0/resourcePortions) {
 			return // an only device belongs to the greater share
 		}
 		why = fmt.Sprintf("%s has %.0f of %s left, and is entitled to %.0f", tenant, left, of, share)
 	}
-	c.blame(f, p.Lo, "below: %v is taken back at %s: %s", p, n.name, why)
+	c.failTask(f, p.Lo, "below: %v is taken back at %s: %s", p, n.name, why)
 }
 
 // checkThaw checks that there is a core for a command that goes on.
 func (c *checker) checkThaw(n *node, p core.Piece) {
-	for _, x := range n.engine.runs {
-		if x.Piece == p && !n.thawing && !c.isWaitedFor(n, x) {
-			c.checkRoom(n, &x.Run, n.coresInUse(x))
+	for _, x := range n.engine.running {
+		if x.Piece == p && !n.thawing && !c.blocksAnotherJob(n, x) {
+			c.checkFreeCore(n, &x.Run, n.coresInUse(x))
 		}
 	}
 }
 
-// isWaitedFor reports whether the next task of another job finds too little of something that a command holds. The command may go on beside others then.
-func (c *checker) isWaitedFor(n *node, x *execution) bool {
-	return slices.ContainsFunc(c.order, func(o *fate) bool {
-		return o.id != x.Piece.Job && (n.waits(o) || n.keeps(o)) && slices.ContainsFunc(resources[1:], func(of string) bool {
-			return needOf(&x.Terms, of) > 0 && needOf(&o.terms, of) > n.capacity(of)-n.holds("", of)
+// blocksAnotherJob reports whether the next task of another job finds too little of something that a command holds. The command may go on beside others then.
+func (c *checker) blocksAnotherJob(n *node, x *execution) bool {
+	return slices.ContainsFunc(c.jobList, func(o *jobState) bool {
+		return o.id != x.Piece.Job && (n.hasWaitingTasks(o) || n.holdsTasksOf(o)) && slices.ContainsFunc(sharedResources[1:], func(of string) bool {
+			return needOf(&x.Terms, of) > 0 && needOf(&o.terms, of) > n.capacity(of)-n.tenantUsage("", of)
 		})
 	})
 }
@@ -235,67 +235,67 @@ func (w *world) watchTenants() {
 	if w.faults == 0 {
 		w.check.checkCeiling()
 	}
-	w.in(watching, w.watchTenants)
+	w.after(tenantCheckInterval, w.watchTenants)
 }
 
 // checkFrozen checks that no command stays frozen beside a free core. Less than a whole one may be kept for another task.
 func (c *checker) checkFrozen(n *node) {
 	used := n.coresInUse(nil)
-	for _, x := range n.engine.runs {
-		if !x.frozen || x.yields || x.halting || used+task.One > n.capacity(task.Cores) {
-			x.spare = 0
-		} else if x.spare += watching; x.spare > patience {
-			c.blame(c.fate(x.Piece.Job), x.Piece.Lo, "frozen: %v stays frozen at %s, where %v of %d cores are in use", x.Piece, n.name, used, n.cores)
+	for _, x := range n.engine.running {
+		if !x.frozen || x.preempting || x.halting || used+task.One > n.capacity(task.Cores) {
+			x.frozenBesideFreeCore = 0
+		} else if x.frozenBesideFreeCore += tenantCheckInterval; x.frozenBesideFreeCore > maxShareWait {
+			c.failTask(c.job(x.Piece.Job), x.Piece.Lo, "frozen: %v stays frozen at %s, where %v of %d cores are in use", x.Piece, n.name, used, n.cores)
 		}
 	}
 }
 
 // checkStarved checks that a tenant with less than its share starts a task within a second if that share can be had.
 func (c *checker) checkStarved(n *node) {
-	for _, f := range c.order {
-		if !n.waits(f) {
-			f.starved = 0
+	for _, f := range c.jobList {
+		if !n.hasWaitingTasks(f) {
+			f.starvedFor = 0
 			continue
 		}
-		why := c.lacksShare(n, f)
+		why := c.shareShortfall(n, f)
 		if why == "" {
-			f.starved = 0
-		} else if f.starved += watching; f.starved > patience+c.w.dying {
-			i := max(0, slices.IndexFunc(f.tasks, func(t taskFate) bool { return t.committed == 0 && len(t.now) == 0 }))
-			c.blame(f, uint64(i), "starved: %v of %s waits at %s for %v: %s", f.id, f.tenantAt(n), n.name, f.starved, why)
+			f.starvedFor = 0
+		} else if f.starvedFor += tenantCheckInterval; f.starvedFor > maxShareWait+c.w.killDelay {
+			i := max(0, slices.IndexFunc(f.tasks, func(t taskState) bool { return t.committed == 0 && len(t.running) == 0 }))
+			c.failTask(f, uint64(i), "starved: %v of %s waits at %s for %v: %s", f.id, f.tenantAt(n), n.name, f.starvedFor, why)
 		}
 	}
 }
 
-// lacksShare returns what a job's next task lacks at its home although its tenant is entitled to it and can have it; empty if there is no such thing.
-func (c *checker) lacksShare(n *node, f *fate) (why string) {
-	if slices.ContainsFunc(c.order, func(o *fate) bool { return o.home == n && o.paused && o.awaited }) {
+// shareShortfall returns what a job's next task lacks at its home although its tenant is entitled to it and can have it; empty if there is no such thing.
+func (c *checker) shareShortfall(n *node, f *jobState) (why string) {
+	if slices.ContainsFunc(c.jobList, func(o *jobState) bool { return o.home == n && o.paused && o.mayReserve }) {
 		return ""
 	}
-	tenant, here := f.tenantAt(n), n.present(false)
-	for _, o := range c.order {
-		if !o.done && o.home != n && !here[o.tenantAt(n)] && n.keeps(o) {
+	tenant, here := f.tenantAt(n), n.presentTenants(false)
+	for _, o := range c.jobList {
+		if !o.done && o.home != n && !here[o.tenantAt(n)] && n.holdsTasksOf(o) {
 			here[o.tenantAt(n)] = true
 		}
 	}
-	for _, of := range resources {
-		need, free := needOf(&f.terms, of), n.capacity(of)-n.holds("", of)
-		if c.capped(f, of) {
+	for _, of := range sharedResources {
+		need, free := needOf(&f.terms, of), n.capacity(of)-n.tenantUsage("", of)
+		if c.blockedByCeiling(f, of) {
 			return ""
 		}
 		if need == 0 || of == task.Cores && need <= free {
 			continue
 		}
-		if float64(n.holds(tenant, of)+need) > n.share(tenant, of, here)*(1+1.0/portions) {
+		if float64(n.tenantUsage(tenant, of)+need) > n.fairShare(tenant, of, here)*(1+1.0/resourcePortions) {
 			return ""
 		}
-		if of != task.Cores && c.collects(n, f, of) {
+		if of != task.Cores && c.siblingMayReserve(n, f, of) {
 			return ""
 		}
 		if of == task.Cores || need <= free {
 			continue
 		}
-		if why != "" || !c.canGive(n, tenant, of, need-free, here) {
+		if why != "" || !c.canPreempt(n, tenant, of, need-free, here) {
 			return ""
 		}
 		why = fmt.Sprintf("it needs %d of %s, and %d are free", need, of, free)
@@ -306,24 +306,24 @@ func (c *checker) lacksShare(n *node, f *fate) (why string) {
 	return why
 }
 
-// collects reports whether another job of the tenant may keep what is free of a resource: its next task needs some, and finds too little of something.
-func (c *checker) collects(n *node, f *fate, of string) bool {
-	return slices.ContainsFunc(c.order, func(o *fate) bool {
-		if o == f || o.done || needOf(&o.terms, of) == 0 || o.tenantAt(n) != f.tenantAt(n) || !n.waits(o) && !n.keeps(o) {
+// siblingMayReserve reports whether another job of the tenant may keep what is free of a resource: its next task needs some, and finds too little of something.
+func (c *checker) siblingMayReserve(n *node, f *jobState, of string) bool {
+	return slices.ContainsFunc(c.jobList, func(o *jobState) bool {
+		if o == f || o.done || needOf(&o.terms, of) == 0 || o.tenantAt(n) != f.tenantAt(n) || !n.hasWaitingTasks(o) && !n.holdsTasksOf(o) {
 			return false
 		}
-		return slices.ContainsFunc(resources, func(of string) bool { return needOf(&o.terms, of) > n.capacity(of)-n.holds("", of) })
+		return slices.ContainsFunc(sharedResources, func(of string) bool { return needOf(&o.terms, of) > n.capacity(of)-n.tenantUsage("", of) })
 	})
 }
 
-// canGive reports whether one command of another tenant could end, and leave that tenant its share.
-func (c *checker) canGive(n *node, tenant, of string, lacks task.Amount, here map[string]bool) bool {
-	for _, x := range n.engine.runs {
-		other, need := c.fate(x.Piece.Job).tenantAt(n), needOf(&x.Terms, of)
-		if other == tenant || x.Terms.Yield < task.YieldRequeue || x.Safe > 0 || x.yields || need < lacks {
+// canPreempt reports whether one command of another tenant could end, and leave that tenant its share.
+func (c *checker) canPreempt(n *node, tenant, of string, lacks task.Amount, here map[string]bool) bool {
+	for _, x := range n.engine.running {
+		other, need := c.job(x.Piece.Job).tenantAt(n), needOf(&x.Terms, of)
+		if other == tenant || x.Terms.Yield < task.YieldRequeue || x.Safe > 0 || x.preempting || need < lacks {
 			continue
 		}
-		if float64(n.holds(other, of)-need) >= n.share(other, of, here)*(1-3.0/portions) {
+		if float64(n.tenantUsage(other, of)-need) >= n.fairShare(other, of, here)*(1-3.0/resourcePortions) {
 			return true
 		}
 	}

@@ -28,10 +28,10 @@ func timedWorld(seed uint64) string {
 	takes := make([]time.Duration, 5) // of the tasks of each program
 	submit := func(program, tasks int, terms core.Terms) {
 		ref++
-		b := &batch{home: n, ref: ref, natures: slices.Repeat([]nature{{takes: takes[program]}}, tasks)}
+		b := &jobSpec{home: n, ref: ref, behaviors: slices.Repeat([]taskBehavior{{duration: takes[program]}}, tasks)}
 		b.terms = terms
 		b.terms.Name, b.terms.Kind = fmt.Sprint("p", program), task.KindProc
-		w.tasks[core.JobID{Seq: ref}] = b
+		w.specs[core.JobID{Seq: ref}] = b
 		n.submit(b)
 	}
 	for program := range takes {
@@ -43,38 +43,38 @@ func timedWorld(seed uint64) string {
 	in, wide := time.Duration(2+rng.IntN(20))*time.Second, 1+rng.IntN(n.cores)
 	at := w.now + in
 	submit(0, 0, core.Terms{Needs: task.Resources{Cores: task.Count(wide)}})
-	timed := w.tasks[core.JobID{Seq: ref}]
+	timed := w.specs[core.JobID{Seq: ref}]
 	n.step(core.PauseJob{Job: timed.job, On: true, Why: "later", In: in})
-	timed.natures = slices.Repeat([]nature{{takes: time.Second}}, 1+rng.IntN(4))
-	for range timed.natures {
-		w.check.fate(timed.job).grow()
+	timed.behaviors = slices.Repeat([]taskBehavior{{duration: time.Second}}, 1+rng.IntN(4))
+	for range timed.behaviors {
+		w.check.job(timed.job).addTask()
 	}
-	n.step(core.Extend{Job: timed.job, N: uint64(len(timed.natures))})
-	promised := min(n.cores/wide, len(timed.natures))
+	n.step(core.Extend{Job: timed.job, N: uint64(len(timed.behaviors))})
+	promised := min(n.cores/wide, len(timed.behaviors))
 	for range 1 + rng.IntN(6) {
 		program, tasks, late := rng.IntN(len(takes)), 1+rng.IntN(20), time.Duration(rng.Int64N(int64(in)))
-		w.in(late, func() { submit(program, tasks, core.Terms{Nice: int8(rng.IntN(40) - 20)}) })
+		w.after(late, func() { submit(program, tasks, core.Terms{Nice: int8(rng.IntN(40) - 20)}) })
 	}
-	for w.now < at-time.Millisecond && w.check.broken == "" {
+	for w.now < at-time.Millisecond && w.check.violation == "" {
 		w.advance(min(100*time.Millisecond, at-time.Millisecond-w.now))
 		if n.coresInUse(nil) >= task.Count(n.cores) {
 			continue
 		}
-		for _, f := range w.check.order {
+		for _, f := range w.check.jobList {
 			queued, _, _ := n.core.Counts(f.id)
-			if each := w.tasks[f.id].natures[0].takes; f.id != timed.job && queued > 0 && w.now+each*11/10 < at {
+			if each := w.specs[f.id].behaviors[0].duration; f.id != timed.job && queued > 0 && w.now+each*11/10 < at {
 				return fmt.Sprintf("idle: %v before the time of %v, %v of %d cores are in use, and tasks of %v wait", at-w.now, timed.job, n.coresInUse(nil), n.cores, each)
 			}
 		}
 	}
 	w.advance(at - w.now)
 	n.step(core.PauseJob{Job: timed.job})
-	if _, held, _ := n.core.Counts(timed.job); w.check.broken == "" && int(held) < promised {
+	if _, held, _ := n.core.Counts(timed.job); w.check.violation == "" && int(held) < promised {
 		return fmt.Sprintf("late: at the time of %v %d of its tasks start, and there is room for %d", timed.job, held, promised)
 	}
 	w.advance(time.Hour)
-	if f, i, any := w.check.unfinished(); any {
+	if f, i, any := w.check.firstUnfinished(); any {
 		return fmt.Sprintf("task %d of %v has not ended after an hour", i, f.id)
 	}
-	return w.check.broken
+	return w.check.violation
 }

@@ -18,90 +18,90 @@ func (w *world) addVariations(themed bool) {
 	if themed {
 		one = 4
 	}
-	if w.extra.IntN(one) != 0 {
+	if w.extraRand.IntN(one) != 0 {
 		return
 	}
-	for range w.extra.IntN(5) {
-		w.in(w.betweenExtra(time.Second, faultTime), w.cancelSpan)
+	for range w.extraRand.IntN(5) {
+		w.after(w.extraDuration(time.Second, faultWindow), w.cancelSpan)
 	}
 	if len(w.shares) > 0 {
 		return
 	}
-	w.lends = true
-	for range w.extra.IntN(60) {
-		w.in(w.betweenExtra(0, faultTime), w.slacken)
+	w.hasIdleCores = true
+	for range w.extraRand.IntN(60) {
+		w.after(w.extraDuration(0, faultWindow), w.idleRandomFunction)
 	}
 }
 
-// betweenExtra is between with the second sequence.
-func (w *world) betweenExtra(lo, hi time.Duration) time.Duration {
-	return lo + time.Duration(w.extra.Int64N(int64(hi-lo)+1))
+// extraDuration is between with the second sequence.
+func (w *world) extraDuration(lo, hi time.Duration) time.Duration {
+	return lo + time.Duration(w.extraRand.Int64N(int64(hi-lo)+1))
 }
 
 // cancelSpan cancels part of a job, sometimes twice, sometimes with tasks that do not exist.
 func (w *world) cancelSpan() {
-	if len(w.check.order) == 0 {
+	if len(w.check.jobList) == 0 {
 		return
 	}
-	f := w.check.order[w.extra.IntN(len(w.check.order))]
-	if !f.home.alive || f.home.frozen || f.lost() || f.terms.Receipts || !f.home.core.Knows(f.id) { // a part of a durable job is never cancelled alone
+	f := w.check.jobList[w.extraRand.IntN(len(w.check.jobList))]
+	if !f.home.alive || f.home.frozen || f.isLost() || f.terms.Receipts || !f.home.core.Knows(f.id) { // a part of a durable job is never cancelled alone
 		return
 	}
 	n := uint64(len(f.tasks))
-	s := core.Span{Lo: w.extra.Uint64N(n), Hi: w.extra.Uint64N(n + 3)}
+	s := core.Span{Lo: w.extraRand.Uint64N(n), Hi: w.extraRand.Uint64N(n + 3)}
 	w.logf("%v[%d-%d) is cancelled", f.id, s.Lo, s.Hi)
-	if b := w.tasks[f.id]; b.terms.Estimate > 0 {
-		b.again = true // tasks that were started together are stopped together
+	if b := w.specs[f.id]; b.terms.Estimate > 0 {
+		b.mayRerun = true // tasks that were started together are stopped together
 	}
-	for range 1 + w.extra.IntN(2) {
+	for range 1 + w.extraRand.IntN(2) {
 		f.home.step(core.CancelTasks{Job: f.id, Span: s})
 	}
 	for i := s.Lo; i < min(s.Hi, n); i++ {
 		if f.tasks[i].committed == 0 {
-			w.check.blame(f, i, "span: task %d of %v has no outcome, though its cancel was accepted", i, f.id)
+			w.check.failTask(f, i, "span: task %d of %v has no outcome, though its cancel was accepted", i, f.id)
 		}
-		f.tasks[i].givenUp = true
+		f.tasks[i].cancelledAlone = true
 	}
 }
 
 // checkCancelled checks, when home lets tasks start somewhere, that they were not cancelled.
-func (c *checker) checkCancelled(f *fate, s core.Span, where string) {
+func (c *checker) checkCancelled(f *jobState, s core.Span, where string) {
 	for i := s.Lo; i < s.Hi; i++ {
-		if f.tasks[i].givenUp && !f.lost() {
-			c.blame(f, i, "span: task %d of %v %s after the cancel of it was accepted", i, f.id, where)
+		if f.tasks[i].cancelledAlone && !f.isLost() {
+			c.failTask(f, i, "span: task %d of %v %s after the cancel of it was accepted", i, f.id, where)
 		}
 	}
 }
 
-// slacken has a function leave its cores idle for a while, as if it waited for its children. Commands leave no slack.
-func (w *world) slacken() {
-	n := w.nodes[w.extra.IntN(len(w.nodes))]
-	if !n.alive || n.frozen || len(n.engine.runs) == 0 {
+// idleRandomFunction has a function leave its cores idle for a while, as if it waited for its children. Commands leave no slack.
+func (w *world) idleRandomFunction() {
+	n := w.nodes[w.extraRand.IntN(len(w.nodes))]
+	if !n.alive || n.frozen || len(n.engine.running) == 0 {
 		return
 	}
-	x := n.engine.runs[w.extra.IntN(len(n.engine.runs))]
-	if x.idle || x.over || x.still() {
+	x := n.engine.running[w.extraRand.IntN(len(n.engine.running))]
+	if x.idle || x.ended || x.isStopped() {
 		return
 	}
 	if x.idle = x.Terms.Kind == task.KindFunc; x.idle {
 		w.logf("%s: %v leaves its cores", n.name, x.Piece)
-		n.tellSlack()
+		n.reportSlack()
 	}
-	w.in(w.betweenExtra(0, 5*time.Second), func() { x.endIdle() })
+	w.after(w.extraDuration(0, 5*time.Second), func() { x.endIdle() })
 }
 
 // endIdle ends that. It is also called before the run ends.
 func (x *execution) endIdle() {
 	if x.idle {
 		x.idle = false
-		x.n.tellSlack()
+		x.n.reportSlack()
 	}
 }
 
-// tellSlack reports to the core how many cores the runs leave idle.
-func (n *node) tellSlack() {
+// reportSlack reports to the core how many cores the runs leave idle.
+func (n *node) reportSlack() {
 	cores := task.Amount(0)
-	for _, x := range n.engine.runs {
+	for _, x := range n.engine.running {
 		if x.idle {
 			cores += min(x.Terms.Needs.CoresOrOne(), task.Count(n.cores)) // a task wider than the machine has all of its cores
 		}
@@ -118,44 +118,44 @@ func (c *checker) checkCores(n *node, r *core.Run) {
 	}
 	used := n.coresInUse(nil)
 	c.checkMemory(n, r, used)
-	c.checkRoom(n, r, used)
+	c.checkFreeCore(n, r, used)
 }
 
-// checkRoom checks that there is a core for a task when others use so many.
-func (c *checker) checkRoom(n *node, r *core.Run, used task.Amount) {
-	f := c.fate(r.Piece.Job)
+// checkFreeCore checks that there is a core for a task when others use so many.
+func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
+	f := c.job(r.Piece.Job)
 	if need := r.Terms.Needs.CoresOrOne(); used == 0 || used+need <= task.Count(n.cores) {
-		if n.froze == c.w.now {
+		if n.lastFreezeAt == c.w.now {
 			return // it has the core of a command that was frozen for it, and more of its job may start beside others
 		}
-		if f.free == nil {
-			f.free = make(map[freeKey]time.Duration)
+		if f.lastFreeStart == nil {
+			f.lastFreeStart = make(map[nodePeerKey]time.Duration)
 		}
-		f.free[freeKey{n, r.From}] = n.clock()
-	} else if !c.entitled(n, r) {
-		c.blame(c.fate(r.Piece.Job), r.Piece.Lo, "cores: %v starts at %s, where %v of %d cores are in use", r.Piece, n.name, used, n.cores)
+		f.lastFreeStart[nodePeerKey{n, r.From}] = n.clock()
+	} else if !c.mayOversubscribe(n, r) {
+		c.failTask(c.job(r.Piece.Job), r.Piece.Lo, "cores: %v starts at %s, where %v of %d cores are in use", r.Piece, n.name, used, n.cores)
 	}
 }
 
-// entitled reports whether a task may start beside runs that use all cores of a node: some of these belong to
+// mayOversubscribe reports whether a task may start beside runs that use all cores of a node: some of these belong to
 // other jobs, and no task of its job from the same peer has started on a free core there for a second.
-func (c *checker) entitled(n *node, r *core.Run) bool {
+func (c *checker) mayOversubscribe(n *node, r *core.Run) bool {
 	mine, used := task.Amount(0), task.Amount(0)
 	count := func(p core.Piece) {
-		cores := min(c.fate(p.Job).terms.Needs.CoresOrOne(), task.Count(n.cores))
+		cores := min(c.job(p.Job).terms.Needs.CoresOrOne(), task.Count(n.cores))
 		if used += cores; p.Job == r.Piece.Job {
 			mine += cores
 		}
 	}
-	for _, x := range n.engine.runs {
-		if !x.idle && !x.frozen && !x.sleeping() {
+	for _, x := range n.engine.running {
+		if !x.idle && !x.frozen && !x.isSleeping() {
 			count(x.Piece)
 		}
 	}
-	for _, p := range n.engine.elsewhere() {
+	for _, p := range n.engine.reservedPieces() {
 		count(p)
 	}
-	at, ok := c.fate(r.Piece.Job).free[freeKey{n, r.From}]
+	at, ok := c.job(r.Piece.Job).lastFreeStart[nodePeerKey{n, r.From}]
 	if r.Terms.Gang > 0 { // members that got their cores one after the other start at once
 		return used < task.Count(4*n.cores)
 	}
@@ -165,9 +165,9 @@ func (c *checker) entitled(n *node, r *core.Run) bool {
 	return mine < used && used < task.Count(4*n.cores) && !(ok && n.clock()-at < time.Second)
 }
 
-// A freeKey is a node and the peer from which it has tasks.
-type freeKey struct {
-	at   *node
+// A nodePeerKey is a node and the peer from which it has tasks.
+type nodePeerKey struct {
+	node *node
 	from core.PeerID
 }
 
@@ -177,39 +177,39 @@ type freeKey struct {
 // nodeMemory is the memory of nodes in such a world, in bytes; tasks need between a fifth and nine tenths of it.
 const nodeMemory = 100
 
-// limit returns a node's memory for tasks; 0: no bound.
-func (n *node) limit() int64 {
-	if n.w.narrow {
+// memoryLimit returns a node's memory for tasks; 0: no bound.
+func (n *node) memoryLimit() int64 {
+	if n.w.scarceResources {
 		return nodeMemory
 	}
 	return 0
 }
 
-// devices are those of nodes in such a world.
-var devices = []task.Supply{{Name: "gpu", Amount: task.Count(2), Indices: []int{0, 1}}}
+// nodeDevices are those of nodes in such a world.
+var nodeDevices = []task.Supply{{Name: "gpu", Amount: task.Count(2), Indices: []int{0, 1}}}
 
-// has returns what a node has beside cores and memory.
-func (n *node) has() []task.Supply {
-	if n.w.placed {
-		return pools
+// supplies returns what a node has beside cores and memory.
+func (n *node) supplies() []task.Supply {
+	if n.w.hasPlacement {
+		return licencePool
 	}
-	if n.w.narrow {
-		return devices
+	if n.w.scarceResources {
+		return nodeDevices
 	}
 	return nil
 }
 
-// gpus returns how many devices the tasks of a job need.
-func (w *world) gpus(ref uint64) []task.Need {
-	if !w.narrow || (w.seed/5+ref)%3 == 0 {
+// gpuNeeds returns how many devices the tasks of a job need.
+func (w *world) gpuNeeds(ref uint64) []task.Need {
+	if !w.scarceResources || (w.seed/5+ref)%3 == 0 {
 		return nil
 	}
 	return []task.Need{{Name: "gpu", Amount: task.Count(int((w.seed/5 + ref) % 3))}}
 }
 
-// needs returns the memory that the tasks of a job declare.
-func (w *world) needs(ref uint64) int64 {
-	if !w.narrow || (w.seed/5+ref)%2 == 0 {
+// memoryNeed returns the memory that the tasks of a job declare.
+func (w *world) memoryNeed(ref uint64) int64 {
+	if !w.scarceResources || (w.seed/5+ref)%2 == 0 {
 		return 0
 	}
 	return nodeMemory/5 + int64((w.seed*7+ref*13)%(nodeMemory*7/10))
@@ -218,28 +218,28 @@ func (w *world) needs(ref uint64) int64 {
 // checkMemory checks, when a task starts at a node, that all running tasks together need no more memory and devices than the
 // node has. A child may start while all other tasks wait, whatever its parents hold.
 func (c *checker) checkMemory(n *node, r *core.Run, used task.Amount) {
-	if n.limit() == 0 || r.Terms.Child && used == 0 {
+	if n.memoryLimit() == 0 || r.Terms.Child && used == 0 {
 		return
 	}
 	gpus := r.Terms.Needs.Of("gpu")
-	for _, x := range n.engine.runs {
+	for _, x := range n.engine.running {
 		gpus += x.Terms.Needs.Of("gpu")
 	}
-	for _, p := range n.engine.elsewhere() {
-		gpus += c.fate(p.Job).terms.Needs.Of("gpu")
+	for _, p := range n.engine.reservedPieces() {
+		gpus += c.job(p.Job).terms.Needs.Of("gpu")
 	}
 	if r.Terms.Needs.Of("gpu") > 0 && gpus > task.Count(2) {
-		c.blame(c.fate(r.Piece.Job), r.Piece.Lo, "devices: with %v tasks at %s hold %v of 2", r.Piece, n.name, gpus)
+		c.failTask(c.job(r.Piece.Job), r.Piece.Lo, "devices: with %v tasks at %s hold %v of 2", r.Piece, n.name, gpus)
 	}
 	sum := r.Terms.Needs.Memory
-	for _, x := range n.engine.runs {
+	for _, x := range n.engine.running {
 		sum += x.Terms.Needs.Memory
 	}
-	for _, p := range n.engine.elsewhere() {
-		sum += c.fate(p.Job).terms.Needs.Memory
+	for _, p := range n.engine.reservedPieces() {
+		sum += c.job(p.Job).terms.Needs.Memory
 	}
-	if r.Terms.Needs.Memory > 0 && sum > n.limit() {
-		c.blame(c.fate(r.Piece.Job), r.Piece.Lo, "memory: with %v tasks at %s have declared %d of %d", r.Piece, n.name, sum, n.limit())
+	if r.Terms.Needs.Memory > 0 && sum > n.memoryLimit() {
+		c.failTask(c.job(r.Piece.Job), r.Piece.Lo, "memory: with %v tasks at %s have declared %d of %d", r.Piece, n.name, sum, n.memoryLimit())
 	}
 }
 
@@ -247,13 +247,13 @@ func (c *checker) checkMemory(n *node, r *core.Run, used task.Amount) {
 // is drawn for that, so that other worlds stay the same.
 
 // lacksPrograms reports whether nodes lack programs in this world.
-func (w *world) lacksPrograms() bool { return w.seed%3 == 0 && len(w.shares) == 0 && !w.ganged }
+func (w *world) lacksPrograms() bool { return w.seed%3 == 0 && len(w.shares) == 0 && !w.hasGangs }
 
-// lacks reports whether a node cannot start the commands of a job. In one of four such jobs all nodes lack something.
-func (n *node) lacks(b *batch) bool {
+// lacksProgram reports whether a node cannot start the commands of a job. In one of four such jobs all nodes lack something.
+func (n *node) lacksProgram(b *jobSpec) bool {
 	w := n.w
-	if b.post != nil {
-		return slices.Contains(b.post.run.without, n)
+	if b.runJob != nil {
+		return slices.Contains(b.runJob.run.lackingNodes, n)
 	}
 	if !w.lacksPrograms() || b.terms.Kind != task.KindProc || b.ref%3 == 0 {
 		return false
@@ -268,18 +268,18 @@ func (n *node) lacks(b *batch) bool {
 	return x%4 == 0 || x>>(3+k)&1 == 1
 }
 
-// checkMissing checks the failure of a task that could not start: it is wrong if another node has run commands of its
+// checkMissingProgram checks the failure of a task that could not start: it is wrong if another node has run commands of its
 // job and may run this one.
-func (c *checker) checkMissing(f *fate, i uint64, e *core.Commit) {
-	b := c.w.tasks[f.id]
-	if e.Reason != notFound || c.w.faults > 0 || b.natures[i].smells != "" || c.w.nights { // there tasks take longer than the home waits for a first one to end
+func (c *checker) checkMissingProgram(f *jobState, i uint64, e *core.Commit) {
+	b := c.w.specs[f.id]
+	if e.Reason != reasonNotFound || c.w.faults > 0 || b.behaviors[i].unstartableOn != "" || c.w.longOutages { // there tasks take longer than the home waits for a first one to end
 		return
 	}
 	for _, n := range c.w.nodes {
-		if n.alive && f.ran[n] && c.misplaced(f, n) == "" {
-			c.blame(f, i, "missing: task %d of %v has failed for want of a program, and %s has it", i, f.id, n.name)
+		if n.alive && f.ranOn[n] && c.placementViolation(f, n) == "" {
+			c.failTask(f, i, "missing: task %d of %v has failed for want of a program, and %s has it", i, f.id, n.name)
 		}
 	}
 }
 
-const notFound = "not found"
+const reasonNotFound = "not found"

@@ -10,9 +10,9 @@ import (
 
 // This file checks where tasks may run.
 
-// restrict limits the nodes that may run a job, but always leaves one that lives as long as the world: its
+// restrictPlacement limits the nodes that may run a job, but always leaves one that lives as long as the world: its
 // home.
-func (w *world) restrict(home *node, t *core.Terms) {
+func (w *world) restrictPlacement(home *node, t *core.Terms) {
 	if home.cores == 0 {
 		if w.chance(0.1) {
 			t.Where.MaxRunning = 1 + w.rng.Uint32N(4)
@@ -36,8 +36,8 @@ func (w *world) restrict(home *node, t *core.Terms) {
 	}
 }
 
-// misplaced returns why a job's task must not be at a node, or "".
-func (c *checker) misplaced(f *fate, n *node) string {
+// placementViolation returns why a job's task must not be at a node, or "".
+func (c *checker) placementViolation(f *jobState, n *node) string {
 	t := &f.terms
 	switch {
 	case len(t.Where.On) > 0 && !slices.Contains(t.Where.On, n.id):
@@ -46,7 +46,7 @@ func (c *checker) misplaced(f *fate, n *node) string {
 		return "is to be avoided"
 	case slices.ContainsFunc(t.Where.Require, func(l string) bool { return !slices.Contains(n.labels, l) }):
 		return "does not have the label"
-	case f.keptFrom(n):
+	case f.excludedByReservation(n):
 		return "is kept for other jobs"
 	case n == f.home:
 		return ""
@@ -79,19 +79,19 @@ type proofKey struct {
 
 // checkGrant checks the destination of a grant.
 func (c *checker) checkGrant(from, to *node, epoch uint64, p *core.Part) {
-	f := c.fate(p.Job)
-	if why := c.misplaced(f, to); why != "" {
-		c.blame(f, p.Lo, "where: %v is granted to %s, which %s", p.Piece, to.name, why)
+	f := c.job(p.Job)
+	if why := c.placementViolation(f, to); why != "" {
+		c.failTask(f, p.Lo, "where: %v is granted to %s, which %s", p.Piece, to.name, why)
 	}
 	if f.terms.Where.Dir != nil && !c.proofs[proofKey{to, from, epoch, p.Job}] {
-		c.blame(f, p.Lo, "directory: %v is granted to %s, which has not proven its directory", p.Piece, to.name)
+		c.failTask(f, p.Lo, "directory: %v is granted to %s, which has not proven its directory", p.Piece, to.name)
 	}
 }
 
 // checkMaxRunning checks, after a grant, that a home has no more tasks out than its job allows.
-func (c *checker) checkMaxRunning(f *fate, n *node) {
+func (c *checker) checkMaxRunning(f *jobState, n *node) {
 	most := int(f.terms.Where.MaxRunning)
-	if most == 0 || n != f.home || n.life != f.life || n.core == nil {
+	if most == 0 || n != f.home || n.life != f.homeLife || n.core == nil {
 		return
 	}
 	out := 0
@@ -99,20 +99,20 @@ func (c *checker) checkMaxRunning(f *fate, n *node) {
 		out += n.core.Out(f.id, uint64(i))
 	}
 	if out > most {
-		c.blame(f, 0, "most: %d tasks of %v are out, and it allows %d", out, f.id, most)
+		c.failTask(f, 0, "most: %d tasks of %v are out, and it allows %d", out, f.id, most)
 	}
 }
 
 // checkHedge checks a second attempt that a home grants on its own decision.
-func (c *checker) checkHedge(f *fate, from *node, p *core.Part) {
-	if from != f.home || from.life != f.life || from.core.Out(f.id, p.Lo) < 2 {
+func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
+	if from != f.home || from.life != f.homeLife || from.core.Out(f.id, p.Lo) < 2 {
 		return
 	}
 	f.tasks[p.Lo].hedged = true
 	if f.terms.Kind == task.KindProc && !f.terms.Idempotent && !f.terms.Keep {
-		c.blame(f, p.Lo, "hedge: %v is a second attempt at a command", p.Piece)
+		c.failTask(f, p.Lo, "hedge: %v is a second attempt at a command", p.Piece)
 	}
-	if c.w.tasks[f.id].hedged || c.w.faults > 0 {
+	if c.w.specs[f.id].hedged || c.w.faults > 0 {
 		return // the world made second attempts, too
 	}
 	two := 0
@@ -122,20 +122,20 @@ func (c *checker) checkHedge(f *fate, from *node, p *core.Part) {
 		}
 	}
 	if two > max(1, len(f.tasks)/20) {
-		c.blame(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
+		c.failTask(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
 	}
 	c.w.hedges++
 }
 
-// prove looks into a directory for the core, like the driver: after a while, and
+// proveDirectory looks into a directory for the core, like the driver: after a while, and
 // rarely never; but not where nodes lack programs, since the node may be the only one that can run a task.
-func (n *node) prove(e core.Prove) {
+func (n *node) proveDirectory(e core.Prove) {
 	w, life := n.w, n.life
 	if w.chance(0.05) && !w.lacksPrograms() {
 		return
 	}
-	b := w.tasks[e.Job]
-	w.in(w.between(0, 300*time.Millisecond), func() {
+	b := w.specs[e.Job]
+	w.after(w.randDuration(0, 300*time.Millisecond), func() {
 		if n.life != life {
 			return
 		}

@@ -32,7 +32,7 @@ const insideVariable = "FILCH_INSIDE"
 func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, programs []string), packages ...string) {
 	t.Helper()
 	if programs, ok := os.LookupEnv(insideVariable); ok {
-		prepare(t)
+		setUpNamespaces(t)
 		inside(t, filepath.SplitList(programs))
 		return
 	}
@@ -71,8 +71,8 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 	}
 }
 
-// prepare mounts private file systems where other processes would see the changes of this one.
-func prepare(t *testing.T) {
+// setUpNamespaces mounts private file systems where other processes would see the changes of this one.
+func setUpNamespaces(t *testing.T) {
 	t.Helper()
 	for _, m := range []struct {
 		source, target, kind string
@@ -118,21 +118,21 @@ func Add(t *testing.T, name, addr string) {
 	In(t, name, "ip link set eth0 up")
 }
 
-// inner is the site behind the router that AddRouter makes.
-var inner = Site{Router: "nat", Net: "10.50.0"}
+// natSite is the site behind the router that AddRouter makes.
+var natSite = Site{Router: "nat", Net: "10.50.0"}
 
 // AddRouter makes the namespace "nat" at an address of the segment. It masquerades packets from 10.50.0.0/24.
 func AddRouter(t *testing.T, addr string) {
 	t.Helper()
-	Add(t, inner.Router, addr)
-	inner.bridge(t)
-	In(t, inner.Router, "iptables -t nat -A POSTROUTING -s 10.50.0.0/24 -o eth0 -j MASQUERADE")
+	Add(t, natSite.Router, addr)
+	natSite.addBridge(t)
+	In(t, natSite.Router, "iptables -t nat -A POSTROUTING -s 10.50.0.0/24 -o eth0 -j MASQUERADE")
 }
 
 // AddInner makes a namespace behind the router.
 func AddInner(t *testing.T, name, addr string) {
 	t.Helper()
-	inner.Add(t, name, addr)
+	natSite.Add(t, name, addr)
 }
 
 // A Site is a router with a bridge behind it. The caller connects the router to other networks.
@@ -147,12 +147,12 @@ func AddSite(t *testing.T, router, net string) Site {
 	Run(t, "ip netns add "+router)
 	In(t, router, "ip link set lo up")
 	s := Site{router, net}
-	s.bridge(t)
+	s.addBridge(t)
 	return s
 }
 
-// bridge makes the bridge for the hosts of the site.
-func (s Site) bridge(t *testing.T) {
+// addBridge makes the bridge for the hosts of the site.
+func (s Site) addBridge(t *testing.T) {
 	t.Helper()
 	In(t, s.Router, "ip link add in0 type bridge")
 	In(t, s.Router, "ip addr add "+s.Net+".1/24 dev in0")

@@ -12,7 +12,7 @@ import (
 // Both ranges lie below those from which Linux, macOS and Windows choose a port for a program that asks for any.
 const (
 	firstPort = 11000
-	ports     = 9000
+	portCount = 9000
 )
 
 // Address returns a loopback address whose port is reserved, for UDP and TCP, until the test ends.
@@ -24,9 +24,9 @@ func Address(t testing.TB) string {
 	t.Helper()
 	var err error
 	for range 100 {
-		port := firstPort + rand.IntN(ports)
+		port := firstPort + rand.IntN(portCount)
 		var lock io.Closer
-		if lock, err = net.ListenPacket("udp", loopback(port+ports)); err != nil {
+		if lock, err = net.ListenPacket("udp", loopback(port+portCount)); err != nil {
 			continue
 		}
 		// Listening would be a more exact check, but a child that is being started would inherit the socket for a moment.

@@ -26,15 +26,15 @@ import (
 	"time"
 )
 
-// share is the part of -timeout that a test has for itself: 2 minutes 30 seconds of the usual ten minutes.
-const share = 4
+// timeoutDivisor is the part of -timeout that a test has for itself: 2 minutes 30 seconds of the usual ten minutes.
+const timeoutDivisor = 4
 
 // Tests returns m after it has wrapped its tests: one that takes longer than its share of -timeout becomes a parallel test, which lets
 // the next one start. A test that has called t.Setenv or t.Chdir keeps its turn, because the next one would see its changes.
-func Tests(m *testing.M) *testing.M { return wrap(m, false) }
+func Tests(m *testing.M) *testing.M { return wrapTests(m, false) }
 
-// wrap implements Tests, optionally with a watchdog.
-func wrap(m *testing.M, withWatchdog bool) *testing.M {
+// wrapTests implements Tests, optionally with a watchdog.
+func wrapTests(m *testing.M, withWatchdog bool) *testing.M {
 	if err := startReaper(); err != nil {
 		fmt.Fprintln(os.Stderr, "steady: processes may outlive these tests, because the reaper did not start:", err)
 	}
@@ -51,15 +51,15 @@ func wrap(m *testing.M, withWatchdog bool) *testing.M {
 		return m
 	}
 	tests := *(*[]testing.InternalTest)(reflect.ValueOf(m).Elem().FieldByName("tests").Addr().UnsafePointer())
-	patience = min(Patience, limit/5)
-	dog := &watchdog{limit: max(limit/2, shortestStall), unfinished: make(map[string]bool)}
+	pollTimeout = min(Patience, limit/5)
+	dog := &watchdog{limit: max(limit/2, minStallTimeout), unfinished: make(map[string]bool)}
 	for i := range tests {
 		run := tests[i].F
 		tests[i].F = func(t *testing.T) {
 			if withWatchdog {
 				dog.watch(t)
 			}
-			late := time.AfterFunc(limit/share, func() { stepAside(t) })
+			late := time.AfterFunc(limit/timeoutDivisor, func() { makeParallel(t) })
 			defer late.Stop()
 			run(t)
 		}
@@ -71,7 +71,7 @@ func wrap(m *testing.M, withWatchdog bool) *testing.M {
 // however few cores there are, unless -parallel says otherwise. If no test starts or finishes for half of -timeout, but at least
 // four minutes, the test binary prints the state of the unfinished tests and exits.
 func WaitingTests(m *testing.M) *testing.M {
-	wrap(m, true)
+	wrapTests(m, true)
 	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue {
 		n.Value.Set("8")
 	}
@@ -86,7 +86,7 @@ func Rounds(few, all int) int {
 	return few
 }
 
-func stepAside(t *testing.T) {
+func makeParallel(t *testing.T) {
 	defer func() { _ = recover() }() // t.Parallel panics for a test that is parallel already, or that keeps its turn
 	t.Parallel()
 }

@@ -18,7 +18,7 @@ const withWatchdog = "FILCH_TEST_WATCHDOG"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(withWatchdog) != "" {
-		shortestStall = 0
+		minStallTimeout = 0
 		WaitingTests(m).Run()
 	} else {
 		Tests(m).Run()

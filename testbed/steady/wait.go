@@ -14,9 +14,9 @@ import (
 // heavily loaded machines.
 const Patience = 2 * time.Minute
 
-// patience is the limit of Poll and Until. With a short -timeout it is less than Patience, so that a test still fails
+// pollTimeout is the limit of Poll and Until. With a short -timeout it is less than Patience, so that a test still fails
 // with its own message.
-var patience = Patience
+var pollTimeout = Patience
 
 // Until polls condition until it returns true. If that takes longer than Patience or a fifth of -timeout, Until fails
 // the test and prints the description, the values in state, and the reports that were registered with OnTimeout. It
@@ -33,7 +33,7 @@ func Until(t testing.TB, description string, condition func() bool, state ...any
 	}
 	var seen strings.Builder
 	for _, value := range state {
-		fmt.Fprintf(&seen, "\nlast seen: %s", format(value))
+		fmt.Fprintf(&seen, "\nlast seen: %s", formatState(value))
 	}
 	GiveUp(t, description+seen.String())
 }
@@ -47,7 +47,7 @@ func Poll(condition func() bool) bool {
 			return true
 		}
 		waited := checkStart.Sub(start)
-		if waited > patience {
+		if waited > pollTimeout {
 			return false
 		}
 		// The pause grows with the wait. A costly condition, such as one that starts a process, is followed by a pause
@@ -64,8 +64,8 @@ func GiveUp(t testing.TB, description string) {
 	t.Fatalf("gave up waiting until %s%s", description, reportsFor(t.Name()))
 }
 
-// format evaluates and formats one of the state arguments of Until.
-func format(value any) string {
+// formatState evaluates and formats one of the state arguments of Until.
+func formatState(value any) string {
 	if s, ok := value.(fmt.Stringer); ok {
 		return s.String()
 	}
@@ -78,7 +78,7 @@ func format(value any) string {
 		return strings.Join(results, ", ")
 	case reflect.Pointer:
 		if load := v.MethodByName("Load"); load.IsValid() && load.Type().NumIn() == 0 { // a type of sync/atomic
-			return format(load.Interface())
+			return formatState(load.Interface())
 		}
 		return fmt.Sprintf("%+v", v.Elem())
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// shortestStall is the lowest limit of a watchdog. A test may wait for Patience and still pass.
-var shortestStall = 2 * Patience
+// minStallTimeout is the lowest limit of a watchdog. A test may wait for Patience and still pass.
+var minStallTimeout = 2 * Patience
 
 // A watchdog ends the test binary when no test has started or finished for too long. It catches the waits that Until
 // cannot bound, such as a receive from a channel or a read from a pipe.

@@ -38,7 +38,7 @@ type File struct {
 	Flags  []Flag // apply to all groups
 	Groups []Group
 
-	from *parser
+	parser *parser
 }
 
 // A Flag is a key that names a flag of "filch submit", with its values.
@@ -62,7 +62,7 @@ type Group struct {
 
 	After, Along []int // indices of earlier groups in File.Groups
 
-	table int // the group's position in the file
+	tableIndex int // the group's position in the file
 }
 
 // A Range is the numbers from First to Last, inclusive.
@@ -80,33 +80,33 @@ func Parse(name string, text []byte) (*File, error) {
 		}
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	return p.file()
+	return p.parseFile()
 }
 
 type parser struct {
 	name, text string
 	doc        map[string]any
 	meta       toml.MetaData
-	ids        map[string]int // maps a group's ID to its position in the file
+	indexByID  map[string]int // maps a group's ID to its position in the file
 	after      [][]int        // each group's dependencies, by position in the file; likewise along
 	along      [][]int
 }
 
-func (p *parser) file() (*File, error) {
-	f := &File{from: p}
+func (p *parser) parseFile() (*File, error) {
+	f := &File{parser: p}
 	tables, _ := p.doc["task"].([]map[string]any)
 	if len(tables) == 0 {
 		for _, key := range slices.Sorted(maps.Keys(p.doc)) {
 			switch p.doc[key].(type) {
 			case map[string]any, []map[string]any:
-				return nil, fmt.Errorf("%s: %s: the file has no tasks: begin each group of tasks with the line [[task]]", p.where(-1, key), key)
+				return nil, fmt.Errorf("%s: %s: the file has no tasks: begin each group of tasks with the line [[task]]", p.position(-1, key), key)
 			}
 		}
 		return nil, fmt.Errorf("%s: the file has no tasks: begin each group of tasks with the line [[task]]", p.name)
 	}
 	delete(p.doc, "task")
 	for _, key := range slices.Sorted(maps.Keys(p.doc)) {
-		values, err := p.values(-1, key, p.doc[key])
+		values, err := p.stringValues(-1, key, p.doc[key])
 		if err != nil {
 			return nil, err
 		}
@@ -116,25 +116,25 @@ func (p *parser) file() (*File, error) {
 		}
 		f.Flags = append(f.Flags, Flag{key, values})
 	}
-	p.ids = make(map[string]int)
+	p.indexByID = make(map[string]int)
 	for i, t := range tables {
 		id, said := t["id"]
 		text, ok := id.(string)
-		if _, twice := p.ids[text]; said && (!ok || text == "" || twice) {
-			return nil, fmt.Errorf("%s: id: %v: each group's id must be a unique, non-empty string in quotes", p.where(i, "id"), id)
+		if _, twice := p.indexByID[text]; said && (!ok || text == "" || twice) {
+			return nil, fmt.Errorf("%s: id: %v: each group's id must be a unique, non-empty string in quotes", p.position(i, "id"), id)
 		}
 		if said {
-			p.ids[text] = i
+			p.indexByID[text] = i
 		}
 	}
 	groups := make([]Group, len(tables))
 	p.after, p.along = make([][]int, len(tables)), make([][]int, len(tables))
 	for i, t := range tables {
-		if err := p.group(i, t, &groups[i]); err != nil {
+		if err := p.parseGroup(i, t, &groups[i]); err != nil {
 			return nil, err
 		}
 	}
-	order, err := p.order(groups)
+	order, err := p.sortGroups(groups)
 	if err != nil {
 		return nil, err
 	}
@@ -152,20 +152,20 @@ func (p *parser) file() (*File, error) {
 		}
 		f.Groups = append(f.Groups, g)
 	}
-	return f, f.inherit(p)
+	return f, f.inheritInputs(p)
 }
 
-// group parses table i into g.
-func (p *parser) group(i int, t map[string]any, g *Group) error {
-	g.table = i
+// parseGroup parses table i into g.
+func (p *parser) parseGroup(i int, t map[string]any, g *Group) error {
+	g.tableIndex = i
 	inputs := 0
 	for _, key := range slices.Sorted(maps.Keys(t)) {
-		values, err := p.values(i, key, t[key])
+		values, err := p.stringValues(i, key, t[key])
 		if err != nil {
 			return err
 		}
 		wrong := func(format string, args ...any) error {
-			return fmt.Errorf("%s: %s: %s", p.where(i, key), key, fmt.Sprintf(format, args...))
+			return fmt.Errorf("%s: %s: %s", p.position(i, key), key, fmt.Sprintf(format, args...))
 		}
 		one := ""
 		if len(values) == 1 {
@@ -194,9 +194,9 @@ func (p *parser) group(i int, t map[string]any, g *Group) error {
 			}
 		case "after", "along":
 			for _, id := range values {
-				k, ok := p.ids[id]
+				k, ok := p.indexByID[id]
 				if !ok {
-					return wrong("no group has the id %q: %s", id, p.known())
+					return wrong("no group has the id %q: %s", id, p.describeIDs())
 				}
 				to := &p.after[i]
 				if key == "along" {
@@ -214,18 +214,18 @@ func (p *parser) group(i int, t map[string]any, g *Group) error {
 		if len(t) > 0 {
 			has = ", only " + strings.Join(slices.Sorted(maps.Keys(t)), ", ")
 		}
-		return fmt.Errorf("%s: this [[task]] has no run key%s: add run = \"COMMAND\"", p.where(i, ""), has)
+		return fmt.Errorf("%s: this [[task]] has no run key%s: add run = \"COMMAND\"", p.position(i, ""), has)
 	case inputs > 1:
-		return fmt.Errorf("%s: this [[task]] can have only one of the keys each, array and lines-of", p.where(i, ""))
+		return fmt.Errorf("%s: this [[task]] can have only one of the keys each, array and lines-of", p.position(i, ""))
 	}
 	return nil
 }
 
-func (p *parser) known() string {
-	if len(p.ids) == 0 {
+func (p *parser) describeIDs() string {
+	if len(p.indexByID) == 0 {
 		return "the file defines no ids"
 	}
-	return "the ids are " + strings.Join(slices.Sorted(maps.Keys(p.ids)), ", ")
+	return "the ids are " + strings.Join(slices.Sorted(maps.Keys(p.indexByID)), ", ")
 }
 
 // parseRange parses a range such as 1-1000. It returns nil if text is not a valid range.
@@ -239,8 +239,8 @@ func parseRange(text string) *Range {
 	return &Range{from, to}
 }
 
-// values returns a key's value, or the elements of its list, as strings.
-func (p *parser) values(group int, key string, v any) (all []string, err error) {
+// stringValues returns a key's value, or the elements of its list, as strings.
+func (p *parser) stringValues(group int, key string, v any) (all []string, err error) {
 	list, ok := v.([]any)
 	if !ok {
 		list = []any{v}
@@ -252,16 +252,16 @@ func (p *parser) values(group int, key string, v any) (all []string, err error) 
 		case int64, bool, float64:
 			all = append(all, fmt.Sprint(one))
 		case time.Time:
-			return nil, fmt.Errorf("%s: %s: a date or time must be written in quotes", p.where(group, key), key)
+			return nil, fmt.Errorf("%s: %s: a date or time must be written in quotes", p.position(group, key), key)
 		default:
-			return nil, fmt.Errorf("%s: %s: the value must be a string, a number, true, false, or a list of these", p.where(group, key), key)
+			return nil, fmt.Errorf("%s: %s: the value must be a string, a number, true, false, or a list of these", p.position(group, key), key)
 		}
 	}
 	return all, nil
 }
 
-// order sorts the groups topologically, so that each follows its dependencies. It returns an error for a cycle.
-func (p *parser) order(groups []Group) (order []int, err error) {
+// sortGroups sorts the groups topologically, so that each follows its dependencies. It returns an error for a cycle.
+func (p *parser) sortGroups(groups []Group) (order []int, err error) {
 	const (
 		open = iota + 1
 		done
@@ -278,7 +278,7 @@ func (p *parser) order(groups []Group) (order []int, err error) {
 			for _, k := range append(path[slices.Index(path, i):], i) {
 				names = append(names, groups[k].ID)
 			}
-			return fmt.Errorf("%s: these groups wait for each other, so none of them can start: %s", p.where(i, ""), strings.Join(names, " waits for "))
+			return fmt.Errorf("%s: these groups wait for each other, so none of them can start: %s", p.position(i, ""), strings.Join(names, " waits for "))
 		}
 		state[i], path = open, append(path, i)
 		for _, k := range slices.Concat(p.after[i], p.along[i]) {
@@ -298,9 +298,9 @@ func (p *parser) order(groups []Group) (order []int, err error) {
 	return order, nil
 }
 
-// inherit gives each group that has Along but no inputs the inputs of its first Along group. It also checks that paired
+// inheritInputs gives each group that has Along but no inputs the inputs of its first Along group. It also checks that paired
 // groups have equal numbers of tasks.
-func (f *File) inherit(p *parser) error {
+func (f *File) inheritInputs(p *parser) error {
 	for i := range f.Groups {
 		g := &f.Groups[i]
 		if len(g.Along) == 0 {
@@ -311,16 +311,16 @@ func (f *File) inherit(p *parser) error {
 			g.Each, g.LinesOf, g.Array = from.Each, from.LinesOf, from.Array
 		}
 		for _, k := range g.Along {
-			if a, b := g.size(), f.Groups[k].size(); a != 0 && b != 0 && a != b {
-				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.where(g.table, ""), a, f.Groups[k].ID, b)
+			if a, b := g.taskCount(), f.Groups[k].taskCount(); a != 0 && b != 0 && a != b {
+				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", p.position(g.tableIndex, ""), a, f.Groups[k].ID, b)
 			}
 		}
 	}
 	return nil
 }
 
-// size returns the number of tasks, or 0 if that depends on the lines of a file.
-func (g *Group) size() uint64 {
+// taskCount returns the number of tasks, or 0 if that depends on the lines of a file.
+func (g *Group) taskCount() uint64 {
 	switch {
 	case g.LinesOf != "":
 		return 0
@@ -334,16 +334,16 @@ func (g *Group) size() uint64 {
 // key selects the group's [[task]] line.
 func (f *File) Where(group int, key string) string {
 	if group >= 0 {
-		group = f.Groups[group].table
+		group = f.Groups[group].tableIndex
 	}
-	return f.from.where(group, key)
+	return f.parser.position(group, key)
 }
 
-// where returns the position, as FILE:LINE, of a key in table i, or of a top-level key if i is -1.
+// position returns the position, as FILE:LINE, of a key in table i, or of a top-level key if i is -1.
 //
 // The TOML library reports line numbers only for syntax errors, but it lists the keys in order. The right line is
 // therefore the one above which the text is a valid document with exactly the preceding keys.
-func (p *parser) where(i int, key string) string {
+func (p *parser) position(i int, key string) string {
 	before, group := 0, -1
 	for _, k := range p.meta.Keys() {
 		if len(k) == 1 && k[0] == "task" {
