@@ -133,7 +133,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "FILCH_SOCKET does not go over FILCH_DATA_DIR",
-		file: "node/control/places.go",
+		file: "node/control/findnode.go",
 		old:  `if s := getenv("FILCH_SOCKET"); s != "" {`,
 		new:  `if s := getenv("FILCH_SOCKET"); s != "" && getenv("FILCH_DATA_DIR") == "" {`,
 		test: controlFinds,
@@ -197,7 +197,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "doctor knocks at the node's port",
-		file: "node/doctor/running.go",
+		file: "node/doctor/node.go",
 		old:  `	t, errTCP := net.Listen("tcp", hostPort)`,
 		new: `	if c, err := net.Dial("tcp", hostPort); err == nil {
 		c.Close()

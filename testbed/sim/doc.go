@@ -14,13 +14,13 @@
 //   - journal.go: journals of durable jobs; in the theme "journals" a crash loses what is not synced, and disks are full
 //   - variations.go: conditions of some worlds: little memory, missing programs, idle cores of
 //     running tasks, cancelled spans
-//   - yield.go, tenants.go: commands that are frozen and taken back, and the shares of tenants (theme "tenants")
+//   - preempt.go, tenants.go: commands that are frozen and taken back, and the shares of tenants (theme "tenants")
 //   - gangs.go: tasks that start together or not at all (theme "gangs")
 //   - timed_test.go: jobs that start at a certain time
-//   - places.go: preferences, rates, and nodes that are kept for some jobs (theme "places")
+//   - placement.go: preferences, rates, and nodes that are kept for some jobs (theme "places")
 //   - runs.go, runs_peers.go, runs_worlds.go: runs beside nodes that end, stop and come back (TestRuns)
 //   - check.go: the promises; every complaint begins with the promise's name
-//   - where.go: the promises about where tasks may run
+//   - constraints.go: the promises about where tasks may run
 //   - scenario.go: the choices of a seed
 //
 // A second, leaner world has thousands of nodes without faults. It measures how fast work spreads, how near,
@@ -31,7 +31,7 @@
 //   - scale_costs.go: the cost of every operation, with the sources
 //   - scale_gossip.go: load news; each node uses only the news that it has received
 //   - scale_load.go: bags and trees, and the check that each task is committed once
-//   - scale_figures.go: the counters
+//   - scale_stats.go: the counters
 //   - scale_starvation.go: the check that no job stays far below its share of the cluster
 //   - scale_fair_test.go, scale_short_test.go: fair shares, compared with a central scheduler (make fair)
 //
