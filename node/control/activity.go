@@ -138,7 +138,7 @@ type Activities struct {
 	Silent []Silent   `json:"silent"` // nodes that did not respond
 }
 
-// A mirror caches a member's latest activity response, which all viewers share.
+// A cachedActivity is a member's latest activity response, which all viewers share.
 type cachedActivity struct {
 	mu        sync.Mutex // held while the member is queried
 	fetchedAt time.Time
@@ -146,13 +146,13 @@ type cachedActivity struct {
 	err       error
 }
 
-// activityCache holds a mirror for each member that viewers are watching.
+// activityCache holds the latest activity of each member that viewers are watching.
 type activityCache struct {
 	mu      sync.Mutex
 	entries map[string]*cachedActivity // keyed by path and member; guarded by mu
 }
 
-// get returns a member's mirror, creating it if necessary. Before creating one, it evicts mirrors that have not been
+// get returns a member's entry, creating it if necessary. Before creating one, it evicts entries that have not been
 // refreshed recently or that exceed maxCachedActivities.
 func (m *activityCache) get(member string) *cachedActivity {
 	m.mu.Lock()
@@ -204,8 +204,8 @@ func (s *Server) handleActivity(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, all, nil)
 }
 
-// activityOf returns a member's activity, cached for up to workCacheTTL. It requests path from a remote member, and calls
-// the given function for the local node.
+// activityOf returns a member's activity, cached for up to workCacheTTL. It requests path from a remote member, and
+// calls the given function for the local node.
 func (s *Server) activityOf(ctx context.Context, member, path string, here func(context.Context) (Activity, error)) (Activity, error) {
 	way, err := s.backend.Way(member)
 	if err != nil {

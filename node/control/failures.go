@@ -16,8 +16,8 @@ const (
 	failuresPath     = "/" + Version + "/failures"
 	failuresCacheTTL = 5 * time.Second
 	maxFailuresBytes = 2 << 20 // bytes in a member's response
-	// queryAllThreshold is the number of other members up to which all of them are queried. In a larger cluster, a member is
-	// queried only if its gauges suggest failures, although gauges arrive with a delay.
+	// queryAllThreshold is the number of other members up to which all of them are queried. In a larger cluster, a
+	// member is queried only if its gauges suggest failures, although gauges arrive with a delay.
 	queryAllThreshold = 32
 )
 

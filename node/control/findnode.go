@@ -158,8 +158,8 @@ func findLocalNodes() (all []Another, ok bool) {
 	return all, true
 }
 
-// parseListeningSockets returns the paths of the nodes' listening sockets in list, the content of /proc/net/unix. Its columns are
-// number, references, protocol, flags, type, state, inode and path.
+// parseListeningSockets returns the paths of the nodes' listening sockets in list, the content of /proc/net/unix. Its
+// columns are number, references, protocol, flags, type, state, inode and path.
 func parseListeningSockets(list string) (paths []string) {
 	const accepts = "00010000" // the flag of a listening socket
 	for line := range strings.Lines(list) {
@@ -175,8 +175,8 @@ func parseListeningSockets(list string) (paths []string) {
 	return paths
 }
 
-// describeSocket describes the socket at path and its owner. If the socket is in a directory that this process cannot read, it
-// reports the directory's owner.
+// describeSocket describes the socket at path and its owner. If the socket is in a directory that this process cannot
+// read, it reports the directory's owner.
 func describeSocket(path string) Another {
 	a := Another{Socket: path}
 	for at := path; ; at = filepath.Dir(at) {

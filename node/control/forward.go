@@ -64,8 +64,8 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, member string) 
 	return true, nil
 }
 
-// A member must start its response within forwardTimeout, or within forwardTimeoutSlack after the request's own timeout if that
-// is later. Both deadlines expire before the client's.
+// A member must start its response within forwardTimeout, or within forwardTimeoutSlack after the request's own timeout
+// if that is later. Both deadlines expire before the client's.
 const (
 	forwardTimeout      = 15 * time.Second
 	forwardTimeoutSlack = 3 * time.Second

@@ -189,7 +189,8 @@ func (g *Guard) checkUser(r *http.Request) error {
 	return nil
 }
 
-// checkJobAccess returns an error if the requesting user may not apply verb to a job, which includes reading its output.
+// checkJobAccess returns an error if the requesting user may not apply verb to a job, which includes reading its
+// output.
 func (s *Server) checkJobAccess(r *http.Request, id, verb string) error {
 	u := userOf(r)
 	if u == nil || u.right == RightSteer || verb == "" || verb == "wait" {
@@ -203,8 +204,8 @@ func (s *Server) checkJobAccess(r *http.Request, id, verb string) error {
 	return err
 }
 
-// checkForwardable returns an error if a request from a group socket must not be forwarded. The other member would treat it as
-// coming from this node's owner.
+// checkForwardable returns an error if a request from a group socket must not be forwarded. The other member would
+// treat it as coming from this node's owner.
 func checkForwardable(r *http.Request) error {
 	u := userOf(r)
 	if _, verb := splitJobPath(r); u == nil || r.Method != http.MethodPost || verb == "wait" || u.right == RightSteer && r.URL.Path != "/"+Version+"/jobs" {

@@ -138,8 +138,8 @@ func (s *Server) handleHistory(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, all, nil)
 }
 
-// isValid reports whether a member's response is valid: it describes exactly one node, and its spans refer only to listed
-// jobs.
+// isValid reports whether a member's response is valid: it describes exactly one node, and its spans refer only to
+// listed jobs.
 func (h *Histories) isValid() bool {
 	return len(h.Nodes) == 1 && !slices.ContainsFunc(h.Nodes[0].Spans, func(s Span) bool { return s.Job < -1 || s.Job >= len(h.Nodes[0].Jobs) })
 }

@@ -136,7 +136,8 @@ func (s *Server) handleSend(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// readSendResponse reads the response to POST /v1/sent. It passes progress lines to the callback and returns the final result.
+// readSendResponse reads the response to POST /v1/sent. It passes progress lines to the callback and returns the final
+// result.
 func readSendResponse(body io.Reader, tell func(Sent)) (Submitted, error) {
 	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, maxEventBytes)

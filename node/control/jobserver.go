@@ -255,8 +255,8 @@ func withRequestTimeout[T any](w http.ResponseWriter, r *http.Request, q url.Val
 	return f(ctx, id)
 }
 
-// durationParam parses the query parameter name as a duration in seconds, capped at most. It returns usual if the parameter
-// is absent.
+// durationParam parses the query parameter name as a duration in seconds, capped at most. It returns usual if the
+// parameter is absent.
 func durationParam(q url.Values, name string, usual, most time.Duration) (time.Duration, error) {
 	text := q.Get(name)
 	if text == "" {
@@ -343,8 +343,8 @@ func (s *Server) handleUpgrade(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// refuseLegacyRun refuses a run of the first release in that release's protocol, giving the reason why the run must execute
-// its commands itself.
+// refuseLegacyRun refuses a run of the first release in that release's protocol, giving the reason why the run must
+// execute its commands itself.
 func refuseLegacyRun(_ context.Context, conn net.Conn) error {
 	const why = "this filch is an older release than the node on this machine"
 	if err := conn.SetDeadline(time.Now().Add(responseTimeout)); err != nil {

@@ -27,8 +27,9 @@ func TryLock(f *os.File) error {
 // calls exec.
 func Unlock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_UN) }
 
-// restrictToOwner sets the socket's mode before it is bound, so that no other user can ever open its file. This works only on
-// Linux, which creates the file with the socket's mode. Other systems rely on the umask until Listen calls chmod.
+// restrictToOwner sets the socket's mode before it is bound, so that no other user can ever open its file. This works
+// only on Linux, which creates the file with the socket's mode. Other systems rely on the umask until Listen calls
+// chmod.
 func restrictToOwner(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) { _ = unix.Fchmod(int(fd), 0o600) })
 }

@@ -53,8 +53,8 @@ const (
 	queryAllTimeout  = 20 * time.Second // timeout for all queries together; shorter than the client's
 )
 
-// queryEach requests path from each member, given by name or ID. Each response is limited to queryTimeout and to most bytes.
-// For the local node it calls own instead.
+// queryEach requests path from each member, given by name or ID. Each response is limited to queryTimeout and to most
+// bytes. For the local node it calls own instead.
 func queryEach[T any](ctx context.Context, s *Server, members []string, path string, most int64, own func() (T, error)) ([]T, []error) {
 	found, errs := make([]T, len(members)), make([]error, len(members))
 	AtOnce(len(members), maxRecordQueries, func(i int) {
@@ -82,8 +82,8 @@ func rewordUnsupported(err error) error {
 	return err
 }
 
-// silentEntry returns the entry for a member that did not respond. It strips the member's name and the hint about jobs from
-// the reason.
+// silentEntry returns the entry for a member that did not respond. It strips the member's name and the hint about jobs
+// from the reason.
 func silentEntry(m *Member, err error) Silent {
 	why := err.Error()
 	if refusal := new(Error); errors.As(err, &refusal) && refusal.Reason == ReasonUnreachable {
@@ -107,8 +107,8 @@ func memberIDs(members []Member) (ids []string) {
 // isPresent reports whether the member is alive or suspect, and so may respond.
 func (m *Member) isPresent() bool { return m.State == StateAlive || m.State == StateSuspect }
 
-// responseCache caches the latest combined response of the other members, so that many viewers cost no more than one. The zero
-// value is an empty cache.
+// responseCache caches the latest combined response of the other members, so that many viewers cost no more than one.
+// The zero value is an empty cache.
 type responseCache[T any] struct {
 	mu        sync.Mutex // held while members are queried
 	key       string

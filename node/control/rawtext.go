@@ -15,8 +15,8 @@ type wireSubmission struct {
 	Must []string `json:"must,omitempty"`
 }
 
-// toWire returns the wire form of s. It adds base64 fields for strings that are not UTF-8, and lists the fields that the
-// node must support.
+// toWire returns the wire form of s. It adds base64 fields for strings that are not UTF-8, and lists the fields that
+// the node must support.
 func (s Submission) toWire() wireSubmission {
 	r := wireSubmission{Submission: s}
 	must := func(field string) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// maxScannedTasks limits how many tasks are scanned for one page that is filtered by state. The client continues from the
-// index where the scan stopped.
+// maxScannedTasks limits how many tasks are scanned for one page that is filtered by state. The client continues from
+// the index where the scan stopped.
 const maxScannedTasks = 20 * maxPageSize
 
 // taskPage returns up to most tasks of a job, starting at index from. states is a comma-separated list of the task

@@ -189,8 +189,8 @@ func parseTemplate(c Command) (t tableTemplate, ok bool) {
 	return t, true
 }
 
-// readTask parses the fields of one task into values. It returns the task's template, or nil if the fields are invalid, and
-// the data that follows them.
+// readTask parses the fields of one task into values. It returns the task's template, or nil if the fields are invalid,
+// and the data that follows them.
 func (t *CommandTable) readTask(data []byte, values *[MaxValues][]byte) (_ *tableTemplate, rest []byte) {
 	index, rest, ok := bytes.Cut(data, []byte{0})
 	k, err := strconv.Atoi(string(index))

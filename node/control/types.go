@@ -133,7 +133,7 @@ type Node struct {
 	MemoryBytes int64             `json:"memory_bytes"`
 	Has         []string          `json:"has"` // as in Member; nil for releases with only cores and memory
 	Kinds       []string          `json:"kinds"`
-	// it recognizes WebAssembly programs; false for older releases
+	// WebAssembly reports whether the node recognizes WebAssembly programs. It is false for older releases.
 	WebAssembly bool      `json:"webassembly,omitempty"`
 	RunsAs      string    `json:"runs_as,omitempty"` // the user that runs other members' commands, or "their submitters"
 	Incarnation uint64    `json:"incarnation"`       // counts the node's starts

@@ -17,7 +17,8 @@ const (
 	usagePath     = "/" + Version + "/usage"
 	defaultDays   = 30
 	maxUsageBytes = 8 << 20 // bytes in a member's response
-	// Querying a large cluster is expensive, so responses are cached for usageTTLPerMember per member, within these bounds.
+	// Querying a large cluster is expensive, so responses are cached for usageTTLPerMember per member, within these
+	// bounds.
 	usageTTLPerMember, minUsageTTL, maxUsageTTL = time.Second, 5 * time.Second, time.Minute
 )
 

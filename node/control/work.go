@@ -98,8 +98,8 @@ func (s *Server) localWork(ctx context.Context) (own Work, err error) {
 	return own, err
 }
 
-// trimToSize drops the oldest jobs and runs until w takes at most most bytes as JSON. Each step drops from the list with the
-// longer encoding.
+// trimToSize drops the oldest jobs and runs until w takes at most most bytes as JSON. Each step drops from the list
+// with the longer encoding.
 func (w *Work) trimToSize(most int) {
 	size := func(one any) int {
 		b, _ := json.Marshal(one) // if this fails, encoding the response fails too

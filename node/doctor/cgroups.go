@@ -26,8 +26,8 @@ const (
 	probeTimeout = 5 * time.Second
 )
 
-// probeScript is a script that prints the limits of its own shell: memory in bytes and CPU time in microseconds. A value
-// is missing if there is no limit, or if the limit is not visible from inside the cgroup.
+// probeScript is a script that prints the limits of its own shell: memory in bytes and CPU time in microseconds. A
+// value is missing if there is no limit, or if the limit is not visible from inside the cgroup.
 const probeScript = `of() { sed -n "s/^[0-9]*:\([^:]*,\)*$1\(,[^:]*\)*:\(.*\)/\3/p" /proc/self/cgroup; }
 two=/sys/fs/cgroup$(sed -n 's/^0:://p' /proc/self/cgroup)
 one() { cat "/sys/fs/cgroup/$1$(of "$1")/$2" 2>/dev/null; }

@@ -22,8 +22,8 @@ type clockFacts struct {
 	known        bool // whether synchronized is known
 }
 
-// earliestValidTime is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates tolerate
-// only a day of clock error, so every node rejects a machine that boots in 1970.
+// earliestValidTime is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates
+// tolerate only a day of clock error, so every node rejects a machine that boots in 1970.
 var earliestValidTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func checkClock() Finding { return judgeClock(readClock(time.Now())) }
@@ -69,7 +69,8 @@ func judgeMemory(short bool) Finding {
 	return Finding{"memory", OK, "enough memory is free", ""}
 }
 
-// minOpenFiles is the lowest acceptable limit on a node's open files. Each connection takes one, and each command several.
+// minOpenFiles is the lowest acceptable limit on a node's open files. Each connection takes one, and each command
+// several.
 const minOpenFiles = 1024
 
 func judgeOpenFileLimit(limit uint64) Finding {
@@ -177,8 +178,8 @@ func checkSocket(path string) Finding {
 	return judgeFileMode("socket", path, info.Mode())
 }
 
-// minFreeDisk is the minimum free disk space for a node. A node stores little, but on a full disk it cannot record its next
-// incarnation, and so cannot start.
+// minFreeDisk is the minimum free disk space for a node. A node stores little, but on a full disk it cannot record its
+// next incarnation, and so cannot start.
 const minFreeDisk = 64 << 20 // bytes
 
 // judgeDisk checks the free space of the data directory's disk.

@@ -212,7 +212,8 @@ func firstIPv4(i net.Interface) net.IP {
 	return nil
 }
 
-// setMulticastInterface configures c to send multicast packets through interface i, and to loop them back to this machine.
+// setMulticastInterface configures c to send multicast packets through interface i, and to loop them back to this
+// machine.
 func setMulticastInterface(c *net.UDPConn, i net.Interface) error {
 	p := ipv4.NewPacketConn(c)
 	return errors.Join(p.SetMulticastInterface(&i), p.SetMulticastLoopback(true))

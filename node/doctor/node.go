@@ -107,8 +107,8 @@ func judgePeers(members []control.Member) []Finding {
 	return []Finding{{"members", OK, fmt.Sprintf("%d besides this node, all alive", there), ""}}
 }
 
-// checkBoundPorts checks that the node holds the ports it lists, by trying to bind them. It does not connect to them, because
-// the node would log and count that as a connection from a stranger.
+// checkBoundPorts checks that the node holds the ports it lists, by trying to bind them. It does not connect to them,
+// because the node would log and count that as a connection from a stranger.
 func checkBoundPorts(listen []string) Finding {
 	if len(listen) == 0 {
 		return Finding{"port", OK, "the node does not listen, as configured", ""}

@@ -68,7 +68,7 @@ type Verdict struct {
 	Counts  []Count // members that could not, most frequent reason first
 }
 
-// A judge decides which members could take a job.
+// A jobMatcher decides which members could take a job.
 type jobMatcher struct {
 	terms       *core.Terms
 	missingDir  []core.Lack                             // members that have reported lacking the job's directory
@@ -119,7 +119,8 @@ func (j jobMatcher) checkAll(members []control.Member) (v Verdict) {
 	return v
 }
 
-// detailUnknown is the detail that judge.one returns, with reason 0, for a member that has not announced enough to decide.
+// detailUnknown is the detail that checkMember returns, with reason 0, for a member that has not announced enough to
+// decide.
 const detailUnknown = "unknown"
 
 // Values of Count.Of, other than a task kind, when the reason is Kind.
@@ -307,7 +308,8 @@ func (r *Refusal) Hint() string {
 	return "choose other nodes (see filch nodes)"
 }
 
-// missingPlatform returns the operating system or architecture that the members lack, or "" if the reason is something else.
+// missingPlatform returns the operating system or architecture that the members lack, or "" if the reason is something
+// else.
 func (c Count) missingPlatform() string {
 	for _, kind := range []string{labelOS, labelArch} {
 		if what, ok := strings.CutPrefix(c.Of, kind); ok && c.Reason == Label {

@@ -43,8 +43,8 @@ func Unpreferred(prefer []string, members []control.Member) string {
 	return fmt.Sprintf("--prefer: no node has the label %s, so commands start on any node: add it to nodes with filch up --label %s", joinNames(lacked), lacked[0])
 }
 
-// anyHasLabel reports whether any member has a label that satisfies like, or might have one because it has not announced
-// itself yet.
+// anyHasLabel reports whether any member has a label that satisfies like, or might have one because it has not
+// announced itself yet.
 func anyHasLabel(members []control.Member, like func(label string) bool) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		silent := m.Cores == 0 && m.State != control.StateLeft

@@ -37,7 +37,8 @@ func changedNotably(was, is *Reading) bool {
 
 func differByMore[T int | int64](a, b, by T) bool { return a-b > by || b-a > by }
 
-// similarJobs reports whether a and b describe one job in one state, with counts that differ by at most 5 % of its tasks.
+// similarJobs reports whether a and b describe one job in one state, with counts that differ by at most 5 % of its
+// tasks.
 func similarJobs(a, b Job) bool {
 	return a.Seq == b.Seq && a.Ended == b.Ended && (a.Failed == 0) == (b.Failed == 0) &&
 		!differByMore(a.Done+a.Failed, b.Done+b.Failed, b.Tasks/20) && !differByMore(a.Tasks, b.Tasks, b.Tasks/20)

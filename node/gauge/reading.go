@@ -128,8 +128,8 @@ func appendName(b []byte, name string) []byte {
 	return append(append(b, byte(len(name))), name...)
 }
 
-// appendRunLengths appends values in run-length encoding, preceded by the number of runs. Each run is one byte, with the
-// value in the upper four bits and the number of repetitions in the lower four.
+// appendRunLengths appends values in run-length encoding, preceded by the number of runs. Each run is one byte, with
+// the value in the upper four bits and the number of repetitions in the lower four.
 func appendRunLengths(b []byte, values []uint8) []byte {
 	count := len(b)
 	b = append(b, 0)
@@ -186,7 +186,7 @@ func Decode(b []byte) (r Reading, ok bool) {
 	return r, true
 }
 
-// A reader decodes fields from a byte slice. Past the end, it returns zeros and sets cut.
+// A reader decodes fields from a byte slice. Past the end, it returns zeros and sets truncated.
 type reader struct {
 	rest      []byte
 	truncated bool

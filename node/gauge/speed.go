@@ -15,8 +15,8 @@ const (
 	maxTrackedJobs = 64 // jobs that a Timer tracks
 	minSamples     = 5  // pieces that a job needs before its times are announced
 	timesTTL       = 24 * time.Hour
-	// minMeanDuration is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup, which
-	// differs between a run and a node.
+	// minMeanDuration is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup,
+	// which differs between a run and a node.
 	minMeanDuration = 20 * time.Millisecond
 	// averagingWindow caps the number of pieces in the moving averages, so that they reveal a node that becomes slow.
 	averagingWindow = 1000
@@ -43,7 +43,7 @@ type Timer struct {
 type jobTiming struct {
 	id                                   core.JobID
 	lastSampleAt                         time.Duration // time of the latest piece
-	samples, mean, variance, meanSeconds float64       // ran is the mean duration of whole pieces, in seconds
+	samples, mean, variance, meanSeconds float64       // meanSeconds is the mean duration of whole pieces
 }
 
 // Add records that the given number of a job's tasks are done, and that together they took the time ran.

@@ -99,12 +99,12 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 type pages[T any] struct {
 	byNumber      map[int64]*T
 	changed       map[int64]bool
-	current       *T // the page changed last; nil after a call to changes
+	current       *T // the page changed last; nil after a call to takeChanges
 	currentNumber int64
 }
 
-// getOrCreate returns the page with the given number, creating it if necessary. If there are already most pages, it drops
-// the page furthest from number. It does not drop pages by age, so a temporarily wrong clock costs only one page.
+// getOrCreate returns the page with the given number, creating it if necessary. If there are already most pages, it
+// drops the page furthest from number. It does not drop pages by age, so a temporarily wrong clock costs only one page.
 func (p *pages[T]) getOrCreate(number int64, most int) *T {
 	if p.byNumber == nil {
 		p.byNumber, p.changed = make(map[int64]*T), make(map[int64]bool)
@@ -120,7 +120,7 @@ func (p *pages[T]) getOrCreate(number int64, most int) *T {
 	return p.byNumber[number]
 }
 
-// modify is like restore, but also marks the page as changed.
+// modify is like getOrCreate, but also marks the page as changed.
 func (p *pages[T]) modify(number int64, most int) *T {
 	if p.current == nil || p.currentNumber != number {
 		p.current, p.currentNumber = p.getOrCreate(number, most), number

@@ -160,8 +160,8 @@ func (l *Log) Each(f func(*Running)) {
 
 func (l *Log) recordAt(number uint64) *record { return &l.records[number%Capacity] }
 
-// mergeThreshold returns the maximum duration of a merged record in seconds. It is chosen so that two records per row in each
-// such interval would fill the log in Window.
+// mergeThreshold returns the maximum duration of a merged record in seconds. It is chosen so that two records per row
+// in each such interval would fill the log in Window.
 func (l *Log) mergeThreshold() float32 {
 	return float32(Window.Seconds()) * float32(l.rows.highWater) * 2 / Capacity
 }
@@ -212,8 +212,8 @@ func (l *Log) dropOldest() {
 	l.oldest++
 }
 
-// acquireJob returns the index of a job's entry, creating it if necessary, and increments its reference count. It returns 0
-// if running jobs occupy all entries.
+// acquireJob returns the index of a job's entry, creating it if necessary, and increments its reference count. It
+// returns 0 if running jobs occupy all entries.
 func (l *Log) acquireJob(id core.JobID, about func() Job) uint16 {
 	if k, ok := l.byID[id]; ok {
 		l.jobs[k].refs++

@@ -55,7 +55,7 @@ type Sheet struct {
 	countByClass [2]int // number of spans in each class
 }
 
-// A slot is the key shared by attempts that are merged into one span.
+// A slotKey is shared by attempts that are merged into one span.
 type slotKey struct {
 	number int64
 	job    int32
@@ -70,8 +70,8 @@ func (s *Span) class() int {
 	return 1
 }
 
-// indexJob returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet already
-// has most jobs.
+// indexJob returns the index of j in t.Jobs, adding it if necessary. It returns -1 if j has no ID, or if the sheet
+// already has most jobs.
 func (t *Sheet) indexJob(j *Job, most int) int {
 	if t.lastJob < len(t.Jobs) && t.Jobs[t.lastJob].ID == j.ID {
 		return t.lastJob

@@ -24,11 +24,12 @@ import (
 	"github.com/filchsched/filch/testbed/spaces"
 )
 
-// A Process is a node in a namespace of its own (package spaces). Its data directory outlives it.
+// A Process is a node that runs in its own network namespace (see package spaces). Its data directory survives
+// restarts.
 type Process struct {
 	Name, Space, Addr string
-	Listen            string   // HOST:PORT; "": port 7447 of Addr
-	Args              []string // the command line that starts it: the program and its arguments before the name
+	Listen            string   // HOST:PORT; empty means port 7447 on Addr
+	Args              []string // the program and its arguments, to which Launch appends --name and other flags
 	Said              spaces.Log
 
 	cmd    *exec.Cmd
@@ -37,10 +38,10 @@ type Process struct {
 
 	mu            sync.Mutex
 	lastRequestID int
-	pending       map[int]chan Reply // closed when the process ends; guarded by mu
+	pending       map[int]chan Reply // by request ID; closed when the process ends; guarded by mu
 }
 
-// Add makes a namespace (n0, n1 …) for a node that is started by args.
+// Add creates network namespace number i and returns a node in it, named n0, n1 and so on. Start runs it with args.
 func Add(t *testing.T, i int, args ...string) *Process {
 	t.Helper()
 	space, addr := fmt.Sprint("s", i), fmt.Sprint("10.99.0.", 30+i)
@@ -48,7 +49,7 @@ func Add(t *testing.T, i int, args ...string) *Process {
 	return At(t, fmt.Sprint("n", i), space, addr, args...)
 }
 
-// At returns a node with a name in an existing namespace, at its address, to be started by args.
+// At is like Add, but puts a node with the given name and address into an existing namespace.
 func At(t *testing.T, name, space, addr string, args ...string) *Process {
 	t.Helper()
 	p := &Process{Name: name, Space: space, Addr: addr, Args: args}
@@ -60,13 +61,13 @@ func At(t *testing.T, name, space, addr string, args ...string) *Process {
 	return p
 }
 
-// Dir returns its data directory.
+// Dir returns the node's data directory.
 func (p *Process) Dir() string { return "/run/filch/" + p.Name }
 
-// Socket returns its control socket.
+// Socket returns the path of the node's control socket.
 func (p *Process) Socket() string { return filepath.Join(p.Dir(), control.SocketName) }
 
-// Client returns a client of its control API.
+// Client returns a client for the node's control API.
 func (p *Process) Client() *control.Client { return control.NewClient(p.Socket()) }
 
 // In returns a command that runs in the node's namespace.
@@ -74,7 +75,7 @@ func (p *Process) In(args ...string) *exec.Cmd {
 	return exec.Command("ip", append([]string{"netns", "exec", p.Space}, args...)...)
 }
 
-// Start runs the node, and returns its join string.
+// Start starts the node with the join string join, waits until it is running, and returns its own join string.
 func (p *Process) Start(t *testing.T, join string) string {
 	t.Helper()
 	p.Launch(t, join)
@@ -124,7 +125,7 @@ func (p *Process) AwaitStart(t *testing.T) string {
 	return ""
 }
 
-// readReplies dispatches replies until the process has ended.
+// readReplies passes each reply to the channel of its request, until the process has ended.
 func (p *Process) readReplies(lines *bufio.Scanner, waiting map[int]chan Reply) {
 	for lines.Scan() {
 		var r Reply
@@ -148,8 +149,8 @@ func (p *Process) readReplies(lines *bufio.Scanner, waiting map[int]chan Reply) 
 	}
 }
 
-// Ask has the node submit calls. The channel delivers the reply once they have returned; it closes without one
-// if the node ends before.
+// Ask makes the node submit calls. The returned channel delivers the reply once all calls have returned. It is closed
+// without a reply if the node exits first.
 func (p *Process) Ask(t *testing.T, q Request) <-chan Reply {
 	t.Helper()
 	to := make(chan Reply, 1)
@@ -182,10 +183,10 @@ func (p *Process) Signal(t *testing.T, sig syscall.Signal) {
 // Pid returns the process ID of the running node.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Below returns the names of the processes below the node.
+// Below returns the node's descendant processes, as identifiers for Alive.
 func (p *Process) Below() []string { return descendants(p.Pid()) }
 
-// Kill ends the node like a power failure, and returns the processes below it as they were just before.
+// Kill kills the node with SIGKILL. It returns the result of Below from just before.
 func (p *Process) Kill() (below []string) {
 	below = p.Below()
 	p.cmd.Process.Kill()
@@ -196,7 +197,7 @@ func (p *Process) Kill() (below []string) {
 // Wait waits for the node to exit after Signal.
 func (p *Process) Wait() { p.cmd.Wait() }
 
-// Stop ends the node in good order, or kills it if it needs longer than a service has. It returns what Kill does.
+// Stop shuts the node down gracefully, and kills it if that takes more than 15 seconds. Its result is as for Kill.
 func (p *Process) Stop() (below []string) {
 	below = p.Below()
 	late := time.AfterFunc(15*time.Second, func() { p.cmd.Process.Kill() })
@@ -207,12 +208,12 @@ func (p *Process) Stop() (below []string) {
 	return below
 }
 
-// Cut drops packets from another node; Mend ends that.
+// Cut makes the node drop all packets from another node until Mend is called.
 func (p *Process) Cut(t *testing.T, from *Process) {
 	spaces.In(t, p.Space, "iptables -A INPUT -s "+from.Addr+" -j DROP")
 }
 
-// Mend ends the effect of Cut.
+// Mend undoes Cut.
 func (p *Process) Mend(t *testing.T, from *Process) {
 	spaces.In(t, p.Space, "iptables -D INPUT -s "+from.Addr+" -j DROP")
 }
@@ -248,7 +249,8 @@ func (p *Process) Metrics(t *testing.T, names ...string) (map[string]float64, er
 	return sums, nil
 }
 
-// Assemble waits until each of these nodes sees all of them alive, and at the wanted levels if level is not nil.
+// Assemble waits until each of the nodes sees all of them as alive. If level is not nil, each node a must also see each
+// other node b at level(a, b). Assemble fails the test after a minute.
 func Assemble(t *testing.T, all []*Process, level func(a, b *Process) string) {
 	t.Helper()
 	late := time.Now().Add(time.Minute)
@@ -279,15 +281,15 @@ func Assemble(t *testing.T, all []*Process, level func(a, b *Process) string) {
 		if time.Now().After(late) {
 			t.Fatal("the nodes do not find each other: ", missing)
 		}
-		time.Sleep(100 * time.Millisecond) // there is no event for an agreement of several processes
+		time.Sleep(100 * time.Millisecond) // no single event signals that all processes agree
 	}
 }
 
-// A stat is the entry of a process in /proc.
+// A procStat describes a process as /proc lists it.
 type procStat struct {
 	pid, parent int
 	state       byte
-	startTime   string // start time: a pid may be reused, but not with the same start
+	startTime   string // distinguishes processes that had one pid at different times
 	cmdline     string
 }
 
@@ -296,7 +298,7 @@ func readProcStats() (all []procStat) {
 	for _, path := range paths {
 		b, err := os.ReadFile(path)
 		if err != nil {
-			continue // it has just ended
+			continue // the process has just ended
 		}
 		var s procStat
 		s.pid, _ = strconv.Atoi(filepath.Base(filepath.Dir(path)))
@@ -312,7 +314,7 @@ func readProcStats() (all []procStat) {
 
 func (s procStat) name() string { return fmt.Sprintf("%d/%s", s.pid, s.startTime) }
 
-// descendants returns the names of the processes below pid.
+// descendants returns the identifiers, in the form PID/START, of all descendants of a process.
 func descendants(pid int) (names []string) {
 	children := make(map[int][]procStat)
 	for _, s := range readProcStats() {
@@ -325,22 +327,23 @@ func descendants(pid int) (names []string) {
 	return names
 }
 
-// Alive returns the processes of names (from Kill) that still run, with their command lines.
+// Alive describes the processes in names that are still running, with their command lines. names comes from Below, Kill
+// or Stop.
 func Alive(names []string) (alive []string) {
 	was := make(map[string]bool)
 	for _, n := range names {
 		was[n] = true
 	}
 	for _, s := range readProcStats() {
-		if was[s.name()] && s.state != 'Z' && s.state != 'X' { // orphans are not reaped here
+		if was[s.name()] && s.state != 'Z' && s.state != 'X' { // skip zombies, because nothing reaps orphans in the namespace
 			alive = append(alive, fmt.Sprintf("%d %s (%s)", s.pid, s.cmdline, string(s.state)))
 		}
 	}
 	return alive
 }
 
-// OwnMachine returns the command line that starts a program with a boot ID of its own. Without that, nodes on
-// one kernel would announce that they share a host.
+// OwnMachine returns a command line that starts a program with its own boot ID. Otherwise nodes on one kernel would
+// announce that they share a machine.
 func OwnMachine(t *testing.T, program string, args ...string) []string {
 	t.Helper()
 	id, err := os.ReadFile("/proc/sys/kernel/random/uuid")
@@ -351,6 +354,6 @@ func OwnMachine(t *testing.T, program string, args ...string) []string {
 	if err := os.WriteFile(file, id, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// "ip netns exec" has given the process mounts of its own.
+	// The mount is private, because "ip netns exec" gives the process its own mount namespace.
 	return append([]string{"sh", "-c", `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`, file, program}, args...)
 }

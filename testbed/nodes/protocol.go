@@ -1,7 +1,7 @@
-// Package nodes runs real nodes for tests, each a process in a network namespace of its own, and sends them
-// requests. A node is a "filch up", or the program in program/: the same composition with a registered
-// function, Work, which records where and in which order it ran. The program reads one Request per line from
-// its standard input and writes one Reply for each when its calls are over.
+// Package nodes runs real nodes for tests and sends them requests. Each node is a process in its own network namespace.
+// It is either "filch up" or the test program in the directory program, which is a node that also registers the
+// function Work. Work records where and in which order it ran. The test program reads one Request per line from its
+// standard input, and writes a Reply when all calls of that request have returned.
 package nodes
 
 import (
@@ -12,29 +12,29 @@ import (
 // Work is the name of the function that the program registers. It takes an Arg and returns a Value, both in JSON.
 const Work = "work"
 
-// A Request submits calls of Work at a node, one for each of Takes.
+// A Request asks a node to submit one call of Work for each element of Takes.
 type Request struct {
 	ID       int
-	OneByOne bool            // as calls of their own; else as one job
-	Takes    []time.Duration // how long each runs
-	Dir      string          // directory for the files "called" and "returned", to which each call adds a line; "": none
+	OneByOne bool            // submit separate calls instead of one job
+	Takes    []time.Duration // how long each call runs
+	Dir      string          // if set, each call appends a line to "called" and "returned" in it
 	Payload  int             // bytes of argument per call
 	Result   int             // bytes of result per call
-	Spin     bool            // keep a core busy for that time instead of waiting
-	Avoid    []string        // nodes that do not run them
-	Local    bool            // only this node runs them
+	Spin     bool            // keep a core busy instead of sleeping
+	Avoid    []string        // nodes that must not run the calls
+	Local    bool            // run the calls only on the submitting node
 }
 
-// A Reply reports that all calls of a Request have returned. A reply must fit in a line of 64 MiB; a process
-// that writes a longer one fails.
+// A Reply reports that all calls of a Request have returned. It must fit in a line of 64 MiB, or the test cannot read
+// it.
 type Reply struct {
 	ID        int
-	Error     string `json:",omitempty"` // of the submission
+	Error     string `json:",omitempty"` // set if the submission failed
 	Submitted time.Time
-	Ends      []End // in the order in which they returned
+	Ends      []End // in the order in which the calls returned
 }
 
-// An End is a call that has returned.
+// An End is the result of one call.
 type End struct {
 	Index int
 	Error string `json:",omitempty"`
@@ -51,16 +51,16 @@ type Arg struct {
 	Pad    string
 }
 
-// A Value is what Work returns.
+// A Value is the result of Work.
 type Value struct {
-	Sum   uint32 // Sum of its index
-	Node  string // name of the node that ran it
-	Seq   uint64 // number of calls that began there before
+	Sum   uint32 // the result of the function Sum for the call's index
+	Node  string // the name of the node that ran the call
+	Seq   uint64 // the number of calls that started earlier on that node
 	Begun time.Time
 	Pad   string `json:",omitempty"`
 }
 
-// Sum returns the right result for a task's number: FNV-1a of its digits.
+// Sum returns the expected result for a task's index, which is the FNV-1a hash of its decimal digits.
 func Sum(task int) uint32 {
 	h := uint32(2166136261)
 	for _, b := range []byte(strconv.Itoa(task)) {

@@ -1,14 +1,12 @@
-// Package plant tests the tests: it plants faults into the product, one at a
-// time, and requires that a test named beforehand finds each of them and says
-// which invariant is broken. A check that nobody has seen fail proves little.
+// Package plant tests the tests. It plants faults in the product, one at a time, and requires that a designated test
+// finds each fault and names the broken invariant. A check that has never been seen to fail proves little.
 //
-// A fault is a small diff: a file, a piece of its text that occurs exactly once,
-// and what stands there instead. The file itself is not touched; the go command
-// builds the test with the changed text by its -overlay flag. When the text of
-// the product moves on, the fault that no longer matches fails the run, and
-// whoever changed the text says anew what the fault is.
+// A fault is a small diff. It consists of a file, a piece of text that occurs exactly once in that file, and a
+// replacement. The file itself is not modified, because the go command builds the test with the -overlay flag. If a
+// change to the product makes a fault's text no longer match, the tests of this package fail, and the author of the
+// change must restate the fault.
 //
-// To add one, append to the table of its area, in faults_AREA_test.go:
+// To add a fault, append it to the table in faults_AREA_test.go:
 //
 //	{
 //		name: "Pop without its compare-and-swap",
@@ -19,10 +17,10 @@
 //		says: "once:",
 //	},
 //
-// says is part of what the failing test must print: faults that are found by
-// accident, by a crash or by another check, do not count.
+// The failing test must print the text in the field says. A fault that is found by accident, through a crash or by
+// another check, does not count as found.
 //
-// Rejected: mutation testing, which changes operators at random and counts what
-// survives. Most such mutants are found by any test at all, and those that
-// survive must be judged one by one; the faults here are those that somebody would make.
+// Mutation testing, which changes operators at random and counts the surviving mutants, was rejected. Almost any test
+// finds most such mutants, and each survivor must be judged by hand. The faults in this package are mistakes that a
+// programmer could plausibly make.
 package plant

@@ -10,28 +10,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the ceilings of tenants over the whole cluster, in worlds with tenants. Homes hear late of each other's use, and may exceed a ceiling together only by what
-// they have not heard of.
+// This file simulates and checks ceilings, which limit how much of a resource a tenant may hold in the whole cluster.
+// Home nodes learn of each other's usage with a delay. Together they may exceed a ceiling only by the usage that they
+// have not learned of yet.
 
-// usagePropagationDelay is how long it takes until each home has heard of every other one.
+// usagePropagationDelay is the time after which the checker expects every home to know another home's usage.
 const usagePropagationDelay = 8 * time.Second
 
-// usageTTL is how long a node counts what a home has used that it does not hear of any more, as in gossip/core.
+// usageTTL is how long a node counts a home's last usage report if no newer one arrives, as in gossip/core.
 const usageTTL = time.Minute
 
-// A heard use is what a node knows of another home.
+// A usageReport is the latest usage that a node has received from another home.
 type usageReport struct {
 	uses       []core.Use
 	receivedAt time.Duration
 }
 
-// receiveUsage has a node hear what most other homes use now.
+// receiveUsage delivers the current usage of the other homes to the node. One report in four is lost.
 func (n *node) receiveUsage() {
 	w := n.w
 	if len(w.shares) == 0 {
 		return
 	}
-	if w.usageRand == nil { // random numbers of their own, so that the rest of a world stays the same
+	if w.usageRand == nil { // a separate generator, so that the world's other random choices are unaffected
 		w.usageRand = rand.New(rand.NewPCG(w.seed, 0x54))
 	}
 	if n.usageByHome == nil {
@@ -53,7 +54,8 @@ func (n *node) receiveUsage() {
 	n.step(core.UsedElsewhere{List: list})
 }
 
-// ceiling returns what a tenant may hold of a resource in all; negative: there is no ceiling. A world has one at most.
+// ceiling returns the total amount of a resource that a tenant may hold, or -1 if there is no limit. A world has at
+// most one ceiling.
 func (w *world) ceiling(tenant, of string) task.Amount {
 	for _, s := range w.shares {
 		for _, most := range s.Max {
@@ -65,7 +67,7 @@ func (w *world) ceiling(tenant, of string) task.Amount {
 	return -1
 }
 
-// ceilingKey returns the name of the world's ceiling in load news, or 0 if there is no ceiling.
+// ceilingKey returns the hash that identifies the world's ceiling in usage reports, or 0 if there is no ceiling.
 func (w *world) ceilingKey() uint32 {
 	for _, s := range w.shares {
 		for _, most := range s.Max {
@@ -77,7 +79,7 @@ func (w *world) ceilingKey() uint32 {
 	return 0
 }
 
-// ceilingUsage returns what a home holds under the world's ceiling.
+// ceilingUsage returns the amount that the node's own jobs hold of the resource that has the world's ceiling.
 func (n *node) ceilingUsage() (sum task.Amount) {
 	if n.alive {
 		for _, u := range n.core.Uses() {
@@ -89,7 +91,8 @@ func (n *node) ceilingUsage() (sum task.Amount) {
 	return sum
 }
 
-// checkCeiling checks that no home takes more than a ceiling leaves it beside what the others have held for so long that it has heard of it.
+// checkCeiling checks that no home raises its usage so far that the total exceeds a ceiling. For the other homes it
+// counts only the usage that has lasted for usagePropagationDelay.
 func (c *checker) checkCeiling() {
 	for _, s := range c.w.shares {
 		for _, most := range s.Max {
@@ -121,7 +124,8 @@ func (c *checker) checkTenantCeiling(tenant string, most task.Need) {
 	}
 }
 
-// blockedByCeiling reports whether a ceiling may keep the next task of a job from starting at its home: too little is left, or another home comes first.
+// blockedByCeiling reports whether a ceiling may prevent the job's next task from starting on its home, either because
+// the tenant is too close to the ceiling or because it has an unfinished job on another home.
 func (c *checker) blockedByCeiling(f *jobState, of string) bool {
 	tenant := f.tenantAt(f.home)
 	most := c.w.ceiling(tenant, of)

@@ -9,57 +9,57 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A checker observes all nodes from outside, and reports the first broken promise.
+// A checker observes all nodes from outside and records the first violation of a promise.
 type checker struct {
 	w          *world
 	jobs       map[core.JobID]*jobState
 	jobList    []*jobState
-	proofs     map[proofKey]bool // proofs that were sent
-	violation  string            // the first promise that was broken
+	proofs     map[proofKey]bool // the directory proofs that nodes have sent
+	violation  string            // describes the first violation; empty if there is none
 	blamedJob  core.JobID
 	blamedTask uint64
 }
 
-// A fate is the checker's record of a job.
+// A jobState is the checker's record of a job.
 type jobState struct {
 	id             core.JobID
 	home           *node
-	homeLife       int     // life of the home that submitted it
-	runJob         *runJob // of a run; nil: it has no owner
+	homeLife       int     // home.life when the job was submitted
+	runJob         *runJob // nil unless a run owns the job
 	terms          core.Terms
 	tasks          []taskState
-	ranOn          map[*node]bool                // nodes that have run some of its tasks
-	lastFreeStart  map[nodePeerKey]time.Duration // last start of one of its tasks on a free core, by the node's clock
-	cancelAccepted bool                          // its cancel was accepted
-	cancelAnswered bool                          // and its user knows that
-	unacknowledged bool                          // its user does not know of it yet, since it may not be on disk
+	ranOn          map[*node]bool                // nodes on which a task of the job has succeeded
+	lastFreeStart  map[nodePeerKey]time.Duration // latest start on a free core, by that node's clock
+	cancelAccepted bool                          // the home has accepted a cancellation
+	cancelAnswered bool                          // the user has received the answer to the cancellation
+	unacknowledged bool                          // the job may not be on disk yet, so its user has no ID
 	stopped        bool
 	paused         bool
 	done           bool
 	cancelledAt    time.Duration
-	mayReserve     bool          // while it is paused: room may be kept for it
-	starvedFor     time.Duration // how long its tenant has lacked its share at its home
-	submittedAt    time.Duration // the first time that it was looked at, by its home's clock
+	mayReserve     bool          // the job is paused, but resources may be reserved for it
+	starvedFor     time.Duration // how long its tenant has been below its share on its home
+	submittedAt    time.Duration // when the checker first saw the job, by its home's clock
 	starts         uint64
 }
 
 type taskState struct {
 	committed        task.State
-	committedAttempt core.Attempt           // whose outcome that is
-	reported         map[*node]core.Attempt // outcomes that peers have reported of a durable job
-	synced           bool                   // that is on disk
+	committedAttempt core.Attempt           // the attempt that produced the committed outcome
+	reported         map[*node]core.Attempt // for a durable job, the attempt that each holder reported
+	synced           bool                   // the committed outcome is on disk
 	startedAttempts  map[core.Attempt]bool
 	running          []*execution
 	successes        int // attempts that succeeded
 	failures         int // attempts that failed because of the task itself
 	startFailures    int // attempts that could not start
-	suspectStarts    int // recorded starts as a suspect
+	suspectStarts    int // starts that the home recorded while it suspected the task
 	approvedAttempts map[core.Attempt]bool
-	suspectAttempts  map[core.Attempt]bool // attempts that home granted as suspects
-	cancelledAlone   bool                  // cancelled alone, without its job
-	hedged           bool                  // home granted a second attempt on its own decision
-	preempted        bool                  // it was taken back for another tenant
-	startTimes       []time.Duration       // of a gang: when it was started
+	suspectAttempts  map[core.Attempt]bool // attempts that the home granted as suspected of crashes
+	cancelledAlone   bool                  // the task was cancelled without the rest of its job
+	hedged           bool                  // the home decided by itself to grant a second attempt
+	preempted        bool                  // the task was stopped to make room for another tenant
+	startTimes       []time.Duration       // when the task was started, if it belongs to a gang
 }
 
 func (c *checker) fail(format string, args ...any) {
@@ -69,7 +69,7 @@ func (c *checker) fail(format string, args ...any) {
 	}
 }
 
-// failTask reports a broken promise about one task; the failure report then contains the history of that task.
+// failTask is like fail for a violation that concerns one task. The failure report then includes the task's history.
 func (c *checker) failTask(f *jobState, i uint64, format string, args ...any) {
 	if c.violation == "" {
 		c.blamedJob, c.blamedTask = f.id, i
@@ -91,17 +91,16 @@ func (c *checker) job(id core.JobID) *jobState {
 	return f
 }
 
-// addTask adds a task.
 func (f *jobState) addTask() {
 	f.tasks = append(f.tasks, taskState{startedAttempts: make(map[core.Attempt]bool), approvedAttempts: make(map[core.Attempt]bool), suspectAttempts: make(map[core.Attempt]bool)})
 }
 
-// isLost reports whether the job ended with its home, which had no journal of it.
+// isLost reports whether the job was lost because its home crashed without having it in a journal.
 func (f *jobState) isLost() bool {
 	return f.home.life != f.homeLife && (f.home.disk == nil || f.home.disk.find(f.id) == nil)
 }
 
-// checkStart checks the start of an attempt.
+// checkStart checks that an execution may start now and on its node, and records it as running.
 func (c *checker) checkStart(x *execution, b *jobSpec) {
 	f := c.job(b.job)
 	lacked := slices.ContainsFunc(c.w.nodes, func(n *node) bool { return n.lacksProgram(b) })
@@ -120,7 +119,7 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 		if len(t.startedAttempts) > 0 && c.w.faults == 0 && t.failures == 0 && !b.hedged && !b.mayRerun && !t.hedged && !t.preempted && b.behaviors[i].unstartableOn == "" && !lacked {
 			c.failTask(f, i, "calm: task %d of %v runs again at %s, and nothing had happened", i, f.id, x.n.name)
 		}
-		if c.w.faults == 0 && b.runJob == nil && int(x.Fails) > t.failures+t.startFailures { // a run counts the failures here itself
+		if c.w.faults == 0 && b.runJob == nil && int(x.Fails) > t.failures+t.startFailures { // a run counts local failures itself
 			c.failTask(f, i, "uncharged: task %d of %v has failed %d times, and is charged %d", i, f.id, t.failures+t.startFailures, x.Fails)
 		}
 		t.startedAttempts[x.Piece.Attempt] = true
@@ -146,7 +145,7 @@ func (c *checker) checkStart(x *execution, b *jobSpec) {
 	c.checkGang(f, x)
 }
 
-// checkSingleCopy checks a command that begins to run, or goes on.
+// checkSingleCopy checks that no other copy of a command is running when x starts or resumes, unless the job allows it.
 func (c *checker) checkSingleCopy(f *jobState, i uint64, x *execution, how string) {
 	for _, o := range f.tasks[i].running {
 		if o != x && f.terms.Kind == task.KindProc && !f.terms.Keep && !f.terms.Idempotent && !o.suspended && !o.asleep {
@@ -155,7 +154,7 @@ func (c *checker) checkSingleCopy(f *jobState, i uint64, x *execution, how strin
 	}
 }
 
-// checkWake checks a command that goes on after it has slept.
+// checkWake checks that a command may resume after it was suspended by the expiry of its lease.
 func (c *checker) checkWake(x *execution) {
 	f := c.job(x.Piece.Job)
 	for i := x.Piece.Lo; i < x.Piece.Hi; i++ {
@@ -166,7 +165,7 @@ func (c *checker) checkWake(x *execution) {
 	}
 }
 
-// recordUnstarted records that the last tasks of an execution never began.
+// recordUnstarted records that the execution x will never start the tasks in rest.
 func (c *checker) recordUnstarted(x *execution, rest core.Span) {
 	f := c.job(x.Piece.Job)
 	for i := rest.Lo; i < rest.Hi; i++ {
@@ -176,7 +175,7 @@ func (c *checker) recordUnstarted(x *execution, rest core.Span) {
 	}
 }
 
-// recordEnd records the end of an execution, with its processes.
+// recordEnd records that an execution has ended and that its processes are gone.
 func (c *checker) recordEnd(x *execution, b *jobSpec, _ bool) {
 	f := c.job(b.job)
 	if c.w.noLongerNeeded(x) {
@@ -224,7 +223,7 @@ func (c *checker) recordFailure(id core.JobID, i uint64) {
 	}
 }
 
-// checkEffect checks an effect of a node.
+// checkEffect checks an effect that a node's core has returned, and updates the state of the job concerned.
 func (c *checker) checkEffect(n *node, e core.Effect) {
 	switch e := e.(type) {
 	case core.Commit:
@@ -260,7 +259,7 @@ func (c *checker) checkEffect(n *node, e core.Effect) {
 			}
 		}
 	case core.Send:
-		if m, ok := e.Frame.Msg.(core.StartOK); ok && n == c.job(m.Piece.Job).home { // home has recorded the start, whether or not the answer arrives
+		if m, ok := e.Frame.Msg.(core.StartOK); ok && n == c.job(m.Piece.Job).home { // the start counts even if the answer is lost
 			c.job(m.Piece.Job).tasks[m.Piece.Lo].suspectStarts++
 		}
 	case core.Took:
@@ -273,11 +272,11 @@ func (c *checker) checkEffect(n *node, e core.Effect) {
 func (c *checker) checkCommit(f *jobState, i uint64, e *core.Commit) {
 	t := &f.tasks[i]
 	switch {
-	case t.committed != 0 && f.runJob == nil: // a restarted node has forgotten what the run had not got
+	case t.committed != 0 && f.runJob == nil: // after a restart, a node may commit a run's task again
 		c.failTask(f, i, "once: task %d of %v is committed %v, and was %v", i, f.id, e.State, t.committed)
 	case f.cancelAccepted && e.State != task.Cancelled:
 		c.failTask(f, i, "cancel: task %d of %v is committed %v after its cancel was accepted", i, f.id, e.State)
-	case f.runJob != nil: // the run checks the rest
+	case f.runJob != nil: // run.recordOutcome checks the other rules
 	case e.State == task.Done && t.successes == 0:
 		c.failTask(f, i, "forged: task %d of %v is committed, and never ran to its end", i, f.id)
 	case e.State == task.Failed && e.Reason == "crash-limit" && t.suspectStarts < 5:
@@ -291,7 +290,7 @@ func (c *checker) checkCommit(f *jobState, i uint64, e *core.Commit) {
 	}
 }
 
-// checkFrame checks a frame.
+// checkFrame checks a frame that a node is about to send, and records the facts that later checks need.
 func (c *checker) checkFrame(from, to *node, e core.Send) {
 	switch m := e.Frame.Msg.(type) {
 	case core.Grant:
@@ -345,7 +344,7 @@ func (c *checker) checkFrame(from, to *node, e core.Send) {
 	}
 }
 
-// firstUnfinished returns a job with a task that should have its outcome by now.
+// firstUnfinished returns the first task that has no outcome, with its job. It skips lost jobs and the jobs of runs.
 func (c *checker) firstUnfinished() (f *jobState, i uint64, any bool) {
 	for _, f := range c.jobList {
 		if f.isLost() || f.runJob != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file checks where tasks may run.
+// This file gives jobs placement constraints and checks that nodes respect them.
 
-// restrictPlacement limits the nodes that may run a job, but always leaves one that lives as long as the world: its
-// home.
+// restrictPlacement may add a random placement constraint to a job's terms. It never excludes the job's home, so that
+// at least one node can always run the tasks.
 func (w *world) restrictPlacement(home *node, t *core.Terms) {
 	if home.cores == 0 {
 		if w.chance(0.1) {
@@ -36,7 +36,7 @@ func (w *world) restrictPlacement(home *node, t *core.Terms) {
 	}
 }
 
-// placementViolation returns why a job's task must not be at a node, or "".
+// placementViolation returns the reason why a node must not have the job's tasks, or "" if it may have them.
 func (c *checker) placementViolation(f *jobState, n *node) string {
 	t := &f.terms
 	switch {
@@ -62,7 +62,7 @@ func (c *checker) placementViolation(f *jobState, n *node) string {
 	return ""
 }
 
-// kinds returns the kinds of tasks that a node runs for others.
+// kinds returns the kinds of tasks that the node accepts from peers.
 func (n *node) kinds() []task.Kind {
 	if n.onlyFuncs {
 		return []task.Kind{task.KindFunc}
@@ -70,14 +70,14 @@ func (n *node) kinds() []task.Kind {
 	return []task.Kind{task.KindFunc, task.KindProc}
 }
 
-// A proofKey names a proof that was sent on a channel.
+// A proofKey identifies a node's proof that it has a job's directory. A proof is valid for one connection epoch.
 type proofKey struct {
 	from, to *node
 	epoch    uint64
 	job      core.JobID
 }
 
-// checkGrant checks the destination of a grant.
+// checkGrant checks that the receiver of a grant may run the tasks and has proven that it has their directory.
 func (c *checker) checkGrant(from, to *node, epoch uint64, p *core.Part) {
 	f := c.job(p.Job)
 	if why := c.placementViolation(f, to); why != "" {
@@ -88,7 +88,7 @@ func (c *checker) checkGrant(from, to *node, epoch uint64, p *core.Part) {
 	}
 }
 
-// checkMaxRunning checks, after a grant, that a home has no more tasks out than its job allows.
+// checkMaxRunning checks that a home has not granted or started more attempts than the job's MaxRunning allows.
 func (c *checker) checkMaxRunning(f *jobState, n *node) {
 	most := int(f.terms.Where.MaxRunning)
 	if most == 0 || n != f.home || n.life != f.homeLife || n.core == nil {
@@ -103,7 +103,8 @@ func (c *checker) checkMaxRunning(f *jobState, n *node) {
 	}
 }
 
-// checkHedge checks a second attempt that a home grants on its own decision.
+// checkHedge checks a grant that gives a task a second concurrent attempt. Only tasks that tolerate copies may be
+// hedged, and a home may hedge at most 5 % of a job's tasks, or one task, by its own decision.
 func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
 	if from != f.home || from.life != f.homeLife || from.core.Out(f.id, p.Lo) < 2 {
 		return
@@ -113,7 +114,7 @@ func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
 		c.failTask(f, p.Lo, "hedge: %v is a second attempt at a command", p.Piece)
 	}
 	if c.w.specs[f.id].hedged || c.w.faults > 0 {
-		return // the world made second attempts, too
+		return // the scenario may have caused second attempts too
 	}
 	two := 0
 	for i := range f.tasks {
@@ -127,8 +128,9 @@ func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
 	c.w.hedges++
 }
 
-// proveDirectory looks into a directory for the core, like the driver: after a while, and
-// rarely never; but not where nodes lack programs, since the node may be the only one that can run a task.
+// proveDirectory answers the core's request to look for a job's directory, after a random delay. One request in twenty
+// gets no answer, except in worlds where nodes lack programs, because there the node may be the only one that can run a
+// task.
 func (n *node) proveDirectory(e core.Prove) {
 	w, life := n.w, n.life
 	if w.chance(0.05) && !w.lacksPrograms() {

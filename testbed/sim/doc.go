@@ -1,46 +1,49 @@
-// Package sim runs whole clusters of steal/core in virtual time, injects faults by seed, and checks filch's
-// promises at every step. (The model is TigerBeetle's VOPR.)
+// Package sim runs whole clusters of steal/core in virtual time, injects faults that a seed selects, and checks filch's
+// promises at every step. It is modelled on TigerBeetle's VOPR.
 //
-// It has no goroutine, no clock and no map order: a world is a heap of events, and the seed determines a run
-// completely. A seed that fails fails again, with the same events; TestSimulation prints the command for that
-// and the history of the task.
+// The package uses no goroutines, no real clock and no map order. A world is a heap of events, and the seed determines
+// all of them, so a failure can be reproduced exactly. TestSimulation prints the command that reproduces a failure, and
+// the history of the task concerned.
 //
-//   - world.go: events, nodes, time; each node has a clock of its own that drifts
-//   - network.go: channels that are FIFO per epoch and stream, that stall, break
-//     and duplicate; streams are unordered with each other
-//   - engine.go: cores and run times; commands die at their leash even while
-//     their node is frozen, functions do not
-//   - faults.go: the fault injector
-//   - journal.go: journals of durable jobs; in the theme "journals" a crash loses what is not synced, and disks are full
-//   - variations.go: conditions of some worlds: little memory, missing programs, idle cores of
-//     running tasks, cancelled spans
-//   - preempt.go, tenants.go: commands that are frozen and taken back, and the shares of tenants (theme "tenants")
-//   - gangs.go: tasks that start together or not at all (theme "gangs")
-//   - timed_test.go: jobs that start at a certain time
-//   - placement.go: preferences, rates, and nodes that are kept for some jobs (theme "places")
-//   - runs.go, runs_peers.go, runs_worlds.go: runs beside nodes that end, stop and come back (TestRuns)
-//   - check.go: the promises; every complaint begins with the promise's name
-//   - constraints.go: the promises about where tasks may run
-//   - scenario.go: the choices of a seed
+//   - world.go: events, nodes and time. Each node has its own drifting clock.
+//   - network.go: connections that stall, break and duplicate frames. Each stream of an epoch delivers its frames in
+//     order, but the streams are not ordered with each other.
+//   - engine.go: cores and run times. Commands are killed when their lease expires even if their node is frozen, but
+//     functions are not.
+//   - faults.go: the fault injector.
+//   - journal.go: the journals of durable jobs. In the theme "journals", crashes lose unsynced writes and disks fill
+//     up.
+//   - variations.go: scarce memory, missing programs, functions that leave cores idle, and cancellation of single
+//     tasks.
+//   - preempt.go, tenants.go, ceilings.go: preemption, and the shares and ceilings of tenants (theme "tenants").
+//   - gangs.go: tasks that start together or not at all (theme "gangs").
+//   - timed_test.go: jobs that start at a certain time.
+//   - placement.go: preferences, rate limits and reserved nodes (theme "places").
+//   - runs.go, runs_peers.go, runs_worlds.go: "filch run" processes on nodes that crash, stall and restart (TestRuns).
+//   - check.go: the checks of the promises. Every message begins with the name of the violated promise.
+//   - constraints.go: the checks of where tasks may run.
+//   - scenario.go: the nodes, jobs and faults that a seed selects.
 //
-// A second, leaner world has thousands of nodes without faults. It measures how fast work spreads, how near,
-// and at what cost (make scale):
+// A second, leaner simulation has thousands of nodes and no faults. It measures how fast work spreads, how far it
+// travels, and how much that costs (make scale).
 //
-//   - scale_world.go: nodes with frames that wait for links and for the peer's loop
-//   - scale_queue.go: its events, without closures
-//   - scale_costs.go: the cost of every operation, with the sources
-//   - scale_gossip.go: load news; each node uses only the news that it has received
-//   - scale_load.go: bags and trees, and the check that each task is committed once
-//   - scale_stats.go: the counters
-//   - scale_starvation.go: the check that no job stays far below its share of the cluster
-//   - scale_fair_test.go, scale_short_test.go: fair shares, compared with a central scheduler (make fair)
+//   - scale_world.go: the nodes, and frames that wait for links and for the receiver's event loop.
+//   - scale_queue.go: the event queue.
+//   - scale_costs.go: the cost of each operation, with the measurements behind it.
+//   - scale_gossip.go: load news. Each node uses only the news that it has received.
+//   - scale_load.go: the workloads, which are bags and trees of tasks, and the check that each task is committed once.
+//   - scale_files.go: the input files of tasks.
+//   - scale_stats.go: the counters.
+//   - scale_starvation.go: the check that no job stays far below its share of the cluster.
+//   - scale_fair_test.go, scale_short_test.go: fair shares, compared with a central scheduler (make fair).
 //
-// # What the large worlds show
+// # Results of the large simulation
 //
-// All work is on one node at first; run times are log-normal (σ 0.5). The bag has a million tasks. The tree has 1,070,256:
-// its root has 100 children, each other task 3.6 on average, down to the eighth generation. The bound is max(total ÷ cores,
-// critical path) + diameter × round trip. "List" is how near a list scheduler comes to it that knows every task and every
-// core at once, and for which nothing takes time.
+// All work starts on one node, and run times are log-normal with σ = 0.5. The bag has a million independent tasks. The
+// tree has 1,070,256 tasks: the root has 100 children, and every other task has 3.6 on average, down to the eighth
+// generation. The lower bound on the makespan is max(total work ÷ cores, critical path) + diameter × round trip. The
+// column "list" is bound ÷ makespan for an ideal list scheduler, which sees every task and every core at once and has
+// no overhead.
 //
 //	nodes, case           makespan   bound     bound ÷ makespan   list     peers that home    frames to home   home's loop   frames    dials
 //	                                                                       granted to         a second         is busy       a task
@@ -53,23 +56,31 @@
 //	10,000, tree, 1 s     50.4 s     26.7 s    0.530              0.720    35                     39           0.9 %         16.5      258,763
 //	10,000, tree, 50 ms   6.84 s     1.34 s    0.196              0.722    12                    191           0.8 %          8.3      236,000
 //
-// A million tasks of 1 s are 25 for each core of 10,000 nodes. 99 % of the cores are busy from 0.22 s to 24.4 s. The rest of
-// the time, until 30.9 s, belongs to the longest of the tasks that began last (the longest of all takes 11.2 s), also with the
-// list scheduler. So 0.95 is out of reach for so few tasks on so many nodes.
+// On 10,000 nodes, a million tasks of 1 s are only 25 tasks per core. From 0.22 s to 24.4 s, 99 % of the cores are
+// busy. The remaining time until 30.9 s is spent on long tasks that started late; the longest task takes 11.2 s. The
+// list scheduler has this tail too, so a ratio of 0.95 is out of reach for so few tasks on so many nodes.
 //
-// Short tasks and trees lose in their tail. They end in many small steals between nodes that hold up to a second of work
-// each. A node believes for up to 10 s what it has heard of surplus that is gone: at 10,000 nodes two thirds of the dials of
-// the bag of 1 s come after its last task has begun. The tree of 1 s has half of the cores busy after 5.3 s, since its work has
-// to grow first, 99 % until 10.6 s, half until 37.5 s. The tree of 50 ms is over before its work reaches most of the cores.
+// Short tasks and trees lose time in their tail, which consists of many small steals between nodes that each hold up to
+// a second of work. A node trusts a report of surplus for up to 10 s after the surplus is gone. On 10,000 nodes, two
+// thirds of the dials for the bag of 1 s therefore happen after its last task has started. The tree of 1 s has to grow
+// first, and occupies half of the cores after 5.3 s. It occupies 99 % of them until 10.6 s, and half of them until 37.5
+// s. The tree of 50 ms finishes before its work reaches most of the cores.
 //
-// Rejected ways to spare the home the dials (steal/core/relay.go has the one that is used):
+// # Rejected alternatives
 //
-//   - Every thief dials the home: 1 ms of its time each, 0.585 of the bound for the bag of 1 s at 10,000 nodes.
-//   - A redirect by the home: it comes after the dial that it should save.
-//   - Making the first surplus of a rack urgent news there: the same nodes dial.
-//   - Middles that ask for all thieves that asked lately: they take more and more for each other, and the work sinks to the
-//     end of the tree of leases, where no node may lend it on (500 nodes: 152 s, not 35 s).
-//   - Middles that ask for the thieves that wait, wherever surplus is believed to be: they find none (88 s). It takes both,
-//     the thieves that wait and the peer that gave last.
-//   - Keeping offers while their middle tries a second time: the end of short jobs suffers (50 ms at 200 nodes: 0.65, not 0.79).
+// Thieves ask through relays so that the home does not have to accept a connection from each of them
+// (steal/core/relay.go). These alternatives were rejected:
+//
+//   - Letting every thief dial the home. Each dial costs the home 1 ms, and the bag of 1 s reaches only 0.585 of the
+//     bound on 10,000 nodes.
+//   - Letting the home redirect thieves. The redirect comes after the dial that it is meant to save.
+//   - Announcing a rack's first surplus as urgent news within the rack. That does not change which nodes dial.
+//   - Letting a middle request work for all thieves that have asked it recently. Middles then take more and more work
+//     for each other, until it reaches the leaves of the tree of leases, where no node may lend it on. On 500 nodes the
+//     job takes 152 s instead of 35 s.
+//   - Letting a middle request work for its waiting thieves from any peer that is reported to have a surplus. It finds
+//     none, and the job takes 88 s. A middle must both count the waiting thieves and ask the peer that last gave it
+//     work.
+//   - Retaining offers while their middle tries a second time. That delays the end of short jobs: tasks of 50 ms on 200
+//     nodes reach 0.65 of the bound instead of 0.79.
 package sim

@@ -9,7 +9,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A batch describes the tasks of a job.
+// A jobSpec describes a simulated job and the behavior of its tasks.
 type jobSpec struct {
 	job       core.JobID
 	ref       uint64
@@ -18,47 +18,47 @@ type jobSpec struct {
 	n         uint64
 	behaviors []taskBehavior
 	hedged    bool
-	mayRerun  bool    // tasks may run again without any fault
-	runJob    *runJob // of a run; nil: the home has no such owner
+	mayRerun  bool    // tasks may run twice even if no fault was injected
+	runJob    *runJob // nil unless a run owns the job
 }
 
-// A nature is the behaviour of one task.
+// A taskBehavior determines what happens when a task runs.
 type taskBehavior struct {
 	duration      time.Duration
-	failuresLeft  int    // number of failures before it succeeds; negative: it always fails
-	poison        bool   // kills every node that starts it, except its home
-	unstartableOn string // name of a node on which it cannot run
+	failuresLeft  int    // failures before the task succeeds; negative if it always fails
+	poison        bool   // the task crashes every node that starts it, except its home
+	unstartableOn string // the name of a node on which the task cannot start
 }
 
-// An execution is a piece that runs on a node.
+// An execution is a piece, that is one attempt at consecutive tasks of a job, that is running on a node.
 type execution struct {
 	core.Run
 	n                    *node
 	ended                bool
 	halting              bool
-	endDeferred          bool // it ended while its node was frozen
+	endDeferred          bool // it finishes only after its frozen node has thawed
 	suspended            bool
-	asleep               bool          // its lease is over, and it waits for its home
-	dueAt                time.Duration // when it has taken its time, if nothing stops it
-	frozen               bool          // for a tenant that lacks its share
-	preempting           bool          // it is to end for such a tenant, and its task starts anew
-	terminated           bool          // it has been told so: whatever it ends in does not count
-	remaining            time.Duration // of its time, when it stopped
-	frozenFor            time.Duration // how long it was frozen
-	frozenBesideFreeCore time.Duration // how long it has been frozen beside a free core
-	idle                 bool          // it leaves its cores idle
+	asleep               bool          // its lease has expired, and it is stopped until its home returns
+	dueAt                time.Duration // when it will finish if nothing stops it
+	frozen               bool          // it is stopped for a tenant that is below its share
+	preempting           bool          // it is being ended for such a tenant, and its task will restart
+	terminated           bool          // it has received TERM, so its result no longer counts
+	remaining            time.Duration // the run time that remained when it was stopped
+	frozenFor            time.Duration // the total time for which it was frozen
+	frozenBesideFreeCore time.Duration // how long it has been frozen although a core was free
+	idle                 bool          // it holds cores without using them
 	duration             time.Duration
-	startedAt            time.Duration // in the world's time
+	startedAt            time.Duration // in world time, not by the node's clock
 }
 
-// An engine holds the running tasks of one life of a node.
+// An engine simulates the execution of tasks on a node. A restarted node gets a new engine.
 type engine struct {
 	node                *node
 	running             []*execution
-	ownerPieces         []core.Piece // cores for what runs execute
+	ownerPieces         []core.Piece // pieces that hold cores here while a run executes them
 	leaseDeadlines      map[uint64]time.Duration
-	awaitingDescription []core.Piece    // that wait for a run to describe them
-	described           map[rowKey]bool // what runs have described
+	awaitingDescription []core.Piece    // pieces that cannot start until their run has sent the command
+	described           map[rowKey]bool // the rows for which a run has sent the command
 }
 
 func (e *engine) start(r core.Run) {
@@ -70,7 +70,7 @@ func (e *engine) start(r core.Run) {
 	e.execute(r)
 }
 
-// reservedPieces are the pieces that have cores here, and that this process does not execute, or not yet.
+// reservedPieces returns the pieces that hold cores on the node although the engine is not executing them.
 func (e *engine) reservedPieces() []core.Piece {
 	return slices.Concat(e.ownerPieces, e.awaitingDescription)
 }
@@ -88,7 +88,7 @@ func (e *engine) execute(r core.Run) {
 	w.logf("%s starts %v", n.name, r.Piece)
 	var takes time.Duration
 	for i := r.Piece.Lo; i < r.Piece.Hi; i++ {
-		if n.lacksProgram(b) { // a command that cannot start fails soon
+		if n.lacksProgram(b) { // a command that cannot start fails quickly
 			takes += time.Millisecond
 			continue
 		}
@@ -103,7 +103,7 @@ func (e *engine) execute(r core.Run) {
 	w.after(x.duration, func() { e.finish(x, b) })
 }
 
-// finish ends a run that has taken its time.
+// finish ends an execution that has used up its run time, and reports the outcomes of its tasks to the core.
 func (e *engine) finish(x *execution, b *jobSpec) {
 	n := e.node
 	if x.ended || x.suspended || x.isStopped() || x.remaining > 0 && n.w.now < x.dueAt {
@@ -113,7 +113,7 @@ func (e *engine) finish(x *execution, b *jobSpec) {
 		e.kill(x)
 		return
 	}
-	if n.frozen && x.Terms.Kind == task.KindFunc { // it was frozen, too; thawed continues it
+	if n.frozen && x.Terms.Kind == task.KindFunc { // functions freeze with their node; see resumeDeferred
 		x.endDeferred = true
 		return
 	}
@@ -126,7 +126,7 @@ func (e *engine) finish(x *execution, b *jobSpec) {
 		switch {
 		case nat.unstartableOn == n.name || n.lacksProgram(b):
 			why := reasonNotFound
-			if !n.lacksProgram(b) { // it lacks something that only this task needs
+			if !n.lacksProgram(b) { // the node lacks something that only this task needs
 				why = fmt.Sprint("no such directory: ", i)
 			}
 			n.w.check.recordStartFailure(x.Piece.Job, i)
@@ -152,7 +152,7 @@ func (e *engine) remove(x *execution) {
 	}
 }
 
-// kill ends a run without an outcome.
+// kill ends an execution early and reports it to the core as cancelled.
 func (e *engine) kill(x *execution) {
 	if x.ended {
 		return
@@ -170,7 +170,7 @@ func (e *engine) kill(x *execution) {
 	e.node.step(ended)
 }
 
-// halt stops a run soon. A third of the functions ignore it.
+// halt kills the execution of a piece after a short delay. Functions ignore the request with a probability of 30 %.
 func (e *engine) halt(p core.Piece) {
 	w := e.node.w
 	if k := slices.Index(e.awaitingDescription, p); k >= 0 {
@@ -197,7 +197,7 @@ func (e *engine) halt(p core.Piece) {
 	}
 }
 
-// curtail ends a run after its current task, and reports the tasks that have not begun.
+// curtail makes an execution end after its current task, and tells the core how many tasks will not start.
 func (e *engine) curtail(p core.Piece) {
 	n, w := e.node, e.node.w
 	for _, x := range e.running {
@@ -219,7 +219,8 @@ func (e *engine) curtail(p core.Piece) {
 	}
 }
 
-// setLeaseDeadline moves a deadline and sets the supervisor's timer.
+// setLeaseDeadline moves the deadline of a lease and sets the supervisor's timer. If the new deadline is in the future,
+// the lease's sleeping commands resume.
 func (e *engine) setLeaseDeadline(l core.Leash) {
 	e.leaseDeadlines[l.Key] = l.Until
 	e.scheduleExpiry(l.Key, l.Until)
@@ -228,12 +229,13 @@ func (e *engine) setLeaseDeadline(l core.Leash) {
 	}
 }
 
-// isSleeping reports whether a run is asleep, or is as soon as its supervisor looks at the clock.
+// isSleeping reports whether an execution is asleep, or will be as soon as the supervisor notices that its lease has
+// expired.
 func (x *execution) isSleeping() bool {
 	return x.asleep || x.Sleeps && x.n.clock() >= x.n.engine.leaseDeadlines[x.Leash]
 }
 
-// wake has the commands of a lease go on that its end has put to sleep, but for those that are to end.
+// wake resumes the commands that were put to sleep when a lease expired, except for commands that are being halted.
 func (e *engine) wake(key uint64) {
 	w := e.node.w
 	for _, x := range e.running {
@@ -255,10 +257,11 @@ func (e *engine) scheduleExpiry(key uint64, until time.Duration) {
 	})
 }
 
-// endExpired ends the runs after their deadline. Commands take some time to die, unless the machine was suspended.
+// endExpired kills the executions of a lease if its deadline has passed, or puts them to sleep if their job asks for
+// that. A command is dead only world.killDelay after the deadline.
 func (e *engine) endExpired(key uint64) {
 	if until := e.leaseDeadlines[key]; e.node.clock() < until {
-		e.scheduleExpiry(key, until) // its clock jumped, or the deadline was moved
+		e.scheduleExpiry(key, until) // the node's clock jumped, or the deadline was moved
 		return
 	}
 	n, life := e.node, e.node.life
@@ -285,7 +288,7 @@ func (e *engine) endExpired(key uint64) {
 	}
 }
 
-// suspend stops everything on the machine; after resume the supervisor runs first.
+// suspend stops all executions, as when the machine sleeps. On resume, the supervisor checks the leases first.
 func (e *engine) suspend() {
 	for _, x := range e.running {
 		x.suspended = true
@@ -301,7 +304,7 @@ func (e *engine) resume() {
 	}
 }
 
-// resumeDeferred continues the runs that stood still.
+// resumeDeferred lets the executions finish that were held up while the node was frozen.
 func (e *engine) resumeDeferred() {
 	for _, x := range e.running {
 		if x.endDeferred {

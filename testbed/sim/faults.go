@@ -8,14 +8,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// recordFault counts a fault and records when it is over.
+// recordFault counts and logs a fault, and records when it will be over.
 func (w *world) recordFault(lasts time.Duration, format string, args ...any) {
 	w.faults++
 	w.lastFaultEnd = max(w.lastFaultEnd, w.now+lasts)
 	w.logf("FAULT "+format, args...)
 }
 
-// crash kills a process. Its supervisor kills its commands, a moment later.
+// crash kills the node's process. The supervisor kills the node's commands up to two seconds later.
 func (n *node) crash() {
 	if !n.alive {
 		return
@@ -25,7 +25,7 @@ func (n *node) crash() {
 	n.life++
 	n.inbox = nil
 	n.loseUnsynced()
-	for _, f := range w.check.jobList { // a pause is not durable
+	for _, f := range w.check.jobList { // a pause does not survive a restart
 		f.paused = f.paused && f.home != n
 	}
 	for _, c := range w.conns {
@@ -54,13 +54,13 @@ func (n *node) crash() {
 	}
 }
 
-// reboot restarts the process: as the same node if it has a disk, else as another.
+// reboot restarts a crashed node. A node with a disk retains its identity, and any other node returns under a new ID.
 func (n *node) reboot() {
 	if n.alive {
 		return
 	}
 	w := n.w
-	if n.disk != nil && len(n.disk.jobs) > 0 && w.now < n.commandsDeadAt { // a node with durable jobs waits for the end of its former commands
+	if n.disk != nil && len(n.disk.jobs) > 0 && w.now < n.commandsDeadAt { // with durable jobs, wait until the old commands are dead
 		w.after(n.commandsDeadAt-w.now+1, n.reboot)
 		return
 	}
@@ -76,7 +76,7 @@ func (n *node) reboot() {
 	n.announceMembers()
 }
 
-// announceMembers tells the others which nodes there are now.
+// announceMembers sends the current member list to all other live nodes.
 func (n *node) announceMembers() {
 	for _, o := range n.w.nodes {
 		if o.alive && o != n {
@@ -85,7 +85,8 @@ func (n *node) announceMembers() {
 	}
 }
 
-// probe answers whether the process of a peer has ended, if its machine is on and can be reached.
+// probe tells the core, after a delay, that a peer's process has ended. It stays silent if the peer is alive, or if the
+// peer's machine is off or unreachable.
 func (n *node) probe(id core.PeerID) {
 	w, since, life := n.w, n.clock(), n.life
 	w.after(w.extraDuration(0, time.Second), func() {
@@ -97,7 +98,7 @@ func (n *node) probe(id core.PeerID) {
 	})
 }
 
-// crashFromPoison has a poisonous task kill its node.
+// crashFromPoison crashes the node because it is running a poison task, and restarts it a few seconds later.
 func (n *node) crashFromPoison(x *execution) {
 	if x.ended || !n.alive {
 		return
@@ -108,7 +109,7 @@ func (n *node) crashFromPoison(x *execution) {
 	n.w.after(back, n.reboot)
 }
 
-// injectFault causes one random fault of the given kinds.
+// injectFault injects one fault, chosen at random from kinds.
 func (w *world) injectFault(kinds []string) {
 	var live []*node
 	for _, n := range w.nodes {
@@ -200,10 +201,10 @@ func (w *world) injectFault(kinds []string) {
 				w.after(lasts, func() { w.unblock(p, q); w.unblock(q, p) })
 			}
 		}
-	case "night": // a home is off, for longer than leases last, or than its holders wait
+	case "night": // a home is down for a long time, possibly beyond giveUpTimeout
 		home := w.nodes[w.rng.IntN(2)]
 		lasts = w.randDuration(6*time.Second, 2*giveUpTimeout)
-		if home != n && w.chance(0.5) { // it has granted elsewhere what runs at n, and then ends
+		if home != n && w.chance(0.5) { // the home first loses contact with n and grants n's tasks to other nodes
 			cut := w.randDuration(core.LeaseTTL, 2*core.LeaseTTL)
 			w.recordFault(cut+lasts, "cut %s %s for %v, and then %s is off for %v", n.name, home.name, cut, home.name, lasts)
 			w.block(home, n)
@@ -247,7 +248,7 @@ func (w *world) injectFault(kinds []string) {
 		}
 		n.nextTick = -1
 		n.step(core.Tick{})
-	case "forget": // drops what a home has done since its last message to others
+	case "forget": // n misses a home's messages until the home has restarted
 		home := w.nodes[w.rng.IntN(2)]
 		if home == n || home.disk == nil || !home.alive || home.frozen {
 			return
@@ -261,7 +262,7 @@ func (w *world) injectFault(kinds []string) {
 			w.after(back, home.reboot)
 			w.after(w.randDuration(0, back), func() { w.unblock(home, n) })
 		})
-	case "leave": // for good, as it announces; some peers receive that only after it is back
+	case "leave": // n leaves and returns; some peers learn of its departure only after its return
 		if n.draining || n.frozen {
 			return
 		}
@@ -299,7 +300,7 @@ func (w *world) injectFault(kinds []string) {
 			}
 		}
 	case "drain":
-		left := 0 // nodes with cores that do not leave
+		left := 0 // other nodes that have cores and are not draining
 		for _, p := range w.nodes {
 			if p.alive && p.cores > 0 && !p.draining && p != n && p != w.nodes[0] {
 				left++
@@ -314,8 +315,8 @@ func (w *world) injectFault(kinds []string) {
 	}
 }
 
-// isolateFromHomes cuts all nodes but one off from the homes, until the end of all faults: tasks reach the others only as
-// sub-grants.
+// isolateFromHomes cuts the links between n0 and all nodes except n1 for the whole fault window. The tasks of n0 can
+// then reach the other nodes only if n1 lends them on.
 func (w *world) isolateFromHomes() {
 	w.recordFault(faultWindow, "all but n1 are cut off from the homes")
 	for _, home := range w.nodes[:min(2, len(w.nodes))] {
@@ -330,9 +331,9 @@ func (w *world) isolateFromHomes() {
 	}
 }
 
-// sendForgedReport has n report ends and outcomes of tasks that others run, with a made-up warrant, and ends of attempts
-// that it does not have of tasks that it has. It does not lie about tasks that home has entrusted to it, also
-// in an earlier life: home cannot detect such lies.
+// sendForgedReport makes n send a false report to home. The report contains outcomes, with a forged warrant, for tasks
+// that other nodes are running, and wrong attempt numbers for tasks that n is running. It contains no outcomes for
+// tasks that the home has entrusted to n, even before a restart, because the home cannot detect such lies.
 func (w *world) sendForgedReport(n, home *node) {
 	c := w.findOpenConn(n, home)
 	if c == nil {

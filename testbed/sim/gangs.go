@@ -9,9 +9,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has worlds in which tasks start in gangs (theme "gangs"): two homes may want the same cores, and members are lost.
+// This file implements the theme "gangs", in which groups of tasks must start together. Two homes may compete for one
+// set of cores, and members of a gang may be lost.
 
-// gangTerms makes the tasks of a job commands that start in gangs of two or three. There are cores for one at least.
+// gangTerms returns terms that make a job's tasks commands that start in gangs of two or three. A gang is never larger
+// than the number of cores on live nodes.
 func (w *world) gangTerms(t core.Terms) core.Terms {
 	cores := 0
 	for _, n := range w.nodes {
@@ -27,13 +29,16 @@ func (w *world) gangTerms(t core.Terms) core.Terms {
 }
 
 const (
-	// maxGangSkew is how far apart the members of a gang start if nothing is wrong: a message and its answer over the longest lines.
+	// maxGangSkew is how far apart the members of a gang may start in a world without faults. It allows for a round
+	// trip over the slowest links.
 	maxGangSkew = 2 * time.Second
-	// maxPartialGangTime is for how long a part of a gang may run: until a lease is over here, twice if the home suspects itself, and its end has gone to the others.
+	// maxPartialGangTime is how long an incomplete gang may run after a fault. It allows one lease period for a lease
+	// to expire, a second if the home suspects its own connection, and a third for the other members to be stopped.
 	maxPartialGangTime = 3 * core.LeaseTTL
 )
 
-// checkGang checks, some time after a member of a gang has started, that the others have, too. With faults the member may have been stopped instead.
+// checkGang checks, some time after a member of a gang has started, that the other members have started too. In a world
+// with faults, it is also acceptable that the member has been stopped.
 func (c *checker) checkGang(f *jobState, x *execution) {
 	size := uint64(f.terms.Gang)
 	if size == 0 {
@@ -58,7 +63,7 @@ func (c *checker) checkGang(f *jobState, x *execution) {
 	})
 }
 
-// failedWithGang reports whether a task has failed since its gang could not start again as a whole.
+// failedWithGang reports whether a task failed because its gang could not be restarted as a whole.
 func (f *jobState) failedWithGang(e *core.Commit) bool {
 	return f.terms.Gang > 0 && e.State == task.Failed && strings.Contains(e.Reason, "the gang cannot be restarted")
 }

@@ -8,21 +8,22 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the journals of durable jobs. In most worlds a change is on the disk at once. In those of the theme "journals" a write takes its time, and
-// a crash loses what is not synced, as in production (node/home, store.go): users and peers are told of a change after the sync, and the disk may be full for a while.
+// This file simulates the journals of durable jobs. In most worlds a change reaches the disk at once. The theme
+// "journals" is closer to production (node/home/store.go): a write takes time, a crash loses unsynced changes, users
+// and peers learn of a change only after the sync, and the disk may be full for a while.
 
-// maxWriteDelay bounds the time of a write that a node waits for.
+// maxWriteDelay is the longest time that a write to the journal takes.
 const maxWriteDelay = 50 * time.Millisecond
 
-// A disk holds the journal and the identity of a node.
+// A disk holds the state that survives a node's restart: its incarnation number and its journal.
 type disk struct {
 	incarnation uint64
-	jobs        []*journalEntry // what is synced
+	jobs        []*journalEntry // the synced content of the journal
 
-	losesUnsynced bool // a crash loses what is not synced
-	full          bool // it takes nothing
+	losesUnsynced bool // writes take time, and a crash loses the unsynced ones
+	full          bool // writes fail
 	pending       []journalWrite
-	writing       int // how many of todo are being written; 0: none
+	writing       int // how many changes in pending are being written
 }
 
 type journalEntry struct {
@@ -31,11 +32,11 @@ type journalEntry struct {
 	notes     core.Spans[core.Note]
 }
 
-// A change of the journal. What is not synced after a crash has not happened.
+// A journalWrite is one change to the journal. A crash may lose it until it has been synced.
 type journalWrite struct {
-	apply    func() // it is on the disk
-	onSynced func() // the process goes on after that; nil: with nothing
-	onLost   func() // a crash has lost it; nil: that changes nothing
+	apply    func() // puts the change on the disk
+	onSynced func() // continues the node's work after the sync; may be nil
+	onLost   func() // updates the checker if a crash loses the change; may be nil
 }
 
 func (d *disk) find(id core.JobID) *journalEntry {
@@ -47,7 +48,7 @@ func (d *disk) find(id core.JobID) *journalEntry {
 	return nil
 }
 
-// restoredJobs returns what the journal has. While the disk is full, nothing of it starts.
+// restoredJobs returns the jobs in the journal, for a node that is starting. They are paused if the disk is full.
 func (n *node) restoredJobs() (jobs []core.Restored) {
 	for _, r := range n.disk.jobs {
 		job := r.Restored
@@ -64,7 +65,7 @@ func (n *node) restoredJobs() (jobs []core.Restored) {
 	return jobs
 }
 
-// journalEffect has the journal keep what an effect says of a durable job.
+// journalEffect writes an effect to the journal if it changes the state of a durable job.
 func (n *node) journalEffect(e core.Effect) {
 	if n.disk == nil {
 		return
@@ -87,14 +88,14 @@ func (n *node) journalEffect(e core.Effect) {
 		}
 		life := n.life
 		n.w.after(time.Duration(n.w.extraRand.IntN(int(maxWriteDelay))), func() {
-			if n.life == life && n.alive { // else the write was not over
+			if n.life == life && n.alive { // otherwise the node crashed before the write had finished
 				n.writeJournal(c)
 			}
 		})
 	case core.CancelAccepted:
 		if f := check.job(e.Job); f.terms.Durable {
 			n.writeJournal(journalWrite{
-				apply:    func() { n.disk.find(e.Job).Cancelled = n.disk.find(e.Job).Cancelled || !n.disk.losesUnsynced }, // else the outcomes say it
+				apply:    func() { n.disk.find(e.Job).Cancelled = n.disk.find(e.Job).Cancelled || !n.disk.losesUnsynced }, // a lossy journal infers it from the outcomes
 				onSynced: func() { f.cancelAnswered = true },
 				onLost:   func() { f.cancelAccepted = f.cancelAnswered },
 			})
@@ -106,7 +107,8 @@ func (n *node) journalEffect(e core.Effect) {
 	}
 }
 
-// journalJob accepts a durable job. Its tasks come when it is on the disk.
+// journalJob writes a new durable job to the journal. With a lossy journal, the core gets the job's tasks only after
+// the sync.
 func (n *node) journalJob(b *jobSpec) {
 	if !b.terms.Durable {
 		return
@@ -123,7 +125,7 @@ func (n *node) journalJob(b *jobSpec) {
 	n.writeJournal(c)
 }
 
-// journalCommit shows outcomes when they are on the disk, and has home acknowledge them.
+// journalCommit writes outcomes to the journal. With a lossy journal, it lets the home acknowledge them after the sync.
 func (n *node) journalCommit(f *jobState, e *core.Commit) {
 	n.writeJournal(journalWrite{
 		apply: func() {
@@ -148,7 +150,7 @@ func (n *node) journalCommit(f *jobState, e *core.Commit) {
 	})
 }
 
-// writeJournal writes a change: at once, or with all others that come before the next write begins.
+// writeJournal applies a change at once or, with a lossy journal, queues it for the next sync.
 func (n *node) writeJournal(c journalWrite) {
 	if !n.disk.losesUnsynced {
 		c.apply()
@@ -161,13 +163,13 @@ func (n *node) writeJournal(c journalWrite) {
 	n.syncJournal()
 }
 
-// syncJournal writes all changes that wait, again and again while the disk is full.
+// syncJournal writes the pending changes in batches. While the disk is full, it retries every second.
 func (n *node) syncJournal() {
 	d, life := n.disk, n.life
 	if d.writing > 0 || len(d.pending) == 0 {
 		return
 	}
-	d.writing = 1 + n.w.extraRand.IntN(len(d.pending)) // others come while it begins
+	d.writing = 1 + n.w.extraRand.IntN(len(d.pending)) // the remaining changes arrived too late for this batch
 	n.w.after(n.w.extraDuration(0, maxWriteDelay), func() {
 		if n.life != life {
 			return
@@ -196,7 +198,8 @@ func (n *node) syncJournal() {
 	})
 }
 
-// loseUnsynced is the part of a crash that hits the journal. Of a write under way the first changes may be there.
+// loseUnsynced discards the pending changes when a node crashes. The first changes of a batch that was being written
+// may survive.
 func (n *node) loseUnsynced() {
 	d := n.disk
 	if d == nil || len(d.pending) == 0 {
@@ -217,7 +220,8 @@ func (n *node) loseUnsynced() {
 	d.pending, d.writing = nil, 0
 }
 
-// enableLossyJournals gives all homes of a world with full disks journals that lose what is not synced.
+// enableLossyJournals makes all journals lose unsynced changes in a crash, and gives both homes a disk. It does so only
+// if faults includes "full".
 func (w *world) enableLossyJournals(faults []string) {
 	if !slices.Contains(faults, "full") {
 		return
@@ -232,7 +236,7 @@ func (w *world) enableLossyJournals(faults []string) {
 	}
 }
 
-// fillDisk fills the disk of a home for a while. Its durable jobs are paused meanwhile.
+// fillDisk makes the disk of a random home full for a while, and pauses the home's durable jobs during that time.
 func (w *world) fillDisk(lasts time.Duration) {
 	n := w.nodes[w.rng.IntN(2)]
 	if n.disk.full {
@@ -250,14 +254,14 @@ func (w *world) fillDisk(lasts time.Duration) {
 func (n *node) pauseDurableJobs(on bool) {
 	for _, f := range n.w.check.jobList {
 		if f.home == n && n.alive && f.terms.Receipts && f.runJob == nil && !f.isLost() {
-			f.paused = false // other tasks may start in this step
+			f.paused = false // tasks may start during the following step
 			n.step(core.PauseJob{Job: f.id, On: on})
-			f.paused = on && !n.frozen // a frozen node reads that later
+			f.paused = on && !n.frozen // a frozen node handles the event only later
 		}
 	}
 }
 
-// crashDuringCancel cancels a durable job of a home that crashes while the journal takes the cancel.
+// crashDuringCancel cancels one of a home's durable jobs, and crashes the home while it is writing the cancellation.
 func (w *world) crashDuringCancel(home *node, back time.Duration) {
 	for _, f := range w.check.jobList {
 		if f.home != home || !home.alive || home.frozen || !f.terms.Receipts || f.unacknowledged || f.done || f.cancelAccepted {
@@ -271,7 +275,7 @@ func (w *world) crashDuringCancel(home *node, back time.Duration) {
 	}
 }
 
-// submit submits a job. If the journal may lose it, its tasks come when it is on the disk.
+// submit passes a job to the node's core. If a crash could lose the job, its tasks are added only after the sync.
 func (n *node) submit(b *jobSpec) {
 	tasks := uint64(len(b.behaviors))
 	if b.terms.Durable && n.disk.losesUnsynced {
@@ -284,7 +288,8 @@ func (n *node) submit(b *jobSpec) {
 	n.step(core.Submit{Ref: b.ref, Terms: b.terms, N: tasks})
 }
 
-// cancelJob has a user cancel a job, again and again until home has answered.
+// cancelJob cancels a job as a user would. If the journal may lose the cancellation, it repeats the request every
+// second until the home has answered.
 func (w *world) cancelJob(f *jobState) {
 	if f.cancelAnswered || f.isLost() {
 		return
@@ -296,7 +301,8 @@ func (w *world) cancelJob(f *jobState) {
 	}
 }
 
-// noteReported notes which outcomes a holder has reported: ends are acknowledged, too.
+// noteReported records the outcomes that a holder has reported. checkAcknowledged needs them, because a home also
+// acknowledges attempts that ended without an outcome.
 func (c *checker) noteReported(holder *node, all []core.Outcome) {
 	for _, o := range all {
 		f := c.job(o.Piece.Job)
@@ -309,7 +315,8 @@ func (c *checker) noteReported(holder *node, all []core.Outcome) {
 	}
 }
 
-// checkAcknowledged checks that the outcomes of durable jobs are on disk when their home says that it has recorded them: then their holder forgets them.
+// checkAcknowledged checks that the outcomes of a durable job are on disk when the home acknowledges them, because the
+// holder then forgets them.
 func (c *checker) checkAcknowledged(home, to *node, pieces []core.Piece) {
 	for _, p := range pieces {
 		f := c.job(p.Job)

@@ -6,19 +6,19 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A conn is one epoch's connection: a control and a data stream in each
-// direction. Frames of a stream arrive in order or not at all.
+// A conn is the connection between a holder and a grantor for one epoch. It has a control stream and a data stream in
+// each direction. The frames of a stream arrive in order or not at all.
 type conn struct {
 	holder, grantor         *node
 	holderLife, grantorLife int
-	holderIncarnation       uint64 // the holder's incarnation
+	holderIncarnation       uint64
 	epoch                   uint64
-	extraDelay              time.Duration    // added to each frame
-	closed                  bool             // no frame is sent any more
-	dropsInFlight           bool             // frames under way are lost, too
-	lastArrival             [4]time.Duration // arrival time of the last frame of each stream
-	forgedFrames            [4]uint64        // lies that were inserted into each stream
-	lastSeq                 [4]uint64        // of the last frame sent
+	extraDelay              time.Duration    // added to the delay of each frame
+	closed                  bool             // no more frames can be sent
+	dropsInFlight           bool             // frames in flight are lost too
+	lastArrival             [4]time.Duration // arrival time of each stream's latest frame
+	forgedFrames            [4]uint64        // number of forged frames inserted into each stream
+	lastSeq                 [4]uint64        // sequence number of each stream's latest frame
 	stalled                 [4][]func()      // frames that wait for a partition to heal
 }
 
@@ -48,7 +48,7 @@ func (w *world) openConn(n *node, e core.Open) {
 	c.grantorLife = to.life
 }
 
-// notify reports the end of a connection or the loss of a peer to a process, if it still is the same process.
+// notify passes an event, such as a broken connection, to a node unless the node has crashed since the given life.
 func (w *world) notify(n *node, life int, ev core.Event) {
 	if n.life == life {
 		n.step(ev)
@@ -65,7 +65,7 @@ func (w *world) findConn(holder, grantor *node, epoch uint64) *conn {
 	return nil
 }
 
-// closeConn ends an epoch at the holder's side. Frames under way may still arrive.
+// closeConn closes a connection from the holder's side. Frames in flight may still arrive.
 func (w *world) closeConn(n *node, e core.Close) {
 	c := w.findConn(n, w.findNode(e.Peer), e.Epoch)
 	if c == nil || c.closed {
@@ -80,7 +80,8 @@ func (w *world) closeConn(n *node, e core.Close) {
 	})
 }
 
-// breakConn breaks a connection; the last frames are lost, or arrive late.
+// breakConn breaks a connection. Frames in flight are either lost or delivered late. If told is true, both nodes are
+// notified.
 func (w *world) breakConn(c *conn, told bool) {
 	if c.closed {
 		return
@@ -111,7 +112,7 @@ func (w *world) send(n *node, e core.Send) {
 	if w.onSend != nil {
 		w.onSend(e.Frame.Msg)
 	}
-	if _, ok := e.Frame.Msg.(core.Invite); ok { // it needs no channel
+	if _, ok := e.Frame.Msg.(core.Invite); ok { // an invitation needs no connection
 		w.after(w.frameDelay(), func() {
 			if !w.isBlocked(n, to) {
 				to.step(core.Received{From: n.id, Up: e.Up, Frame: e.Frame})
@@ -166,7 +167,7 @@ func (c *conn) lifeOf(n *node) int {
 
 func (w *world) isBlocked(from, to *node) bool { return w.blocked[[2]string{from.name, to.name}] > 0 }
 
-// block holds frames of one direction back; unblock delivers them.
+// block holds back the frames from one node to another until unblock is called. Calls may be nested.
 func (w *world) block(from, to *node) { w.blocked[[2]string{from.name, to.name}]++ }
 
 func (w *world) unblock(from, to *node) {
@@ -195,7 +196,6 @@ func (w *world) unblock(from, to *node) {
 	}
 }
 
-// removeClosedConns removes dead connections.
 func (w *world) removeClosedConns() {
 	live := w.conns[:0]
 	for _, c := range w.conns {

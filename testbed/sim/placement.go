@@ -9,10 +9,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has worlds in which jobs prefer nodes, are spread over racks and have a rate, and in which some nodes are kept for jobs that require their
-// label (theme "places").
+// This file implements the theme "places". Jobs prefer certain nodes, spread their tasks over racks, need licences and
+// have rate limits. Some nodes are reserved for jobs that require their label.
 
-// assignRacks gives nodes racks, and keeps some that are no homes for jobs with a GPU.
+// assignRacks gives each node a rack label, and reserves some nodes other than the homes for jobs that require a GPU.
 func (w *world) assignRacks() {
 	w.hasPlacement = true
 	for k, n := range w.nodes {
@@ -23,7 +23,7 @@ func (w *world) assignRacks() {
 	}
 }
 
-// addPlacementTerms adds to the terms of a job what the home heeds.
+// addPlacementTerms adds a random rate limit, spread key, licence requirement and preference to a job's terms.
 func (w *world) addPlacementTerms(t *core.Terms) {
 	pick := func(n int) int { return w.extraRand.IntN(n) }
 	t.Every = []time.Duration{0, time.Millisecond, 50 * time.Millisecond, 300 * time.Millisecond}[pick(4)]
@@ -37,10 +37,10 @@ func (w *world) addPlacementTerms(t *core.Terms) {
 	}
 }
 
-// licencePool are what each node has for the whole cluster.
+// licencePool is the cluster-wide resource that each node has for its own jobs.
 var licencePool = []task.Supply{{Name: "cluster:licence", Amount: task.Count(2)}}
 
-// checkLicences checks at each start that no more tasks run, wherever, than their home has licences.
+// checkLicences checks, when a task starts, that a home's running tasks on all nodes need no more licences than it has.
 func (c *checker) checkLicences(x *execution) {
 	f := c.job(x.Piece.Job)
 	if len(f.terms.Needs.ClusterWide()) == 0 {
@@ -51,7 +51,7 @@ func (c *checker) checkLicences(x *execution) {
 		if o.home == f.home && len(o.terms.Needs.ClusterWide()) > 0 {
 			for k := range o.tasks {
 				for _, r := range o.tasks[k].running {
-					if !r.suspended { // its machine sleeps
+					if !r.suspended { // a task on a sleeping machine does not count
 						running++
 					}
 				}
@@ -63,7 +63,8 @@ func (c *checker) checkLicences(x *execution) {
 	}
 }
 
-// checkRate checks at each start that no more have started than turns have passed since the job came, by its home's clock. Each process of a home begins anew.
+// checkRate checks, when a task starts, that the job has not started more tasks than its rate allows since its
+// submission, by its home's clock. Each restart of the home allows one more start.
 func (c *checker) checkRate(f *jobState, x *execution) {
 	if f.starts += x.Piece.Len(); f.terms.Every == 0 || f.isLost() {
 		return
@@ -74,10 +75,11 @@ func (c *checker) checkRate(f *jobState, x *execution) {
 	}
 }
 
-// rateSlack is for how long turns may be used up late.
+// rateSlack is the time that checkRate adds, because a home may use its permission to start a task late.
 const rateSlack = 20 * time.Millisecond
 
-// excludedByReservation reports whether a node is kept for other jobs than this one. It does not ask package task, which the nodes ask.
+// excludedByReservation reports whether a node is reserved for jobs with a label that this job does not require. It
+// deliberately does not use package task, which is the code under test.
 func (f *jobState) excludedByReservation(n *node) bool {
 	kept := slices.ContainsFunc(n.labels, func(l string) bool {
 		of, keeps := strings.CutPrefix(l, "!")

@@ -8,13 +8,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file carries out what nodes do to running commands for tenants that lack their share: it stops commands for a while, and ends some whose
-// tasks start anew.
+// This file simulates how a node makes room for a tenant that is below its share. It either freezes a running command
+// for a while, or ends the command so that its task restarts later.
 
-// isStopped reports whether a command makes no progress, whatever its machine does.
+// isStopped reports whether the command itself is asleep or frozen, regardless of the state of its machine.
 func (x *execution) isStopped() bool { return x.asleep || x.frozen }
 
-// stop stops a command. stops is what it is stopped by; another cause may have stopped it already.
+// stop stops a command and sets *stops, which is x.asleep or x.frozen. The command may already be stopped for the other
+// reason.
 func (x *execution) stop(stops *bool) {
 	if !x.isStopped() {
 		x.remaining = max(time.Millisecond, x.dueAt-x.n.w.now)
@@ -22,7 +23,7 @@ func (x *execution) stop(stops *bool) {
 	*stops = true
 }
 
-// resume ends one cause of that. The command goes on when there is no other.
+// resume clears *stops, which is x.asleep or x.frozen. The command continues unless it is stopped for the other reason.
 func (x *execution) resume(stops *bool) {
 	w := x.n.w
 	if *stops = false; !x.isStopped() {
@@ -31,7 +32,7 @@ func (x *execution) resume(stops *bool) {
 	}
 }
 
-// freeze stops the command of a run for another tenant, or has it go on.
+// freeze freezes the command of a piece if on is true, and otherwise lets it continue.
 func (e *engine) freeze(p core.Piece, on bool) {
 	for _, x := range e.running {
 		switch {
@@ -49,7 +50,8 @@ func (e *engine) freeze(p core.Piece, on bool) {
 	}
 }
 
-// takeBack ends a command whose task starts anew. Its supervisor sends TERM a moment later: until then the command may end by itself.
+// takeBack ends a command so that its task can restart later. The supervisor sends TERM after a short delay, during
+// which the command may still finish normally.
 func (e *engine) takeBack(p core.Piece) {
 	w, life := e.node.w, e.node.life
 	k := slices.IndexFunc(e.running, func(x *execution) bool { return x.Piece == p })
@@ -72,7 +74,7 @@ func (e *engine) takeBack(p core.Piece) {
 	})
 }
 
-// coresInUse returns how much of a node's cores its running tasks use, without one of them.
+// coresInUse returns the cores that the node's tasks are using. It omits the execution but, which may be nil.
 func (n *node) coresInUse(but *execution) (used task.Amount) {
 	for _, x := range n.engine.running {
 		if x != but && !x.idle && !x.frozen && !x.isSleeping() {

@@ -9,11 +9,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file simulates runs: processes beside a node that own jobs there. The node is the jobs' home (steal/core/owner.go). A run executes the rows that the node
-// starts on its machine, describes rows to peers that ask, and keeps all outcomes. It outlives its node: it comes back to the node's next process, or
-// is its own home from then on.
+// This file simulates runs. A run is a "filch run" process that owns jobs on the node of its machine, which is their
+// home (steal/core/owner.go). The run executes the rows that the node starts locally, describes rows to the peers that
+// ask for their commands, and stores all outcomes. If the node crashes, the run either reconnects after the restart or
+// becomes its own home.
 
-// A run is the process. Each of its rows has the same index in all jobs of the run.
+// A run is one simulated "filch run" process. A row has one index in all of the run's jobs.
 type run struct {
 	w                 *world
 	name              string
@@ -22,47 +23,47 @@ type run struct {
 	behaviors         []taskBehavior
 	rows              []*row
 	jobs              []*runJob
-	lackingNodes      []*node       // that lack the program
-	localRunning      int           // rows that it executes as its own home
-	maxReadDelay      time.Duration // how long it may take to read an outcome
-	reconnectTimeout  time.Duration // how long it waits for its node's next process
-	maxReconnectDelay time.Duration // how long after the start of that process it may come
-	silenceTimeout    time.Duration // how long it bears that its node says nothing
-	standalone        bool          // it is its own home
-	lostLastMessages  bool          // it has not got the last messages of its node
-	exited            bool          // it has ended
+	lackingNodes      []*node       // the nodes that lack the run's program
+	localRunning      int           // rows that the run is executing as its own home
+	maxReadDelay      time.Duration // how long the run may take to read an outcome
+	reconnectTimeout  time.Duration // how long the run waits for its node to restart
+	maxReconnectDelay time.Duration // how long after the restart the run may take to reconnect
+	silenceTimeout    time.Duration // how long the run waits for a frozen node
+	standalone        bool          // the run has become its own home
+	lostLastMessages  bool          // the node's last messages before its crash were lost
+	exited            bool
 }
 
-// A post is a job of a run at its node.
+// A runJob is one of a run's jobs on its node, together with the connection between the run and the node.
 type runJob struct {
 	run          *run
 	job          core.JobID
-	taskCount    uint64 // tasks
-	nodeLife     int    // of the node
-	closedByRun  bool   // the run wants nothing more to start
-	closedByNode bool   // so does the node, or it has ended
+	taskCount    uint64
+	nodeLife     int  // the life of the node that has the job
+	closedByRun  bool // the run wants no more tasks to start
+	closedByNode bool // the node has closed the connection or crashed
 	lastArrival  [2]time.Duration
 }
 
-// A row is a command of a run.
+// A row is one command of a run.
 type row struct {
 	index         uint64
-	job           *runJob // that has it; nil: the run itself
-	described     bool    // a peer knows what it is
+	job           *runJob // the job that has the row; nil if the run is its home
+	described     bool    // a peer has received the command and may start it
 	state         task.State
-	local         *execution // at the run
-	startedBy     *runJob    // that had it started at its node
-	piece         core.Piece // as that node calls it
+	local         *execution // set while the run itself executes the row
+	startedBy     *runJob    // the job in which the node requested the local start
+	piece         core.Piece // the piece in that request
 	running       []*execution
 	starts        int
 	successes     int
 	failures      int
-	startFailures int  // starts where the program is missing
-	settledByRun  bool // the run has ended it itself
-	ackedEarly    bool // a peer was told that its outcome is recorded before the run had it
+	startFailures int  // starts on nodes that lack the program
+	settledByRun  bool // the outcome comes from the run's own execution
+	ackedEarly    bool // a peer got an acknowledgement before the run had the outcome
 }
 
-// addRun starts a run beside a node.
+// addRun starts a run on the machine of node n. The nodes in without lack the run's program.
 func (w *world) addRun(n *node, name string, terms core.Terms, natures []taskBehavior, without ...*node) *run {
 	r := &run{w: w, name: name, node: n, terms: terms, behaviors: natures, lackingNodes: without}
 	for i := range natures {
@@ -74,7 +75,7 @@ func (w *world) addRun(n *node, name string, terms core.Terms, natures []taskBeh
 	return r
 }
 
-// submitRows gives rows to the run's home, as a job of their own.
+// submitRows submits rows to the run's node as a new job. A standalone run executes them itself.
 func (r *run) submitRows(rows []*row) {
 	n, w := r.node, r.w
 	switch {
@@ -84,7 +85,7 @@ func (r *run) submitRows(rows []*row) {
 			x.job, x.described = nil, false
 		}
 		r.startLocalRows()
-	case !n.alive: // the run gives them to the next process
+	case !n.alive: // reconnect submits the rows after the restart
 	case n.frozen:
 		life := n.life
 		w.after(50*time.Millisecond, func() {
@@ -110,7 +111,7 @@ func (r *run) submitRows(rows []*row) {
 	}
 }
 
-// startLocalRows starts rows that have no home but the run.
+// startLocalRows starts rows that the run is the home of, as far as the machine has cores for them.
 func (r *run) startLocalRows() {
 	for _, x := range r.rows {
 		if r.localRunning < r.node.cores && x.job == nil && x.local == nil && x.state == 0 && !r.exited {
@@ -120,7 +121,8 @@ func (r *run) startLocalRows() {
 	}
 }
 
-// send calls do after the time that a message takes, in order, unless the other side of the connection has ended.
+// send simulates a message to the node, or to the run if node is false, by calling do after a delay. Messages in one
+// direction stay in order. A message is lost if the run has exited, and may be lost if the node has crashed.
 func (p *runJob) send(node bool, late time.Duration, do func()) {
 	r, k, life := p.run, 0, p.nodeLife
 	if node {
@@ -135,7 +137,7 @@ func (p *runJob) send(node bool, late time.Duration, do func()) {
 	})
 }
 
-// requestStart is the node's part of a start: there is a core for a row.
+// requestStart reserves a core for a row on the node, and asks the run to execute the row.
 func (p *runJob) requestStart(e core.Run) {
 	eng := &p.run.node.engine
 	eng.ownerPieces = append(eng.ownerPieces, e.Piece)
@@ -151,19 +153,19 @@ func (r *run) handleStart(p *runJob, e core.Run) {
 		p.report(core.Finished{Piece: e.Piece, State: task.Cancelled})
 	default:
 		x.startedBy, x.piece = p, e.Piece
-		if x.local == nil { // else it runs since the node's former process has started it
+		if x.local == nil { // otherwise the row has been running since before the node's restart
 			r.execute(x)
 		}
 	}
 }
 
-// report tells the node how a row has ended that it has started.
+// report tells the node the result of a row that the node asked the run to start.
 func (p *runJob) report(ev core.Finished) {
 	ev.Owner = true
 	p.send(true, 0, func() { p.run.node.engine.finishOwnerPiece(ev.Piece, ev) })
 }
 
-// execute runs the command of a row.
+// execute starts a row's command in the run's own process.
 func (r *run) execute(x *row) {
 	e := &execution{n: r.node, startedAt: r.w.now, duration: time.Duration(float64(r.behaviors[x.index].duration) * r.node.slowdown)}
 	e.Piece.Span = core.Span{Lo: x.index, Hi: x.index + 1}
@@ -193,7 +195,7 @@ func (r *run) finishRow(x *row, e *execution) {
 	default:
 		x.successes++
 	}
-	if !ev.Again && (!ev.Smell || x.job == nil) { // else its home looks for another node
+	if !ev.Again && (!ev.Smell || x.job == nil) { // otherwise the home retries it or tries another node
 		x.settledByRun = true
 		r.recordOutcome(x, ev.State)
 	}
@@ -207,7 +209,7 @@ func (r *run) finishRow(x *row, e *execution) {
 	}
 }
 
-// describe answers a peer that asks what a row is. From then on the peer may start it.
+// describe answers a peer's request for the command of row i, and reports whether the peer may start it.
 func (p *runJob) describe(i uint64) bool {
 	x := p.run.rows[i]
 	if p.run.exited || p.closedByRun || x.job != p || x.state != 0 || x.local != nil {
@@ -217,10 +219,10 @@ func (p *runJob) describe(i uint64) bool {
 	return true
 }
 
-// forwardCommit passes an outcome to the run, and the run's receipt to the node.
+// forwardCommit passes committed outcomes to the run, and then the run's receipt to the node.
 func (p *runJob) forwardCommit(c core.Commit) {
 	if p.closedByNode || c.State == task.Cancelled && p.closedByRun {
-		return // the run knows
+		return // the run no longer expects these outcomes
 	}
 	r := p.run
 	late := time.Duration(0)
@@ -234,7 +236,7 @@ func (p *runJob) forwardCommit(c core.Commit) {
 			switch {
 			case x.state != 0 && !x.settledByRun:
 				r.w.check.fail("once: row %d of %s is %v, and was %v", i, r.name, c.State, x.state)
-			case x.job != p || x.state != 0: // the run has moved it, or has ended it itself
+			case x.job != p || x.state != 0: // the run has moved the row to another job, or has its outcome already
 			case c.State == task.Cancelled:
 				again = append(again, x)
 			default:
@@ -246,7 +248,7 @@ func (p *runJob) forwardCommit(c core.Commit) {
 	})
 }
 
-// recordOutcome records the outcome of a row.
+// recordOutcome checks and records the outcome of a row. The run exits when all rows have outcomes.
 func (r *run) recordOutcome(x *row, s task.State) {
 	switch {
 	case s == task.Done && x.successes == 0:
@@ -261,7 +263,7 @@ func (r *run) recordOutcome(x *row, s task.State) {
 	}
 }
 
-// checkStart checks a start of a row, at the run or at a peer.
+// checkStart checks and records the start of a row, whether in the run's process or on a peer.
 func (r *run) checkStart(x *row, e *execution) {
 	for _, o := range x.running {
 		r.w.check.fail("copies: row %d of %s starts at %s while it runs at %s", x.index, r.name, e.n.name, o.n.name)
@@ -280,11 +282,11 @@ func (r *run) recordEnd(x *row, e *execution) {
 	x.running = slices.DeleteFunc(x.running, func(o *execution) bool { return o == e })
 }
 
-// exit ends the process of the run.
+// exit ends the run's process.
 func (r *run) exit() {
 	r.exited = true
 	for _, x := range r.rows {
-		if e := x.local; e != nil { // its supervisor ends what it runs
+		if e := x.local; e != nil { // the run's supervisor kills the command shortly afterwards
 			e.ended, x.local = true, nil
 			r.w.after(r.w.randDuration(0, 2*time.Second), func() { r.recordEnd(x, e) })
 		}
@@ -294,7 +296,7 @@ func (r *run) exit() {
 	}
 }
 
-// closeFromRun closes the run's side of a connection. The node cancels the job when it reads that, and then closes its own.
+// closeFromRun closes the run's side of the connection. When the node notices, it cancels the job and closes its side.
 func (p *runJob) closeFromRun() {
 	p.closedByRun = true
 	p.cancelAtNode(p.nodeLife)
@@ -313,11 +315,11 @@ func (p *runJob) cancelAtNode(life int) {
 	})
 }
 
-// handleEffect handles the news of a job at its node.
+// handleEffect reacts to the cancellation or the end of the job on its node.
 func (p *runJob) handleEffect(e core.Effect) {
 	n, w := p.run.node, p.run.w
 	switch e.(type) {
-	case core.CancelAccepted: // what the run executes is over, as far as the node is concerned
+	case core.CancelAccepted: // the node treats the rows that the run is executing as ended
 		w.after(0, func() {
 			for _, piece := range slices.Clone(n.engine.ownerPieces) {
 				if piece.Job == p.job && n.life == p.nodeLife {
@@ -335,8 +337,8 @@ func (p *runJob) handleEffect(e core.Effect) {
 	}
 }
 
-// closeFromNode is the end of the connection at the node's side: it grants and renews nothing of the job any more. What peers may run starts anew when no lease can
-// be valid.
+// closeFromNode records that the node has closed the connection, and so no longer grants or renews leases for the job.
+// A standalone run restarts the rows that peers may have once all leases have expired.
 func (p *runJob) closeFromNode() {
 	r, life := p.run, p.nodeLife
 	p.closedByNode = true
@@ -357,7 +359,7 @@ func (r *run) unfinishedRows(p *runJob) (rows []*row) {
 	return rows
 }
 
-// monitorNode checks from time to time whether the node answers. One that is silent for long is left.
+// monitorNode checks twice a second whether the node responds. The run becomes standalone after silenceTimeout.
 func (r *run) monitorNode(silent time.Duration) {
 	const every = time.Second / 2
 	switch {
@@ -372,7 +374,7 @@ func (r *run) monitorNode(silent time.Duration) {
 	r.w.after(every, func() { r.monitorNode(silent + every) })
 }
 
-// becomeStandalone makes the run its own home, for all rows that no peer can have.
+// becomeStandalone makes the run the home of its unfinished rows, except for rows that a peer may be running.
 func (r *run) becomeStandalone() {
 	r.w.logf("%s goes on alone", r.name)
 	r.standalone = true
@@ -385,7 +387,7 @@ func (r *run) becomeStandalone() {
 	}
 }
 
-// handleNodeCrash is the end of the node's process, as the run notices it.
+// handleNodeCrash makes the run notice that its node has crashed, and wait for a restart.
 func (r *run) handleNodeCrash() {
 	if r.exited {
 		return
@@ -401,7 +403,7 @@ func (r *run) handleNodeCrash() {
 		return
 	}
 	life, read := r.node.life, r.w.randDuration(0, 20*time.Millisecond)
-	if !r.lostLastMessages { // it reads what the node has written before it finds that the connection has ended
+	if !r.lostLastMessages { // the run reads the node's last messages before it notices the crash
 		for _, p := range r.jobs {
 			read = max(read, p.lastArrival[0]-r.w.now+1)
 		}
@@ -409,7 +411,7 @@ func (r *run) handleNodeCrash() {
 	r.w.after(read, func() { r.awaitRestart(died+r.reconnectTimeout, life) })
 }
 
-// awaitRestart looks for the next process of the node until a time.
+// awaitRestart reconnects when the node has restarted. If that has not happened by until, the run becomes standalone.
 func (r *run) awaitRestart(until time.Duration, life int) {
 	n := r.node
 	switch {
@@ -429,7 +431,8 @@ func (r *run) awaitRestart(until time.Duration, life int) {
 	}
 }
 
-// reconnect gives the node's next process the rows that no peer can have, as a new job, and what the run knows of the others.
+// reconnect hands the unfinished rows to the restarted node. The node adopts the rows that peers may be running under
+// their old jobs, and gets all other rows as a new job.
 func (r *run) reconnect() {
 	if r.exited || r.standalone {
 		return

@@ -8,9 +8,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file simulates what nodes do for the runs of others: peers ask what rows are before they start them.
+// This file simulates the nodes' part in a run. A peer must fetch a row's description, which is its command, from the
+// run before it can start the row.
 
-// notifyRun passes what a node says of a run's job to the run.
+// notifyRun passes an effect to the run that owns the job concerned, if there is one.
 func (n *node) notifyRun(e core.Effect) {
 	var id core.JobID
 	switch e := e.(type) {
@@ -34,13 +35,15 @@ func (n *node) notifyRun(e core.Effect) {
 	b.runJob.handleEffect(e)
 }
 
-// A described row is one that a peer knows.
+// A rowKey identifies a row of a run's job.
 type rowKey struct {
 	job   core.JobID
 	index uint64
 }
 
-// startRow starts a row of a run: at its node the run does that, and a peer has to know first what the row is. false: it does, and starts the row.
+// startRow begins the start of a run's row. On the run's own node it asks the run to execute the row, and on a peer it
+// requests the description. It returns false if the peer has the description already, so that the caller can execute
+// the row at once.
 func (e *engine) startRow(r core.Run, p *runJob) bool {
 	switch {
 	case e.node == p.run.node:
@@ -54,7 +57,7 @@ func (e *engine) startRow(r core.Run, p *runJob) bool {
 	return true
 }
 
-// describeAndStart asks a run what a row is, by way of the run's node, and starts it then.
+// describeAndStart fetches a row's description through the run's node, with retries, and then starts the row.
 func (e *engine) describeAndStart(r core.Run, p *runJob, tries int) {
 	n, w, life := e.node, e.node.w, e.node.life
 	w.after(w.randDuration(time.Millisecond, 10*time.Millisecond)+time.Duration(tries)*100*time.Millisecond, func() {
@@ -83,7 +86,7 @@ func (e *engine) describeAndStart(r core.Run, p *runJob, tries int) {
 	})
 }
 
-// fetchDescription asks for a row once.
+// fetchDescription makes one attempt to fetch a row's description, and reports whether the node now has it.
 func (e *engine) fetchDescription(id core.JobID, i uint64, p *runJob) bool {
 	n, home := e.node, p.run.node
 	if home.alive && !home.frozen && home.life == p.nodeLife && !n.w.isBlocked(n, home) && !n.w.isBlocked(home, n) && p.describe(i) {
@@ -92,7 +95,7 @@ func (e *engine) fetchDescription(id core.JobID, i uint64, p *runJob) bool {
 	return e.described[rowKey{id, i}]
 }
 
-// prefetchDescriptions asks what some of the rows are that a peer has just been granted.
+// prefetchDescriptions fetches, in half of the cases, the descriptions of rows that the node has just been granted.
 func (n *node) prefetchDescriptions(m core.Message) {
 	g, ok := m.(core.Grant)
 	if !ok || len(n.w.runs) == 0 {
@@ -110,7 +113,8 @@ func (n *node) prefetchDescriptions(m core.Message) {
 	}
 }
 
-// finishOwnerPiece ends what a run executes, as the node sees it, once.
+// finishOwnerPiece releases the core of a piece that a run was executing, and passes ev to the core. Further calls for
+// that piece do nothing.
 func (e *engine) finishOwnerPiece(p core.Piece, ev core.Event) {
 	if k := slices.Index(e.ownerPieces, p); k >= 0 {
 		e.ownerPieces = slices.Delete(e.ownerPieces, k, k+1)

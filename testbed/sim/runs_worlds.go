@@ -12,8 +12,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// newRunsWorld makes a cluster with runs. In a gentle world all are beside one node, which is restarted a few times; it and they come back at once. In the others
-// two nodes have runs, some stay away, and any node is frozen, or loses its peers.
+// newRunsWorld returns a cluster with runs. If gentle is true, all runs use one node, and the only faults are a few
+// quick restarts of that node. Otherwise two nodes have runs, a crashed node may never return, and any node may freeze
+// or lose contact with its peers.
 func newRunsWorld(seed uint64, trace, gentle bool) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x54)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace, restartsOnly: gentle, lastRef: 100}
 	w.check = checker{w: w, jobs: make(map[core.JobID]*jobState), proofs: make(map[proofKey]bool)}
@@ -55,7 +56,7 @@ func newRunsWorld(seed uint64, trace, gentle bool) *world {
 	return w
 }
 
-// pickHome returns a node that may have runs.
+// pickHome returns a random node among those that may have runs.
 func (w *world) pickHome() *node {
 	if w.restartsOnly {
 		return w.nodes[0]
@@ -63,7 +64,7 @@ func (w *world) pickHome() *node {
 	return w.nodes[w.rng.IntN(2)]
 }
 
-// addRandomRun starts a run with some commands beside one of the first two nodes.
+// addRandomRun starts a run with random commands on one of the first two nodes.
 func (w *world) addRandomRun(k int) {
 	n := w.pickHome()
 	if !n.alive || n.frozen {
@@ -97,7 +98,8 @@ func (w *world) addRandomRun(k int) {
 	}
 }
 
-// restartHome ends the process of a node with runs, and starts it again after a while; in a world that is not gentle, perhaps never.
+// restartHome crashes a node that may have runs, and restarts it after the delay back. Unless the world has only
+// restarts, the node may instead stall, or never return.
 func (w *world) restartHome(back time.Duration) {
 	n := w.pickHome()
 	if !n.alive || n.frozen {
@@ -116,7 +118,7 @@ func (w *world) restartHome(back time.Duration) {
 	}
 }
 
-// explain returns what the home of a row knows about it.
+// explain returns the row's history as its home has recorded it, for a failure report.
 func (x *row) explain() string {
 	if x.job == nil || !x.job.run.node.alive {
 		return ""
@@ -124,7 +126,7 @@ func (x *row) explain() string {
 	return "\n  " + strings.Join(x.job.run.node.core.Explain(x.job.job, x.index), "\n  ")
 }
 
-// stallNode stops the process of a node for a while. Some end then, and start again after a time.
+// stallNode freezes a node for up to 20 seconds. The node then either continues, or crashes and restarts after back.
 func (w *world) stallNode(n *node, back time.Duration) {
 	lasts, life := w.randDuration(0, 20*time.Second), n.life
 	w.recordFault(lasts+back, "%s is stopped for %v", n.name, lasts)
@@ -142,7 +144,7 @@ func (w *world) stallNode(n *node, back time.Duration) {
 	})
 }
 
-// playRuns plays a world to the end of its runs and returns the broken promise, or "".
+// playRuns advances the world until all runs have exited. It returns the first violation, or "" if there is none.
 func (w *world) playRuns() string {
 	w.run(faultWindow, func() bool { return false })
 	over := func() bool { return !slices.ContainsFunc(w.runs, func(r *run) bool { return !r.exited }) }
@@ -161,7 +163,7 @@ func (w *world) playRuns() string {
 		}
 	}
 	w.awaitNoHolders()
-	w.run(w.now+2*core.LeaseTTL, func() bool { return false }) // a restarted node waits for one before a job is stopped
+	w.run(w.now+2*core.LeaseTTL, func() bool { return false }) // a restarted node waits a lease period before it reports a job as stopped
 	for _, r := range w.runs {
 		for _, p := range r.jobs {
 			if r.node.alive && r.node.life == p.nodeLife && r.node.core.Knows(p.job) {

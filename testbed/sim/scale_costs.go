@@ -6,43 +6,43 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// The cost of every operation of the large simulation. A node's loop and its network code together use at most
-// one processor, since filch runs its workers and one more thread; the tasks that run beside them lose that
-// time.
+// These constants are the costs of operations in the large simulation. A node's event loop and network code together
+// use at most one processor, since filch runs one thread in addition to its workers. The node's running tasks lose that
+// processor time.
 const (
-	// costStep is the cost of a step of the core, and costPiece that of each piece, claim, outcome or part in
-	// its event: BenchmarkCallThroughBothCores takes 247 ns for the eight steps' shares of one call, on a
-	// 2-core virtual machine.
+	// costStep is the cost of one step of the core, and costPiece is added for each piece, claim, outcome or part in
+	// the step's event. They are based on BenchmarkCallThroughBothCores, in which one call's share of eight steps takes
+	// 247 ns on a virtual machine with 2 cores.
 	costStep  = 200 * time.Nanosecond
 	costPiece = 100 * time.Nanosecond
-	// costFrame is one end of one frame, encoded or decoded and through the
-	// kernel: libp2p over TCP and TLS carried 350,000 requests with answers of 76 B
-	// a second between two processes on two cores (four frame ends each, many in
-	// flight), 25,000 with one in flight; a busy node is between the two.
+	// costFrame is the cost of sending or receiving one frame, including the encoding and the kernel's work. Between
+	// two processes on two cores, libp2p over TCP and TLS handled 350,000 requests per second with many in flight, and
+	// 25,000 with one in flight. Each request had an answer of 76 bytes, which makes four such operations. A busy node
+	// lies between these two cases.
 	costFrame = 3 * time.Microsecond
-	// costDial is one end of a new connection: handshake and identify take 2 ms on
-	// one machine for both ends.
+	// costDial is the cost of a new connection for each of its two nodes. The handshake and libp2p's identify protocol
+	// take 2 ms for both nodes on one machine.
 	costDial = time.Millisecond
-	// costStream is one end of a new stream on a connection that is there: 100 µs
-	// for a request on a new stream against 40 µs on an open one.
+	// costStream is the cost of a new stream on an existing connection for each of its two nodes. A request takes 100
+	// µs on a new stream and 40 µs on an open stream.
 	costStream = 25 * time.Microsecond
-	// costRun is the cost of passing a piece to the engine, and its end back.
+	// costRun is the cost of passing a piece to the engine and getting its result back.
 	costRun = time.Microsecond
 	// costNews is the cost of sending or receiving a datagram of load news.
 	costNews = 10 * time.Microsecond
 
-	dialRoundTrips = 3 // round trips of a new connection before the first frame: 154 ms at an RTT of 50
+	dialRoundTrips = 3 // before the first frame on a new connection; measured as 154 ms at an RTT of 50 ms
 
-	timePerByte = 8 * time.Nanosecond // 1 Gbit/s, each way
-	headerBytes = 90                  // bytes around a frame: TLS record, yamux, TCP/IP, its share of acknowledgements
-	dialBytes   = 4000                // each way
-	newsBytes   = 28 + 40 + 28 + 8*20 // headers, seal, and at most eight entries
+	timePerByte = 8 * time.Nanosecond // 1 Gbit/s in each direction
+	headerBytes = 90                  // per frame: TLS record, yamux, TCP/IP and a share of the ACKs
+	dialBytes   = 4000                // sent in each direction for a new connection
+	newsBytes   = 28 + 40 + 28 + 8*20 // headers, authentication and at most eight entries
 )
 
-// Latency one way, by level.
+// latency is the one-way network delay for each level.
 var latency = [...]time.Duration{levelSelf: 0, levelRack: 50 * time.Microsecond, levelZone: 200 * time.Microsecond, levelRemote: 2 * time.Millisecond}
 
-// Levels of the large simulation.
+// The levels, which are the possible distances between two nodes of the large simulation.
 const (
 	levelSelf = iota
 	levelRack
@@ -51,8 +51,8 @@ const (
 	numLevels
 )
 
-// Sizes of the parts of frames: a libp2p peer ID is 38 bytes, a job's name is one and a number; a warrant is an
-// interval, a peer and 16 bytes.
+// The sizes of the parts of frames, in bytes. A libp2p peer ID takes 38 bytes, and a job ID is a peer ID and a number.
+// A warrant consists of an interval, a peer ID and 16 more bytes.
 const (
 	bytesFrame   = 24
 	bytesPiece   = 60
@@ -60,8 +60,8 @@ const (
 	bytesTerms   = 40
 )
 
-// frameSize returns the size of a frame and the number of its records. args and results are the bytes per task of
-// arguments and results.
+// frameSize returns the size of a message's frame in bytes and the number of records in it. args and result are the
+// sizes of one task's arguments and result.
 func frameSize(m core.Message, args, result int) (size, records int) {
 	size = bytesFrame
 	add := func(n, each int) {

@@ -33,7 +33,7 @@ func fairShape(nodes int) scaleConfig {
 	return s
 }
 
-// mustRun runs the plant and ends the test at the first violation.
+// mustRun runs the world and ends the test at the first violation.
 func (p *scaleWorld) mustRun(t *testing.T, until time.Duration) {
 	t.Helper()
 	if p.run(until); p.violation != "" {
@@ -185,7 +185,7 @@ func (c contest) play(t *testing.T) {
 	t.Logf("%s: cores %.1f; Jain's index %.3f; four fifths of the share after %s; %.1f frames a task", c.name, held, jain, since(caughtUp, loads[last]), p.framesPerTask())
 }
 
-// TestNoJobStarves runs random mixes of jobs on random clusters. The plant checks for starvation as it runs.
+// TestNoJobStarves runs random mixes of jobs on random clusters. The world checks for starvation as it runs.
 func TestNoJobStarves(t *testing.T) {
 	longest := time.Duration(0)
 	seeds := []uint64{8500014} // a job is confined to busy home nodes, and another job of its home node runs elsewhere

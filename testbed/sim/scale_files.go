@@ -7,13 +7,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Files are what the tasks of loads read: task i the file i modulo their number. They lie at the loads' home, and a node that runs a task fetches its file
-// first, over the home's line, and keeps it. The home hears of it as a real one does, unless it is to place tasks without this knowledge.
+// inputFiles are the files that the tasks of a workload read. Task i reads file i modulo the number of files. The files
+// are on the workload's home. Before a node runs a task, it fetches the file over the home's link and caches it. The
+// home learns which nodes have each file, as in production, unless hideLocations is set.
 type inputFiles struct {
-	fileSize      int64 // bytes
+	fileSize      int64 // in bytes
 	hideLocations bool
-	holders       [][]core.PeerID // by file
-	linkFreeAt    time.Duration   // when the home's line can take the next one
+	holders       [][]core.PeerID // for each file, the nodes that have cached it
+	linkFreeAt    time.Duration   // when the home's link can send the next file
 	bytesSent     int64
 }
 
@@ -21,7 +22,7 @@ func newInputFiles(n int, each int64, blind bool) *inputFiles {
 	return &inputFiles{fileSize: each, hideLocations: blind, holders: make([][]core.PeerID, n)}
 }
 
-// fetchInputs returns how long the tasks of a span wait for their files at a node.
+// fetchInputs sends node n the files that it lacks for a span of tasks, and returns how long the tasks wait for them.
 func (p *scaleWorld) fetchInputs(l *workload, n int32, s core.Span, at time.Duration) (wait time.Duration) {
 	f := l.files
 	if f == nil || n == l.home {
@@ -46,7 +47,7 @@ func (p *scaleWorld) fetchInputs(l *workload, n int32, s core.Span, at time.Dura
 	return wait
 }
 
-// describeFile describes to the home what those of n tasks read that read a file.
+// describeFile returns the size and the locations of file k for each of the job's n tasks that reads it.
 func (f *inputFiles) describeFile(n uint64, k int) (all []core.Files) {
 	for i := uint64(k); i < n; i += uint64(len(f.holders)) {
 		all = append(all, core.Files{Span: core.Span{Lo: i, Hi: i + 1}, Bytes: f.fileSize, At: slices.Clone(f.holders[k])})
@@ -54,7 +55,7 @@ func (f *inputFiles) describeFile(n uint64, k int) (all []core.Files) {
 	return all
 }
 
-// describeAll is the same for every file. nil has none.
+// describeAll is like describeFile for all files. It returns nil if f is nil or hides the locations.
 func (f *inputFiles) describeAll(n uint64) (all []core.Files) {
 	if f != nil && !f.hideLocations {
 		for k := range f.holders {

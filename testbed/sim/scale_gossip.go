@@ -8,23 +8,23 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file models load news (gossip/core/news.go): about once a second each node sends a datagram to one peer,
-// half of the time in the same rack, with its own entry, the three freshest surpluses and the two freshest
-// ended ones of others; and four datagrams at once when a surplus appears that is the first that a node learns
-// of.
+// This file models load news (gossip/core/news.go). About once a second each node sends a datagram to one peer, which
+// is in its own rack half of the time. The datagram holds the node's own entry and, for other nodes, the three newest
+// surpluses and the two newest reports that a surplus has ended. A node that learns of a surplus while it knows of
+// hardly any other sends four urgent datagrams at once.
 
-// An entry is one node's report of its surplus.
+// A surplusEntry is one node's report of its surplus, which is the queued work that it can give to thieves.
 type surplusEntry struct {
 	peer       int32
-	surplus    time.Duration // 0: it has ended
+	surplus    time.Duration // 0 if the surplus has ended
 	reportedAt time.Duration
-	isHome     bool // of jobs that have not ended
+	isHome     bool // the node is the home of unfinished jobs
 }
 
 // A usageEntry is one node's report of what its jobs hold for tenants (gossip/core/uses.go).
 type usageEntry struct {
 	peer       int32
-	uses       []core.Use // empty: they have ended
+	uses       []core.Use // empty if the node's jobs no longer hold anything
 	reportedAt time.Duration
 }
 
@@ -35,11 +35,11 @@ type datagram struct {
 }
 
 type gossiper struct {
-	known        []surplusEntry // latest entries of others, one for each
-	uses         []usageEntry   // latest lines of others, freshest first
-	reportedUses bool           // it has sent uses of its own
-	hasSurplus   bool           // it has reported a surplus
-	tokens       float64        // for urgent datagrams
+	known        []surplusEntry // the latest entry of each known peer
+	uses         []usageEntry   // the latest usage of each known peer, newest first
+	reportedUses bool           // the node has sent a usage report of its own
+	hasSurplus   bool           // the node's latest entry has a surplus
+	tokens       float64        // a token bucket that limits urgent datagrams
 	refilledAt   time.Duration
 }
 
@@ -48,9 +48,9 @@ const (
 	surplusOffThreshold = 20 * time.Millisecond
 	surplusTTL          = 30 * time.Second
 	endedSurplusTTL     = 10 * time.Second
-	maxKnownEntries     = 48 // entries; the oldest go first
-	maxUsageEntries     = 8  // lines in a datagram
-	maxUrgentBurst      = 8  // datagrams at once, one more every two seconds
+	maxKnownEntries     = 48 // surplus entries per node; the oldest is evicted
+	maxUsageEntries     = 8  // per datagram
+	maxUrgentBurst      = 8  // urgent datagrams; one token is added every two seconds
 )
 
 func (p *scaleWorld) ownEntry(m *scaleNode, n int32) surplusEntry {
@@ -62,7 +62,7 @@ func (p *scaleWorld) ownEntry(m *scaleNode, n int32) surplusEntry {
 	return surplusEntry{n, s, p.now, m.uncommitted > 0}
 }
 
-// gossipRound sends news to a random peer.
+// gossipRound sends news to a random peer and schedules the next round.
 func (p *scaleWorld) gossipRound(m *scaleNode, n int32) {
 	if to, ok := p.choosePeer(n); ok {
 		p.sendNews(m, n, to, p.ownEntry(m, n))
@@ -70,7 +70,7 @@ func (p *scaleWorld) gossipRound(m *scaleNode, n int32) {
 	p.queue.add(scaleEvent{at: p.now + time.Duration(float64(time.Second)*(0.8+0.4*p.rng.Float64())), kind: onGossip, node: n})
 }
 
-// noticeSurplus spreads a new surplus at once if this node knows of no other.
+// noticeSurplus sends urgent news if the node has a new surplus and knows of at most one other.
 func (p *scaleWorld) noticeSurplus(m *scaleNode, n int32) {
 	was := m.gossip.hasSurplus
 	e := p.ownEntry(m, n)
@@ -126,7 +126,7 @@ func (p *scaleWorld) sendNews(m *scaleNode, n, to int32, own surplusEntry) {
 	p.queue.add(scaleEvent{at: max(p.now, m.loopFreeAt) + latency[level], kind: onNews, node: to, payload: p.datagrams.put(datagram{list, p.usageEntries(m, n)})})
 }
 
-// appendFreshest appends the n youngest entries that fit.
+// appendFreshest appends the n newest entries for which fits returns true. It skips the entry of the peer not.
 func (g *gossiper) appendFreshest(list []surplusEntry, not int32, n int, fits func(*surplusEntry) bool) []surplusEntry {
 	from := len(list)
 	for k := range g.known {
@@ -150,7 +150,7 @@ func (g *gossiper) appendFreshest(list []surplusEntry, not int32, n int, fits fu
 	return list
 }
 
-// usageEntries returns the uses that a node sends: its own, and the freshest that it knows of others.
+// usageEntries returns the usage entries for a node's datagram: its own, and the newest entries of other nodes.
 func (p *scaleWorld) usageEntries(m *scaleNode, n int32) (lines []usageEntry) {
 	g := &m.gossip
 	if own := m.core.Uses(); len(own) > 0 || g.reportedUses {
@@ -159,7 +159,7 @@ func (p *scaleWorld) usageEntries(m *scaleNode, n int32) (lines []usageEntry) {
 	return append(lines, g.uses[:min(len(g.uses), maxUsageEntries-len(lines))]...)
 }
 
-// receiveUsage stores the lines that are newer than the stored ones, and passes all uses to the core.
+// receiveUsage stores the entries that are newer than the stored ones. If any were, it passes all usage to the core.
 func (p *scaleWorld) receiveUsage(m *scaleNode, n int32, lines []usageEntry) {
 	g, changed := &m.gossip, false
 	for _, l := range lines {
@@ -208,7 +208,7 @@ func (p *scaleWorld) receiveNews(m *scaleNode, n int32, news datagram) {
 	}
 }
 
-// mergeEntry stores an entry that is newer than the stored one, and reports whether that changes anything.
+// mergeEntry stores an entry if it is newer than the peer's stored entry, and reports whether the core must be told.
 func (g *gossiper) mergeEntry(now time.Duration, e surplusEntry) bool {
 	oldest := 0
 	for k := range g.known {
@@ -226,7 +226,7 @@ func (g *gossiper) mergeEntry(now time.Duration, e surplusEntry) bool {
 		}
 	}
 	if e.surplus == 0 {
-		return false // it was not listed with a surplus either
+		return false // an unknown peer is assumed to have no surplus anyway
 	}
 	if len(g.known) < maxKnownEntries {
 		g.known = append(g.known, e)

@@ -8,9 +8,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A load is a job of the large simulation. The tasks of a bag exist from the beginning. Those of a tree spawn
-// others when they end, with the node that ran them as home (one job per node, extended): the set of tasks does
-// not depend on where they run.
+// A workload is a job in the large simulation, either a bag or a tree. A bag's tasks are independent and all exist from
+// the beginning. A tree's tasks spawn children when they end. The node that ran the parent becomes the home of the
+// children, and collects them in one growing job. The set of tasks does not depend on where they run.
 type workload struct {
 	name         string
 	home         int32
@@ -21,27 +21,28 @@ type workload struct {
 	nice         int8
 	tenant       string
 	where        core.Where
-	seeds        []uint64 // of a tree's tasks; a bag's are counted
+	seeds        []uint64 // each task's seed in a tree; a bag derives seeds from indices
 	depth        []uint8
 	tree         *taskTree
-	commitCounts []uint8     // how often each was committed
-	files        *inputFiles // that they read; nil: none
+	commitCounts []uint8     // how often each task was committed
+	files        *inputFiles // the files that the tasks read; may be nil
 
 	submittedAt, finishedAt    time.Duration
-	firstStartDelay, totalWait time.Duration // until the first start; of all starts together
+	firstStartDelay, totalWait time.Duration // from submission to the first start; summed over all starts
 	starts, committed          uint64
-	running                    int // cores
+	running                    int // the number of cores in use
 
-	share      float64       // cores, as of the last check for starvation
+	share      float64       // the fair share in cores, as of the last check for starvation
 	starvedFor time.Duration // how long it has been far below that share
 }
 
-// A tree is the same tree wherever its tasks run: a task's seed determines the number of its children. Numbers
-// of children are geometric, as in the Unbalanced Tree Search benchmark, and end at a depth.
+// A taskTree describes the shape of a tree of tasks. A task's seed determines its number of children, so the shape does
+// not depend on where tasks run. The numbers are geometrically distributed, as in the Unbalanced Tree Search benchmark,
+// and tasks at maxDepth have no children.
 type taskTree struct {
 	meanChildren float64
 	maxDepth     uint8
-	rootChildren int // children of the root
+	rootChildren int
 }
 
 func splitMix64(x uint64) uint64 {
@@ -73,7 +74,7 @@ func (l *workload) seed(i uint64) uint64 {
 	return splitMix64(uint64(len(l.name))<<40 ^ i ^ uint64(l.home)<<48)
 }
 
-// lognormal returns a random time around mean.
+// lognormal returns a log-normally distributed duration with the given mean. The result is a function of the seed.
 func lognormal(seed uint64, mean time.Duration, sigma float64) time.Duration {
 	a, b := unitFloat(splitMix64(seed^0xa)), unitFloat(splitMix64(seed^0xb))
 	z := math.Sqrt(-2*math.Log(a)) * math.Cos(2*math.Pi*b)
@@ -87,7 +88,7 @@ func (l *workload) runTime(s core.Span) (sum time.Duration) {
 	return sum
 }
 
-// totalWork returns the core time of all tasks, and that of the longest chain of them.
+// totalWork returns the total run time of all tasks, the length of the critical path and the number of tasks.
 func (l *workload) totalWork() (sum, longest time.Duration, n uint64) {
 	if l.tree == nil {
 		for i := range l.n {
@@ -117,14 +118,14 @@ func (l *workload) totalWork() (sum, longest time.Duration, n uint64) {
 	return sum, longest, n
 }
 
-// addBag plans a job of n independent tasks at a node and a time.
+// addBag schedules the submission of n independent tasks on the node home at the given time.
 func (p *scaleWorld) addBag(name string, home int, at time.Duration, n uint64, mean time.Duration, sigma float64) *workload {
 	l := &workload{name: name, home: int32(home), mean: mean, sigma: sigma, n: n}
 	p.scheduleSubmit(l, at)
 	return l
 }
 
-// addTree plans a tree with its root at a node.
+// addTree schedules the submission of a tree's root task on the node home at the given time.
 func (p *scaleWorld) addTree(name string, home int, at time.Duration, t taskTree, mean time.Duration, sigma float64) *workload {
 	l := &workload{name: name, home: int32(home), mean: mean, sigma: sigma, n: 1, tree: &t, seeds: []uint64{splitMix64(7)}, depth: []uint8{0}}
 	p.scheduleSubmit(l, at)
@@ -146,7 +147,8 @@ func (p *scaleWorld) submit(m *scaleNode, n int32, l *workload) {
 	if l.tree != nil && m.childJob == nil {
 		m.childJob = l
 	}
-	// Within this step: a busy loop would delay it, and children may follow before that.
+	// Bypass the inbox. A busy loop would delay the submission, and children might be added to the job before it
+	// exists.
 	p.handle(m, n, inboxItem{frame: -1, ev: core.Submit{Ref: uint64(len(p.loads) - 1), N: l.n, Terms: core.Terms{
 		Name: l.name, Nice: l.nice, As: l.tenant, Where: l.where, Child: l.tree != nil && l.depth[0] > 0, Kind: task.KindFunc, InBytes: uint32(p.argBytes), OutBytes: uint32(p.resultBytes)}, Files: l.files.describeAll(l.n)}})
 	p.scheduleTick(m, n)
@@ -166,7 +168,7 @@ func (p *scaleWorld) recordStart(n int32, l *workload, w *runningPiece, at time.
 	p.addBusyCore(at)
 }
 
-// recordEnd submits the children of a tree's task.
+// recordEnd updates the statistics when a piece has ended, and submits its children if it belongs to a tree.
 func (p *scaleWorld) recordEnd(m *scaleNode, n int32, w *runningPiece) {
 	p.removeBusyCore()
 	p.totalRunTime += w.duration
@@ -202,7 +204,7 @@ func (p *scaleWorld) recordEnd(m *scaleNode, n int32, w *runningPiece) {
 	}
 }
 
-// checkCommit checks that each task is committed once.
+// checkCommit records committed outcomes, and checks that each task succeeds and is committed only once.
 func (p *scaleWorld) checkCommit(m *scaleNode, n int32, e core.Commit) {
 	l := p.loadByJob[e.Piece.Job]
 	if l == nil || l.home != n || e.State != task.Done {

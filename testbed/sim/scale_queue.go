@@ -2,18 +2,18 @@ package sim
 
 import "time"
 
-// The events of the large simulation. An occasion is a number and two operands instead of a closure: ten
-// thousand nodes make hundreds of millions.
+// A scaleEventKind is the type of an event in the large simulation. An event consists of a kind and two numbers instead
+// of a closure, because ten thousand nodes cause hundreds of millions of events.
 type scaleEventKind uint8
 
 const (
-	onArrival  scaleEventKind = iota // letter what arrives at a node
-	onWake                           // a node's loop is free again
-	onTick                           // a node's alarm
-	onPieceEnd                       // run what ends at a node
-	onGossip                         // a node sends news
-	onNews                           // datagram what reaches a node
-	onSubmit                         // errand what is due
+	onArrival  scaleEventKind = iota // a frame reaches a node; payload indexes inFlight
+	onWake                           // a node's event loop is free again
+	onTick                           // a node's timer fires
+	onPieceEnd                       // a piece ends on a node; payload indexes pieces
+	onGossip                         // a node sends load news
+	onNews                           // a datagram reaches a node; payload indexes datagrams
+	onSubmit                         // a workload is submitted; payload indexes submissions
 	onCheck                          // the check for starvation is due
 )
 
@@ -29,7 +29,7 @@ func (a *scaleEvent) before(b *scaleEvent) bool {
 	return a.at < b.at || a.at == b.at && int32(a.seq-b.seq) < 0
 }
 
-// scaleQueue is a heap with four children per node: half as deep as a binary one.
+// A scaleQueue orders events by time. It is a 4-ary heap, which is half as deep as a binary heap.
 type scaleQueue struct {
 	list []scaleEvent
 	seq  uint32
@@ -81,7 +81,7 @@ func (c *scaleQueue) pop() scaleEvent {
 	return top
 }
 
-// A pool stores values under numbers that it uses again.
+// A pool stores values under integer handles, and reuses a handle once its value has been taken.
 type pool[V any] struct {
 	all  []V
 	free []int32

@@ -8,8 +8,8 @@ import (
 )
 
 // This file checks the large simulation for starvation: a job with waiting tasks must not stay far below its share of
-// the cluster for long while another job is far above its own. The checker computes the shares in its own way, from what
-// really runs, by handing out the cluster in small portions as a central scheduler would.
+// the cluster for long while another job is far above its own. The checker computes the shares in its own way, from
+// what really runs, by handing out the cluster in small portions as a central scheduler would.
 
 const (
 	// starvationInterval is the time between two checks.
@@ -17,17 +17,17 @@ const (
 	// starvationLimit is how long a job may be starved, in addition to the time that cores need to come free. Functions
 	// are not preempted, so that time is counted as twice the mean run time of the slowest running job.
 	starvationLimit = 10 * time.Second
-	// A job is far below its share with less than starvedFactor times the share, and far above it with more than aheadFactor
-	// times the share. In both cases the difference must also be at least one core.
+	// A job is far below its share with less than starvedFactor times the share, and far above it with more than
+	// aheadFactor times the share. In both cases the difference must also be at least one core.
 	starvedFactor, aheadFactor = 0.5, 1.1
 	// sharePortions is the number of portions in which the checker hands out the cluster.
 	sharePortions = 512
 )
 
-// A party is a home node or a declared tenant, which shares the cluster with the other parties by weight.
+// A shareGroup is a home node or a declared tenant. The groups share the cluster by weight.
 type shareGroup struct {
 	weight, cores float64
-	homes         map[int32]float64 // the part of cores at each home node
+	homes         map[int32]float64 // the group's cores, split by home node
 	jobs          []*workload
 }
 
@@ -55,7 +55,7 @@ func (p *scaleWorld) demand(l *workload) float64 {
 	return float64(n)
 }
 
-// shareGroups groups jobs by the party whose weight they share.
+// shareGroups sorts jobs into groups that each share one weight.
 func (p *scaleWorld) shareGroups(jobs []*workload) (all []*shareGroup) {
 	type key struct {
 		home   core.PeerID
@@ -81,7 +81,7 @@ func (p *scaleWorld) shareGroups(jobs []*workload) (all []*shareGroup) {
 	return all
 }
 
-// neediestJob returns the party's job that gets its next portion, or nil if all of its jobs have enough.
+// neediestJob returns the job that gets the group's next portion, or nil if all of its jobs have enough.
 func (p *scaleWorld) neediestJob(of *shareGroup) (best *workload) {
 	for _, l := range of.jobs {
 		if l.share < p.demand(l) && (best == nil || cmp.Or(cmp.Compare(of.homes[l.home], of.homes[best.home]),
@@ -92,7 +92,7 @@ func (p *scaleWorld) neediestJob(of *shareGroup) (best *workload) {
 	return best
 }
 
-// setShares sets the share of each job.
+// setShares computes each job's fair share of the cores and stores it in workload.share.
 func (p *scaleWorld) setShares(jobs []*workload) {
 	for _, l := range jobs {
 		l.share = 0

@@ -8,10 +8,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// scaleStats are the counters of a run of the large simulation.
+// scaleStats holds the counters of one large simulation.
 type scaleStats struct {
 	steps, datagramsSent, dials, streams uint64
-	frames                               [16]uint64 // by message
+	frames                               [16]uint64 // indexed by messageKind
 	grants, stolen                       [numLevels]uint64
 	bytes                                [numLevels]uint64
 	tasks, remoteTasks                   uint64
@@ -21,13 +21,13 @@ type scaleStats struct {
 	longestStarved time.Duration
 
 	busyCores   int
-	firstBusyAt [3]time.Duration // when half, 90 % and 99 % of the cores were busy for the first time
-	lastBusyAt  [3]time.Duration // the last time at which they were
+	firstBusyAt [3]time.Duration // when 50 %, 90 % and 99 % of the cores were first busy
+	lastBusyAt  [3]time.Duration // when these shares of the cores were last busy
 
-	directHolders map[int32]struct{} // by the first load's home, directly
+	directHolders map[int32]struct{} // nodes that got a grant directly from the first workload's home
 }
 
-// The messages that figures counts by.
+// messageNames holds the names of the messages, indexed by messageKind.
 var messageNames = [...]string{"hello", "beat", "page", "report", "offer", "withdraw", "ack", "grant", "recorded", "nowork", "news", "refused", "other"}
 
 func messageKind(m core.Message) int {
@@ -96,8 +96,8 @@ func (p *scaleWorld) removeBusyCore() {
 	p.busyCores--
 }
 
-// listScheduleTime returns the time that a list scheduler without any latency takes, oldest task first. Without knowledge
-// of run times no scheduler is much faster.
+// listScheduleTime returns the makespan under a central list scheduler that has no latency and starts the oldest task
+// first. No scheduler is much faster unless it knows the run times in advance.
 func (l *workload) listScheduleTime(cores int) time.Duration {
 	type at struct {
 		seed  uint64
@@ -135,7 +135,7 @@ func (l *workload) listScheduleTime(cores int) time.Duration {
 	}
 }
 
-// An ending is when a task ends.
+// A taskEnd is a running task in listScheduleTime, with the time at which it ends.
 type taskEnd struct {
 	at    time.Duration
 	seed  uint64

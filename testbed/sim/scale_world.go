@@ -10,9 +10,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A plant is a large cluster in virtual time, without faults. Every node is a core.Core as in production;
-// everything else is as small as possible. Frames wait for the sender's link, travel, wait for the receiver's
-// link and for its loop, in order.
+// A scaleWorld is a large cluster in virtual time, without faults. Every node has a core.Core as in production, and
+// everything else is as small as possible. A frame waits for the sender's link, crosses the network, and then waits for
+// the receiver's link and event loop. Frames stay in order.
 type scaleWorld struct {
 	scaleConfig
 	rng   *rand.Rand
@@ -23,57 +23,57 @@ type scaleWorld struct {
 	inFlight    pool[inFlightFrame]
 	pieces      pool[runningPiece]
 	datagrams   pool[datagram]
-	conns       map[uint64]*scaleConn // between pairs that have a connection
+	conns       map[uint64]*scaleConn // keyed by pairKey
 	submissions []submission
 
 	loads       []*workload
 	loadByJob   map[core.JobID]*workload
-	uncommitted uint64 // tasks of all loads that are not committed yet
+	uncommitted uint64 // tasks of all workloads that have no outcome yet
 
 	scaleStats
-	violation string // the first violation
+	violation string // describes the first failed check
 }
 
-// A shape sets the size and the layout of a plant.
+// A scaleConfig sets the size and the layout of a scaleWorld.
 type scaleConfig struct {
 	nodes, cores, nodesPerRack, racksPerZone int
-	hideLevels                               bool // nodes do not know levels: all peers seem equally far
-	argBytes, resultBytes                    int  // bytes of a task
+	hideLevels                               bool // all peers seem equally far away to a node
+	argBytes, resultBytes                    int  // the sizes of each task's arguments and result
 	shares                                   []task.Share
 	mayStarve                                bool // starvation is measured, but does not fail the run
 	checkInvariants                          bool
 	seed                                     uint64
 }
 
-// A machine is one node.
+// A scaleNode is one node of a scaleWorld.
 type scaleNode struct {
 	id                 core.PeerID
 	core               *core.Core
 	rack, zone         int32
-	loopFreeAt         time.Duration // when its loop will be idle
-	txFreeAt, rxFreeAt time.Duration // when its link will be free
-	cpuTime            time.Duration // CPU time of its loop and network code so far
+	loopFreeAt         time.Duration // when the event loop will be idle
+	txFreeAt, rxFreeAt time.Duration // when the link will be free for sending and receiving
+	cpuTime            time.Duration // used so far by the event loop and the network code
 	nextTick           time.Duration
 	wakeScheduled      bool
 	busyCores          int32
 	inbox              []inboxItem
 	inboxHead          int
 	gossip             gossiper
-	childJob           *workload // the job of the tasks that its tasks spawn
-	connCount          int32     // connections
-	framesReceived     int32     // received
-	uncommitted        uint64    // tasks of its own jobs that are not committed
+	childJob           *workload // the job for the children of tree tasks that ran on this node
+	connCount          int32
+	framesReceived     int32
+	uncommitted        uint64 // tasks of the node's own jobs that have no outcome yet
 }
 
 type inboxItem struct {
-	frame int32 // -1: use ev
+	frame int32 // a handle in scaleWorld.inFlight, or -1 if the item is ev
 	ev    core.Event
 }
 
-// A wire is a connection: the times at which it can take the next frame, in each direction.
+// A scaleConn is a connection between two nodes. It holds the time at which each direction can take the next frame.
 type scaleConn struct{ freeAt [2]time.Duration }
 
-// A letter is a frame on its way.
+// An inFlightFrame is a frame that has been sent but not yet handled by its receiver.
 type inFlightFrame struct {
 	from, to int32
 	up       bool
@@ -82,14 +82,14 @@ type inFlightFrame struct {
 	frame    core.Frame
 }
 
-// A piecework is a running piece.
+// A runningPiece is a piece that is running on a node of a scaleWorld.
 type runningPiece struct {
 	core.Run
-	duration time.Duration // run time of its tasks alone
-	cpuMark  time.Duration // the node's spent at the last look
+	duration time.Duration // the run time, without delays caused by the event loop
+	cpuMark  time.Duration // the node's cpuTime when the end was last scheduled
 }
 
-// An errand is a scheduled action of a driver's user.
+// A submission is a workload that is scheduled to be submitted on a node.
 type submission struct {
 	node int32
 	load *workload
@@ -115,8 +115,8 @@ func newScaleWorld(s scaleConfig) *scaleWorld {
 	return p
 }
 
-// sendMemberLists gives every node the list of members: one list for each rack. The nodes of a rack see all others at
-// the same levels, except themselves, and no node looks up its own.
+// sendMemberLists gives every node the member list. The nodes of a rack share one list, because they see every other
+// node at equal levels and no node looks up its own level.
 func (p *scaleWorld) sendMemberLists() {
 	places := p.rng.Perm(len(p.nodes))
 	var list []core.Member
@@ -175,7 +175,7 @@ func nodeIndex(id core.PeerID) int32 {
 	return n
 }
 
-// run advances the time until all tasks are committed, or to until.
+// run handles events until all tasks are committed, a check fails, or the time reaches until.
 func (p *scaleWorld) run(until time.Duration) {
 	for len(p.queue.list) > 0 && p.violation == "" {
 		if p.queue.list[0].at > until {
@@ -221,7 +221,7 @@ func (p *scaleWorld) dispatch(o scaleEvent) {
 	}
 }
 
-// enqueue passes an item to a node's loop, which handles it now or after earlier ones.
+// enqueue passes an item to a node's event loop, which handles it at once if it is idle and otherwise queues it.
 func (p *scaleWorld) enqueue(m *scaleNode, n int32, it inboxItem) {
 	if !m.wakeScheduled && m.loopFreeAt <= p.now && m.rxFreeAt <= p.now+2*time.Microsecond {
 		p.handle(m, n, it)
@@ -250,7 +250,7 @@ func (p *scaleWorld) wake(m *scaleNode, n int32) {
 	p.scheduleTick(m, n)
 }
 
-// scheduleTick schedules the Tick that the core wants. A loop that still has frames to read reads them first.
+// scheduleTick schedules the next Tick that the core has requested. A busy loop handles its queued frames first.
 func (p *scaleWorld) scheduleTick(m *scaleNode, n int32) {
 	at, ok := m.core.Next()
 	if !ok {
@@ -264,7 +264,7 @@ func (p *scaleWorld) scheduleTick(m *scaleNode, n int32) {
 	p.queue.add(scaleEvent{at: at, kind: onTick, node: n})
 }
 
-// handle runs a step of a node, and charges its cost.
+// handle passes one item to a node's core, applies the effects, and charges the CPU time to the node.
 func (p *scaleWorld) handle(m *scaleNode, n int32, it inboxItem) {
 	begin := max(p.now, m.loopFreeAt)
 	cost := costStep
@@ -310,7 +310,7 @@ func (p *scaleWorld) applyEffect(m *scaleNode, n int32, e core.Effect, at time.D
 		p.checkCommit(m, n, e)
 		return at + costPiece
 	case core.Halt:
-		// The slower attempt of a hedged task. Functions may ignore a halt: it runs on.
+		// This is the slower attempt of a hedged task. Functions may ignore a halt, so it continues to run.
 	case core.Took:
 		p.fail("taken: %v from %s, and no node is lost", e.Piece, e.Peer)
 	}
@@ -339,7 +339,7 @@ func (p *scaleWorld) dial(m *scaleNode, n, to int32, at time.Duration) time.Dura
 	o.connCount++
 	level := p.level(n, to)
 	p.bytes[level] += 2 * dialBytes
-	// The peer's processor has its own queue; the peer's part ends when its processor has handled it.
+	// The peer does its part of the handshake only after the work that is already queued for its processor.
 	o.loopFreeAt = max(o.loopFreeAt, p.now) + costDial
 	o.cpuTime += costDial
 	ready := max(at+costDial, o.loopFreeAt) + dialRoundTrips*2*latency[level]
@@ -349,7 +349,7 @@ func (p *scaleWorld) dial(m *scaleNode, n, to int32, at time.Duration) time.Dura
 
 func (p *scaleWorld) send(m *scaleNode, n int32, e core.Send, at time.Duration) time.Duration {
 	to := nodeIndex(e.To)
-	if p.conns[pairKey(n, to)] == nil { // an invitation needs no channel
+	if p.conns[pairKey(n, to)] == nil { // an invitation may be sent without an open connection
 		at = p.dial(m, n, to, at)
 	}
 	size, records := frameSize(e.Frame.Msg, p.argBytes, p.resultBytes)
@@ -370,7 +370,8 @@ func (p *scaleWorld) send(m *scaleNode, n int32, e core.Send, at time.Duration) 
 	return at
 }
 
-// finishPiece ends a run, unless the loop has used its core meanwhile: then the run continues for that time.
+// finishPiece reports the end of a piece to the core. If the event loop has used CPU time in the meantime, it postpones
+// the end by the piece's share of that time instead.
 func (p *scaleWorld) finishPiece(m *scaleNode, o scaleEvent) {
 	w := &p.pieces.all[o.payload]
 	if late := (m.cpuTime - w.cpuMark) / time.Duration(p.cores); late > time.Microsecond {

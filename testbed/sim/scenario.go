@@ -12,21 +12,22 @@ import (
 )
 
 const (
-	faultWindow   = 40 * time.Second // in which faults and submissions happen
-	giveUpTimeout = 20 * time.Second // how long work runs on after its home became silent; ten minutes in production
+	faultWindow   = 40 * time.Second // the period in which faults and submissions happen
+	giveUpTimeout = 20 * time.Second // how long tasks outlive a silent home; ten minutes in production
 	recoveryTime  = 3 * core.LeaseTTL
 	maxTaskTime   = 125 * time.Second // a task of 25 s on the slowest node
 
-	maxKillDelay = 2200 * time.Millisecond // of a command that ignores TERM: package proc's grace, and a check
+	maxKillDelay = 2200 * time.Millisecond // for a command that ignores TERM: proc's grace period and one check
 )
 
-// allFaultKinds are the faults from which a seed chooses some.
+// allFaultKinds lists the faults from which a world without a theme chooses. Repeated entries are more likely.
 var allFaultKinds = []string{
 	"crash", "crash", "restart", "restart", "restart", "freeze", "suspend", "coma", "cut", "half-cut", "split", "isolate", "exile",
 	"break", "break", "slow", "twice", "jump", "jump", "mute", "lie", "drain",
 }
 
-// themes are worlds with many faults of one kind.
+// themes maps the name of each theme to its faults. A world with a theme gets many faults of these kinds. The first
+// entries "chain", "gangs", "places" and "tenants" are not faults, but select how the world is set up.
 var themes = map[string][]string{
 	"freezes":  {"freeze", "suspend", "coma", "freeze", "jump"},
 	"restarts": {"restart", "crash", "restart", "break"},
@@ -42,7 +43,8 @@ var themes = map[string][]string{
 	"returns":  {"forget", "forget", "forget", "leave", "leave", "freeze", "cut", "break"},
 }
 
-// newWorld makes the cluster of a seed, with any faults or those of a theme.
+// newWorld returns the cluster that a seed determines. theme is an entry of themes, or empty for a random choice of
+// faults.
 func newWorld(seed uint64, trace bool, theme ...string) *world {
 	w := &world{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x51)), extraRand: rand.New(rand.NewPCG(seed, 0x53)), specs: make(map[core.JobID]*jobSpec), blocked: make(map[[2]string]int), tracing: trace}
 	w.scarceResources = seed%5 == 0 && len(theme) == 0
@@ -69,7 +71,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 		w.farDelay = w.randDuration(time.Millisecond, 300*time.Millisecond)
 	}
 	if w.chance(0.2) {
-		w.nodes[0].cores, w.nodes[0].labels = 0, nil // it runs no tasks itself: peers must steal all of them
+		w.nodes[0].cores, w.nodes[0].labels = 0, nil // n0 runs no tasks itself, so peers must steal all of them
 	}
 	w.enableLossyJournals(theme)
 	for _, n := range w.nodes {
@@ -91,7 +93,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 		n.boot()
 	}
 	for _, n := range w.nodes {
-		if w.lacksPrograms() { // the nodes that booted first know the others
+		if w.lacksPrograms() { // nodes that booted early do not know the later ones yet
 			n.step(core.Members{List: w.members(n)})
 		}
 	}
@@ -99,7 +101,7 @@ func newWorld(seed uint64, trace bool, theme ...string) *world {
 	return w
 }
 
-// planEvents chooses the submissions, cancels, recalls and faults of a world, and their times.
+// planEvents schedules the world's submissions, user actions and faults at random times.
 func (w *world) planEvents(kinds []string) {
 	themed := len(kinds) > 0
 	w.longOutages = slices.Contains(kinds, "night")
@@ -131,7 +133,7 @@ func (w *world) planEvents(kinds []string) {
 		kinds = kinds[1:]
 		n *= int(w.seed % 2)
 	}
-	if !slices.Contains(kinds, "jump") { // a jump uses up a lease's reserve for clock errors
+	if !slices.Contains(kinds, "jump") { // a clock jump already uses up a lease's safety margin
 		w.killDelay = time.Duration(w.seed%12) * maxKillDelay / 11
 	}
 	if w.chance(0.1) {
@@ -149,7 +151,7 @@ func (w *world) planEvents(kinds []string) {
 
 func (w *world) sweepPeriodically() { w.removeClosedConns(); w.after(time.Second, w.sweepPeriodically) }
 
-// submit makes a job with tasks that behave in all ways.
+// submit submits a job with random terms and random task behaviors on the node home.
 func (w *world) submit(home *node, ref uint64) {
 	if !home.alive || home.draining {
 		return
@@ -165,7 +167,7 @@ func (w *world) submit(home *node, ref uint64) {
 	mean := math.Exp(w.rng.Float64()*4.4 - 3) // 50 ms to 4 s
 	poison := w.chance(0.15)
 	n := 1 + w.rng.IntN(40)
-	if w.chance(0.2) { // longer than leases
+	if w.chance(0.2) { // tasks that run for longer than a lease period
 		n, mean = 1+w.rng.IntN(5), 12
 	}
 	if w.chance(0.1) && slices.Contains(home.labels, "gpu") {
@@ -178,7 +180,7 @@ func (w *world) submit(home *node, ref uint64) {
 	b.terms.Nice = int8(w.rng.IntN(40) - 20)
 	w.restrictPlacement(home, &b.terms)
 	b.terms.Child = w.hasIdleCores && w.extraRand.IntN(4) == 0
-	short := b.terms.Kind == task.KindFunc && w.extraRand.IntN(3) == 0 // started many at once, and most of them match their estimate
+	short := b.terms.Kind == task.KindFunc && w.extraRand.IntN(3) == 0 // many tasks per piece; most match their estimate
 	if short {
 		b.terms.Estimate = 20 * time.Microsecond
 	}
@@ -208,7 +210,7 @@ func (w *world) submit(home *node, ref uint64) {
 			nat.failuresLeft = 1 + w.rng.IntN(3)
 		case w.chance(0.03) && !w.hasGangs:
 			nat.unstartableOn = w.nodes[w.rng.IntN(len(w.nodes))].name
-			nat.duration = min(nat.duration, 50*time.Millisecond) // a command that cannot start fails soon
+			nat.duration = min(nat.duration, 50*time.Millisecond) // a command that cannot start fails quickly
 		case poison && w.chance(0.1):
 			nat.poison = true
 		}
@@ -219,7 +221,7 @@ func (w *world) submit(home *node, ref uint64) {
 	home.submit(b)
 }
 
-// randomUserAction cancels, recalls or hedges a job or task.
+// randomUserAction cancels, forgets, extends, pauses, recalls or hedges a random job.
 func (w *world) randomUserAction() {
 	if len(w.check.jobList) == 0 {
 		return
@@ -232,7 +234,7 @@ func (w *world) randomUserAction() {
 	case 0, 1:
 		w.cancelJob(f)
 	case 2:
-		if !f.terms.Receipts || !slices.ContainsFunc(f.tasks, func(t taskState) bool { return !t.synced }) { // home remembers outcomes that are not on disk
+		if !f.terms.Receipts || !slices.ContainsFunc(f.tasks, func(t taskState) bool { return !t.synced }) { // a job is forgotten only once its outcomes are on disk
 			f.home.step(core.Forget{Job: f.id})
 		}
 	case 3:
@@ -257,14 +259,14 @@ func (w *world) randomUserAction() {
 	}
 }
 
-// pauseJob pauses a job for some seconds.
+// pauseJob pauses a job for up to eight seconds.
 func (w *world) pauseJob(f *jobState) {
 	if f.paused || f.home.frozen {
 		return
 	}
 	life, most := f.home.life, 8*time.Second
 	ev := core.PauseJob{Job: f.id, On: true}
-	if w.seed%3 == 0 { // it is said to begin at some time, which may be wrong
+	if w.seed%3 == 0 { // announce a time for the job to resume, which may be wrong
 		ev.In = most / 2
 	}
 	f.mayReserve = ev.In > 0
@@ -281,10 +283,10 @@ func (w *world) pauseJob(f *jobState) {
 	})
 }
 
-// play runs a seed to its end and returns the broken promise, or "".
+// play advances the world until all tasks have ended. It returns the first violation, or "" if there is none.
 func (w *world) play() string {
 	w.run(faultWindow, func() bool { return false })
-	for w.check.violation == "" { // faults that began late end later; poisonous tasks cause new ones
+	for w.check.violation == "" { // wait for all faults to end; poison tasks may cause new ones
 		last := w.lastFaultEnd
 		w.run(max(w.now, last), func() bool { return false })
 		if w.lastFaultEnd <= w.now {
@@ -294,7 +296,7 @@ func (w *world) play() string {
 	done := func() bool { _, _, any := w.check.firstUnfinished(); return !any && w.now > w.lastFaultEnd }
 	for w.check.violation == "" && !done() {
 		since, freed, last := w.coresFreeSince(), w.lastFreedAt, w.lastFaultEnd
-		bound := since + w.completionBound() // time for the remaining work from when its cores were available; a poisonous task may cause a late fault
+		bound := since + w.completionBound() // a late fault, as from a poison task, moves this bound
 		w.run(bound, func() bool { return done() || w.lastFreedAt != freed || w.lastFaultEnd != last })
 		if w.now >= bound && w.coresFreeSince() == since {
 			break
@@ -315,7 +317,8 @@ func (w *world) play() string {
 	return w.check.violation
 }
 
-// awaitNoHolders waits until no node holds tasks for others: duplicates run to their end, and work of a lost home ends.
+// awaitNoHolders advances the world until no node holds tasks for other nodes, and reports a violation if that takes
+// too long. It allows for duplicates to finish and for the tasks of a lost home to be given up.
 func (w *world) awaitNoHolders() {
 	var holder *node
 	for end := w.now + giveUpTimeout + 2*core.LeaseTTL + maxTaskTime; w.now < end && w.check.violation == ""; {
@@ -335,11 +338,11 @@ func (w *world) awaitNoHolders() {
 	}
 }
 
-// faultsEndAt returns the time at which the last fault was over, or could have been.
+// faultsEndAt returns the end of the last fault or of the fault window, whichever is later.
 func (w *world) faultsEndAt() time.Duration { return max(w.lastFaultEnd, faultWindow) }
 
-// coresFreeSince returns the time from which all cores were available for tasks without outcome: after the last
-// fault, and after the end of functions that are no longer needed, which cannot be stopped.
+// coresFreeSince returns the time since which all cores have been available for unfinished tasks. That is after the
+// last fault, and after the end of functions that are no longer needed but cannot be stopped.
 func (w *world) coresFreeSince() time.Duration {
 	for _, n := range w.nodes {
 		for _, x := range n.engine.running {
@@ -351,8 +354,8 @@ func (w *world) coresFreeSince() time.Duration {
 	return max(w.faultsEndAt(), w.lastFreedAt)
 }
 
-// noLongerNeeded reports whether a run began before the end of the faults, and its result is no longer needed: all
-// its tasks have outcomes, or its job is lost.
+// noLongerNeeded reports whether an execution started before the faults ended and is now useless, because all of its
+// tasks have outcomes or its job is lost.
 func (w *world) noLongerNeeded(x *execution) bool {
 	f := w.check.job(x.Piece.Job)
 	if x.startedAt >= w.faultsEndAt() {
@@ -366,7 +369,8 @@ func (w *world) noLongerNeeded(x *execution) bool {
 	return true
 }
 
-// piggybackedWork is the work of tasks that have outcomes, as cancelled ones do, and are executed together with some that have none.
+// piggybackedWork returns the run time of tasks that already have outcomes, such as cancelled tasks, but are still
+// being executed in one piece with unfinished tasks.
 func (w *world) piggybackedWork() (work time.Duration) {
 	for _, n := range w.nodes {
 		if !n.alive {
@@ -389,8 +393,9 @@ func (w *world) piggybackedWork() (work time.Duration) {
 	return work
 }
 
-// completionBound is 3 leases + work/capacity, after the last fault. Capacity is one core, since all others may be
-// too slow, draining, or busy with something else; the constant covers back-offs.
+// completionBound returns the time within which all tasks must have outcomes once the faults have ended. It is three
+// lease periods, plus the remaining work on a single slow core, plus five seconds for backoffs. Only one core counts,
+// because all others may be too slow, draining or busy with something else.
 func (w *world) completionBound() time.Duration {
 	work := w.piggybackedWork()
 	for _, f := range w.check.jobList {

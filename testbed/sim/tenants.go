@@ -12,17 +12,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has worlds in which jobs are of tenants with shares, and their commands hold cores, memory and devices for long. It checks what nodes
-// take back from running commands. The simulator computes shares in its own way, by pouring each resource out in small portions.
+// This file implements the theme "tenants". Jobs belong to tenants with shares, and their commands hold cores, memory
+// and devices for a long time. The checks verify which commands a node preempts. They compute shares independently of
+// the scheduler, by handing out each resource in small portions.
 
 const (
-	// maxShareWait is how long a tenant may lack its share: a second, two looks of the node at what it lacks, and one of the checker.
+	// maxShareWait is how long a tenant may wait below its share. It allows one second, two of the node's periodic
+	// checks, and one tenantCheckInterval.
 	maxShareWait        = time.Second + 400*time.Millisecond
 	tenantCheckInterval = 100 * time.Millisecond
-	resourcePortions    = 2000 // of a resource that is poured out
+	resourcePortions    = 2000 // the number of portions in which fairShare hands out a resource
 )
 
-// declareTenants declares tenants on all nodes. Half of these worlds have no faults: there nothing excuses a tenant's wait.
+// declareTenants declares three tenants on all nodes and starts the periodic checks. Half of these worlds have no
+// faults, so that the checks can enforce the bound on a tenant's wait.
 func (w *world) declareTenants() {
 	w.scarceResources = true
 	for _, text := range []string{
@@ -39,30 +42,30 @@ func (w *world) declareTenants() {
 	w.after(0, w.watchTenants)
 }
 
-// tenantTerms returns the terms of a job in such a world.
+// tenantTerms returns the terms for a job of commands with a random tenant, yield policy and resource needs.
 func (w *world) tenantTerms(t core.Terms) core.Terms {
 	pick := func(n int) int { return w.extraRand.IntN(n) }
 	t = core.Terms{Name: t.Name, Kind: task.KindProc, Retries: t.Retries, Durable: t.Durable, As: []string{"a", "a/x", "b", "c", ""}[pick(5)], Yield: task.Yield(pick(3))}
 	t.Needs.Cores = []task.Amount{0, 0, task.One / 2}[pick(3)]
 	t.Needs.Memory = []int64{0, 0, 20, 25, 30, 50}[pick(6)]
-	if n := []int{0, 0, 1, 1, 2}[pick(5)]; n > 0 && !(n == 2 && t.As == "c") { // that may be above its ceiling
+	if n := []int{0, 0, 1, 1, 2}[pick(5)]; n > 0 && !(n == 2 && t.As == "c") { // two GPUs may exceed the ceiling of c
 		t.Needs.Named = []task.Need{{Name: task.GPU, Amount: task.Count(n)}}
 	}
-	if w.seed%12 == 2 { // half of these worlds are without faults, and several homes meet below a ceiling
+	if w.seed%12 == 2 { // all jobs belong to c, so that several homes compete under its ceiling
 		t.As, t.Needs.Memory, t.Needs.Named = "c", 20, []task.Need{{Name: task.GPU, Amount: task.One}}
 	}
 	return t
 }
 
-// sharedResources are what tenants divide.
+// sharedResources lists the resources that are divided among tenants.
 var sharedResources = []string{task.Cores, task.Memory, task.GPU}
 
-// capacity returns what a node has of a resource.
+// capacity returns the node's total amount of a resource.
 func (n *node) capacity(of string) task.Amount {
 	return map[string]task.Amount{task.Cores: task.Count(n.cores), task.Memory: nodeMemory, task.GPU: task.Count(2)}[of]
 }
 
-// needOf returns what a task needs of a resource.
+// needOf returns the amount of a resource that one task needs.
 func needOf(t *core.Terms, of string) task.Amount {
 	switch of {
 	case task.Cores:
@@ -73,7 +76,7 @@ func needOf(t *core.Terms, of string) task.Amount {
 	return t.Needs.Of(of)
 }
 
-// tenantAt returns the name at the top of the tree under which a node has a job.
+// tenantAt returns the top-level tenant to which a node charges the job.
 func (f *jobState) tenantAt(n *node) string {
 	top, _, _ := strings.Cut(f.terms.As, "/")
 	switch {
@@ -85,7 +88,8 @@ func (f *jobState) tenantAt(n *node) string {
 	return task.PeersTenant
 }
 
-// tenantUsage returns what the running commands of a tenant hold, of all tenants if it has no name. What is about to end for another tenant does not count as theirs.
+// tenantUsage returns the amount of a resource that a tenant's commands hold on the node, or that all commands hold if
+// tenant is "". A command that is being preempted no longer counts for its tenant.
 func (n *node) tenantUsage(tenant, of string) (sum task.Amount) {
 	for _, x := range n.engine.running {
 		mine := tenant == "" || !x.preempting && n.w.check.job(x.Piece.Job).tenantAt(n) == tenant
@@ -96,7 +100,7 @@ func (n *node) tenantUsage(tenant, of string) (sum task.Amount) {
 	return sum
 }
 
-// fairShare returns what a tenant is entitled to at a node when so many are present.
+// fairShare returns the amount of a resource that a tenant is entitled to on the node, among the tenants in present.
 func (n *node) fairShare(tenant, of string, present map[string]bool) float64 {
 	type glass struct{ has, weight, most float64 }
 	all := map[string]*glass{}
@@ -134,7 +138,8 @@ func (n *node) fairShare(tenant, of string, present map[string]bool) float64 {
 	return all[tenant].has
 }
 
-// presentTenants returns the tenants that have something at a node: those that run or wait there, or all that might.
+// presentTenants returns the tenants that have running or waiting tasks on the node. If might is true, it also includes
+// the tenants of all unfinished jobs.
 func (n *node) presentTenants(might bool) map[string]bool {
 	all := map[string]bool{}
 	for _, x := range n.engine.running {
@@ -148,8 +153,9 @@ func (n *node) presentTenants(might bool) map[string]bool {
 	return all
 }
 
-// hasWaitingTasks reports whether tasks of a job wait at their home for room there. What could not start there may wait for another node, and the rest of its job
-// with it if none has run there.
+// hasWaitingTasks reports whether n is the job's home and has queued tasks that wait for resources on n. A task that
+// has failed to start does not count, because it may be waiting for another node. In that case the rest of the job does
+// not count either, unless one of its tasks has succeeded on n.
 func (n *node) hasWaitingTasks(f *jobState) bool {
 	if f.home != n || f.paused || f.cancelAccepted || f.isLost() || !n.core.Knows(f.id) {
 		return false
@@ -176,8 +182,8 @@ func (n *node) holdsTasksOf(f *jobState) bool {
 	return false
 }
 
-// checkYield checks that no tenant is pushed below its share when a command is frozen, or ended for another tenant. It knows the least that the share can
-// be. Jobs of one tenant may take from each other, so it skips tenants that have several.
+// checkYield checks that freezing or ending a command for another tenant does not push the command's tenant below a
+// lower bound of its share. It skips tenants with several unfinished jobs, because these may preempt each other.
 func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
 	f := c.job(p.Job)
 	tenant := f.tenantAt(n)
@@ -199,14 +205,14 @@ func (c *checker) checkYield(n *node, p core.Piece, freeze bool) {
 			return
 		}
 		if whole := n.capacity(of); !freeze && need >= whole && share <= float64(whole)*(0.5+3.0/resourcePortions) {
-			return // an only device belongs to the greater share
+			return // a resource that cannot be split goes to the tenant with the larger share
 		}
 		why = fmt.Sprintf("%s has %.0f of %s left, and is entitled to %.0f", tenant, left, of, share)
 	}
 	c.failTask(f, p.Lo, "below: %v is taken back at %s: %s", p, n.name, why)
 }
 
-// checkThaw checks that there is a core for a command that goes on.
+// checkThaw checks that a core is available for a frozen command that resumes.
 func (c *checker) checkThaw(n *node, p core.Piece) {
 	for _, x := range n.engine.running {
 		if x.Piece == p && !n.thawing && !c.blocksAnotherJob(n, x) {
@@ -215,7 +221,8 @@ func (c *checker) checkThaw(n *node, p core.Piece) {
 	}
 }
 
-// blocksAnotherJob reports whether the next task of another job finds too little of something that a command holds. The command may go on beside others then.
+// blocksAnotherJob reports whether another job's next task lacks memory or devices of a kind that the command holds.
+// The command may then resume even without a free core.
 func (c *checker) blocksAnotherJob(n *node, x *execution) bool {
 	return slices.ContainsFunc(c.jobList, func(o *jobState) bool {
 		return o.id != x.Piece.Job && (n.hasWaitingTasks(o) || n.holdsTasksOf(o)) && slices.ContainsFunc(sharedResources[1:], func(of string) bool {
@@ -224,7 +231,7 @@ func (c *checker) blocksAnotherJob(n *node, x *execution) bool {
 	})
 }
 
-// watchTenants looks at all nodes again and again.
+// watchTenants runs the checks of shares and ceilings every tenantCheckInterval, as long as there has been no fault.
 func (w *world) watchTenants() {
 	for _, n := range w.nodes {
 		if n.alive && !n.frozen && w.faults == 0 && n.cores > 0 {
@@ -238,7 +245,8 @@ func (w *world) watchTenants() {
 	w.after(tenantCheckInterval, w.watchTenants)
 }
 
-// checkFrozen checks that no command stays frozen beside a free core. Less than a whole one may be kept for another task.
+// checkFrozen checks that no command stays frozen while a whole core is free. A fraction of a core may be reserved for
+// another task.
 func (c *checker) checkFrozen(n *node) {
 	used := n.coresInUse(nil)
 	for _, x := range n.engine.running {
@@ -250,7 +258,7 @@ func (c *checker) checkFrozen(n *node) {
 	}
 }
 
-// checkStarved checks that a tenant with less than its share starts a task within a second if that share can be had.
+// checkStarved checks that a tenant below its share starts a task within maxShareWait if the node can make room for it.
 func (c *checker) checkStarved(n *node) {
 	for _, f := range c.jobList {
 		if !n.hasWaitingTasks(f) {
@@ -267,7 +275,8 @@ func (c *checker) checkStarved(n *node) {
 	}
 }
 
-// shareShortfall returns what a job's next task lacks at its home although its tenant is entitled to it and can have it; empty if there is no such thing.
+// shareShortfall describes the resource that a job's next task lacks on its home, although its tenant is entitled to it
+// and the node could provide it. It returns "" if the wait is legitimate.
 func (c *checker) shareShortfall(n *node, f *jobState) (why string) {
 	if slices.ContainsFunc(c.jobList, func(o *jobState) bool { return o.home == n && o.paused && o.mayReserve }) {
 		return ""
@@ -306,7 +315,8 @@ func (c *checker) shareShortfall(n *node, f *jobState) (why string) {
 	return why
 }
 
-// siblingMayReserve reports whether another job of the tenant may keep what is free of a resource: its next task needs some, and finds too little of something.
+// siblingMayReserve reports whether another job of the tenant may be reserving the free part of a resource. That is the
+// case if its next task needs the resource and does not fit on the node yet.
 func (c *checker) siblingMayReserve(n *node, f *jobState, of string) bool {
 	return slices.ContainsFunc(c.jobList, func(o *jobState) bool {
 		if o == f || o.done || needOf(&o.terms, of) == 0 || o.tenantAt(n) != f.tenantAt(n) || !n.hasWaitingTasks(o) && !n.holdsTasksOf(o) {
@@ -316,7 +326,8 @@ func (c *checker) siblingMayReserve(n *node, f *jobState, of string) bool {
 	})
 }
 
-// canPreempt reports whether one command of another tenant could end, and leave that tenant its share.
+// canPreempt reports whether ending one command of another tenant would free the amount lacks without pushing that
+// tenant below its share.
 func (c *checker) canPreempt(n *node, tenant, of string, lacks task.Amount, here map[string]bool) bool {
 	for _, x := range n.engine.running {
 		other, need := c.job(x.Piece.Job).tenantAt(n), needOf(&x.Terms, of)

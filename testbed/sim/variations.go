@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Some worlds have further conditions, drawn from a second sequence of random numbers so that the rest of a
-// world stays the same: half of them (a quarter of the worlds of a theme) cancel parts of jobs, have runs that
-// leave their cores idle, and have jobs that runs wait for.
+// This file adds variations to some worlds. In half of the worlds, or a quarter of the worlds with a theme, parts of
+// jobs are cancelled, functions leave their cores idle, and some jobs are children that running tasks wait for. These
+// choices use world.extraRand, so that they do not affect the world's other random choices.
 
-// addVariations draws these conditions.
+// addVariations decides whether the world has these variations, and schedules them.
 func (w *world) addVariations(themed bool) {
 	one := 2
 	if themed {
@@ -33,7 +33,7 @@ func (w *world) addVariations(themed bool) {
 	}
 }
 
-// extraDuration is between with the second sequence.
+// extraDuration is like randDuration, but uses extraRand.
 func (w *world) extraDuration(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(w.extraRand.Int64N(int64(hi-lo)+1))
 }
@@ -44,7 +44,7 @@ func (w *world) cancelSpan() {
 		return
 	}
 	f := w.check.jobList[w.extraRand.IntN(len(w.check.jobList))]
-	if !f.home.alive || f.home.frozen || f.isLost() || f.terms.Receipts || !f.home.core.Knows(f.id) { // a part of a durable job is never cancelled alone
+	if !f.home.alive || f.home.frozen || f.isLost() || f.terms.Receipts || !f.home.core.Knows(f.id) { // part of a durable job is never cancelled by itself
 		return
 	}
 	n := uint64(len(f.tasks))
@@ -64,7 +64,7 @@ func (w *world) cancelSpan() {
 	}
 }
 
-// checkCancelled checks, when home lets tasks start somewhere, that they were not cancelled.
+// checkCancelled checks that the tasks that a home starts or grants have not been cancelled individually.
 func (c *checker) checkCancelled(f *jobState, s core.Span, where string) {
 	for i := s.Lo; i < s.Hi; i++ {
 		if f.tasks[i].cancelledAlone && !f.isLost() {
@@ -73,7 +73,8 @@ func (c *checker) checkCancelled(f *jobState, s core.Span, where string) {
 	}
 }
 
-// idleRandomFunction has a function leave its cores idle for a while, as if it waited for its children. Commands leave no slack.
+// idleRandomFunction makes a running function leave its cores idle for a while, as if it were waiting for its children.
+// It has no effect if it picks a command.
 func (w *world) idleRandomFunction() {
 	n := w.nodes[w.extraRand.IntN(len(w.nodes))]
 	if !n.alive || n.frozen || len(n.engine.running) == 0 {
@@ -90,7 +91,7 @@ func (w *world) idleRandomFunction() {
 	w.after(w.extraDuration(0, 5*time.Second), func() { x.endIdle() })
 }
 
-// endIdle ends that. It is also called before the run ends.
+// endIdle makes an idle function use its cores again. It is also called before an execution ends.
 func (x *execution) endIdle() {
 	if x.idle {
 		x.idle = false
@@ -98,7 +99,7 @@ func (x *execution) endIdle() {
 	}
 }
 
-// reportSlack reports to the core how many cores the runs leave idle.
+// reportSlack tells the core how many cores the running functions leave idle.
 func (n *node) reportSlack() {
 	cores := task.Amount(0)
 	for _, x := range n.engine.running {
@@ -109,9 +110,9 @@ func (n *node) reportSlack() {
 	n.step(core.Slack{Cores: int(cores / task.One)})
 }
 
-// checkCores checks, when a task starts on a node, that there is a free core beside the runs that are not idle, or
-// that its job has waited for its share. It skips a thawed node that still reads old events: that node decides
-// by its state before the freeze.
+// checkCores checks, when a task starts on a node, that there is enough memory, and that a core is free or the task may
+// oversubscribe the node. It skips a node that is still handling the events queued during a freeze, because that node
+// decides from outdated state.
 func (c *checker) checkCores(n *node, r *core.Run) {
 	if n.thawing || n.frozen {
 		return
@@ -121,12 +122,12 @@ func (c *checker) checkCores(n *node, r *core.Run) {
 	c.checkFreeCore(n, r, used)
 }
 
-// checkFreeCore checks that there is a core for a task when others use so many.
+// checkFreeCore checks that a task fits beside the cores that are in use, or else that it may oversubscribe the node.
 func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
 	f := c.job(r.Piece.Job)
 	if need := r.Terms.Needs.CoresOrOne(); used == 0 || used+need <= task.Count(n.cores) {
 		if n.lastFreezeAt == c.w.now {
-			return // it has the core of a command that was frozen for it, and more of its job may start beside others
+			return // the core comes from a command that was just frozen, so it does not count as free
 		}
 		if f.lastFreeStart == nil {
 			f.lastFreeStart = make(map[nodePeerKey]time.Duration)
@@ -137,8 +138,9 @@ func (c *checker) checkFreeCore(n *node, r *core.Run, used task.Amount) {
 	}
 }
 
-// mayOversubscribe reports whether a task may start beside runs that use all cores of a node: some of these belong to
-// other jobs, and no task of its job from the same peer has started on a free core there for a second.
+// mayOversubscribe reports whether a task may start although all cores of a node are in use. Other jobs must hold some
+// of the cores, and for a second no task that the node got for this job from this peer may have started on a free core.
+// The node never runs more than four times its cores.
 func (c *checker) mayOversubscribe(n *node, r *core.Run) bool {
 	mine, used := task.Amount(0), task.Amount(0)
 	count := func(p core.Piece) {
@@ -156,28 +158,28 @@ func (c *checker) mayOversubscribe(n *node, r *core.Run) bool {
 		count(p)
 	}
 	at, ok := c.job(r.Piece.Job).lastFreeStart[nodePeerKey{n, r.From}]
-	if r.Terms.Gang > 0 { // members that got their cores one after the other start at once
+	if r.Terms.Gang > 0 { // members of a gang get their cores one by one, but start together
 		return used < task.Count(4*n.cores)
 	}
 	if r.Terms.Needs.CoresOrOne() < task.One && at == n.clock() {
-		ok = false // a part of a core was free when it had waited for its share, which is more than that
+		ok = false // a fraction of a core has just come free, which is less than the share that it waited for
 	}
 	return mine < used && used < task.Count(4*n.cores) && !(ok && n.clock()-at < time.Second)
 }
 
-// A nodePeerKey is a node and the peer from which it has tasks.
+// A nodePeerKey identifies a node and the peer from which it got tasks.
 type nodePeerKey struct {
 	node *node
 	from core.PeerID
 }
 
-// In some worlds nodes have little memory and two devices each, and most jobs declare what their tasks need of them. No random number
-// is drawn for that, so that other worlds stay the same.
+// In worlds with scarceResources, each node has little memory and two GPUs, and most jobs declare how much of these
+// their tasks need. The needs are derived from the seed without random numbers, so that other choices are unaffected.
 
-// nodeMemory is the memory of nodes in such a world, in bytes; tasks need between a fifth and nine tenths of it.
+// nodeMemory is a node's memory in bytes in a world with scarceResources. A task needs between 20 % and 90 % of it.
 const nodeMemory = 100
 
-// memoryLimit returns a node's memory for tasks; 0: no bound.
+// memoryLimit returns the node's memory for tasks, or 0 if it is unlimited.
 func (n *node) memoryLimit() int64 {
 	if n.w.scarceResources {
 		return nodeMemory
@@ -185,10 +187,10 @@ func (n *node) memoryLimit() int64 {
 	return 0
 }
 
-// nodeDevices are those of nodes in such a world.
+// nodeDevices are a node's devices in a world with scarceResources.
 var nodeDevices = []task.Supply{{Name: "gpu", Amount: task.Count(2), Indices: []int{0, 1}}}
 
-// supplies returns what a node has beside cores and memory.
+// supplies returns the node's resources other than cores and memory.
 func (n *node) supplies() []task.Supply {
 	if n.w.hasPlacement {
 		return licencePool
@@ -199,7 +201,7 @@ func (n *node) supplies() []task.Supply {
 	return nil
 }
 
-// gpuNeeds returns how many devices the tasks of a job need.
+// gpuNeeds returns the GPUs that each task of the job with the given reference needs.
 func (w *world) gpuNeeds(ref uint64) []task.Need {
 	if !w.scarceResources || (w.seed/5+ref)%3 == 0 {
 		return nil
@@ -207,7 +209,7 @@ func (w *world) gpuNeeds(ref uint64) []task.Need {
 	return []task.Need{{Name: "gpu", Amount: task.Count(int((w.seed/5 + ref) % 3))}}
 }
 
-// memoryNeed returns the memory that the tasks of a job declare.
+// memoryNeed returns the memory that each task of the job with the given reference needs.
 func (w *world) memoryNeed(ref uint64) int64 {
 	if !w.scarceResources || (w.seed/5+ref)%2 == 0 {
 		return 0
@@ -215,8 +217,9 @@ func (w *world) memoryNeed(ref uint64) int64 {
 	return nodeMemory/5 + int64((w.seed*7+ref*13)%(nodeMemory*7/10))
 }
 
-// checkMemory checks, when a task starts at a node, that all running tasks together need no more memory and devices than the
-// node has. A child may start while all other tasks wait, whatever its parents hold.
+// checkMemory checks, when a task starts on a node, that the running tasks together need no more memory and devices
+// than the node has. A child task may start regardless if all other tasks are idle, because its parents may hold these
+// resources.
 func (c *checker) checkMemory(n *node, r *core.Run, used task.Amount) {
 	if n.memoryLimit() == 0 || r.Terms.Child && used == 0 {
 		return
@@ -243,13 +246,13 @@ func (c *checker) checkMemory(n *node, r *core.Run, used task.Amount) {
 	}
 }
 
-// In some worlds the commands of a job cannot start on some machines, which lack the program. No random number
-// is drawn for that, so that other worlds stay the same.
+// In a third of the worlds, some nodes lack the program of some jobs. These nodes are derived from the seed without
+// random numbers, so that other choices are unaffected.
 
 // lacksPrograms reports whether nodes lack programs in this world.
 func (w *world) lacksPrograms() bool { return w.seed%3 == 0 && len(w.shares) == 0 && !w.hasGangs }
 
-// lacksProgram reports whether a node cannot start the commands of a job. In one of four such jobs all nodes lack something.
+// lacksProgram reports whether the node cannot start a job's commands. For a quarter of the affected jobs, no node can.
 func (n *node) lacksProgram(b *jobSpec) bool {
 	w := n.w
 	if b.runJob != nil {
@@ -268,11 +271,11 @@ func (n *node) lacksProgram(b *jobSpec) bool {
 	return x%4 == 0 || x>>(3+k)&1 == 1
 }
 
-// checkMissingProgram checks the failure of a task that could not start: it is wrong if another node has run commands of its
-// job and may run this one.
+// checkMissingProgram checks that a task does not fail for a missing program while a live node that has run commands of
+// its job could run it.
 func (c *checker) checkMissingProgram(f *jobState, i uint64, e *core.Commit) {
 	b := c.w.specs[f.id]
-	if e.Reason != reasonNotFound || c.w.faults > 0 || b.behaviors[i].unstartableOn != "" || c.w.longOutages { // there tasks take longer than the home waits for a first one to end
+	if e.Reason != reasonNotFound || c.w.faults > 0 || b.behaviors[i].unstartableOn != "" || c.w.longOutages { // with long outages, the home stops waiting before a first task succeeds
 		return
 	}
 	for _, n := range c.w.nodes {

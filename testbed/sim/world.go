@@ -16,43 +16,43 @@ import (
 type world struct {
 	seed            uint64
 	rng             *rand.Rand
-	extraRand       *rand.Rand   // for the conditions in variations.go
-	scarceResources bool         // nodes have little memory
-	shares          []task.Share // of tenants, in a world that is about them
-	hasPlacement    bool         // it is about preferences and rates
+	extraRand       *rand.Rand   // for choices that must not disturb rng; see variations.go
+	scarceResources bool         // nodes have little memory and two GPUs
+	shares          []task.Share // the tenants' shares, in the theme "tenants"
+	hasPlacement    bool         // jobs have preferences and rate limits
 	hasGangs        bool         // tasks start in gangs
-	longOutages     bool         // homes are off for long
-	hasIdleCores    bool         // runs may leave cores idle, and running tasks wait for some jobs
-	restartsOnly    bool         // nothing happens but that nodes are restarted, and come back at once
+	longOutages     bool         // homes go down for a long time
+	hasIdleCores    bool         // functions may leave cores idle, and some jobs are children
+	restartsOnly    bool         // the only faults are quick restarts of nodes
 	now             time.Duration
 	queue           eventHeap
 	eventSeq        uint64
 
-	nodes   []*node // in the order of their creation; dead ones stay
+	nodes   []*node // in order of creation, including dead nodes
 	conns   []*conn
 	specs   map[core.JobID]*jobSpec
 	runs    []*run
-	lastRef uint64 // of their jobs
+	lastRef uint64 // the latest reference number given to a run's job
 	check   checker
 
-	faults          int           // injected so far
-	hedges          int           // second attempts that homes granted on their own decision, in a world without faults
-	lastFaultEnd    time.Duration // when the last fault was over
-	lastFreedAt     time.Duration // end of the last run that began before the end of the faults and was no longer needed
+	faults          int           // the number of faults injected so far
+	hedges          int           // attempts that homes hedged by their own decision before any fault
+	lastFaultEnd    time.Duration // when the faults injected so far are over
+	lastFreedAt     time.Duration // the latest end of an execution that was noLongerNeeded
 	blocked         map[[2]string]int
-	farDelay        time.Duration // delay of frames between nodes that are far apart
-	maxExtraDelay   time.Duration // extra delay of frames
-	usageRand       *rand.Rand    // which homes hear of each other
+	farDelay        time.Duration // the largest added delay between distant nodes
+	maxExtraDelay   time.Duration // the largest added delay during the fault "slow"
+	usageRand       *rand.Rand    // decides which usage reports are lost
 	killDelay       time.Duration // how long a command takes to die
-	duplicateFrames bool          // frames may come twice
+	duplicateFrames bool          // frames may be delivered twice
 
 	onSend func(core.Message) // called with every frame that is sent; may be nil
 
-	trace   []string // what happened, when tracing
+	trace   []string // the log of events, if tracing is set
 	tracing bool
 }
 
-// An event is an action at a time.
+// An event is an action that is scheduled for a point in virtual time.
 type event struct {
 	at  time.Duration
 	seq uint64
@@ -80,9 +80,9 @@ func (w *world) after(d time.Duration, do func()) {
 	heap.Push(&w.queue, event{w.now + max(d, 0), w.eventSeq, do})
 }
 
-// run advances the time to until, or to the first broken promise, or until enough returns true.
+// run handles events until the time reaches until, a promise is violated, or enough returns true.
 func (w *world) run(until time.Duration, enough func() bool) {
-	const maxEventsAtOnce = 1_000_000 // a whole world has some ten thousand
+	const maxEventsAtOnce = 1_000_000 // a whole world normally has some tens of thousands
 	for instant := 0; len(w.queue) > 0 && w.check.violation == "" && !enough(); {
 		if w.queue[0].at > until {
 			break
@@ -107,7 +107,7 @@ func (w *world) logf(format string, args ...any) {
 	}
 }
 
-// randDuration returns a random duration.
+// randDuration returns a random duration from lo to hi, inclusive.
 func (w *world) randDuration(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(w.rng.Int64N(int64(hi-lo)+1))
 }
@@ -121,43 +121,43 @@ type node struct {
 	id          core.PeerID
 	core        *core.Core
 	incarnation uint64
-	disk        *disk // state that survives a restart; nil: none does
+	disk        *disk // the state that survives a restart; may be nil
 
 	alive, frozen, suspended bool
-	thawing                  bool          // it reads the events that came while it was frozen
-	life                     int           // counts crashes: events of an earlier life are void
-	commandsDeadAt           time.Duration // when all commands of earlier lives are dead
-	clockRate                float64       // speed of its clock
+	thawing                  bool          // the node is handling the events in inbox
+	life                     int           // counts crashes; events from an earlier life are ignored
+	commandsDeadAt           time.Duration // when all commands from before the last crash are dead
+	clockRate                float64       // the speed of the node's clock relative to world time
 	clockOffset              time.Duration
 	cores                    int
 	labels                   []string
-	slowdown                 float64 // run times are multiplied by it
+	slowdown                 float64 // the factor by which tasks take longer on this node
 	liar, mute               bool
-	poweredOff               bool // its machine is off while it is not alive
+	poweredOff               bool // the whole machine is off, so probes get no answer
 	onlyFuncs, hasDir        bool
-	funcs                    []string // the functions that it has; nil: all
+	funcs                    []string // the functions that the node knows; nil means all
 	loose                    bool
 	draining                 bool
 
-	usageByHome  map[*node]usageReport // what it knows of other homes
-	recentUsage  []task.Amount         // what it held lately below a ceiling, as their home
-	lastFreezeAt time.Duration         // when it last froze a command
-	inbox        []core.Event          // events that came while it was frozen
+	usageByHome  map[*node]usageReport // the latest report from each other home
+	recentUsage  []task.Amount         // recent samples of ceilingUsage
+	lastFreezeAt time.Duration         // when the node last froze a command
+	inbox        []core.Event          // events that arrived while the node was frozen
 	nextTick     time.Duration
 	engine       engine
 }
 
-// clock returns the node's time: it runs at its own rate and includes suspends.
+// clock returns the time on the node's own clock, which runs at clockRate and keeps running during a suspend.
 func (n *node) clock() time.Duration {
 	return n.clockOffset + time.Duration(float64(n.w.now)*n.clockRate)
 }
 
-// timeUntil returns how long it takes, in the world's time, until the node's clock shows t.
+// timeUntil returns the world time that remains until the node's clock shows t.
 func (n *node) timeUntil(t time.Duration) time.Duration {
 	return time.Duration(float64(t-n.clock())/n.clockRate) + 1
 }
 
-// boot starts the process.
+// boot starts the node's process with a new core, and restores the jobs in its journal.
 func (n *node) boot() {
 	cfg := core.Config{
 		ID: n.id, Seed: n.w.rng.Uint64(), Cores: n.cores, Labels: n.labels, Kinds: n.kinds(),
@@ -189,7 +189,7 @@ func (n *node) boot() {
 	n.gossip(n.life)
 }
 
-// step passes one event to the core and executes the effects.
+// step passes one event to the node's core and applies the effects. A frozen node queues the event instead.
 func (n *node) step(ev core.Event) {
 	if !n.alive || n.w.check.violation != "" {
 		return
@@ -219,7 +219,7 @@ func (n *node) step(ev core.Event) {
 	n.scheduleTick()
 }
 
-// scheduleTick schedules the Tick that the core wants.
+// scheduleTick schedules the next Tick that the core has requested.
 func (n *node) scheduleTick() {
 	at, ok := n.core.Next()
 	if !ok {
@@ -242,12 +242,12 @@ func (n *node) scheduleTick() {
 	})
 }
 
-// thaw continues a frozen process: it reads the events that have arrived before timers fire.
+// thaw resumes a frozen node. The node handles its queued events before any timer fires.
 func (n *node) thaw() {
 	if !n.alive || !n.frozen {
 		return
 	}
-	n.frozen, n.thawing = false, true // also while the supervisor's news overtakes the events that have arrived
+	n.frozen, n.thawing = false, true // set early, because the supervisor's reports overtake the queued events
 	n.w.logf("%s thaws", n.name)
 	if n.suspended {
 		n.suspended = false
@@ -264,7 +264,7 @@ func (n *node) thaw() {
 	n.step(core.Tick{})
 }
 
-// gossip passes the surpluses of two other nodes to the core, about once a second.
+// gossip passes the surpluses of up to two random nodes to the core, and repeats that about once a second.
 func (n *node) gossip(life int) {
 	if n.life != life || !n.alive {
 		return
@@ -283,8 +283,8 @@ func (n *node) gossip(life int) {
 	n.w.after(n.w.randDuration(time.Second/2, 3*time.Second/2), func() { n.gossip(life) })
 }
 
-// members returns the member list as one node sees it: those that drain are about to leave. In worlds where thieves ask near peers (Config.Crowd)
-// there are two racks.
+// members returns the member list as the node of sees it. It omits draining nodes, which are about to leave. In worlds
+// in which thieves ask near peers, nodes in the other of the two racks have a higher level.
 func (w *world) members(of *node) (list []core.Member) {
 	for k, n := range w.nodes {
 		if n.alive && !n.draining {
@@ -298,7 +298,8 @@ func (w *world) members(of *node) (list []core.Member) {
 	return list
 }
 
-// asksNearPeers reports whether thieves ask near peers in this world: in every second one.
+// asksNearPeers reports whether thieves ask through near peers, as in a large cluster (core.Config.Crowd). That is the
+// case in every second world.
 func (w *world) asksNearPeers() bool { return w.seed%2 == 1 }
 
 func (w *world) findNode(id core.PeerID) *node {
@@ -310,7 +311,7 @@ func (w *world) findNode(id core.PeerID) *node {
 	return nil
 }
 
-// applyEffect executes one effect.
+// applyEffect checks and executes one effect that the node's core has returned.
 func (n *node) applyEffect(e core.Effect) {
 	w := n.w
 	w.check.checkEffect(n, e)

@@ -1,11 +1,11 @@
 //go:build linux
 
-// Package spaces gives a test network namespaces of its own: a bridge, hosts on it, a router that masquerades,
-// separate sites. The test runs itself as process 1 of new namespaces for processes, mounts and networks, and
-// dies with its parent. When it ends, in whatever way, the kernel ends every process in them and removes every
-// interface, rule and file; the machine's own network is never touched.
+// Package spaces gives a test its own network namespaces: a bridge with hosts on it, a NAT router and separate sites.
+// The test runs itself again as process 1 of new PID, mount and network namespaces, and that process dies with its
+// parent. However it ends, the kernel then kills every process in the namespaces and removes their interfaces, rules
+// and mounts. The machine's own network is never touched.
 //
-// It needs Linux, root, ip and iptables; without them a test is skipped.
+// The package needs Linux, root, ip and iptables. Without them, the test is skipped.
 package spaces
 
 import (
@@ -22,13 +22,13 @@ import (
 	"time"
 )
 
-// insideVariable names the environment variable that marks the process inside the namespaces, and holds the
-// path of the program under test.
+// insideVariable is the environment variable that marks the process inside the namespaces. It holds the paths of the
+// programs under test.
 const insideVariable = "FILCH_INSIDE"
 
-// Isolated runs inside as process 1 of new namespaces. It builds the main packages (paths as for go build,
-// relative to the test's folder) and passes the paths of the programs. The process ends with this one; whole
-// bounds its life, including the build.
+// Isolated calls inside in a copy of the test that runs as process 1 of new namespaces. It first builds the given main
+// packages, which are named as for go build in the test's directory, and passes the paths of the programs to inside.
+// The copy dies with the calling process. whole is the timeout for the build and the test together.
 func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, programs []string), packages ...string) {
 	t.Helper()
 	if programs, ok := os.LookupEnv(insideVariable); ok {
@@ -71,7 +71,8 @@ func Isolated(t *testing.T, whole time.Duration, inside func(t *testing.T, progr
 	}
 }
 
-// setUpNamespaces mounts private file systems where other processes would see the changes of this one.
+// setUpNamespaces mounts private file systems, so that other processes do not see this test's changes, and creates the
+// main bridge with the network 10.99.0.0/24.
 func setUpNamespaces(t *testing.T) {
 	t.Helper()
 	for _, m := range []struct {
@@ -80,7 +81,7 @@ func setUpNamespaces(t *testing.T) {
 	}{
 		{"", "/", "", syscall.MS_REC | syscall.MS_PRIVATE},
 		{"proc", "/proc", "proc", 0},
-		{"tmpfs", "/run", "tmpfs", 0}, // ip keeps the names of namespaces there
+		{"tmpfs", "/run", "tmpfs", 0}, // ip stores the names of namespaces in /run
 	} {
 		if err := syscall.Mount(m.source, m.target, m.kind, m.flags, ""); err != nil {
 			t.Fatalf("mount %s: %v", m.target, err)
@@ -92,7 +93,7 @@ func setUpNamespaces(t *testing.T) {
 	Run(t, "ip link set seg0 up")
 }
 
-// Run runs a command line of plain words.
+// Run runs a command line, which it splits at spaces without a shell. It fails the test if the command fails.
 func Run(t *testing.T, line string) {
 	t.Helper()
 	words := strings.Fields(line)
@@ -101,13 +102,13 @@ func Run(t *testing.T, line string) {
 	}
 }
 
-// In runs a command line in a namespace.
+// In is like Run, but runs the command in the network namespace space.
 func In(t *testing.T, space, line string) {
 	t.Helper()
 	Run(t, "ip netns exec "+space+" "+line)
 }
 
-// Add makes a namespace with eth0 at an address of the segment.
+// Add creates a namespace with an interface eth0 that is attached to the main bridge and has the address addr.
 func Add(t *testing.T, name, addr string) {
 	t.Helper()
 	Run(t, "ip netns add "+name)
@@ -118,10 +119,11 @@ func Add(t *testing.T, name, addr string) {
 	In(t, name, "ip link set eth0 up")
 }
 
-// natSite is the site behind the router that AddRouter makes.
+// natSite is the site behind the router that AddRouter creates.
 var natSite = Site{Router: "nat", Net: "10.50.0"}
 
-// AddRouter makes the namespace "nat" at an address of the segment. It masquerades packets from 10.50.0.0/24.
+// AddRouter creates the namespace "nat" on the main bridge, with the address addr. It masquerades packets from
+// 10.50.0.0/24.
 func AddRouter(t *testing.T, addr string) {
 	t.Helper()
 	Add(t, natSite.Router, addr)
@@ -129,7 +131,7 @@ func AddRouter(t *testing.T, addr string) {
 	In(t, natSite.Router, "iptables -t nat -A POSTROUTING -s 10.50.0.0/24 -o eth0 -j MASQUERADE")
 }
 
-// AddInner makes a namespace behind the router.
+// AddInner creates a namespace behind the router of AddRouter.
 func AddInner(t *testing.T, name, addr string) {
 	t.Helper()
 	natSite.Add(t, name, addr)
@@ -137,11 +139,11 @@ func AddInner(t *testing.T, name, addr string) {
 
 // A Site is a router with a bridge behind it. The caller connects the router to other networks.
 type Site struct {
-	Router string // its namespace
-	Net    string // the first three bytes of the addresses behind the router; its own ends in .1
+	Router string // the name of the router's namespace
+	Net    string // the first three bytes of the site's addresses; the router's address ends in .1
 }
 
-// AddSite makes a site with a router that is not connected yet.
+// AddSite creates a site with a router that is not yet connected to any other network.
 func AddSite(t *testing.T, router, net string) Site {
 	t.Helper()
 	Run(t, "ip netns add "+router)
@@ -151,7 +153,7 @@ func AddSite(t *testing.T, router, net string) Site {
 	return s
 }
 
-// addBridge makes the bridge for the hosts of the site.
+// addBridge creates the bridge for the site's hosts and turns on forwarding in the router.
 func (s Site) addBridge(t *testing.T) {
 	t.Helper()
 	In(t, s.Router, "ip link add in0 type bridge")
@@ -160,7 +162,7 @@ func (s Site) addBridge(t *testing.T) {
 	In(t, s.Router, "sysctl -q -w net.ipv4.ip_forward=1")
 }
 
-// Add makes a namespace at an address behind the router.
+// Add creates a namespace with the address addr behind the site's router.
 func (s Site) Add(t *testing.T, name, addr string) {
 	t.Helper()
 	Run(t, "ip netns add "+name)

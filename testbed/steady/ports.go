@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Address hands out the ports from firstPort to firstPort+ports-1. The same number of ports above them serve as locks.
-// Both ranges lie below those from which Linux, macOS and Windows choose a port for a program that asks for any.
+// Address hands out the ports from firstPort to firstPort+portCount-1. The same number of ports above them serve as
+// locks. Both ranges lie below those from which Linux, macOS and Windows choose a port for a program that asks for any.
 const (
 	firstPort = 11000
 	portCount = 9000
@@ -29,7 +29,8 @@ func Address(t testing.TB) string {
 		if lock, err = net.ListenPacket("udp", loopback(port+portCount)); err != nil {
 			continue
 		}
-		// Listening would be a more exact check, but a child that is being started would inherit the socket for a moment.
+		// Listening would be a more exact check, but a child that is being started would inherit the socket for a
+		// moment.
 		if other, err := net.Dial("tcp", loopback(port)); err == nil {
 			other.Close()
 			lock.Close()

@@ -2,17 +2,18 @@
 //
 //	func TestMain(m *testing.M) { steady.Tests(m).Run() }
 //
-// house_test.go requires it of each package.
+// The house rules require this in each package that has tests.
 //
-// A test that hangs does not hide the results of the others. Go runs tests one after the other, and those that called t.Parallel together
-// at the end. One that hangs would hold up all behind it until -timeout ends the package. Here it steps aside, the others end, and at
-// -timeout Go names the one that hangs and prints where it does.
+// A test that hangs does not hide the results of other tests. Go runs tests one after another, and then runs the
+// parallel tests together, so a hanging test would normally block all later tests until -timeout. This package turns a
+// slow test into a parallel test. The other tests then finish, and at -timeout Go names the hanging test and prints its
+// stack.
 //
 // A test waits for a condition with Until, which gives up after Patience and prints the state that it saw. In packages
 // that use WaitingTests, a watchdog also ends waits of other kinds long before -timeout does. On Linux, the processes
 // that the tests have started are killed when the test binary ends, even if it panics or is killed.
 //
-// Signals that a shell has its background jobs ignore are not ignored by the programs that tests start.
+// A shell makes its background jobs ignore some signals. The programs that tests start do not inherit that setting.
 package steady
 
 import (
@@ -26,11 +27,13 @@ import (
 	"time"
 )
 
-// timeoutDivisor is the part of -timeout that a test has for itself: 2 minutes 30 seconds of the usual ten minutes.
+// timeoutDivisor sets how long a test may run alone, which is -timeout divided by it. That is 2 minutes 30 seconds with
+// the default of ten minutes.
 const timeoutDivisor = 4
 
-// Tests returns m after it has wrapped its tests: one that takes longer than its share of -timeout becomes a parallel test, which lets
-// the next one start. A test that has called t.Setenv or t.Chdir keeps its turn, because the next one would see its changes.
+// Tests wraps the tests of m and returns m. A test that takes longer than a quarter of -timeout becomes a parallel
+// test, which lets the next test start. A test that has called t.Setenv or t.Chdir stays sequential, because the next
+// test would see its changes.
 func Tests(m *testing.M) *testing.M { return wrapTests(m, false) }
 
 // wrapTests implements Tests, optionally with a watchdog.
@@ -40,7 +43,7 @@ func wrapTests(m *testing.M, withWatchdog bool) *testing.M {
 	}
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(s) {
-			signal.Notify(make(chan os.Signal, 1), s) // a program inherits only what is ignored, not what is handled
+			signal.Notify(make(chan os.Signal, 1), s) // a child inherits ignored signals, but not handled signals
 		}
 	}
 	if !flag.Parsed() {
@@ -67,9 +70,9 @@ func wrapTests(m *testing.M, withWatchdog bool) *testing.M {
 	return m
 }
 
-// WaitingTests is Tests for a package whose tests wait for other processes or for time more than they compute: eight parallel ones run at once,
-// however few cores there are, unless -parallel says otherwise. If no test starts or finishes for half of -timeout, but at least
-// four minutes, the test binary prints the state of the unfinished tests and exits.
+// WaitingTests is like Tests for a package with tests that mostly wait for other processes or for timers. Unless
+// -parallel is given, eight parallel tests run at once regardless of the number of cores. If no test starts or finishes
+// for half of -timeout, but at least four minutes, the test binary prints the state of the unfinished tests and exits.
 func WaitingTests(m *testing.M) *testing.M {
 	wrapTests(m, true)
 	if n := flag.Lookup("test.parallel"); n.Value.String() == n.DefValue {
@@ -78,7 +81,7 @@ func WaitingTests(m *testing.M) *testing.M {
 	return m
 }
 
-// Rounds returns how often a test repeats what it does with other seeds or rows: all times with CI=true, and few times otherwise.
+// Rounds returns how many seeds or cases a test should try: all if CI=true is set, and few otherwise.
 func Rounds(few, all int) int {
 	if os.Getenv("CI") == "true" {
 		return all
@@ -87,6 +90,6 @@ func Rounds(few, all int) int {
 }
 
 func makeParallel(t *testing.T) {
-	defer func() { _ = recover() }() // t.Parallel panics for a test that is parallel already, or that keeps its turn
+	defer func() { _ = recover() }() // t.Parallel panics if the test is parallel already or must stay sequential
 	t.Parallel()
 }

@@ -14,8 +14,8 @@ import (
 // heavily loaded machines.
 const Patience = 2 * time.Minute
 
-// pollTimeout is the limit of Poll and Until. With a short -timeout it is less than Patience, so that a test still fails
-// with its own message.
+// pollTimeout is the limit of Poll and Until. With a short -timeout it is less than Patience, so that a test still
+// fails with its own message.
 var pollTimeout = Patience
 
 // Until polls condition until it returns true. If that takes longer than Patience or a fifth of -timeout, Until fails

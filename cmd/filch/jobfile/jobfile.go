@@ -298,8 +298,8 @@ func (p *parser) sortGroups(groups []Group) (order []int, err error) {
 	return order, nil
 }
 
-// inheritInputs gives each group that has Along but no inputs the inputs of its first Along group. It also checks that paired
-// groups have equal numbers of tasks.
+// inheritInputs gives each group that has Along but no inputs the inputs of its first Along group. It also checks that
+// paired groups have equal numbers of tasks.
 func (f *File) inheritInputs(p *parser) error {
 	for i := range f.Groups {
 		g := &f.Groups[i]

@@ -39,7 +39,7 @@ func main() {
 	}
 }
 
-// run starts the node, prints its join string, and then a reply for each request. It returns at the end of its
+// run starts the node, prints its join string, and then prints a reply for each request. It returns at the end of
 // standard input.
 func run(ctx context.Context) error {
 	c := node.Config{Accept: []string{node.KindExec}, Labels: make(map[string]string), Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))}
@@ -104,7 +104,7 @@ func (r *replies) write(one nodes.Reply) {
 	}
 }
 
-// serve submits the requested calls and waits for their end.
+// serve submits the requested calls and waits until they have returned.
 func serve(ctx context.Context, n *node.Node, q *nodes.Request) nodes.Reply {
 	r := nodes.Reply{ID: q.ID, Submitted: time.Now()}
 	pad := strings.Repeat(".", q.Payload)
@@ -130,7 +130,7 @@ func serve(ctx context.Context, n *node.Node, q *nodes.Request) nodes.Reply {
 	return r
 }
 
-// job submits all calls as one job.
+// job submits all calls as one job, and calls ended for each result.
 func job(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended func(int, []byte, error)) error {
 	j, err := n.SubmitCalls(ctx, node.CallJob{Common: c, Function: nodes.Work, Args: args})
 	if err != nil {
@@ -149,7 +149,7 @@ func job(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended 
 	return ctx.Err()
 }
 
-// calls submits each call by itself, without waiting for the one before.
+// calls submits each call separately, without waiting for earlier calls, and calls ended for each result.
 func calls(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended func(int, []byte, error)) error {
 	of, err := n.Calls(ctx, node.CallOptions{Common: c, Function: nodes.Work})
 	if err != nil {
@@ -160,7 +160,7 @@ func calls(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ende
 		value []byte
 		err   error
 	}
-	ends := make(chan end, 2*len(args)) // room for a second return of each, which would be an error to report
+	ends := make(chan end, 2*len(args)) // a callback must not block even if a bug makes a call return twice
 	for i, a := range args {
 		if err := of.Go(ctx, a, func(value []byte, err error) { ends <- end{i, value, err} }); err != nil {
 			return err
@@ -192,7 +192,7 @@ func end(i int, q *nodes.Request, value []byte, err error) nodes.End {
 	return e
 }
 
-// A worker is the node's state for the function.
+// A worker implements the function nodes.Work on one node.
 type worker struct {
 	name string
 	seq  atomic.Uint64
@@ -231,7 +231,8 @@ func pass(ctx context.Context, d time.Duration, spin bool) error {
 	}
 }
 
-// note appends a line to a file; lines of several processes do not mix.
+// note appends a task's index and the node's name to a file in dir, unless dir is empty. Lines from several processes
+// are not interleaved.
 func note(dir, file string, task int, name string) error {
 	if dir == "" {
 		return nil
