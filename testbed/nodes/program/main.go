@@ -77,7 +77,7 @@ func run(ctx context.Context) error {
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := replies{to: json.NewEncoder(os.Stdout)}
+	out := replyWriter{encoder: json.NewEncoder(os.Stdout)}
 	in := json.NewDecoder(bufio.NewReader(os.Stdin))
 	for {
 		var q nodes.Request
@@ -90,16 +90,16 @@ func run(ctx context.Context) error {
 	}
 }
 
-// replies writes each reply as one whole line.
-type replies struct {
-	mu sync.Mutex
-	to *json.Encoder
+// replyWriter writes each reply as one whole line.
+type replyWriter struct {
+	mu      sync.Mutex
+	encoder *json.Encoder
 }
 
-func (r *replies) write(one nodes.Reply) {
+func (r *replyWriter) write(one nodes.Reply) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err := r.to.Encode(one); err != nil {
+	if err := r.encoder.Encode(one); err != nil {
 		fmt.Fprintln(os.Stderr, "program: cannot write a reply:", err)
 	}
 }
@@ -118,20 +118,20 @@ func serve(ctx context.Context, n *node.Node, q *nodes.Request) nodes.Reply {
 		args = append(args, b)
 	}
 	common := node.Common{Where: node.Where{Avoid: q.Avoid, Local: q.Local}}
-	submit := job
+	submit := submitAsJob
 	if q.OneByOne {
-		submit = calls
+		submit = submitSeparately
 	}
 	if err := submit(ctx, n, common, args, func(i int, value []byte, err error) {
-		r.Ends = append(r.Ends, end(i, q, value, err))
+		r.Ends = append(r.Ends, decodeResult(i, q, value, err))
 	}); err != nil {
 		r.Error = err.Error()
 	}
 	return r
 }
 
-// job submits all calls as one job, and calls ended for each result.
-func job(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended func(int, []byte, error)) error {
+// submitAsJob submits all calls as one job, and calls ended for each result.
+func submitAsJob(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended func(int, []byte, error)) error {
 	j, err := n.SubmitCalls(ctx, node.CallJob{Common: c, Function: nodes.Work, Args: args})
 	if err != nil {
 		return err
@@ -149,8 +149,8 @@ func job(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended 
 	return ctx.Err()
 }
 
-// calls submits each call separately, without waiting for earlier calls, and calls ended for each result.
-func calls(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended func(int, []byte, error)) error {
+// submitSeparately submits each call without waiting for earlier calls, and calls ended for each result.
+func submitSeparately(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ended func(int, []byte, error)) error {
 	of, err := n.Calls(ctx, node.CallOptions{Common: c, Function: nodes.Work})
 	if err != nil {
 		return err
@@ -177,7 +177,7 @@ func calls(ctx context.Context, n *node.Node, c node.Common, args [][]byte, ende
 	return nil
 }
 
-func end(i int, q *nodes.Request, value []byte, err error) nodes.End {
+func decodeResult(i int, q *nodes.Request, value []byte, err error) nodes.End {
 	e := nodes.End{Index: i}
 	if err == nil {
 		err = json.Unmarshal(value, &e.Value)
@@ -204,20 +204,20 @@ func (w *worker) work(ctx context.Context, args []byte) ([]byte, error) {
 		return nil, err
 	}
 	v := nodes.Value{Sum: nodes.Sum(a.Index), Node: w.name, Seq: w.seq.Add(1) - 1, Begun: time.Now(), Pad: strings.Repeat(".", a.Result)}
-	if err := note(a.Dir, "called", a.Index, w.name); err != nil {
+	if err := appendTraceLine(a.Dir, "called", a.Index, w.name); err != nil {
 		return nil, err
 	}
-	if err := pass(ctx, a.Takes, a.Spin); err != nil {
+	if err := spendTime(ctx, a.Takes, a.Spin); err != nil {
 		return nil, err
 	}
-	if err := note(a.Dir, "returned", a.Index, w.name); err != nil {
+	if err := appendTraceLine(a.Dir, "returned", a.Index, w.name); err != nil {
 		return nil, err
 	}
 	return json.Marshal(v)
 }
 
-// pass waits for d, or keeps a core busy for that time.
-func pass(ctx context.Context, d time.Duration, spin bool) error {
+// spendTime waits for d, or keeps a core busy for that time.
+func spendTime(ctx context.Context, d time.Duration, spin bool) error {
 	if spin {
 		for begun := time.Now(); time.Since(begun) < d; {
 		}
@@ -231,9 +231,9 @@ func pass(ctx context.Context, d time.Duration, spin bool) error {
 	}
 }
 
-// note appends a task's index and the node's name to a file in dir, unless dir is empty. Lines from several processes
-// are not interleaved.
-func note(dir, file string, task int, name string) error {
+// appendTraceLine appends a task's index and the node's name to a file in dir, unless dir is empty. Lines from several
+// processes are not interleaved.
+func appendTraceLine(dir, file string, task int, name string) error {
 	if dir == "" {
 		return nil
 	}
