@@ -110,7 +110,7 @@ var nodeFaults = []fault{
 	{
 		name: "the token is not looked at",
 		file: "node/control/guard.go",
-		old:  `case !g.admits(r.Header.Get("Authorization")):`,
+		old:  `case !g.hasToken(r.Header.Get("Authorization")):`,
 		new:  `case r.Header.Get("Authorization") == "":`,
 		test: controlGuard,
 		says: "wrong token: 200",
@@ -126,14 +126,14 @@ var nodeFaults = []fault{
 	{
 		name: "a body of any size is taken",
 		file: "node/control/server.go",
-		old:  `http.MaxBytesReader(w, r.Body, maxBody)`,
+		old:  `http.MaxBytesReader(w, r.Body, maxBodyBytes)`,
 		new:  `http.MaxBytesReader(w, r.Body, 1<<40)`,
 		test: check{folder: "node/control", run: "FuzzRequests"},
 		says: "is taken",
 	},
 	{
 		name: "FILCH_SOCKET does not go over FILCH_DATA_DIR",
-		file: "node/control/places.go",
+		file: "node/control/findnode.go",
 		old:  `if s := getenv("FILCH_SOCKET"); s != "" {`,
 		new:  `if s := getenv("FILCH_SOCKET"); s != "" && getenv("FILCH_DATA_DIR") == "" {`,
 		test: controlFinds,
@@ -197,7 +197,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "doctor knocks at the node's port",
-		file: "node/doctor/running.go",
+		file: "node/doctor/node.go",
 		old:  `	t, errTCP := net.Listen("tcp", hostPort)`,
 		new: `	if c, err := net.Dial("tcp", hostPort); err == nil {
 		c.Close()

@@ -14,76 +14,76 @@ import (
 
 // A world is one simulated cluster.
 type world struct {
-	seed   uint64
-	rng    *rand.Rand
-	extra  *rand.Rand   // for the conditions in variations.go
-	narrow bool         // nodes have little memory
-	shares []task.Share // of tenants, in a world that is about them
-	placed bool         // it is about preferences and rates
-	ganged bool         // tasks start in gangs
-	nights bool         // homes are off for long
-	lends  bool         // runs may leave cores idle, and running tasks wait for some jobs
-	gentle bool         // nothing happens but that nodes are restarted, and come back at once
-	now    time.Duration
-	queue  events
-	count  uint64
+	seed            uint64
+	rng             *rand.Rand
+	extraRand       *rand.Rand   // for choices that must not disturb rng; see variations.go
+	scarceResources bool         // nodes have little memory and two GPUs
+	shares          []task.Share // the tenants' shares, in the theme "tenants"
+	hasPlacement    bool         // jobs have preferences and rate limits
+	hasGangs        bool         // tasks start in gangs
+	longOutages     bool         // homes go down for a long time
+	hasIdleCores    bool         // functions may leave cores idle, and some jobs are children
+	restartsOnly    bool         // the only faults are quick restarts of nodes
+	now             time.Duration
+	queue           eventHeap
+	eventSeq        uint64
 
-	nodes []*node // in the order of their creation; dead ones stay
-	conns []*conn
-	tasks map[core.JobID]*batch
-	runs  []*run
-	refs  uint64 // of their jobs
-	check checker
+	nodes   []*node // in order of creation, including dead nodes
+	conns   []*conn
+	specs   map[core.JobID]*jobSpec
+	runs    []*run
+	lastRef uint64 // the latest reference number given to a run's job
+	check   checker
 
-	faults    int           // injected so far
-	hedges    int           // second attempts that homes granted on their own decision, in a world without faults
-	lastFault time.Duration // when the last fault was over
-	freed     time.Duration // end of the last run that began before the end of the faults and was no longer needed
-	blocked   map[[2]string]int
-	far       time.Duration // delay of frames between nodes that are far apart
-	slowest   time.Duration // extra delay of frames
-	ears      *rand.Rand    // which homes hear of each other
-	dying     time.Duration // how long a command takes to die
-	dupes     bool          // frames may come twice
+	faults          int           // the number of faults injected so far
+	hedges          int           // attempts that homes hedged by their own decision before any fault
+	lastFaultEnd    time.Duration // when the faults injected so far are over
+	lastFreedAt     time.Duration // the latest end of an execution that was noLongerNeeded
+	blocked         map[[2]string]int
+	farDelay        time.Duration // the largest added delay between distant nodes
+	maxExtraDelay   time.Duration // the largest added delay during the fault "slow"
+	usageRand       *rand.Rand    // decides which usage reports are lost
+	killDelay       time.Duration // how long a command takes to die
+	duplicateFrames bool          // frames may be delivered twice
 
-	overhears func(core.Message) // called with every frame that is sent; may be nil
+	onSend func(core.Message) // called with every frame that is sent; may be nil
 
-	trace []string // what happened, when tracing
-	keep  bool
+	trace   []string // the log of events, if tracing is set
+	tracing bool
 }
 
-// An event is an action at a time.
+// An event is an action that is scheduled for a point in virtual time.
 type event struct {
 	at  time.Duration
 	seq uint64
 	do  func()
 }
 
-type events []event
+type eventHeap []event
 
-func (q events) Len() int { return len(q) }
-func (q events) Less(i, j int) bool {
+func (q eventHeap) Len() int { return len(q) }
+func (q eventHeap) Less(i, j int) bool {
 	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
 }
-func (q events) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *events) Push(x any)   { *q = append(*q, x.(event)) }
-func (q *events) Pop() any {
+func (q eventHeap) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q *eventHeap) Push(x any)   { *q = append(*q, x.(event)) }
+func (q *eventHeap) Pop() any {
 	old := *q
 	e := old[len(old)-1]
 	*q = old[:len(old)-1]
 	return e
 }
 
-// in schedules an action after a delay.
-func (w *world) in(d time.Duration, do func()) {
-	w.count++
-	heap.Push(&w.queue, event{w.now + max(d, 0), w.count, do})
+// after schedules an action after a delay.
+func (w *world) after(d time.Duration, do func()) {
+	w.eventSeq++
+	heap.Push(&w.queue, event{w.now + max(d, 0), w.eventSeq, do})
 }
 
-// run advances the time to until, or to the first broken promise, or until enough returns true.
+// run handles events until the time reaches until, a promise is violated, or enough returns true.
 func (w *world) run(until time.Duration, enough func() bool) {
-	const maxEventsAtOnce = 1_000_000 // a whole world has some ten thousand
-	for instant := 0; len(w.queue) > 0 && w.check.broken == "" && !enough(); {
+	const maxEventsAtOnce = 1_000_000 // a whole world normally has some tens of thousands
+	for instant := 0; len(w.queue) > 0 && w.check.violation == "" && !enough(); {
 		if w.queue[0].at > until {
 			break
 		}
@@ -91,24 +91,24 @@ func (w *world) run(until time.Duration, enough func() bool) {
 		if instant++; e.at > w.now {
 			instant = 0
 		} else if instant > maxEventsAtOnce {
-			w.check.breaks("livelock: time stands still after %d events", maxEventsAtOnce)
+			w.check.fail("livelock: time stands still after %d events", maxEventsAtOnce)
 		}
 		w.now = e.at
 		e.do()
 	}
-	if w.check.broken == "" && !enough() {
+	if w.check.violation == "" && !enough() {
 		w.now = until
 	}
 }
 
 func (w *world) logf(format string, args ...any) {
-	if w.keep {
+	if w.tracing {
 		w.trace = append(w.trace, fmt.Sprintf("%9.4f ", w.now.Seconds())+fmt.Sprintf(format, args...))
 	}
 }
 
-// between returns a random duration.
-func (w *world) between(lo, hi time.Duration) time.Duration {
+// randDuration returns a random duration from lo to hi, inclusive.
+func (w *world) randDuration(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(w.rng.Int64N(int64(hi-lo)+1))
 }
 
@@ -116,69 +116,69 @@ func (w *world) chance(p float64) bool { return w.rng.Float64() < p }
 
 // A node is a machine with one filch process.
 type node struct {
-	w    *world
-	name string
-	id   core.PeerID
-	core *core.Core
-	inc  uint64
-	disk *disk // state that survives a restart; nil: none does
+	w           *world
+	name        string
+	id          core.PeerID
+	core        *core.Core
+	incarnation uint64
+	disk        *disk // the state that survives a restart; may be nil
 
 	alive, frozen, suspended bool
-	thawing                  bool          // it reads the events that came while it was frozen
-	life                     int           // counts crashes: events of an earlier life are void
-	clean                    time.Duration // when all commands of earlier lives are dead
-	rate                     float64       // speed of its clock
-	offset                   time.Duration
+	thawing                  bool          // the node is handling the events in inbox
+	life                     int           // counts crashes; events from an earlier life are ignored
+	commandsDeadAt           time.Duration // when all commands from before the last crash are dead
+	clockRate                float64       // the speed of the node's clock relative to world time
+	clockOffset              time.Duration
 	cores                    int
 	labels                   []string
-	slow                     float64 // run times are multiplied by it
+	slowdown                 float64 // the factor by which tasks take longer on this node
 	liar, mute               bool
-	dark                     bool // its machine is off while it is not alive
+	poweredOff               bool // the whole machine is off, so probes get no answer
 	onlyFuncs, hasDir        bool
-	funcs                    []string // the functions that it has; nil: all
+	funcs                    []string // the functions that the node knows; nil means all
 	loose                    bool
 	draining                 bool
 
-	heard  map[*node]heard // what it knows of other homes
-	used   []task.Amount   // what it held lately below a ceiling, as their home
-	froze  time.Duration   // when it last froze a command
-	inbox  []core.Event    // events that came while it was frozen
-	ticked time.Duration
-	engine engine
+	usageByHome  map[*node]usageReport // the latest report from each other home
+	recentUsage  []task.Amount         // recent samples of ceilingUsage
+	lastFreezeAt time.Duration         // when the node last froze a command
+	inbox        []core.Event          // events that arrived while the node was frozen
+	nextTick     time.Duration
+	engine       engine
 }
 
-// clock returns the node's time: it runs at its own rate and includes suspends.
+// clock returns the time on the node's own clock, which runs at clockRate and keeps running during a suspend.
 func (n *node) clock() time.Duration {
-	return n.offset + time.Duration(float64(n.w.now)*n.rate)
+	return n.clockOffset + time.Duration(float64(n.w.now)*n.clockRate)
 }
 
-// until returns how long it takes, in the world's time, until the node's clock shows t.
-func (n *node) until(t time.Duration) time.Duration {
-	return time.Duration(float64(t-n.clock())/n.rate) + 1
+// timeUntil returns the world time that remains until the node's clock shows t.
+func (n *node) timeUntil(t time.Duration) time.Duration {
+	return time.Duration(float64(t-n.clock())/n.clockRate) + 1
 }
 
-// boot starts the process.
+// boot starts the node's process with a new core, and restores the jobs in its journal.
 func (n *node) boot() {
 	cfg := core.Config{
 		ID: n.id, Seed: n.w.rng.Uint64(), Cores: n.cores, Labels: n.labels, Kinds: n.kinds(),
-		Memory: n.limit(), Has: n.has(), Shares: n.w.shares, GiveUp: giveUp, Loose: n.loose, Check: true, Incarnation: 1,
+		Memory: n.memoryLimit(), Has: n.supplies(), Shares: n.w.shares, GiveUp: giveUpTimeout, Loose: n.loose, Check: true, Incarnation: 1,
 	}
 	copy(cfg.Key[:], n.id)
 	if n.w.asksNearPeers() {
 		cfg.Crowd = 1
 	}
 	if n.disk != nil {
-		n.disk.inc++
-		cfg.Incarnation = n.disk.inc
-		cfg.Restored = n.restored()
+		n.disk.incarnation++
+		cfg.Incarnation = n.disk.incarnation
+		cfg.Restored = n.restoredJobs()
 	}
-	if n.w.keep {
+	if n.w.tracing {
 		cfg.Log = func(_ time.Duration, line string) { n.w.logf("%s: %s", n.name, line) }
 	}
-	n.inc = cfg.Incarnation
-	n.alive, n.frozen, n.suspended, n.draining, n.mute, n.dark = true, false, false, false, false, false
-	n.engine = engine{node: n, leashes: make(map[uint64]time.Duration), knows: make(map[described]bool)}
-	n.ticked = -1
+	n.incarnation = cfg.Incarnation
+	n.alive, n.frozen, n.suspended, n.draining, n.mute, n.poweredOff = true, false, false, false, false, false
+	n.engine = engine{node: n, leaseDeadlines: make(map[uint64]time.Duration), described: make(map[rowKey]bool)}
+	n.nextTick = -1
 	n.core = core.New(cfg, n.clock())
 	n.step(core.Members{List: n.w.members(n)})
 	var hashes []uint32
@@ -189,9 +189,9 @@ func (n *node) boot() {
 	n.gossip(n.life)
 }
 
-// step passes one event to the core and executes the effects.
+// step passes one event to the node's core and applies the effects. A frozen node queues the event instead.
 func (n *node) step(ev core.Event) {
-	if !n.alive || n.w.check.broken != "" {
+	if !n.alive || n.w.check.violation != "" {
 		return
 	}
 	if n.frozen {
@@ -204,67 +204,67 @@ func (n *node) step(ev core.Event) {
 			if !strings.HasPrefix(text, "core: ") {
 				panic(r)
 			}
-			n.w.check.breaks("%s at %s", strings.TrimPrefix(text, "core: "), n.name)
+			n.w.check.fail("%s at %s", strings.TrimPrefix(text, "core: "), n.name)
 		}
 	}()
 	for _, e := range n.core.Step(n.clock(), ev) {
-		n.carry(e)
+		n.applyEffect(e)
 		if !n.alive {
 			return
 		}
 	}
 	if r, ok := ev.(core.Received); ok {
-		n.prefetch(r.Frame.Msg)
+		n.prefetchDescriptions(r.Frame.Msg)
 	}
-	n.schedule()
+	n.scheduleTick()
 }
 
-// schedule schedules the Tick that the core wants.
-func (n *node) schedule() {
+// scheduleTick schedules the next Tick that the core has requested.
+func (n *node) scheduleTick() {
 	at, ok := n.core.Next()
 	if !ok {
 		return
 	}
-	due := n.w.now + n.until(at)
-	if n.ticked >= n.w.now && n.ticked <= due {
+	due := n.w.now + n.timeUntil(at)
+	if n.nextTick >= n.w.now && n.nextTick <= due {
 		return
 	}
-	n.ticked = due
+	n.nextTick = due
 	life := n.life
-	n.w.in(due-n.w.now, func() {
-		if n.life != life || n.ticked != due {
+	n.w.after(due-n.w.now, func() {
+		if n.life != life || n.nextTick != due {
 			return
 		}
-		n.ticked = -1
+		n.nextTick = -1
 		if !n.frozen {
 			n.step(core.Tick{})
 		}
 	})
 }
 
-// thaw continues a frozen process: it reads the events that have arrived before timers fire.
+// thaw resumes a frozen node. The node handles its queued events before any timer fires.
 func (n *node) thaw() {
 	if !n.alive || !n.frozen {
 		return
 	}
-	n.frozen, n.thawing = false, true // also while the supervisor's news overtakes the events that have arrived
+	n.frozen, n.thawing = false, true // set early, because the supervisor's reports overtake the queued events
 	n.w.logf("%s thaws", n.name)
 	if n.suspended {
 		n.suspended = false
 		n.engine.resume()
 	}
-	n.engine.thawed()
+	n.engine.resumeDeferred()
 	queued := n.inbox
 	n.inbox = nil
 	for _, ev := range queued {
 		n.step(ev)
 	}
 	n.thawing = false
-	n.ticked = -1
+	n.nextTick = -1
 	n.step(core.Tick{})
 }
 
-// gossip passes the surpluses of two other nodes to the core, about once a second.
+// gossip passes the surpluses of up to two random nodes to the core, and repeats that about once a second.
 func (n *node) gossip(life int) {
 	if n.life != life || !n.alive {
 		return
@@ -279,16 +279,16 @@ func (n *node) gossip(life int) {
 	if len(list) > 0 {
 		n.step(core.Candidates{List: list})
 	}
-	n.hearUses()
-	n.w.in(n.w.between(time.Second/2, 3*time.Second/2), func() { n.gossip(life) })
+	n.receiveUsage()
+	n.w.after(n.w.randDuration(time.Second/2, 3*time.Second/2), func() { n.gossip(life) })
 }
 
-// members returns the member list as one node sees it: those that drain are about to leave. In worlds where thieves ask near peers (Config.Crowd)
-// there are two racks.
+// members returns the member list as the node of sees it. It omits draining nodes, which are about to leave. In worlds
+// in which thieves ask near peers, nodes in the other of the two racks have a higher level.
 func (w *world) members(of *node) (list []core.Member) {
 	for k, n := range w.nodes {
 		if n.alive && !n.draining {
-			m := core.Member{Peer: n.id, Place: fmt.Sprintf("z/r%d", k%2), Labels: n.labels, Cores: int32(n.cores), Has: n.has()}
+			m := core.Member{Peer: n.id, Place: fmt.Sprintf("z/r%d", k%2), Labels: n.labels, Cores: int32(n.cores), Has: n.supplies()}
 			if w.asksNearPeers() && k%2 != slices.Index(w.nodes, of)%2 {
 				m.Level = 1
 			}
@@ -298,10 +298,11 @@ func (w *world) members(of *node) (list []core.Member) {
 	return list
 }
 
-// asksNearPeers reports whether thieves ask near peers in this world: in every second one.
+// asksNearPeers reports whether thieves ask through near peers, as in a large cluster (core.Config.Crowd). That is the
+// case in every second world.
 func (w *world) asksNearPeers() bool { return w.seed%2 == 1 }
 
-func (w *world) find(id core.PeerID) *node {
+func (w *world) findNode(id core.PeerID) *node {
 	for _, n := range w.nodes {
 		if n.id == id {
 			return n
@@ -310,23 +311,23 @@ func (w *world) find(id core.PeerID) *node {
 	return nil
 }
 
-// carry executes one effect.
-func (n *node) carry(e core.Effect) {
+// applyEffect checks and executes one effect that the node's core has returned.
+func (n *node) applyEffect(e core.Effect) {
 	w := n.w
 	w.check.checkEffect(n, e)
-	n.tellRun(e)
+	n.notifyRun(e)
 	switch e := e.(type) {
 	case core.Open:
-		w.open(n, e)
+		w.openConn(n, e)
 	case core.Close:
-		w.close(n, e)
+		w.closeConn(n, e)
 	case core.Send:
 		w.send(n, e)
 	case core.Run:
-		n.engine.run(e)
-		w.check.checkMaxRunning(w.check.fate(e.Piece.Job), n)
+		n.engine.start(e)
+		w.check.checkMaxRunning(w.check.job(e.Piece.Job), n)
 	case core.Prove:
-		n.prove(e)
+		n.proveDirectory(e)
 	case core.Halt:
 		n.engine.halt(e.Piece)
 	case core.Freeze:
@@ -340,22 +341,22 @@ func (n *node) carry(e core.Effect) {
 		n.engine.takeBack(e.Piece)
 	case core.Curtail:
 		life := n.life
-		w.in(0, func() {
+		w.after(0, func() {
 			if n.life == life && n.alive {
 				n.engine.curtail(e.Piece)
 			}
 		})
 	case core.Leash:
-		n.engine.leash(e)
+		n.engine.setLeaseDeadline(e)
 	case core.Probe:
 		n.probe(e.Peer)
 	case core.Submitted:
-		b := w.tasks[core.JobID{Seq: e.Ref}]
-		w.tasks[e.Job] = b
+		b := w.specs[core.JobID{Seq: e.Ref}]
+		w.specs[e.Job] = b
 		b.job, b.n = e.Job, e.N
-		w.check.fate(e.Job)
-		n.record(e)
+		w.check.job(e.Job)
+		n.journalEffect(e)
 	default:
-		n.record(e)
+		n.journalEffect(e)
 	}
 }

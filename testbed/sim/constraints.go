@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file checks where tasks may run.
+// This file gives jobs placement constraints and checks that nodes respect them.
 
-// restrict limits the nodes that may run a job, but always leaves one that lives as long as the world: its
-// home.
-func (w *world) restrict(home *node, t *core.Terms) {
+// restrictPlacement may add a random placement constraint to a job's terms. It never excludes the job's home, so that
+// at least one node can always run the tasks.
+func (w *world) restrictPlacement(home *node, t *core.Terms) {
 	if home.cores == 0 {
 		if w.chance(0.1) {
 			t.Where.MaxRunning = 1 + w.rng.Uint32N(4)
@@ -36,8 +36,8 @@ func (w *world) restrict(home *node, t *core.Terms) {
 	}
 }
 
-// misplaced returns why a job's task must not be at a node, or "".
-func (c *checker) misplaced(f *fate, n *node) string {
+// placementViolation returns the reason why a node must not have the job's tasks, or "" if it may have them.
+func (c *checker) placementViolation(f *jobState, n *node) string {
 	t := &f.terms
 	switch {
 	case len(t.Where.On) > 0 && !slices.Contains(t.Where.On, n.id):
@@ -46,7 +46,7 @@ func (c *checker) misplaced(f *fate, n *node) string {
 		return "is to be avoided"
 	case slices.ContainsFunc(t.Where.Require, func(l string) bool { return !slices.Contains(n.labels, l) }):
 		return "does not have the label"
-	case f.keptFrom(n):
+	case f.excludedByReservation(n):
 		return "is kept for other jobs"
 	case n == f.home:
 		return ""
@@ -62,7 +62,7 @@ func (c *checker) misplaced(f *fate, n *node) string {
 	return ""
 }
 
-// kinds returns the kinds of tasks that a node runs for others.
+// kinds returns the kinds of tasks that the node accepts from peers.
 func (n *node) kinds() []task.Kind {
 	if n.onlyFuncs {
 		return []task.Kind{task.KindFunc}
@@ -70,28 +70,28 @@ func (n *node) kinds() []task.Kind {
 	return []task.Kind{task.KindFunc, task.KindProc}
 }
 
-// A proofKey names a proof that was sent on a channel.
+// A proofKey identifies a node's proof that it has a job's directory. A proof is valid for one connection epoch.
 type proofKey struct {
 	from, to *node
 	epoch    uint64
 	job      core.JobID
 }
 
-// checkGrant checks the destination of a grant.
+// checkGrant checks that the receiver of a grant may run the tasks and has proven that it has their directory.
 func (c *checker) checkGrant(from, to *node, epoch uint64, p *core.Part) {
-	f := c.fate(p.Job)
-	if why := c.misplaced(f, to); why != "" {
-		c.blame(f, p.Lo, "where: %v is granted to %s, which %s", p.Piece, to.name, why)
+	f := c.job(p.Job)
+	if why := c.placementViolation(f, to); why != "" {
+		c.failTask(f, p.Lo, "where: %v is granted to %s, which %s", p.Piece, to.name, why)
 	}
 	if f.terms.Where.Dir != nil && !c.proofs[proofKey{to, from, epoch, p.Job}] {
-		c.blame(f, p.Lo, "directory: %v is granted to %s, which has not proven its directory", p.Piece, to.name)
+		c.failTask(f, p.Lo, "directory: %v is granted to %s, which has not proven its directory", p.Piece, to.name)
 	}
 }
 
-// checkMaxRunning checks, after a grant, that a home has no more tasks out than its job allows.
-func (c *checker) checkMaxRunning(f *fate, n *node) {
+// checkMaxRunning checks that a home has not granted or started more attempts than the job's MaxRunning allows.
+func (c *checker) checkMaxRunning(f *jobState, n *node) {
 	most := int(f.terms.Where.MaxRunning)
-	if most == 0 || n != f.home || n.life != f.life || n.core == nil {
+	if most == 0 || n != f.home || n.life != f.homeLife || n.core == nil {
 		return
 	}
 	out := 0
@@ -99,21 +99,22 @@ func (c *checker) checkMaxRunning(f *fate, n *node) {
 		out += n.core.Out(f.id, uint64(i))
 	}
 	if out > most {
-		c.blame(f, 0, "most: %d tasks of %v are out, and it allows %d", out, f.id, most)
+		c.failTask(f, 0, "most: %d tasks of %v are out, and it allows %d", out, f.id, most)
 	}
 }
 
-// checkHedge checks a second attempt that a home grants on its own decision.
-func (c *checker) checkHedge(f *fate, from *node, p *core.Part) {
-	if from != f.home || from.life != f.life || from.core.Out(f.id, p.Lo) < 2 {
+// checkHedge checks a grant that gives a task a second concurrent attempt. Only tasks that tolerate copies may be
+// hedged, and a home may hedge at most 5 % of a job's tasks, or one task, by its own decision.
+func (c *checker) checkHedge(f *jobState, from *node, p *core.Part) {
+	if from != f.home || from.life != f.homeLife || from.core.Out(f.id, p.Lo) < 2 {
 		return
 	}
 	f.tasks[p.Lo].hedged = true
 	if f.terms.Kind == task.KindProc && !f.terms.Idempotent && !f.terms.Keep {
-		c.blame(f, p.Lo, "hedge: %v is a second attempt at a command", p.Piece)
+		c.failTask(f, p.Lo, "hedge: %v is a second attempt at a command", p.Piece)
 	}
-	if c.w.tasks[f.id].hedged || c.w.faults > 0 {
-		return // the world made second attempts, too
+	if c.w.specs[f.id].hedged || c.w.faults > 0 {
+		return // the scenario may have caused second attempts too
 	}
 	two := 0
 	for i := range f.tasks {
@@ -122,20 +123,21 @@ func (c *checker) checkHedge(f *fate, from *node, p *core.Part) {
 		}
 	}
 	if two > max(1, len(f.tasks)/20) {
-		c.blame(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
+		c.failTask(f, p.Lo, "hedge: %d of %d tasks of %v have two attempts", two, len(f.tasks), f.id)
 	}
 	c.w.hedges++
 }
 
-// prove looks into a directory for the core, like the driver: after a while, and
-// rarely never; but not where nodes lack programs, since the node may be the only one that can run a task.
-func (n *node) prove(e core.Prove) {
+// proveDirectory answers the core's request to look for a job's directory, after a random delay. One request in twenty
+// gets no answer, except in worlds where nodes lack programs, because there the node may be the only one that can run a
+// task.
+func (n *node) proveDirectory(e core.Prove) {
 	w, life := n.w, n.life
 	if w.chance(0.05) && !w.lacksPrograms() {
 		return
 	}
-	b := w.tasks[e.Job]
-	w.in(w.between(0, 300*time.Millisecond), func() {
+	b := w.specs[e.Job]
+	w.after(w.randDuration(0, 300*time.Millisecond), func() {
 		if n.life != life {
 			return
 		}
