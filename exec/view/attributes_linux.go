@@ -17,23 +17,23 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// givenAway returns why a file of the upper layer cannot go home with its owner and attributes, or nil if it can. above
+// checkOwnership returns why a file of the upper layer cannot go home with its owner and attributes, or nil if it can. above
 // describes its folder, and before is what the home had at its path.
-func (l *left) givenAway(st, above *unix.Stat_t, at string, before *tree.Entry, alike bool) error {
-	if hasAttributes(at, l.xattrs) {
+func (l *changeCollector) checkOwnership(st, above *unix.Stat_t, at string, before *tree.Entry, alike bool) error {
+	if hasAttributes(at, l.xattrPrefix) {
 		return ErrAttributes
 	}
-	if l.creator == nil {
+	if l.fileCreator == nil {
 		return nil
 	}
-	uid, gid := l.creator.UID, l.creator.GID
+	uid, gid := l.fileCreator.UID, l.fileCreator.GID
 	if above.Mode&unix.S_ISGID != 0 {
 		gid = above.Gid
 	}
 	if st.Uid == uid && st.Gid == gid && (before == nil || before.UID == uid && before.GID == gid) {
 		return nil
 	}
-	_, copied := l.xattr(at, "origin")
+	_, copied := l.overlayXattr(at, "origin")
 	switch {
 	case copied && !alike:
 		return nil // it was moved here, with its owner
@@ -49,7 +49,7 @@ func (l *left) givenAway(st, above *unix.Stat_t, at string, before *tree.Entry, 
 	}
 	switch {
 	case st.Uid != uid:
-		return errOwner
+		return errOwnerChange
 	case st.Gid != gid:
 		return ErrAttributes
 	}

@@ -13,7 +13,7 @@
 //
 // A process, the holder, has the home's files mounted, in namespaces of its own (package holder). Each command has a root of its own: an overlay of these
 // files with an upper layer, which the kernel fills with what the command changes. Of the machine itself a command has /proc, /sys, /dev, the network, the
-// files that name its hosts, and the driver of an NVIDIA GPU (driver_linux.go). It enters all this between fork and exec, and then looks for its program
+// files that name its hosts, and the driver of an NVIDIA GPU (gpudriver_linux.go). It enters all this between fork and exec, and then looks for its program
 // itself (proc.Watch): only there links lead where they lead at home.
 //
 // If a command waits for what the home does not give out, it is killed, and its Result has the Needs. The namespace of mounts tells which command a thread
@@ -24,7 +24,7 @@
 // files sees in the overlay's requests. In an ordinary folder a seccomp filter reports that flag (appends_linux.go).
 //
 // View.At has commands see this machine instead, with a folder of the home in it. If there is no such path here, the folder where it would begin is replaced by a copy in
-// memory, on which everything that is in it is mounted, as bubblewrap does (holder/among_linux.go). What commands make in that copy is refused; in /tmp there are empty
+// memory, on which everything that is in it is mounted, as bubblewrap does (holder/hostroot_linux.go). What commands make in that copy is refused; in /tmp there are empty
 // folders instead, which stay. A command that has to run at home can also run in an ordinary folder here, if the caller fetches all files for it (View.RunPlain).
 //
 // # Which user

@@ -15,14 +15,14 @@ import (
 // This file finds the locks that a command takes. The kernel grants them within the command's own overlay, where no
 // other process competes for them, so the caller has to check them against the home.
 
-// A lockCall is flock(2), or fcntl(2) if record is set. Both take a descriptor and an operation.
-type lockCall struct {
-	arch   uint32
-	number int32
-	record bool
+// A lockSyscall is flock(2), or fcntl(2) if record is set. Both take a descriptor and an operation.
+type lockSyscall struct {
+	arch    uint32
+	number  int32
+	isFcntl bool
 }
 
-var lockCalls = map[string][]lockCall{
+var lockSyscalls = map[string][]lockSyscall{
 	"amd64": {
 		{unix.AUDIT_ARCH_X86_64, 73, false}, {unix.AUDIT_ARCH_X86_64, 72, true},
 		{unix.AUDIT_ARCH_I386, 143, false}, {unix.AUDIT_ARCH_I386, 55, true}, {unix.AUDIT_ARCH_I386, 221, true},
@@ -30,9 +30,9 @@ var lockCalls = map[string][]lockCall{
 	"arm64": {{unix.AUDIT_ARCH_AARCH64, 32, false}, {unix.AUDIT_ARCH_AARCH64, 25, true}},
 }[runtime.GOARCH]
 
-// setsLock lists the operations of fcntl that set a lock: F_SETLK and F_SETLKW, their 64-bit forms for 32-bit programs,
+// fcntlLockOps lists the operations of fcntl that set a lock: F_SETLK and F_SETLKW, their 64-bit forms for 32-bit programs,
 // and those for open file descriptions.
-var setsLock = []uint32{6, 7, 13, 14, unix.F_OFD_SETLK, unix.F_OFD_SETLKW}
+var fcntlLockOps = []uint32{6, 7, 13, 14, unix.F_OFD_SETLK, unix.F_OFD_SETLKW}
 
 // lockFilter returns the part of a seccomp filter that notifies of these calls. Other calls fall through it.
 func lockFilter() (program []unix.SockFilter) {
@@ -45,10 +45,10 @@ func lockFilter() (program []unix.SockFilter) {
 		atOperation = 24
 	)
 	notify := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_USER_NOTIF}
-	for _, c := range lockCalls {
+	for _, c := range lockSyscalls {
 		tests := []unix.SockFilter{{Code: load, K: atOperation}}
-		if c.record {
-			for _, op := range setsLock {
+		if c.isFcntl {
+			for _, op := range fcntlLockOps {
 				tests = append(tests, unix.SockFilter{Code: ifEqual, K: op, Jf: 1}, notify)
 			}
 		} else {
@@ -66,12 +66,12 @@ func lockFilter() (program []unix.SockFilter) {
 
 // lockOf returns the lock that a waiting thread is about to take on one of the home's files, which the command sees
 // below at. It returns false for any other call.
-func lockOf(n *notification, at string) (l Lock, ok bool) {
-	i := slices.IndexFunc(lockCalls, func(c lockCall) bool { return c.arch == n.arch && c.number == n.number })
+func lockOf(n *seccompNotification, at string) (l Lock, ok bool) {
+	i := slices.IndexFunc(lockSyscalls, func(c lockSyscall) bool { return c.arch == n.arch && c.number == n.number })
 	if i < 0 {
 		return l, false
 	}
-	l.Record, l.Exclusive = lockCalls[i].record, n.args[1]&unix.LOCK_EX != 0
+	l.Record, l.Exclusive = lockSyscalls[i].isFcntl, n.args[1]&unix.LOCK_EX != 0
 	if l.Record {
 		kind, err := readMemory(int(n.thread), n.args[2], 2) // struct flock begins with its type
 		known := err == nil && len(kind) == 2
@@ -92,7 +92,7 @@ func lockOf(n *notification, at string) (l Lock, ok bool) {
 
 // checkLock ends a command if the home does not let it have a lock. The moment may be nil. A file that the home did not
 // have when the command began is not asked about.
-func (v *View) checkLock(ctx context.Context, m moment, one *running, l Lock) {
+func (v *View) checkLock(ctx context.Context, m moment, one *runningCommand, l Lock) {
 	if v.locker == nil {
 		return
 	}
@@ -102,6 +102,6 @@ func (v *View) checkLock(ctx context.Context, m moment, one *running, l Lock) {
 		}
 	}
 	if err := v.locker.MayLock(ctx, l); err != nil {
-		one.end(l.Path, err)
+		one.abort(l.Path, err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // A lower is what lies under the upper layers of commands.
-type lower interface {
+type lowerSource interface {
 	Begin(context.Context) (moment, error) // for one command
 	Close() error
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// homes are the files of a home, as package files shows them.
-type homes struct {
+// homeSource are the files of a home, as package files shows them.
+type homeSource struct {
 	*files.Server
 	home files.Home
 }
 
-func (h *homes) Begin(ctx context.Context) (moment, error) {
+func (h *homeSource) Begin(ctx context.Context) (moment, error) {
 	m, err := h.Server.Begin(ctx)
 	if err != nil {
 		return nil, err

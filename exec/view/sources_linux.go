@@ -15,78 +15,78 @@ import (
 )
 
 // A version tells files apart, not for sure.
-type version struct{ size, mtime int64 }
+type fileVersion struct{ size, mtime int64 }
 
 // findSources finds the files that the home has with the same contents, at the same path or another one. A file that the overlay has copied need not differ:
 // the command may have renamed it, or changed its permissions. Times do not say so, as programs set them back, so contents are compared.
-func (l *left) findSources(ctx context.Context) error {
-	gone := make(map[version][]string) // files of the home that the command has deleted, renamed or replaced
+func (l *changeCollector) findSources(ctx context.Context) error {
+	gone := make(map[fileVersion][]string) // files of the home that the command has deleted, renamed or replaced
 	for _, c := range l.deleted {
 		if c.Mode.IsRegular() {
-			v := version{c.Size, c.MTime}
+			v := fileVersion{c.Size, c.MTime}
 			gone[v] = append(gone[v], c.Path)
 		}
 	}
-	for n := range l.there {
-		if i := &l.there[n]; i.before != nil && i.before.Type() == tree.TypeFile {
-			v := version{i.before.Size, i.before.MTime}
+	for n := range l.present {
+		if i := &l.present[n]; i.original != nil && i.original.Type() == tree.TypeFile {
+			v := fileVersion{i.original.Size, i.original.MTime}
 			gone[v] = append(gone[v], i.Path)
 		}
 	}
 	names := make(map[uint64]string) // of files with several names: where the home has the contents
-	for n := range l.there {
-		i := &l.there[n]
-		if !i.copied && !l.severed[version{i.Size, i.MTime}] || i.inode != 0 && names[i.inode] != "" {
+	for n := range l.present {
+		i := &l.present[n]
+		if !i.isCopiedUp && !l.deletedHardLinks[fileVersion{i.Size, i.MTime}] || i.linkedInode != 0 && names[i.linkedInode] != "" {
 			continue
 		}
-		sources := gone[version{i.Size, i.MTime}]
-		if i.source != "" {
-			sources = append([]string{i.source}, sources...)
+		sources := gone[fileVersion{i.Size, i.MTime}]
+		if i.sourcePath != "" {
+			sources = append([]string{i.sourcePath}, sources...)
 		}
 		for _, source := range sources {
-			same, err := l.same(ctx, i, source)
+			same, err := l.hasSameContents(ctx, i, source)
 			if err != nil {
 				return err
 			}
 			if same {
 				i.From = source
-				if i.inode != 0 {
-					names[i.inode] = source
+				if i.linkedInode != 0 {
+					names[i.linkedInode] = source
 				}
 				break
 			}
 		}
 	}
 	intact := make(map[string]bool) // files of the home that still exist under some name, with the same contents
-	for n := range l.there {
-		i := &l.there[n]
-		if i.inode != 0 && i.From == "" {
-			i.From = names[i.inode]
+	for n := range l.present {
+		i := &l.present[n]
+		if i.linkedInode != 0 && i.From == "" {
+			i.From = names[i.linkedInode]
 		}
 		intact[i.From] = true
 		// An ordinary user's overlay fails with ESTALE to rename a new link onto the file that it was made from.
-		if l.failed && l.xattrs == userXattrs && i.inode != 0 && i.From != "" && i.From != i.Path {
+		if l.commandFailed && l.xattrPrefix == userXattrPrefix && i.linkedInode != 0 && i.From != "" && i.From != i.Path {
 			l.needs = append(l.needs, Need{i.Path, ErrNames})
 		}
 		if i.From != "" {
 			i.File = ""
 			// Renaming one link of a file onto another does nothing at home, but the overlay takes them for two files.
-			if was := i.before; was != nil && was.Nlink > 1 && l.severed[version{was.Size, was.MTime}] {
+			if was := i.original; was != nil && was.Nlink > 1 && l.deletedHardLinks[fileVersion{was.Size, was.MTime}] {
 				l.needs = append(l.needs, Need{i.Path, ErrNames})
 			}
 		}
 		switch {
 		case i.From == i.Path && i.From != "": // it has kept its contents
 			i.From = ""
-			i.Op = l.attributes(i, i.before.MTime != i.MTime)
+			i.Op = l.attributeOp(i, i.original.MTime != i.MTime)
 		case i.From == "" && i.File != "":
-			if err := l.findChanged(ctx, i); err != nil {
+			if err := l.classifyModified(ctx, i); err != nil {
 				return err
 			}
 		}
 	}
 	// The command may have changed a file with several links before it removed or renamed the name that it used.
-	for _, path := range l.linked {
+	for _, path := range l.copiedHardLinks {
 		if !intact[path] {
 			l.needs = append(l.needs, Need{path, ErrNames})
 		}
@@ -94,17 +94,17 @@ func (l *left) findSources(ctx context.Context) error {
 	return nil
 }
 
-// findChanged decides how a file with contents of its own has come to them.
-func (l *left) findChanged(ctx context.Context, i *item) error {
-	was := i.before != nil && i.before.Type() == tree.TypeFile
-	if was && i.before.Nlink > 1 {
+// classifyModified decides how a file with contents of its own has come to them.
+func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) error {
+	was := i.original != nil && i.original.Type() == tree.TypeFile
+	if was && i.original.Nlink > 1 {
 		l.needs = append(l.needs, Need{i.Path, ErrNames})
 	}
-	if !l.appended.only(i.Path) || i.inode != 0 || i.before != nil && (!was || !i.copied || i.source != i.Path || i.Size < i.before.Size) {
+	if !l.appends.isAppendOnly(i.Path) || i.linkedInode != 0 || i.original != nil && (!was || !i.isCopiedUp || i.sourcePath != i.Path || i.Size < i.original.Size) {
 		return nil
 	}
-	if i.before != nil {
-		if same, err := l.begins(ctx, i, i.Path, i.before); err != nil || !same { // another file of the home was moved here
+	if i.original != nil {
+		if same, err := l.hasHomePrefix(ctx, i, i.Path, i.original); err != nil || !same { // another file of the home was moved here
 			return err
 		}
 	}
@@ -112,21 +112,21 @@ func (l *left) findChanged(ctx context.Context, i *item) error {
 	return nil
 }
 
-// same reports whether the home has the contents of a file at a path.
-func (l *left) same(ctx context.Context, i *item, path string) (bool, error) {
-	e, err := l.m.Find(ctx, path)
+// hasSameContents reports whether the home has the contents of a file at a path.
+func (l *changeCollector) hasSameContents(ctx context.Context, i *upperEntry, path string) (bool, error) {
+	e, err := l.moment.Find(ctx, path)
 	if err != nil || e == nil || e.Mode&unix.S_IFMT != unix.S_IFREG || e.Size != i.Size {
 		return false, err
 	}
-	return l.begins(ctx, i, path, e)
+	return l.hasHomePrefix(ctx, i, path, e)
 }
 
-// begins reports whether a file begins with all that the home has in e.
-func (l *left) begins(ctx context.Context, i *item, path string, e *tree.Entry) (bool, error) {
+// hasHomePrefix reports whether a file begins with all that the home has in e.
+func (l *changeCollector) hasHomePrefix(ctx context.Context, i *upperEntry, path string, e *tree.Entry) (bool, error) {
 	if e.Size == 0 {
 		return true, nil
 	}
-	was, err := l.m.Open(ctx, path, e)
+	was, err := l.moment.Open(ctx, path, e)
 	if err != nil { // the home has it no more: so it is another file
 		return false, ctx.Err()
 	}
@@ -157,18 +157,18 @@ func (l *left) begins(ctx context.Context, i *item, path string, e *tree.Entry) 
 	return true, nil
 }
 
-// nameFirst sets Link of changes that are names of one file with contents of its own.
-func (l *left) nameFirst() {
-	first := make(map[uint64]*item)
-	for n := range l.there {
-		i := &l.there[n]
+// assignHardLinks sets Link of changes that are names of one file with contents of its own.
+func (l *changeCollector) assignHardLinks() {
+	first := make(map[uint64]*upperEntry)
+	for n := range l.present {
+		i := &l.present[n]
 		switch {
-		case i.inode == 0 || i.From != "" || i.Op != Created && i.Op != Changed:
-		case first[i.inode] == nil:
-			first[i.inode] = i
+		case i.linkedInode == 0 || i.From != "" || i.Op != Created && i.Op != Changed:
+		case first[i.linkedInode] == nil:
+			first[i.linkedInode] = i
 		default:
-			i.Link, i.File = first[i.inode].Path, ""
-			first[i.inode].Link = i.Link
+			i.Link, i.File = first[i.linkedInode].Path, ""
+			first[i.linkedInode].Link = i.Link
 		}
 	}
 }

@@ -74,28 +74,28 @@ type Need struct {
 
 // AtHome reports whether only the home itself can run the command. Else the home that the caller has made returned an error.
 func (n *Need) AtHome() bool {
-	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, ErrNames, ErrRename, errOwner, ErrAttributes, errBehind}, func(why error) bool {
+	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, ErrNames, ErrRename, errOwnerChange, ErrAttributes, errBackgroundProcess}, func(why error) bool {
 		return errors.Is(n.Why, why)
 	})
 }
 
 // Reasons of Needs that a folder without an overlay does not have.
 var (
-	ErrNames  = errors.New("the file has several hard links, and a change made on another node would reach only one of the file's names")
-	errOwner  = errors.New("the command changes the file's owner, which is not possible from another node")
-	ErrRename = errors.New("the command renames a directory, which is possible from another node only if that node runs as root")
-	errDeep   = error(deepRename{})
-	errBehind = errors.New("the command has exited, but a background process that it started is still active")
+	ErrNames             = errors.New("the file has several hard links, and a change made on another node would reach only one of the file's names")
+	errOwnerChange       = errors.New("the command changes the file's owner, which is not possible from another node")
+	ErrRename            = errors.New("the command renames a directory, which is possible from another node only if that node runs as root")
+	errDeepRename        = error(deepRenameError{})
+	errBackgroundProcess = errors.New("the command has exited, but a background process that it started is still active")
 )
 
 // ErrAttributes is the reason of a Need for a file that has got attributes which do not travel.
 var ErrAttributes = errors.New("the command sets the file's group, ACL or extended attributes, which is not possible from another node")
 
-// deepRename is ErrRename on a node that runs as root.
-type deepRename struct{}
+// deepRenameError is ErrRename on a node that runs as root.
+type deepRenameError struct{}
 
-func (deepRename) Is(target error) bool { return target == ErrRename }
-func (deepRename) Error() string {
+func (deepRenameError) Is(target error) bool { return target == ErrRename }
+func (deepRenameError) Error() string {
 	return "the directory's path is too long for a command on another node to move it"
 }
 
@@ -108,14 +108,14 @@ type Result struct {
 	Aside   error  // why the command has not found the home's files at their path (View.At), but by relative paths only; nil: it has
 	Needs   []Need // not empty: the command was ended, has no results, and has to run elsewhere
 
-	remove func()
-	linked []string // the home's files with several hard links that the overlay has copied up
+	removeFiles     func()
+	copiedHardLinks []string // the home's files with several hard links that the overlay has copied up
 }
 
 // Close deletes the contents of the changes. The caller has read them, or does without.
 func (r *Result) Close() {
-	if r.remove != nil {
-		r.remove()
-		r.remove = nil
+	if r.removeFiles != nil {
+		r.removeFiles()
+		r.removeFiles = nil
 	}
 }

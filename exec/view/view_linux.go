@@ -26,31 +26,31 @@ import (
 
 // A View shows the machine of a home to commands here. It is safe for concurrent use.
 type View struct {
-	dir     string
-	user    *proc.User // that runs the commands; nil: this process's user
-	owner   *proc.User // of upper layers, as this machine numbers users; nil: this process's user
-	holder  *holder.Holder
-	xattrs  string // begins the names of the overlay's attributes
-	lower   lower
-	last    atomic.Int64      // number of the last command
-	driver  *driver           // of this machine's GPU; nil: there is none
-	placed  bool              // commands find the driver; guarded by placing
-	appends func(path string) // see files.Appender; nil: the home is none
-	locker  Locker            // nil: the home is none
-	at      string            // see At
-	creator *proc.User        // owns the files that commands create; nil: commands cannot give files to others
+	dir            string
+	user           *proc.User // that runs the commands; nil: this process's user
+	layerOwner     *proc.User // of upper layers, as this machine numbers users; nil: this process's user
+	holder         *holder.Holder
+	xattrPrefix    string // begins the names of the overlay's attributes
+	lower          lowerSource
+	lastCommandID  atomic.Int64      // number of the last command
+	gpuDriver      *gpuDriver        // of this machine's GPU; nil: there is none
+	isDriverPlaced bool              // commands find the driver; guarded by placing
+	notifyAppend   func(path string) // see files.Appender; nil: the home is none
+	locker         Locker            // nil: the home is none
+	mountPoint     string            // see At
+	fileCreator    *proc.User        // owns the files that commands create; nil: commands cannot give files to others
 
-	placing  sync.Mutex
-	removing sync.WaitGroup // the folders of former commands
+	driverMu sync.Mutex
+	cleanups sync.WaitGroup // the folders of former commands
 
 	mu      sync.Mutex
-	running map[uint64]*running // by the inode of their namespace of mounts
+	running map[uint64]*runningCommand // by the inode of their namespace of mounts
 }
 
 // What the names of an overlay's attributes begin with.
 const (
-	rootXattrs = "trusted.overlay."
-	userXattrs = "user.overlay."
+	rootXattrPrefix = "trusted.overlay."
+	userXattrPrefix = "user.overlay."
 )
 
 // New returns a view of the home h, and keeps its files in dir, which it makes. o is the home's user, and u the user of this machine that runs the commands;
@@ -58,32 +58,32 @@ const (
 // seems to have the number of the home's, and all files of others seem to be that user's. An error that wraps errors.ErrUnsupported says that this machine
 // shows no files, and why.
 func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
-	p := planOf(dir, &o, u)
-	v, err := start(p, &o)
+	p := newPlan(dir, &o, u)
+	v, err := startView(p, &o)
 	if err != nil {
 		return nil, err
 	}
-	s, err := files.Serve(v.holder.Fuse, h, o, v.needs)
+	s, err := files.Serve(v.holder.Fuse, h, o, v.abortThread)
 	if err != nil {
 		v.holder.Close()
 		return nil, err
 	}
 	v.holder.Fuse = nil // it is the server's
-	v.driver = findDriver("")
-	v.lower = &homes{s, h}
+	v.gpuDriver = findDriver("")
+	v.lower = &homeSource{s, h}
 	v.locker, _ = h.(Locker)
 	if a, ok := h.(files.Appender); ok {
-		v.appends = a.Appends
+		v.notifyAppend = a.Appends
 	}
-	s.Watch(watcher{v})
+	s.Watch(writeWatcher{v})
 	if err := v.holder.Ready(); err != nil {
 		return nil, errors.Join(err, v.Close())
 	}
 	return v, nil
 }
 
-// planOf decides which user commands run as, and whether in a namespace of users.
-func planOf(dir string, o *files.Owner, u *proc.User) *holder.Plan {
+// newPlan decides which user commands run as, and whether in a namespace of users.
+func newPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	p := &holder.Plan{Dir: dir, UID: o.UID, GID: o.GID}
 	o.All = proc.MayChangeUser() && (u == nil || u.UID == o.UID)
 	if p.Own = !o.All; p.Own {
@@ -95,33 +95,33 @@ func planOf(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	return p
 }
 
-// start returns a view without lower layers, and its holder.
-func start(p *holder.Plan, o *files.Owner) (*View, error) {
+// startView returns a view without lower layers, and its holder.
+func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	dir, err := filepath.Abs(p.Dir)
 	if err != nil {
 		return nil, err
 	}
 	p.Dir = dir
-	v := &View{dir: dir, xattrs: rootXattrs, running: make(map[uint64]*running)}
+	v := &View{dir: dir, xattrPrefix: rootXattrPrefix, running: make(map[uint64]*runningCommand)}
 	if p.Own {
-		v.xattrs = userXattrs
+		v.xattrPrefix = userXattrPrefix
 		if int(p.Runs.UID) != os.Geteuid() {
-			v.owner = &p.Runs
+			v.layerOwner = &p.Runs
 		}
 	}
-	if v.owner != nil || !p.Own && int(o.UID) != os.Geteuid() {
+	if v.layerOwner != nil || !p.Own && int(o.UID) != os.Geteuid() {
 		v.user = &proc.User{Name: "the home's user", UID: o.UID, GID: o.GID}
 		if !p.Own {
 			v.user.Groups = o.Groups
 		}
 	}
 	if !p.Own {
-		v.creator = cmp.Or(v.user, &proc.User{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())})
+		v.fileCreator = cmp.Or(v.user, &proc.User{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid())})
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return nil, err
 	}
-	if err := v.makeFolders(dir, holder.View); err != nil {
+	if err := v.makeDirs(dir, holder.View); err != nil {
 		return nil, err
 	}
 	_ = unix.Removexattr(dir, defaultACL) // files of commands must not inherit an ACL of this machine
@@ -131,15 +131,15 @@ func start(p *holder.Plan, o *files.Owner) (*View, error) {
 	return v, nil
 }
 
-// makeFolders makes a folder with others in it, for the user that mounts there.
-func (v *View) makeFolders(dir string, names ...string) error {
+// makeDirs makes a folder with others in it, for the user that mounts there.
+func (v *View) makeDirs(dir string, names ...string) error {
 	for _, at := range append([]string{""}, names...) {
 		at = filepath.Join(dir, at)
 		if err := os.Mkdir(at, 0o755); err != nil {
 			return err
 		}
-		if v.owner != nil {
-			if err := os.Chown(at, int(v.owner.UID), int(v.owner.GID)); err != nil {
+		if v.layerOwner != nil {
+			if err := os.Chown(at, int(v.layerOwner.UID), int(v.layerOwner.GID)); err != nil {
 				return err
 			}
 		}
@@ -153,21 +153,21 @@ func (v *View) makeFolders(dir string, names ...string) error {
 func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Result) {
 	m, err := v.lower.Begin(ctx)
 	if err != nil {
-		return failed(err)
+		return failedResult(err)
 	}
 	defer m.End()
-	n := strconv.FormatInt(v.last.Add(1), 10)
+	n := strconv.FormatInt(v.lastCommandID.Add(1), 10)
 	scratch := filepath.Join(v.dir, n)
-	res.remove = func() {
-		v.removing.Go(func() { _ = removeAll(scratch) }) // which takes as long as a short command. Close tries again
+	res.removeFiles = func() {
+		v.cleanups.Go(func() { _ = removeAll(scratch) }) // which takes as long as a short command. Close tries again
 	}
 	defer func() {
 		if len(res.Changes) == 0 {
 			res.Close()
 		}
 	}()
-	err = v.makeFolders(scratch, "upper", "work", "root")
-	if err == nil && v.at != "" && v.user != nil && v.owner == nil {
+	err = v.makeDirs(scratch, "upper", "work", "root")
+	if err == nil && v.mountPoint != "" && v.user != nil && v.layerOwner == nil {
 		err = os.Chown(filepath.Join(scratch, "upper"), int(v.user.UID), int(v.user.GID)) // the folder itself
 	}
 	if err != nil {
@@ -176,16 +176,16 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	}
 	var namespaces []*os.File
 	var at string
-	layers, err := v.layers(ctx, m)
+	layers, err := v.lowerLayers(ctx, m)
 	if err == nil {
-		namespaces, at, err = v.root(layers, n, &c, &res)
+		namespaces, at, err = v.mountRoot(layers, n, &c, &res)
 	}
 	if err != nil {
 		res.fail(err)
 		return res
 	}
-	v.prepare(&c, namespaces)
-	a := &appends{upper: filepath.Join(scratch, "upper"), files: make(map[string]int64)}
+	v.prepareCommand(&c, namespaces)
+	a := &appendTracker{upperDir: filepath.Join(scratch, "upper"), sizeByPath: make(map[string]int64)}
 	err = v.execute(ctx, r, c, m, a, at, &res)
 	namespaces[len(namespaces)-1].Close()
 	switch ctx, wanted := Collection(ctx, res.State); {
@@ -193,26 +193,26 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		res.fail(err)
 	case len(res.Needs) > 0 || !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
-		l := left{m: m, upper: a.upper, xattrs: v.xattrs, appended: a, creator: v.creator, failed: res.State == task.Failed, linked: res.linked}
-		if res.Changes, err = l.changes(ctx, filepath.Join(scratch, "root")); err != nil {
+		l := changeCollector{moment: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
+		if res.Changes, err = l.collect(ctx, filepath.Join(scratch, "root")); err != nil {
 			res.fail(fmt.Errorf("cannot collect the command's result files: %w", err))
 		} else if res.Needs = l.needs; len(l.needs) > 0 {
 			res.Changes = nil
 		} else {
-			res.Times = l.times
+			res.Times = l.mtimeChanges
 		}
 	}
 	return res
 }
 
-// layers returns the folders that lie under the upper layer of a command, the uppermost first.
-func (v *View) layers(ctx context.Context, m moment) (all []string, err error) {
-	if v.driver != nil && v.at == "" {
-		v.placing.Lock()
-		defer v.placing.Unlock()
-		if !v.placed {
+// lowerLayers returns the folders that lie under the upper layer of a command, the uppermost first.
+func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err error) {
+	if v.gpuDriver != nil && v.mountPoint == "" {
+		v.driverMu.Lock()
+		defer v.driverMu.Unlock()
+		if !v.isDriverPlaced {
 			err = v.placeDriver(ctx, m)
-			v.placed = err == nil
+			v.isDriverPlaced = err == nil
 		}
 		all = append(all, driverLayer)
 	}
@@ -222,9 +222,9 @@ func (v *View) layers(ctx context.Context, m moment) (all []string, err error) {
 	return all, err
 }
 
-// prepare has c enter the namespaces.
-func (v *View) prepare(c *proc.Command, namespaces []*os.File) {
-	c.Watch = &proc.Watch{Filter: baseFilter(), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.owner}
+// prepareCommand has c enter the namespaces.
+func (v *View) prepareCommand(c *proc.Command, namespaces []*os.File) {
+	c.Watch = &proc.Watch{Filter: baseFilter(), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
 	c.User = v.user
 	if c.Env != nil && !slices.ContainsFunc(c.Env, func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }) {
 		c.Env = append(slices.Clone(c.Env), "PWD="+c.Dir)
@@ -233,14 +233,14 @@ func (v *View) prepare(c *proc.Command, namespaces []*os.File) {
 
 // Offer has commands find the contents of a file of the home without a question, as files.Server.Offer does.
 func (v *View) Offer(path string, e *tree.Entry, contents []byte) {
-	if h, ok := v.lower.(*homes); ok {
+	if h, ok := v.lower.(*homeSource); ok {
 		h.Server.Offer(path, e, contents)
 	}
 }
 
 // Close ends the view, and deletes its files. No command may run, and all Results are closed.
 func (v *View) Close() error {
-	v.removing.Wait()
+	v.cleanups.Wait()
 	v.holder.Close()
 	return errors.Join(v.lower.Close(), removeAll(v.dir))
 }
@@ -254,7 +254,7 @@ func (r *Result) fail(err error) {
 	r.State, r.Exit, r.Signal, r.Err = task.Failed, proc.ExitFilchFailed, 0, &proc.Failure{Op: "cannot run a command with the files of another machine", Err: err}
 }
 
-func failed(err error) (r Result) {
+func failedResult(err error) (r Result) {
 	r.fail(err)
 	return r
 }

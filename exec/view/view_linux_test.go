@@ -32,19 +32,19 @@ func TestProbe(t *testing.T) {
 // TestAnObstacleHasARemedy that fits the machine.
 func TestAnObstacleHasARemedy(t *testing.T) {
 	for _, c := range []struct {
-		obstacles
+		mountObstacles
 		want string
 	}{
-		{obstacles{container: true, fuse: fs.ErrNotExist}, "--device /dev/fuse"},
-		{obstacles{container: true, profiled: true}, "--security-opt apparmor=unconfined"},
-		{obstacles{fuse: fs.ErrNotExist, confined: true}, "modprobe fuse"},
-		{obstacles{fuse: fs.ErrPermission}, "chmod 666 /dev/fuse"},
-		{obstacles{disabled: true, confined: true}, "max_user_namespaces"},
-		{obstacles{confined: true, program: "/opt/filch"}, `printf 'abi <abi/4.0>,\nprofile filch /opt/filch flags=(unconfined) { userns, }\n' | sudo tee`},
-		{obstacles{}, ""},
+		{mountObstacles{inContainer: true, fuseErr: fs.ErrNotExist}, "--device /dev/fuse"},
+		{mountObstacles{inContainer: true, hasAppArmorProfile: true}, "--security-opt apparmor=unconfined"},
+		{mountObstacles{fuseErr: fs.ErrNotExist, userNSRestricted: true}, "modprobe fuse"},
+		{mountObstacles{fuseErr: fs.ErrPermission}, "chmod 666 /dev/fuse"},
+		{mountObstacles{userNSDisabled: true, userNSRestricted: true}, "max_user_namespaces"},
+		{mountObstacles{userNSRestricted: true, executable: "/opt/filch"}, `printf 'abi <abi/4.0>,\nprofile filch /opt/filch flags=(unconfined) { userns, }\n' | sudo tee`},
+		{mountObstacles{}, ""},
 	} {
 		if got := c.remedy(); !strings.Contains(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%+v: %s", c.obstacles, got)
+			t.Errorf("%+v: %s", c.mountObstacles, got)
 		}
 	}
 }
@@ -192,16 +192,16 @@ func TestACommandThatNeedsMoreRunsAtHome(t *testing.T) {
 		"cat key; echo made >m2":                    "key",
 		"trap '' TERM; cat key | cat; sleep 100":    "key",
 		"(sleep 0.1; exec cat key) & wait; echo >c": "key",
-		"echo 2 >n":                      "n",
-		"echo 2 >n; rm n":                "n",
-		"chmod 600 n; echo 2 >c; mv c n": "n",
-		"mv n o; echo 2 >o":              "n",
-		"mv n o; echo 2 >>o; rm o":       "n",
-		"rm n":                           "",
-		"mv n o":                         "",
-		"chmod 600 m":                    "",
-		"ln n o":                         "",
-		"ln plain o":                     "",
+		"echo 2 >n":                            "n",
+		"echo 2 >n; rm n":                      "n",
+		"chmod 600 n; echo 2 >c; mv c n":       "n",
+		"mv n o; echo 2 >o":                    "n",
+		"mv n o; echo 2 >>o; rm o":             "n",
+		"rm n":                                 "",
+		"mv n o":                               "",
+		"chmod 600 m":                          "",
+		"ln n o":                               "",
+		"ln plain o":                           "",
 		"cat shut":                             "",
 		"chmod 600 shut":                       "shut",
 		"echo 1 >>shut":                        "shut",
@@ -357,7 +357,7 @@ func TestWhatWaitsForTheHomeMayFinish(t *testing.T) {
 	h := newHome(t)
 	v, r := h.view(t), newRunner(t)
 	h.begin(t, "mkdir d; echo 1 >d/a")
-	h.slow.Store(int64(3 * idlePatience))
+	h.slow.Store(int64(3 * idlePollInterval))
 	defer h.slow.Store(0)
 	res := v.Run(t.Context(), r, proc.Command{Shell: "cat d/a >b &", Dir: project, Env: environ})
 	defer res.Close()
@@ -374,17 +374,17 @@ func TestWhatStillWorksIsNamed(t *testing.T) {
 	}
 	defer c.Wait()
 	defer c.Process.Kill()
-	mine := namespaceOf(os.Getpid())
+	mine := mountNamespaceOf(os.Getpid())
 	steady.Until(t, "the shell runs in another namespace", func() bool {
 		name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", c.Process.Pid)) // unshare has the namespace before it starts the shell
-		return string(name) == "sh\n" && namespaceOf(c.Process.Pid) != mine
+		return string(name) == "sh\n" && mountNamespaceOf(c.Process.Pid) != mine
 	})
-	left := rest{ctx: t.Context(), inode: namespaceOf(c.Process.Pid), began: time.Now().Add(-workPatience)}
-	if _, ok := left.look(); !ok || left.works != "sh" {
-		t.Errorf("%q still works, %v", left.works, ok)
+	left := leftoverReaper{ctx: t.Context(), mountNamespace: mountNamespaceOf(c.Process.Pid), waitStart: time.Now().Add(-leftoverWorkTimeout)}
+	if _, ok := left.poll(); !ok || left.killedBusyName != "sh" {
+		t.Errorf("%q still works, %v", left.killedBusyName, ok)
 	}
-	steady.Until(t, "the process is killed", func() bool { return namespaceOf(c.Process.Pid) == 0 })
-	if all := processesIn(0); len(all) > 0 {
+	steady.Until(t, "the process is killed", func() bool { return mountNamespaceOf(c.Process.Pid) == 0 })
+	if all := processesInNamespace(0); len(all) > 0 {
 		t.Errorf("%v have ended, and count as those of a command", all)
 	}
 }

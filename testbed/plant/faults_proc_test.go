@@ -71,7 +71,7 @@ var procFaults = []fault{
 	{
 		name: "files that come along stay root's",
 		file: "exec/view/view_linux.go",
-		old:  `if err == nil && v.at != "" && v.user != nil && v.owner == nil {`,
+		old:  `if err == nil && v.mountPoint != "" && v.user != nil && v.layerOwner == nil {`,
 		new:  "if false {",
 		test: check{folder: "exec/view", run: "^TestAFolderBelongsToTheUser$", root: true},
 		says: "Permission denied",

@@ -10,7 +10,7 @@ func storeTest(run string) check { return check{folder: "node/store", run: run} 
 var sandboxFaults = []fault{
 	{
 		name: "commands find the folder of their home by relative paths only",
-		file: "exec/view/among_linux.go",
+		file: "exec/view/hostroot_linux.go",
 		old:  `if needed := holder.Hides(c.Dir); needed != "" {`,
 		new:  `if needed := holder.Hides(c.Dir); needed != "/" {`,
 		test: sandboxTest("TestAFolderStandsAtItsPath"),
@@ -18,7 +18,7 @@ var sandboxFaults = []fault{
 	},
 	{
 		name: "a folder hides what programs need",
-		file: "exec/view/holder/among_linux.go",
+		file: "exec/view/holder/hostroot_linux.go",
 		old:  `if Hides(at) != "" {`,
 		new:  `if false {`,
 		test: sandboxTest("TestFilesStandBesideThoseOfTheMachine"),
@@ -35,7 +35,7 @@ var sandboxFaults = []fault{
 	{
 		name: "a command changes one of several names of a file",
 		file: "exec/view/sources_linux.go",
-		old:  `if was && i.before.Nlink > 1 {`,
+		old:  `if was && i.original.Nlink > 1 {`,
 		new:  `if false {`,
 		test: carryTest("TestLinksStayLinks"),
 		says: "followed",

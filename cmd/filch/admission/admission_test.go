@@ -90,12 +90,12 @@ func TestNoKeyAfterTheCommitment(t *testing.T) {
 	_, first := NewAsker(seed(), pi)
 	m := NewMember(seed(), laptop)
 	ok(t)(m.Step(first))
-	if _, err := m.Step(encode(newSecretKey(seed()).open())); err == nil || m.Words() != "" {
+	if _, err := m.Step(encode(newSecretKey(seed()).reveal())); err == nil || m.Words() != "" {
 		t.Error("the member takes another key than the committed one:", err)
 	}
 	a, first := NewAsker(seed(), pi)
 	ok(t)(a.Step(ok(t)(NewMember(seed(), laptop).Step(first))))
-	if _, err := a.Step(encode(newSecretKey(seed()).open())); err == nil || a.Words() != "" {
+	if _, err := a.Step(encode(newSecretKey(seed()).reveal())); err == nil || a.Words() != "" {
 		t.Error("the asker takes another key than the committed one:", err)
 	}
 }
@@ -192,7 +192,7 @@ func TestNoIsFinal(t *testing.T) {
 
 // TestOddParties are refused, or shown as they are.
 func TestOddParties(t *testing.T) {
-	for _, p := range []Party{{}, {Name: strings.Repeat("x", maxText+1)}, {Name: "a\xff"}, {Name: "x", Cores: -1}} {
+	for _, p := range []Party{{}, {Name: strings.Repeat("x", maxPartyFieldSize+1)}, {Name: "a\xff"}, {Name: "x", Cores: -1}} {
 		_, first := NewAsker(seed(), p)
 		if _, err := NewMember(seed(), laptop).Step(first); err == nil && p.Name != "a\xff" { // JSON replaces what is no text
 			t.Errorf("%+v is greeted", p)
@@ -215,11 +215,11 @@ func firstOf(p Party) []byte {
 
 // TestWords are 256, and differ in their first four letters and in more than one letter.
 func TestWords(t *testing.T) {
-	if len(words) != 256 {
-		t.Fatal(len(words))
+	if len(wordList) != 256 {
+		t.Fatal(len(wordList))
 	}
-	for i, a := range words {
-		for _, b := range words[:i] {
+	for i, a := range wordList {
+		for _, b := range wordList[:i] {
 			if a[:4] == b[:4] || len(a) == len(b) && differences(a, b) < 2 {
 				t.Errorf("%s and %s are too near", a, b)
 			}
@@ -251,7 +251,7 @@ func differences(a, b string) (n int) {
 // FuzzSteps: no message of a stranger causes a panic, or words without a key that was committed to.
 func FuzzSteps(f *testing.F) {
 	_, first := NewAsker([SeedSize]byte{}, pi)
-	f.Add(first, encode(newSecretKey([SeedSize]byte{}).open()))
+	f.Add(first, encode(newSecretKey([SeedSize]byte{}).reveal()))
 	f.Add([]byte(`{"version":2}`), []byte(`{}`))
 	f.Fuzz(func(t *testing.T, one, two []byte) {
 		m := NewMember([SeedSize]byte{1}, laptop)

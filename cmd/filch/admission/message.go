@@ -24,12 +24,12 @@ type Party struct {
 	Cores   int    `json:"cores,omitempty"`
 }
 
-// maxText bounds each text of a Party, in bytes.
-const maxText = 128
+// maxPartyFieldSize bounds each text of a Party, in bytes.
+const maxPartyFieldSize = 128
 
 func (p Party) check() error {
 	for _, s := range []string{p.Name, p.Cluster, p.Release} {
-		if len(s) > maxText || !utf8.ValidString(s) {
+		if len(s) > maxPartyFieldSize || !utf8.ValidString(s) {
 			return errors.New("the other machine sent a name that is too long or is not valid UTF-8")
 		}
 	}
@@ -46,14 +46,14 @@ type (
 		Party      Party  `json:"party"`
 		Commitment []byte `json:"commitment"`
 	}
-	opening struct { // of a commitment
+	keyReveal struct { // of a commitment
 		Key   []byte `json:"key"`
 		Nonce []byte `json:"nonce"`
 	}
 	proof struct { // that the sender has the secret, and its user's word
 		Proof []byte `json:"proof"`
 	}
-	sealed struct {
+	sealedInvitation struct {
 		Invitation []byte `json:"invitation"`
 	}
 )
@@ -93,10 +93,10 @@ func newSecretKey(seed [SeedSize]byte) secretKey {
 	return secretKey{key, seed[32:]}
 }
 
-func (k secretKey) open() opening { return opening{k.key.PublicKey().Bytes(), k.nonce} }
+func (k secretKey) reveal() keyReveal { return keyReveal{k.key.PublicKey().Bytes(), k.nonce} }
 
 // commitment hides a key, and allows no other one later. role keeps a side from being sent its own commitment.
-func (o opening) commitment(role string) []byte {
+func (o keyReveal) commitment(role string) []byte {
 	h := hmac.New(sha256.New, o.Nonce)
 	h.Write([]byte(role))
 	h.Write(o.Key)
@@ -104,7 +104,7 @@ func (o opening) commitment(role string) []byte {
 }
 
 // check returns an error if the other side committed to another key.
-func (o opening) check(role string, commitment []byte) error {
+func (o keyReveal) check(role string, commitment []byte) error {
 	if len(o.Nonce) != SeedSize/2 || !hmac.Equal(o.commitment(role), commitment) {
 		return errors.New("the other machine changed its key during the handshake: someone may be intercepting the connection")
 	}

@@ -15,55 +15,57 @@ import (
 type state int
 
 const (
-	greeting  state = iota // the other side's hello is awaited
-	opened                 // its key is awaited
-	comparing              // there are words
-	accepted               // the member's user has typed the words
-	over                   // no message is allowed any more
+	stateAwaitHello state = iota // the other side's hello is awaited
+	stateAwaitKey                // its key is awaited
+	stateComparing               // there are words
+	stateAccepted                // the member's user has typed the words
+	stateClosed                  // no message is allowed any more
 )
 
 // An exchange is what both sides have. Any error ends it: a side that is asked to go on after one could be led to try again and again.
 type exchange struct {
-	state  state
-	key    secretKey
-	theirs hello
-	said   []byte // all messages before the words, each behind its length
-	secret []byte
+	state      state
+	key        secretKey
+	peerHello  hello
+	transcript []byte // all messages before the words, each behind its length
+	secret     []byte
 }
 
-func (x *exchange) hear(b []byte) { x.said = fmt.Appendf(x.said, "%d:%s", len(b), b) }
+func (x *exchange) addToTranscript(b []byte) {
+	x.transcript = fmt.Appendf(x.transcript, "%d:%s", len(b), b)
+}
 
 // fail ends the exchange.
 func (x *exchange) fail(err error) error {
-	x.state = over
+	x.state = stateClosed
 	return err
 }
 
-// greeted takes in the other side's hello.
-func (x *exchange) greeted(b []byte) (err error) {
-	if x.theirs, err = decode[hello](b); err != nil {
+// handleHello takes in the other side's hello.
+func (x *exchange) handleHello(b []byte) (err error) {
+	if x.peerHello, err = decode[hello](b); err != nil {
 		return err
 	}
-	if x.theirs.Version != Version {
-		return fmt.Errorf("the other machine uses version %d of the admission protocol, but this machine uses version %d: install the same release of filch on both", x.theirs.Version, Version)
+	if x.peerHello.Version != Version {
+		return fmt.Errorf("the other machine uses version %d of the admission protocol, but this machine uses version %d: install the same release of filch on both", x.peerHello.Version, Version)
 	}
-	if err := x.theirs.Party.check(); err != nil {
+	if err := x.peerHello.Party.check(); err != nil {
 		return err
 	}
-	if len(x.theirs.Commitment) != sha256.Size {
+	if len(x.peerHello.Commitment) != sha256.Size {
 		return errors.New("the other machine sent an invalid handshake: it lacks the hash of that machine's key")
 	}
-	x.hear(b)
+	x.addToTranscript(b)
 	return nil
 }
 
-// agreed takes in the other side's key, and derives the secret of both.
-func (x *exchange) agreed(b []byte, role string) error {
-	o, err := decode[opening](b)
+// handleKey takes in the other side's key, and derives the secret of both.
+func (x *exchange) handleKey(b []byte, role string) error {
+	o, err := decode[keyReveal](b)
 	if err != nil {
 		return err
 	}
-	if err := o.check(role, x.theirs.Commitment); err != nil {
+	if err := o.check(role, x.peerHello.Commitment); err != nil {
 		return err
 	}
 	key, err := ecdh.X25519().NewPublicKey(o.Key)
@@ -76,7 +78,7 @@ func (x *exchange) agreed(b []byte, role string) error {
 
 // derive returns bytes for one purpose, which depend on the secret and on all that was said.
 func (x *exchange) derive(purpose string, n int) []byte {
-	said := sha256.Sum256(x.said)
+	said := sha256.Sum256(x.transcript)
 	b, err := hkdf.Key(sha256.New, x.secret, said[:], "filch admission: "+purpose, n)
 	if err != nil {
 		panic(err) // a bug: the sizes are constants
@@ -93,9 +95,9 @@ func (x *exchange) Words() string {
 }
 
 // Other returns what the other side says about itself.
-func (x *exchange) Other() Party { return x.theirs.Party }
+func (x *exchange) Other() Party { return x.peerHello.Party }
 
-func (x *exchange) proves(b []byte, purpose string) error {
+func (x *exchange) verifyProof(b []byte, purpose string) error {
 	p, err := decode[proof](b)
 	if err == nil && !hmac.Equal(p.Proof, x.derive(purpose, sha256.Size)) {
 		err = errors.New("the handshake failed, possibly because someone is intercepting the connection: the two machines derived different keys")
@@ -103,7 +105,7 @@ func (x *exchange) proves(b []byte, purpose string) error {
 	return err
 }
 
-func (x *exchange) seal() cipher.AEAD {
+func (x *exchange) invitationCipher() cipher.AEAD {
 	block, err := aes.NewCipher(x.derive("invitation", 32))
 	if err != nil {
 		panic(err)
@@ -115,7 +117,7 @@ func (x *exchange) seal() cipher.AEAD {
 	return aead
 }
 
-var errOrder = errors.New("the other machine sent a handshake message out of order")
+var errOutOfOrder = errors.New("the other machine sent a handshake message out of order")
 
 // An Asker is the new machine's side. One goroutine uses it.
 type Asker struct{ exchange }
@@ -123,8 +125,8 @@ type Asker struct{ exchange }
 // NewAsker begins an exchange, and returns the first message. seed is random, and used once.
 func NewAsker(seed [SeedSize]byte, me Party) (*Asker, []byte) {
 	a := &Asker{exchange{key: newSecretKey(seed)}}
-	first := encode(hello{Version, me, a.key.open().commitment(roleAsker)})
-	a.hear(first)
+	first := encode(hello{Version, me, a.key.reveal().commitment(roleAsker)})
+	a.addToTranscript(first)
 	return a, first
 }
 
@@ -132,53 +134,53 @@ func NewAsker(seed [SeedSize]byte, me Party) (*Asker, []byte) {
 // true, the user is asked; Confirm follows.
 func (a *Asker) Step(message []byte) (answer []byte, err error) {
 	switch a.state {
-	case greeting:
-		if err := a.greeted(message); err != nil {
+	case stateAwaitHello:
+		if err := a.handleHello(message); err != nil {
 			return nil, a.fail(err)
 		}
-		a.state = opened
-		answer = encode(a.key.open())
-		a.hear(answer)
+		a.state = stateAwaitKey
+		answer = encode(a.key.reveal())
+		a.addToTranscript(answer)
 		return answer, nil
-	case opened:
-		if err := a.agreed(message, roleMember); err != nil {
+	case stateAwaitKey:
+		if err := a.handleKey(message, roleMember); err != nil {
 			return nil, a.fail(err)
 		}
-		a.hear(message)
-		a.state = comparing
+		a.addToTranscript(message)
+		a.state = stateComparing
 		return nil, nil
-	case comparing:
-		if err := a.proves(message, "accepted"); err != nil {
+	case stateComparing:
+		if err := a.verifyProof(message, "accepted"); err != nil {
 			return nil, a.fail(err)
 		}
-		a.state = accepted
+		a.state = stateAccepted
 		return nil, nil
 	}
-	return nil, a.fail(errOrder)
+	return nil, a.fail(errOutOfOrder)
 }
 
 // Accepted reports whether the member's user has typed the words.
-func (a *Asker) Accepted() bool { return a.state == accepted }
+func (a *Asker) Accepted() bool { return a.state == stateAccepted }
 
 // Confirm returns the message that asks for the join string, once the user has agreed.
 func (a *Asker) Confirm() ([]byte, error) {
-	if a.state != accepted {
-		return nil, a.fail(errOrder)
+	if a.state != stateAccepted {
+		return nil, a.fail(errOutOfOrder)
 	}
 	return encode(proof{a.derive("confirmed", sha256.Size)}), nil
 }
 
 // Invitation returns the join string of the last message.
 func (a *Asker) Invitation(message []byte) (string, error) {
-	if a.state != accepted {
-		return "", a.fail(errOrder)
+	if a.state != stateAccepted {
+		return "", a.fail(errOutOfOrder)
 	}
-	a.state = over
-	s, err := decode[sealed](message)
+	a.state = stateClosed
+	s, err := decode[sealedInvitation](message)
 	if err != nil {
 		return "", err
 	}
-	aead := a.seal()
+	aead := a.invitationCipher()
 	text, err := aead.Open(nil, make([]byte, aead.NonceSize()), s.Invitation, nil) // the key seals one message
 	if err != nil {
 		return "", errors.New("the other machine sent a corrupt join string")
@@ -200,45 +202,45 @@ func NewMember(seed [SeedSize]byte, me Party) *Member {
 // Step takes in a message and returns the answer. After the second one there are words, which are not shown here: the user types them.
 func (m *Member) Step(message []byte) (answer []byte, err error) {
 	switch m.state {
-	case greeting:
-		if err := m.greeted(message); err != nil {
+	case stateAwaitHello:
+		if err := m.handleHello(message); err != nil {
 			return nil, m.fail(err)
 		}
-		m.state = opened
-		answer = encode(hello{Version, m.me, m.key.open().commitment(roleMember)})
-		m.hear(answer)
+		m.state = stateAwaitKey
+		answer = encode(hello{Version, m.me, m.key.reveal().commitment(roleMember)})
+		m.addToTranscript(answer)
 		return answer, nil
-	case opened:
-		if err := m.agreed(message, roleAsker); err != nil {
+	case stateAwaitKey:
+		if err := m.handleKey(message, roleAsker); err != nil {
 			return nil, m.fail(err)
 		}
-		m.hear(message)
-		answer = encode(m.key.open())
-		m.hear(answer)
-		m.state = comparing
+		m.addToTranscript(message)
+		answer = encode(m.key.reveal())
+		m.addToTranscript(answer)
+		m.state = stateComparing
 		return answer, nil
 	}
-	return nil, m.fail(errOrder)
+	return nil, m.fail(errOutOfOrder)
 }
 
 // Accept compares what the user has typed. It returns the message that says so, or nil if these are not the words.
 func (m *Member) Accept(typed string) []byte {
-	if m.state != comparing || !same(typed, m.Words()) {
+	if m.state != stateComparing || !wordsMatch(typed, m.Words()) {
 		return nil
 	}
-	m.state = accepted
+	m.state = stateAccepted
 	return encode(proof{m.derive("accepted", sha256.Size)})
 }
 
 // Invite checks that the other user has agreed, and returns the last message, with the join string.
 func (m *Member) Invite(message []byte, joinString string) ([]byte, error) {
-	if m.state != accepted {
-		return nil, m.fail(errOrder)
+	if m.state != stateAccepted {
+		return nil, m.fail(errOutOfOrder)
 	}
-	m.state = over
-	if err := m.proves(message, "confirmed"); err != nil {
+	m.state = stateClosed
+	if err := m.verifyProof(message, "confirmed"); err != nil {
 		return nil, err
 	}
-	aead := m.seal()
-	return encode(sealed{aead.Seal(nil, make([]byte, aead.NonceSize()), []byte(joinString), nil)}), nil
+	aead := m.invitationCipher()
+	return encode(sealedInvitation{aead.Seal(nil, make([]byte, aead.NonceSize()), []byte(joinString), nil)}), nil
 }

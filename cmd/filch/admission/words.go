@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// words are the 256 to choose from. They are short, common, told apart by their first four letters, and easy to say and to hear.
-var words = strings.Fields(`
+// wordList are the 256 to choose from. They are short, common, told apart by their first four letters, and easy to say and to hear.
+var wordList = strings.Fields(`
 	acorn actor alarm album amber anchor ankle apple april apron arrow atlas autumn award bacon badge
 	baker balcony bamboo banana banjo barrel basket beach beaver bicycle biscuit blanket blossom border bottle branch
 	bread bridge bronze bucket buffalo butter cabin cactus camera candle canoe canyon carpet castle cedar cello
@@ -28,7 +28,7 @@ var words = strings.Fields(`
 
 // chooseWords turns eight random bytes into three different words: a word that is said twice is heard once. There are 256 × 255 × 254 results.
 func chooseWords(random []byte) string {
-	n, left := binary.BigEndian.Uint64(random), slices.Clone(words)
+	n, left := binary.BigEndian.Uint64(random), slices.Clone(wordList)
 	var chosen [3]string
 	for k := range chosen {
 		i := int(n % uint64(len(left)))
@@ -39,8 +39,8 @@ func chooseWords(random []byte) string {
 	return strings.Join(chosen[:], " ")
 }
 
-// same reports whether a user has typed the words, in any case and with any blanks or hyphens between them.
-func same(typed, want string) bool {
+// wordsMatch reports whether a user has typed the words, in any case and with any blanks or hyphens between them.
+func wordsMatch(typed, want string) bool {
 	fields := strings.FieldsFunc(strings.ToLower(typed), func(r rune) bool { return r < 'a' || r > 'z' })
 	return want != "" && strings.Join(fields, " ") == want
 }

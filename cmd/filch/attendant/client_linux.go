@@ -13,8 +13,8 @@ func init() {
 	case len(args) == 2 && args[1] == Name:
 		// What the client had open beside its streams, such as a pipe to the end of which a shell waits. This process has opened nothing yet.
 		syscall.RawSyscall(sysCloseRange, 3, uintptr(^uint32(0)), 0)
-	case isCarried(args) && (!isTerminal(0) || isBuild()):
-		handOver(args)
+	case mayBeCarriedExec(args) && (!isTerminal(0) || isUnderBuildTool()):
+		delegateCommand(args)
 	}
 }
 
@@ -33,8 +33,8 @@ func arguments() []string {
 	return os.Args
 }
 
-// isCarried reports whether this may be a filch exec --carry. The attendant knows better.
-func isCarried(args []string) bool {
+// mayBeCarriedExec reports whether this may be a filch exec --carry. The attendant knows better.
+func mayBeCarriedExec(args []string) bool {
 	if len(args) < 4 || args[1] != "exec" {
 		return false
 	}
@@ -53,14 +53,14 @@ func isTerminal(fd int) bool {
 	return err == 0
 }
 
-// isBuild reports whether make or ninja has started this process, perhaps by way of a shell: no command of theirs reads from the terminal.
-func isBuild() bool {
+// isUnderBuildTool reports whether make or ninja has started this process, perhaps by way of a shell: no command of theirs reads from the terminal.
+func isUnderBuildTool() bool {
 	if _, ok := syscall.Getenv("MAKELEVEL"); ok {
 		return true
 	}
 	pid := syscall.Getppid()
 	for range 2 {
-		stat := read("/proc/" + number(pid) + "/stat") // such as "77 (ninja) S 70 77 …"
+		stat := readFilePrefix("/proc/" + itoa(pid) + "/stat") // such as "77 (ninja) S 70 77 …"
 		open, end := 0, len(stat)
 		for open < end && stat[open] != '(' {
 			open++
@@ -82,8 +82,8 @@ func isBuild() bool {
 	return false
 }
 
-// read returns the beginning of a file, or "".
-func read(path string) string {
+// readFilePrefix returns the beginning of a file, or "".
+func readFilePrefix(path string) string {
 	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return ""
@@ -94,35 +94,35 @@ func read(path string) string {
 	return string(text[:max(n, 0)])
 }
 
-func number(n int) string {
+func itoa(n int) string {
 	if n < 10 {
 		return string(rune('0' + n))
 	}
-	return number(n/10) + string(rune('0'+n%10))
+	return itoa(n/10) + string(rune('0'+n%10))
 }
 
-// inherited returns what a command gets from the process that starts it, beside its directory, environment and umask: ignored signals, rights, processors, groups,
+// inheritedAttributes returns what a command gets from the process that starts it, beside its directory, environment and umask: ignored signals, rights, processors, groups,
 // limits, nice value, namespace of mounts and control group.
-func inherited() []string {
-	status := read("/proc/self/status")
+func inheritedAttributes() []string {
+	status := readFilePrefix("/proc/self/status")
 	const first, behind = "\nSigIgn:", "\nvoluntary" // what is before and after changes while a process runs
-	from, to := find(status, first), find(status, behind)
+	from, to := indexOrLen(status, first), indexOrLen(status, behind)
 	if from > to {
 		from = to
 	}
 	nice, _ := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
 	groups, _ := syscall.Getgroups()
-	all := []string{status[from:to], read("/proc/self/limits"), read("/proc/self/cgroup"), number(nice), number(syscall.Getegid())}
+	all := []string{status[from:to], readFilePrefix("/proc/self/limits"), readFilePrefix("/proc/self/cgroup"), itoa(nice), itoa(syscall.Getegid())}
 	for _, g := range groups {
-		all = append(all, number(g))
+		all = append(all, itoa(g))
 	}
 	mounts := make([]byte, 64)
 	n, _ := syscall.Readlink("/proc/self/ns/mnt", mounts)
 	return append(all, string(mounts[:max(n, 0)]))
 }
 
-// find returns where a part of a text begins, or the length of the text.
-func find(text, part string) int {
+// indexOrLen returns where a part of a text begins, or the length of the text.
+func indexOrLen(text, part string) int {
 	for i := 0; i+len(part) <= len(text); i++ {
 		if text[i:i+len(part)] == part {
 			return i
@@ -131,8 +131,8 @@ func find(text, part string) int {
 	return len(text)
 }
 
-// address returns the socket of the attendant for commands that are started as this process was: program, user, directory, environment and what else they inherit.
-func address() (*syscall.SockaddrUnix, bool) {
+// socketAddress returns the socket of the attendant for commands that are started as this process was: program, user, directory, environment and what else they inherit.
+func socketAddress() (*syscall.SockaddrUnix, bool) {
 	var program, folder syscall.Stat_t // a new folder may have the path of one that was deleted
 	dir, err := syscall.Getwd()
 	if err != nil || syscall.Stat("/proc/self/exe", &program) != nil || syscall.Stat(".", &folder) != nil {
@@ -151,9 +151,9 @@ func address() (*syscall.SockaddrUnix, bool) {
 	}
 	add(dir)
 	for _, n := range []int{umask, int(folder.Dev), int(folder.Ino), int(program.Dev), int(program.Ino), int(program.Mtim.Sec), int(program.Mtim.Nsec)} {
-		add(number(n))
+		add(itoa(n))
 	}
-	for _, text := range inherited() {
+	for _, text := range inheritedAttributes() {
 		add(text)
 	}
 	for _, kv := range syscall.Environ() {
@@ -161,12 +161,12 @@ func address() (*syscall.SockaddrUnix, bool) {
 			add(kv)
 		}
 	}
-	return &syscall.SockaddrUnix{Name: "@" + Name + "-" + number(syscall.Geteuid()) + "-" + number(int(sums[0]>>1)) + "-" + number(int(sums[1]>>1))}, true
+	return &syscall.SockaddrUnix{Name: "@" + Name + "-" + itoa(syscall.Geteuid()) + "-" + itoa(int(sums[0]>>1)) + "-" + itoa(int(sums[1]>>1))}, true
 }
 
-// handOver has the attendant run the command, and ends this process. It returns if there is none.
-func handOver(args []string) {
-	at, ok := address()
+// delegateCommand has the attendant run the command, and ends this process. It returns if there is none.
+func delegateCommand(args []string) {
+	at, ok := socketAddress()
 	if !ok {
 		return
 	}
@@ -182,16 +182,16 @@ func handOver(args []string) {
 	if syscall.Sendmsg(fd, text, syscall.UnixRights(0, 1, 2), nil, syscall.MSG_NOSIGNAL) != nil {
 		return
 	}
-	if b, ok := answer(fd); !ok || b != Accepts {
+	if b, ok := readByte(fd); !ok || b != Accepts {
 		return
 	}
 	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM} {
 		restoreDefault(sig) // the Go runtime prints its stacks, or does nothing
 	}
 	caught := stopOnSignal(fd)
-	code, ok := answer(fd)
+	code, ok := readByte(fd)
 	if len(caught) > 0 {
-		dieOf(<-caught)
+		exitBySignal(<-caught)
 	}
 	if !ok {
 		const lost = "filch: exec: the helper process that was running the command was killed\n"
@@ -223,8 +223,8 @@ func stopOnSignal(fd int) <-chan syscall.Signal {
 	return caught
 }
 
-// dieOf ends this process by a signal, so that a calling shell sees the interruption.
-func dieOf(sig syscall.Signal) {
+// exitBySignal ends this process by a signal, so that a calling shell sees the interruption.
+func exitBySignal(sig syscall.Signal) {
 	restoreDefault(sig)
 	_ = syscall.Tgkill(syscall.Getpid(), syscall.Gettid(), sig)
 	syscall.Exit(128 + int(sig))
@@ -236,8 +236,8 @@ func restoreDefault(sig syscall.Signal) {
 	syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&defaults)), 0, 8, 0, 0)
 }
 
-// answer reads one byte.
-func answer(fd int) (byte, bool) {
+// readByte reads one byte.
+func readByte(fd int) (byte, bool) {
 	var b [1]byte
 	for {
 		n, err := syscall.Read(fd, b[:])
@@ -261,15 +261,15 @@ func connect(at *syscall.SockaddrUnix) (int, bool) {
 			}
 		}
 		syscall.Close(fd)
-		if err != syscall.ECONNREFUSED || !start(at) {
+		if err != syscall.ECONNREFUSED || !startAttendant(at) {
 			return 0, false
 		}
 	}
 	return 0, false
 }
 
-// start starts an attendant, unless another process is about to. It returns false if that fails.
-func start(at *syscall.SockaddrUnix) bool {
+// startAttendant starts an attendant, unless another process is about to. It returns false if that fails.
+func startAttendant(at *syscall.SockaddrUnix) bool {
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return false

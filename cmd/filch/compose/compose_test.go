@@ -197,13 +197,13 @@ func TestSecretsAreThereAllOrAgain(t *testing.T) {
 		if err := os.Mkdir(inTheWay, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if err := secrets(dir); err == nil && fails != "join" {
+		if err := ensureSecrets(dir); err == nil && fails != "join" {
 			t.Errorf("%s could not be written, and nothing was said", fails)
 		}
 		if err := os.Remove(inTheWay); err != nil {
 			t.Fatal(err)
 		}
-		if err := secrets(dir); err != nil {
+		if err := ensureSecrets(dir); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"token", "token.env", "join"} {

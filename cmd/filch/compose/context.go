@@ -18,7 +18,7 @@ import (
 const dataDir = "/node/data"
 
 // dockerfile makes an image of the files in root/. The image contains no system, and a shell only if Parts has one.
-const dockerfile = header + `FROM scratch
+const dockerfile = generatedHeader + `FROM scratch
 COPY root/ /
 ENV PATH=/bin HOME=/tmp FILCH_DATA_DIR=` + dataDir + `
 ENTRYPOINT ["/bin/filch"]
@@ -26,7 +26,7 @@ CMD ["up"]
 `
 
 // dockerignore keeps the secret and the shared files out of the build context that the engine gets.
-const dockerignore = header + "*\n!root\n!Dockerfile\n"
+const dockerignore = generatedHeader + "*\n!root\n!Dockerfile\n"
 
 // Parts are the programs in the image, each a static executable file of Linux for the engine's architecture.
 type Parts struct {
@@ -56,22 +56,22 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 		name, text string
 	}{
 		{FileName, string(p.File())},
-		{".env", header + "COMPOSE_PROJECT_NAME=" + p.Project + "\n"},
+		{".env", generatedHeader + "COMPOSE_PROJECT_NAME=" + p.Project + "\n"},
 		{"Dockerfile", dockerfile},
 		{".dockerignore", dockerignore},
 		{"metrics/prometheus.yml", string(p.Scrape())},
-		{"metrics/grafana/datasources/testbed.yml", dataSource},
-		{"metrics/grafana/dashboards/testbed.yml", dashboards},
+		{"metrics/grafana/datasources/testbed.yml", grafanaDataSource},
+		{"metrics/grafana/dashboards/testbed.yml", grafanaDashboards},
 		{"metrics/grafana/dashboards/filch.json", string(Dashboard)},
 	} {
-		if err := write(filepath.Join(dir, f.name), f.text, 0o644); err != nil {
+		if err := writeFile(filepath.Join(dir, f.name), f.text, 0o644); err != nil {
 			return err
 		}
 	}
 	if err := os.MkdirAll(filepath.Join(dir, "files"), 0o755); err != nil {
 		return err
 	}
-	if err := secrets(dir); err != nil {
+	if err := ensureSecrets(dir); err != nil {
 		return err
 	}
 	if err := p.setOwner(dir); err != nil {
@@ -108,7 +108,7 @@ const FileName = "docker-compose.yml"
 // checkOverwritable returns an error if a directory must not be overwritten.
 func checkOverwritable(dir string) error {
 	b, err := os.ReadFile(filepath.Join(dir, FileName))
-	if err == nil && strings.HasPrefix(string(b), header) {
+	if err == nil && strings.HasPrefix(string(b), generatedHeader) {
 		return nil
 	}
 	if err == nil {
@@ -126,17 +126,17 @@ func checkOverwritable(dir string) error {
 	return nil
 }
 
-func write(path, text string, mode fs.FileMode) error {
+func writeFile(path, text string, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
 	return os.WriteFile(path, []byte(text), mode)
 }
 
-// secrets creates the cluster's secret, and the token of the control API, unless they exist. The join string
+// ensureSecrets creates the cluster's secret, and the token of the control API, unless they exist. The join string
 // names no member: nodes find each other on their networks, by mDNS. It is written last: if it exists, all
 // files exist.
-func secrets(dir string) error {
+func ensureSecrets(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "join")); err == nil {
 		return nil
 	}
@@ -146,7 +146,7 @@ func secrets(dir string) error {
 		{"token.env", "FILCH_CONTROL_TOKEN=" + token + "\n"},
 		{"join", identity.Invitation{Secret: identity.NewSecret()}.Encode() + "\n"},
 	} {
-		if err := write(filepath.Join(dir, f.name), f.text, 0o600); err != nil {
+		if err := writeFile(filepath.Join(dir, f.name), f.text, 0o600); err != nil {
 			return err
 		}
 	}
@@ -173,8 +173,8 @@ func (s *Parts) check(arch string) error {
 	return nil
 }
 
-// machines maps Go's names of architectures to those of ELF, for all that engines run on.
-var machines = map[string]elf.Machine{
+// elfMachines maps Go's names of architectures to those of ELF, for all that engines run on.
+var elfMachines = map[string]elf.Machine{
 	"386": elf.EM_386, "amd64": elf.EM_X86_64, "arm": elf.EM_ARM, "arm64": elf.EM_AARCH64, "riscv64": elf.EM_RISCV,
 	"ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390,
 }
@@ -190,7 +190,7 @@ func checkStatic(path, arch string) error {
 		return err
 	}
 	defer f.Close()
-	if want, known := machines[arch]; known && f.Machine != want {
+	if want, known := elfMachines[arch]; known && f.Machine != want {
 		return fmt.Errorf("the program is built for %v, but the Docker engine runs on %s; build Go programs with GOARCH=%[2]s", f.Machine, arch)
 	}
 	for _, segment := range f.Progs {
@@ -220,7 +220,7 @@ func (s *Parts) writeImageFiles(root string) error {
 	}
 	if s.Busybox != "" {
 		put["busybox"] = s.Busybox
-		for _, a := range applets {
+		for _, a := range busyboxApplets {
 			if put[a] != "" {
 				continue // it is among the given programs
 			}
@@ -259,8 +259,8 @@ func copyFile(to, from string) error {
 	return os.Chtimes(to, about.ModTime(), about.ModTime())
 }
 
-// applets are the programs that busybox provides in the image.
-var applets = strings.Fields(`sh ash awk base64 basename bunzip2 bzip2 cat chmod cksum cmp cp cut date dd df diff dirname du echo
+// busyboxApplets are the programs that busybox provides in the image.
+var busyboxApplets = strings.Fields(`sh ash awk base64 basename bunzip2 bzip2 cat chmod cksum cmp cp cut date dd df diff dirname du echo
 	env expr false find grep gunzip gzip head hostname id ip kill ln ls md5sum mkdir mktemp mv nice nslookup od ping printf ps pwd
 	rm sed seq sh sha1sum sha256sum sleep sort stat tac tail tar tee test timeout top touch tr true tty uname uniq wc wget
 	which xargs zcat`)

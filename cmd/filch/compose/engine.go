@@ -19,9 +19,9 @@ import (
 
 // An Engine is the Docker engine of this machine, used through its command line. It is safe for concurrent use.
 type Engine struct {
-	compose []string // the words that start compose
-	Arch    string   // architecture of the engine, in Go's terms
-	CPUs    int      // number of its CPUs
+	composeCommand []string // the words that start compose
+	Arch           string   // architecture of the engine, in Go's terms
+	CPUs           int      // number of its CPUs
 }
 
 // A MissingError reports that a testbed lacks something on this machine, and what to do.
@@ -29,20 +29,20 @@ type MissingError struct{ What, Do string }
 
 func (e *MissingError) Error() string { return e.What + "; " + e.Do }
 
-// answerWithin bounds the wait for the engine's version. An engine that hangs accepts connections and never answers.
-var answerWithin = 30 * time.Second
+// engineTimeout bounds the wait for the engine's version. An engine that hangs accepts connections and never answers.
+var engineTimeout = 30 * time.Second
 
 // Find finds the engine and compose. The error is a [MissingError] if one of them is missing or does not answer.
 func Find(ctx context.Context) (*Engine, error) {
 	if _, err := exec.LookPath("docker"); err != nil {
 		return nil, &MissingError{"docker is not installed", "a testbed needs a Docker engine and the docker command"}
 	}
-	patient, cancel := context.WithTimeoutCause(ctx, answerWithin, errors.New("no answer within "+answerWithin.String()))
+	patient, cancel := context.WithTimeoutCause(ctx, engineTimeout, errors.New("no answer within "+engineTimeout.String()))
 	defer cancel()
-	out, err := output(patient, "docker", "version", "--format", "{{json .Server}}")
+	out, err := commandOutput(patient, "docker", "version", "--format", "{{json .Server}}")
 	var cpus []byte
 	if err == nil { // an engine that hangs may answer the first question, and not the second
-		cpus, err = output(patient, "docker", "info", "--format", "{{.NCPU}}")
+		cpus, err = commandOutput(patient, "docker", "info", "--format", "{{.NCPU}}")
 	}
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -59,8 +59,8 @@ func Find(ctx context.Context) (*Engine, error) {
 		return nil, fmt.Errorf("docker info: %w", err)
 	}
 	for _, c := range [][]string{{"docker", "compose"}, {"docker-compose"}} {
-		if _, err := output(ctx, append(c, "version")...); err == nil {
-			e.compose = c
+		if _, err := commandOutput(ctx, append(c, "version")...); err == nil {
+			e.composeCommand = c
 			return e, nil
 		}
 	}
@@ -71,34 +71,34 @@ func Find(ctx context.Context) (*Engine, error) {
 }
 
 // Compose returns the words that start compose, in one line.
-func (e *Engine) Compose() string { return strings.Join(e.compose, " ") }
+func (e *Engine) Compose() string { return strings.Join(e.composeCommand, " ") }
 
-// patience is the time between asking a program to end and killing it.
-const patience = 20 * time.Second
+// killDelay is the time between asking a program to end and killing it.
+const killDelay = 20 * time.Second
 
-// command returns a program that gets an interrupt when ctx ends: compose then undoes its unfinished work. It
+// interruptibleCommand returns a program that gets an interrupt when ctx ends: compose then undoes its unfinished work. It
 // runs in a process group of its own, so that an interrupt of the terminal reaches it through ctx only.
-func command(ctx context.Context, args ...string) *exec.Cmd {
+func interruptibleCommand(ctx context.Context, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(os.Interrupt) }
-	c.WaitDelay = patience
-	c.SysProcAttr = ownGroup()
+	c.WaitDelay = killDelay
+	c.SysProcAttr = newProcessGroupAttr()
 	return c
 }
 
-// output runs a program and returns its standard output. Its error contains the program's message.
-func output(ctx context.Context, args ...string) ([]byte, error) {
+// commandOutput runs a program and returns its standard output. Its error contains the program's message.
+func commandOutput(ctx context.Context, args ...string) ([]byte, error) {
 	var out, said bytes.Buffer
-	c := command(ctx, args...)
+	c := interruptibleCommand(ctx, args...)
 	c.Stdout, c.Stderr = &out, &said
 	if err := c.Run(); err != nil {
-		return nil, failed(ctx, args, said.String(), err)
+		return nil, commandError(ctx, args, said.String(), err)
 	}
 	return out.Bytes(), nil
 }
 
-// failed returns the error of a program that failed, with the end of its message if there was one.
-func failed(ctx context.Context, args []string, said string, err error) error {
+// commandError returns the error of a program that failed, with the end of its message if there was one.
+func commandError(ctx context.Context, args []string, said string, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -110,7 +110,7 @@ func failed(ctx context.Context, args []string, said string, err error) error {
 
 // Docker runs a command of docker and returns its output.
 func (e *Engine) Docker(ctx context.Context, args ...string) ([]byte, error) {
-	return output(ctx, append([]string{"docker"}, args...)...)
+	return commandOutput(ctx, append([]string{"docker"}, args...)...)
 }
 
 // Run runs a command of compose on the testbed in dir, with its messages on w. It names the file and the
@@ -121,11 +121,11 @@ func (e *Engine) Run(ctx context.Context, dir string, w io.Writer, args ...strin
 	if err != nil {
 		return err
 	}
-	all := append(append(append([]string{}, e.compose...), "--file", FileName, "--project-name", name), args...)
-	c := command(ctx, all...)
+	all := append(append(append([]string{}, e.composeCommand...), "--file", FileName, "--project-name", name), args...)
+	c := interruptibleCommand(ctx, all...)
 	c.Dir, c.Stdout, c.Stderr = dir, w, w
 	if err := c.Run(); err != nil {
-		return failed(ctx, append(append([]string{}, e.compose...), args...), "", err)
+		return commandError(ctx, append(append([]string{}, e.composeCommand...), args...), "", err)
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func (e *Engine) Down(ctx context.Context, dir string, w io.Writer) error {
 		return err
 	}
 	// Compose removes only the networks in the file, and an earlier version of the testbed may have had more racks.
-	if err := e.remove(ctx, "network", "{{.Name}}", labelled(name)); err != nil {
+	if err := e.remove(ctx, "network", "{{.Name}}", projectFilter(name)); err != nil {
 		return err
 	}
 	return e.remove(ctx, "image", "{{.Repository}}:{{.Tag}}", "reference="+imageOf(name))
@@ -196,8 +196,8 @@ func (e *Engine) Members(ctx context.Context, container string) (all []control.M
 	return all, err
 }
 
-// lookAgain is the time between two requests to the nodes; there is no event for an agreement of several nodes.
-const lookAgain = 200 * time.Millisecond
+// pollInterval is the time between two requests to the nodes; there is no event for an agreement of several nodes.
+const pollInterval = 200 * time.Millisecond
 
 // Assemble waits until all nodes of a plan see each other alive with their resources. If ctx ends before, the
 // error names what is missing.
@@ -217,7 +217,7 @@ func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
 				break
 			}
 			select {
-			case <-time.After(lookAgain):
+			case <-time.After(pollInterval):
 			case <-ctx.Done():
 			}
 		}
@@ -246,7 +246,7 @@ func (e *Engine) Running(ctx context.Context, dir string) (containers []string, 
 	if err != nil {
 		return nil, err
 	}
-	out, err := e.Docker(ctx, "ps", "--filter", labelled(name), "--filter", "ancestor="+imageOf(name), "--format", "{{.Names}}")
+	out, err := e.Docker(ctx, "ps", "--filter", projectFilter(name), "--filter", "ancestor="+imageOf(name), "--format", "{{.Names}}")
 	if err != nil {
 		return nil, err
 	}
@@ -260,8 +260,8 @@ func (e *Engine) Running(ctx context.Context, dir string) (containers []string, 
 
 const composeLabel = "com.docker.compose.project"
 
-// labelled returns the engine's filter for the objects of a project.
-func labelled(project string) string { return "label=" + composeLabel + "=" + project }
+// projectFilter returns the engine's filter for the objects of a project.
+func projectFilter(project string) string { return "label=" + composeLabel + "=" + project }
 
 // imageOf returns the name of a project's image. The tag distinguishes it from other images of that name.
 func imageOf(project string) string { return project + ":testbed" }
@@ -274,7 +274,7 @@ func ProjectIn(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	name, ours := strings.CutPrefix(string(text), header+"COMPOSE_PROJECT_NAME=")
+	name, ours := strings.CutPrefix(string(text), generatedHeader+"COMPOSE_PROJECT_NAME=")
 	if !ours {
 		return "", fmt.Errorf("%s does not belong to a testbed: the file was not written by \"filch testbed\"", path)
 	}
@@ -306,7 +306,7 @@ func (e *Engine) checkNameFree(ctx context.Context, dir, project string) error {
 // deleted directory does not count: its containers may be taken over.
 func (e *Engine) projectDirs(ctx context.Context, dir, project string) (here bool, elsewhere string, err error) {
 	ours, _ := os.Stat(dir) // may be missing
-	out, err := e.Docker(ctx, "ps", "--all", "--filter", labelled(project), "--format", `{{.Label "`+composeLabel+`.working_dir"}}`)
+	out, err := e.Docker(ctx, "ps", "--all", "--filter", projectFilter(project), "--format", `{{.Label "`+composeLabel+`.working_dir"}}`)
 	for line := range strings.Lines(string(out)) {
 		home := strings.TrimSuffix(line, "\n")
 		if there, err := os.Stat(home); err == nil && os.SameFile(ours, there) {

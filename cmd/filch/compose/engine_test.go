@@ -39,7 +39,7 @@ func fakeDocker(t *testing.T, script string) (called func() string) {
 func testbedIn(t *testing.T, project string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, ".env"), []byte(header+"COMPOSE_PROJECT_NAME="+project+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, ".env"), []byte(generatedHeader+"COMPOSE_PROJECT_NAME="+project+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -49,7 +49,7 @@ func testbedIn(t *testing.T, project string) (dir string) {
 // remove its containers as orphans.
 func TestComposeIsToldWhichProject(t *testing.T) {
 	called := fakeDocker(t, "")
-	e := &Engine{compose: []string{"docker-compose"}}
+	e := &Engine{composeCommand: []string{"docker-compose"}}
 	if err := e.Run(t.Context(), testbedIn(t, "mine"), io.Discard, "up"); err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestComposeIsToldWhichProject(t *testing.T) {
 func TestNoTestbedTakesAnothersContainers(t *testing.T) {
 	first, second := testbedIn(t, "same"), testbedIn(t, "same")
 	called := fakeDocker(t, `case "$*" in *project=same*) echo "`+first+`";; esac`)
-	e := &Engine{compose: []string{"docker-compose"}, CPUs: 8}
+	e := &Engine{composeCommand: []string{"docker-compose"}, CPUs: 8}
 	p := smallPlan()
 	p.Project = "same"
 	if err := e.Write(t.Context(), p, second, Parts{}); err == nil || !strings.Contains(err.Error(), first) {
@@ -92,7 +92,7 @@ func TestNoTestbedTakesAnothersContainers(t *testing.T) {
 // TestDownRemovesRacksOfBefore: compose removes only the networks that are in the file now.
 func TestDownRemovesRacksOfBefore(t *testing.T) {
 	called := fakeDocker(t, `case "$*" in "network ls "*) echo mine_rack3;; "image ls "*) echo mine:testbed;; esac`)
-	e := &Engine{compose: []string{"docker-compose"}}
+	e := &Engine{composeCommand: []string{"docker-compose"}}
 	if err := e.Down(t.Context(), testbedIn(t, "mine"), io.Discard); err != nil {
 		t.Fatal(err)
 	}
@@ -105,19 +105,19 @@ func TestDownRemovesRacksOfBefore(t *testing.T) {
 
 // TestEngineThatHangsIsMissing, like one that does not run.
 func TestEngineThatHangsIsMissing(t *testing.T) {
-	was := answerWithin
-	defer func() { answerWithin = was }()
+	was := engineTimeout
+	defer func() { engineTimeout = was }()
 	var missing *MissingError
 	for _, knows := range []string{"", `case "$*" in version*) echo '{"Arch":"amd64"}'; exit;; esac;`} {
 		fakeDocker(t, knows+"exec sleep 600")
-		answerWithin = 500 * time.Millisecond
+		engineTimeout = 500 * time.Millisecond
 		within, cancel := context.WithTimeout(t.Context(), time.Minute)
 		if _, err := Find(within); !errors.As(err, &missing) || !strings.Contains(err.Error(), "the Docker engine does not respond") {
 			t.Errorf("%v", err)
 		}
 		cancel()
 	}
-	answerWithin = was
+	engineTimeout = was
 	interrupted, cancel := context.WithCancelCause(t.Context())
 	cancel(io.ErrClosedPipe)
 	if _, err := Find(interrupted); !errors.Is(err, io.ErrClosedPipe) || errors.As(err, &missing) {
@@ -137,7 +137,7 @@ func TestMoreCoresThanThereAre(t *testing.T) {
 // TestDownIsForTestbeds: other projects of compose have files of the same names, and Down would delete their volumes.
 func TestDownIsForTestbeds(t *testing.T) {
 	called := fakeDocker(t, "")
-	e := &Engine{compose: []string{"docker-compose"}}
+	e := &Engine{composeCommand: []string{"docker-compose"}}
 	for _, env := range []string{"COMPOSE_PROJECT_NAME=shop\n", "PASSWORD=x\n", ""} {
 		dir := t.TempDir()
 		for name, text := range map[string]string{FileName: "services: {}\n", ".env": env} {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// header is the first line of every generated file: a file without it is never overwritten.
-const header = "# Written by \"filch testbed\". A change here is lost with the next one.\n"
+// generatedHeader is the first line of every generated file: a file without it is never overwritten.
+const generatedHeader = "# Written by \"filch testbed\". A change here is lost with the next one.\n"
 
 // Shared is the path of the directory that all nodes share.
 const Shared = "/files"
@@ -22,9 +22,9 @@ const (
 	grafanaImage    = "grafana/grafana:11.1.4"
 )
 
-// common is the configuration of all nodes: no privilege that they do not need, and time to leave the cluster,
+// nodeTemplate is the configuration of all nodes: no privilege that they do not need, and time to leave the cluster,
 // which takes ten seconds at most. %[5]s are the privileges, and %[6]s more volumes.
-const common = `x-node: &node
+const nodeTemplate = `x-node: &node
   image: %[1]s
   user: "%[2]s"
   init: true
@@ -54,7 +54,7 @@ const common = `x-node: &node
 // With fuse commands of other nodes see their home's machine. Mounting files for them takes SYS_ADMIN, also in a namespace of users, and such a namespace for root
 // takes SETFCAP. What the commands change cannot be on the file system of a container.
 const (
-	withFuse = `, "apparmor:unconfined"]
+	fusePrivileges = `, "apparmor:unconfined"]
   cap_add: [SYS_ADMIN, SETFCAP]
   devices: [/dev/fuse]`
 	fuseVolume = ", /node"
@@ -70,47 +70,47 @@ func HasFuse() bool {
 // need from 1.27 on; profiles need 1.28. The plan must have passed Check.
 func (p *Plan) File() []byte {
 	var b strings.Builder
-	b.WriteString(header)
+	b.WriteString(generatedHeader)
 	privileges, volume := "]", ""
 	if p.Fuse {
-		privileges, volume = withFuse, fuseVolume
+		privileges, volume = fusePrivileges, fuseVolume
 	}
-	fmt.Fprintf(&b, common, imageOf(p.Project), p.User, controlPort, Shared, privileges, volume)
+	fmt.Fprintf(&b, nodeTemplate, imageOf(p.Project), p.User, controlPort, Shared, privileges, volume)
 	b.WriteString("services:\n")
 	for _, n := range p.Nodes() {
-		p.service(&b, &n)
+		p.writeService(&b, &n)
 	}
-	p.metrics(&b)
+	p.writeMetricsServices(&b)
 	b.WriteString("networks:\n")
 	for r := 1; r <= p.Racks; r++ {
-		p.netOf(&b, fmt.Sprint("rack", r), r)
+		p.writeNetwork(&b, fmt.Sprint("rack", r), r)
 	}
-	p.netOf(&b, backbone, backboneByte)
+	p.writeNetwork(&b, backbone, backboneByte)
 	fmt.Fprintf(&b, "  outside:\n    name: %s_outside\n\n", p.Project)
 	b.WriteString("secrets:\n  join: {file: ./join}\n  token: {file: ./token}\n")
 	return []byte(b.String())
 }
 
-func (p *Plan) service(b *strings.Builder, n *Node) {
+func (p *Plan) writeService(b *strings.Builder, n *Node) {
 	fmt.Fprintf(b, "  %s:\n    <<: *node\n", n.Name)
 	if n.number == 1 {
 		b.WriteString("    build: .\n") // one build: all nodes share an image
 	}
-	fmt.Fprintf(b, "    container_name: %s\n    hostname: %s\n    cpus: %s\n", n.Container, n.Name, cores(n.CPUs))
+	fmt.Fprintf(b, "    container_name: %s\n    hostname: %s\n    cpus: %s\n", n.Container, n.Name, formatCores(n.CPUs))
 	fmt.Fprintf(b, "    command: [\"up\", \"--name\", %q, \"--listen\", \"0.0.0.0:%d\", \"--label\", \"host=%[1]s\", \"--label\", \"rack=%[3]s\", \"--label\", \"zone=%s\"]\n", n.Name, nodePort, n.RackName, n.Zone)
 	fmt.Fprintf(b, "    networks:\n      %s: {ipv4_address: %s}\n      %s: {ipv4_address: %s}\n\n", n.rackNetInFile, n.RackAddr, backbone, n.BackboneAddr)
 }
 
-// netOf writes a network from which no packet leaves the machine: its addresses are not translated. An internal
+// writeNetwork writes a network from which no packet leaves the machine: its addresses are not translated. An internal
 // network would be more explicit, but there the engine drops multicast, by which nodes find each other.
-func (p *Plan) netOf(b *strings.Builder, name string, third int) {
+func (p *Plan) writeNetwork(b *strings.Builder, name string, third int) {
 	fmt.Fprintf(b, "  %s:\n    name: %[2]s_%[1]s\n    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: \"false\"}\n    ipam: {config: [{subnet: %[3]s}]}\n", name, p.Project, p.network(third))
 }
 
-// metrics writes the services of the metrics profile. Their ports are open to this machine only. Prometheus
+// writeMetricsServices writes the services of the metrics profile. Their ports are open to this machine only. Prometheus
 // runs as the same user as the nodes, to read the token, and so cannot write to its default directory in the
 // image.
-func (p *Plan) metrics(b *strings.Builder) {
+func (p *Plan) writeMetricsServices(b *strings.Builder) {
 	fmt.Fprintf(b, `  prometheus:
     image: %s
     profiles: [%s]
@@ -147,7 +147,7 @@ var Dashboard []byte
 // the token. The plan must have passed Check.
 func (p *Plan) Scrape() []byte {
 	var b strings.Builder
-	b.WriteString(header)
+	b.WriteString(generatedHeader)
 	b.WriteString(`global:
   scrape_interval: 2s
 scrape_configs:
@@ -161,8 +161,8 @@ scrape_configs:
 	return []byte(b.String())
 }
 
-// dataSource tells Grafana where Prometheus is.
-const dataSource = header + `apiVersion: 1
+// grafanaDataSource tells Grafana where Prometheus is.
+const grafanaDataSource = generatedHeader + `apiVersion: 1
 datasources:
   - name: testbed
     uid: testbed
@@ -172,8 +172,8 @@ datasources:
     jsonData: {timeInterval: 2s}
 `
 
-// dashboards tells Grafana where the dashboard is.
-const dashboards = header + `apiVersion: 1
+// grafanaDashboards tells Grafana where the dashboard is.
+const grafanaDashboards = generatedHeader + `apiVersion: 1
 providers:
   - name: filch
     type: file

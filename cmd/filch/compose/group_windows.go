@@ -2,6 +2,6 @@ package compose
 
 import "syscall"
 
-func ownGroup() *syscall.SysProcAttr {
+func newProcessGroupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{CreationFlags: syscall.CREATE_NEW_PROCESS_GROUP}
 }

@@ -77,33 +77,33 @@ const (
 
 // The limits of a node, in cores: the engine accepts no lower one, and no machine has more.
 const (
-	leastCPUs = 0.01
-	mostCPUs  = 4096
+	minCPUs = 0.01
+	maxCPUs = 4096
 )
 
 var (
-	projectName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,40}$`) })
-	userAndID   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9]+:[0-9]+$`) })
+	projectNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,40}$`) })
+	uidGIDPattern      = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9]+:[0-9]+$`) })
 )
 
 // Check returns an error that names what is wrong with a plan, or nil.
 func (p *Plan) Check() error {
 	switch {
-	case !projectName().MatchString(p.Project):
+	case !projectNamePattern().MatchString(p.Project):
 		return fmt.Errorf("project %q: use at most 41 lower-case letters, digits, - and _, and begin with a letter or digit", p.Project)
 	case p.Racks < 1 || p.Racks > MaxRacks:
 		return fmt.Errorf("%d racks: the number of racks must be between 1 and %d", p.Racks, MaxRacks)
 	case p.PerRack < 1 || p.PerRack > MaxNodes || p.Racks*p.PerRack > MaxNodes:
 		return fmt.Errorf("%d nodes in each of %d racks: each rack needs at least 1 node, and a testbed can have at most %d nodes", p.PerRack, p.Racks, MaxNodes)
-	case p.CPUs > mostCPUs, p.SlowCPUs > mostCPUs:
-		return fmt.Errorf("%g CPUs per node: give at most %d", max(p.CPUs, p.SlowCPUs), mostCPUs)
-	case !(p.CPUs >= leastCPUs):
-		return fmt.Errorf("%g CPUs per node: give at least %g (with less than one CPU, Docker pauses a node for part of every 100 ms)", p.CPUs, leastCPUs)
-	case p.SlowCPUs != 0 && !(p.SlowCPUs >= leastCPUs):
-		return fmt.Errorf("%g CPUs for the slow node: give at least %g, or 0 for no slow node", p.SlowCPUs, leastCPUs)
+	case p.CPUs > maxCPUs, p.SlowCPUs > maxCPUs:
+		return fmt.Errorf("%g CPUs per node: give at most %d", max(p.CPUs, p.SlowCPUs), maxCPUs)
+	case !(p.CPUs >= minCPUs):
+		return fmt.Errorf("%g CPUs per node: give at least %g (with less than one CPU, Docker pauses a node for part of every 100 ms)", p.CPUs, minCPUs)
+	case p.SlowCPUs != 0 && !(p.SlowCPUs >= minCPUs):
+		return fmt.Errorf("%g CPUs for the slow node: give at least %g, or 0 for no slow node", p.SlowCPUs, minCPUs)
 	case !p.Subnet.IsValid() || !p.Subnet.Addr().Is4() || p.Subnet.Bits() != 16 || p.Subnet.Masked() != p.Subnet:
 		return fmt.Errorf("subnet %v: give an unused IPv4 /16 network, such as %s", p.Subnet, DefaultSubnet)
-	case !userAndID().MatchString(p.User):
+	case !uidGIDPattern().MatchString(p.User):
 		return fmt.Errorf("user %q: give a numeric UID:GID", p.User)
 	}
 	return nil
@@ -162,5 +162,5 @@ func (p *Plan) addr(third, host int) netip.Addr {
 // network returns the subnet of a rack, or of the backbone.
 func (p *Plan) network(third int) netip.Prefix { return netip.PrefixFrom(p.addr(third, 0), 24) }
 
-// cores formats a limit.
-func cores(c float64) string { return strconv.FormatFloat(c, 'f', -1, 64) }
+// formatCores formats a limit.
+func formatCores(c float64) string { return strconv.FormatFloat(c, 'f', -1, 64) }

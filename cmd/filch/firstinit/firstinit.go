@@ -32,10 +32,10 @@ func init() {
 		proc.LeaveBehind()
 	}
 	if GNUName(os.Args[0]) == "" && len(os.Args) > 2 && os.Args[1] == "exec" && single.IsPlain(os.Args[2:]) {
-		exec(os.Args[2:])
+		runPlainExec(os.Args[2:])
 	}
 	if os.Getenv(HeldSlot) == "" && runsCommands(os.Args) {
-		if runsOne(os.Args) {
+		if runsSingleCommand(os.Args) {
 			proc.ExpectOne()
 		} else {
 			proc.StartEarly()
@@ -56,8 +56,8 @@ func GNUName(program string) string {
 	return ""
 }
 
-// exec runs the command and ends this process.
-func exec(words []string) {
+// runPlainExec runs the command and ends this process.
+func runPlainExec(words []string) {
 	proc.ExpectOne()
 	code, err := single.Run(single.Command(words))
 	single.Report(err)
@@ -75,9 +75,9 @@ func runsCommands(args []string) bool {
 	})
 }
 
-// runsOne reports whether these arguments are those of exec, or of a run of one value. If such a run has more inputs all the
+// runsSingleCommand reports whether these arguments are those of exec, or of a run of one value. If such a run has more inputs all the
 // same (--arg-file), it waits a moment for its second command.
-func runsOne(args []string) bool {
+func runsSingleCommand(args []string) bool {
 	source := slices.IndexFunc(args, func(a string) bool { return strings.HasPrefix(a, ":::") })
 	return args[1] == "exec" && GNUName(args[0]) == "" || source == len(args)-2 && args[source] == ":::"
 }

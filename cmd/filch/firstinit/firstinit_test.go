@@ -30,7 +30,7 @@ func TestWhichSupervisorStarts(t *testing.T) {
 		args, got := strings.Fields(line), "later"
 		if runsCommands(args) {
 			got = "early"
-			if runsOne(args) {
+			if runsSingleCommand(args) {
 				got = "one"
 			}
 		}

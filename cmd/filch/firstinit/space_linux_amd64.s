@@ -16,7 +16,7 @@ TEXT ·checkSpace(SB), NOSPLIT|NOFRAME, $0
 	SYSCALL
 	TESTQ AX, AX
 	JNE  enough
-	MOVQ $const_leastSpace, CX
+	MOVQ $const_minAddressSpace, CX
 	CMPQ ·limit(SB), CX
 	JCS  little
 	MOVQ $const_gapStart, CX
@@ -29,8 +29,8 @@ TEXT ·checkSpace(SB), NOSPLIT|NOFRAME, $0
 little:
 	MOVQ $1, AX // write
 	MOVQ $2, DI
-	MOVQ ·noSpace+0(SB), SI
-	MOVQ ·noSpace+8(SB), DX
+	MOVQ ·lowLimitMessage+0(SB), SI
+	MOVQ ·lowLimitMessage+8(SB), DX
 	SYSCALL
 	MOVQ $231, AX // exit_group
 	MOVQ $255, DI

@@ -22,8 +22,8 @@ func (f Facts) OtherCluster() error {
 	return refuse("that machine is running a node of another cluster: run \"filch leave\" on it and delete the node's data directory first")
 }
 
-// spare is how much of a disk stays free, beside the binary, for what the node writes at first.
-const spare = 64 << 20
+// diskReserve is how much of a disk stays free, beside the binary, for what the node writes at first.
+const diskReserve = 64 << 20
 
 // An Addition is what "filch add" does with a machine.
 type Addition struct {
@@ -83,8 +83,8 @@ func (f Facts) Room(size int64) error {
 	if _, have := f.Release(); have {
 		size *= 2
 	}
-	if free := f.free(); free >= 0 && free < size+spare {
-		return refuse("that machine has only %d MB of disk space free, but filch needs %d MB: free some space under %s", free>>20, (size+spare)>>20, strings.Fields(f["room"])[0])
+	if free := f.freeBytes(); free >= 0 && free < size+diskReserve {
+		return refuse("that machine has only %d MB of disk space free, but filch needs %d MB: free some space under %s", free>>20, (size+diskReserve)>>20, strings.Fields(f["room"])[0])
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 		return r, refuse("that machine was not added with \"filch add\": remove it the way it was installed")
 	}
 	n, answers := f.Node()
-	open, ended, err := jobsOnlyThere(jobs)
+	open, ended, err := jobsAtRisk(jobs)
 	switch {
 	case force:
 		return Removal{Drain: answers && err == nil && len(open) == 0}, nil
@@ -143,8 +143,8 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	return Removal{Drain: true}, nil
 }
 
-// jobsOnlyThere returns the short names of the jobs in the output of "filch jobs -o json" that no other node has taken over.
-func jobsOnlyThere(jobs string) (open, ended []string, err error) {
+// jobsAtRisk returns the short names of the jobs in the output of "filch jobs -o json" that no other node has taken over.
+func jobsAtRisk(jobs string) (open, ended []string, err error) {
 	var all []struct {
 		ID    string `json:"id"`
 		State string `json:"state"`

@@ -17,16 +17,16 @@ import (
 	"strings"
 )
 
-// host is what the other machine executes.
+// hostScript is what the other machine executes.
 //
 //go:embed host.sh
-var host string
+var hostScript string
 
 // Ready is the line that the script prints on both streams before its first answer. What comes before it is from the login, as a banner.
 const Ready = "filch: ready for orders"
 
-// session is the end of the script for a machine that is reached by ssh: root's rights are used where they need no password.
-const session = `
+// sshEpilogue is the end of the script for a machine that is reached by ssh: root's rights are used where they need no password.
+const sshEpilogue = `
 if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ]; then
 	for as in 'sudo -n' 'doas -n'; do
 		$as true 2>/dev/null </dev/null && exec $as sh -c "$script" filch "$HOME"
@@ -40,7 +40,7 @@ obey "${1:-}"
 // Command returns the command line for ssh, and what its standard input begins with. Every login shell reads that line alike; sh then reads as
 // many bytes as the script has, one by one, so that the orders behind it stay in the pipe.
 func Command() (line, input string) {
-	script := host + session
+	script := hostScript + sshEpilogue
 	return fmt.Sprintf(`exec sh -c 'script=$(dd bs=1 count=%d 2>/dev/null); eval "$script"' filch`, len(script)), script
 }
 
@@ -52,5 +52,5 @@ func Script() string {
 #   FILCH  a static filch binary for this machine, built with "make dist"
 #   JOIN   a file with the output of "filch join-string"; protect it like a password, and delete it afterwards
 `
-	return usage + strings.TrimRight(host, "\n") + "\n\nonce \"$@\"\n"
+	return usage + strings.TrimRight(hostScript, "\n") + "\n\nonce \"$@\"\n"
 }

@@ -74,12 +74,12 @@ func (f Facts) Sum() string {
 	return sum
 }
 
-// room matches the sizes of a line of df -Pk: all, used and free KiB, and the percentage.
-var room = regexp.MustCompile(` \d+ +\d+ +(\d+) +\d+% `)
+// dfSizesPattern matches the sizes of a line of df -Pk: all, used and free KiB, and the percentage.
+var dfSizesPattern = regexp.MustCompile(` \d+ +\d+ +(\d+) +\d+% `)
 
-// free returns how many bytes the disk has for the binary; -1 if that is unknown.
-func (f Facts) free() int64 {
-	found := room.FindStringSubmatch(f["room"])
+// freeBytes returns how many bytes the disk has for the binary; -1 if that is unknown.
+func (f Facts) freeBytes() int64 {
+	found := dfSizesPattern.FindStringSubmatch(f["room"])
 	if found == nil {
 		return -1
 	}
@@ -96,8 +96,8 @@ type Arch struct {
 	GOARM  string // of arm: the least version that the binary needs
 }
 
-// archs are the processors that filch is built for, by what uname -m says.
-var archs = map[string]Arch{
+// archByUname are the processors that filch is built for, by what uname -m says.
+var archByUname = map[string]Arch{
 	"x86_64": {GOARCH: "amd64"}, "amd64": {GOARCH: "amd64"},
 	"aarch64": {GOARCH: "arm64"}, "arm64": {GOARCH: "arm64"},
 	"armv7l": {"arm", "7"}, "armv8l": {"arm", "7"}, "armv6l": {"arm", "6"},
@@ -124,7 +124,7 @@ func (a Arch) Build(file string) string {
 
 // Arch returns the machine's processor, or why there is no filch for it.
 func (f Facts) Arch() (Arch, error) {
-	a, ok := archs[f["machine"]]
+	a, ok := archByUname[f["machine"]]
 	if !ok {
 		return a, fmt.Errorf("filch is not available for the processor architecture %s", f["machine"])
 	}

@@ -201,7 +201,7 @@ func TestUnitIsThatOfTheDocumentation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, unit, _ := strings.Cut(host, "deletes it.\n")
+	_, unit, _ := strings.Cut(hostScript, "deletes it.\n")
 	unit, _, _ = strings.Cut(unit, "\tEND\n")
 	settings := func(text string) (all []string) {
 		for line := range strings.Lines(text) {

@@ -25,13 +25,13 @@ import (
 )
 
 //go:embed static
-var static embed.FS
+var staticFiles embed.FS
 
 // mediaTypes are those of the files, whatever the system's table has.
 var mediaTypes = map[string]string{".html": "text/html; charset=utf-8", ".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8"}
 
-// headers keep other sites from framing the page or reading it, and the page from loading or sending anything elsewhere.
-var headers = map[string]string{
+// securityHeaders keep other sites from framing the page or reading it, and the page from loading or sending anything elsewhere.
+var securityHeaders = map[string]string{
 	"Content-Security-Policy":      "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 	"Cross-Origin-Opener-Policy":   "same-origin",
 	"Cross-Origin-Resource-Policy": "same-origin",
@@ -44,19 +44,19 @@ var headers = map[string]string{
 // New returns the handler of the page. node is the way to the node's control API, and guard decides what browsers may ask for. The handler may be used by any number
 // of goroutines.
 func New(guard *control.Browser, node http.RoundTripper) http.Handler {
-	files, err := fs.Sub(static, "static")
+	files, err := fs.Sub(staticFiles, "static")
 	if err != nil {
 		panic(err) // the folder is part of the binary
 	}
 	api := &httputil.ReverseProxy{
-		Transport: &sharing{node: node, answers: make(map[string]*sharedAnswer)},
+		Transport: &cachingTransport{node: node, responses: make(map[string]*cachedResponse)},
 		Rewrite: func(p *httputil.ProxyRequest) { // none of the browser's headers are for the node
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "filch", "filch"
 			p.Out.Header = http.Header{}
 			p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 		},
 		ModifyResponse: func(r *http.Response) error {
-			for name := range headers {
+			for name := range securityHeaders {
 				r.Header.Del(name) // set already
 			}
 			return nil
@@ -67,7 +67,7 @@ func New(guard *control.Browser, node http.RoundTripper) http.Handler {
 		},
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for name, value := range headers {
+		for name, value := range securityHeaders {
 			w.Header().Set(name, value)
 		}
 		if strings.HasPrefix(r.URL.Path, "/"+control.Version+"/") {

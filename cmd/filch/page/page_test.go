@@ -147,7 +147,7 @@ func TestViewersShareAnswers(t *testing.T) {
 			time.Sleep(c.after)
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, request(c.method, c.path))
-			if age := w.Header().Get(ageInMillis); len(n.got) != c.asked || age != c.age || w.Body.String() != "{}" {
+			if age := w.Header().Get(ageHeader); len(n.got) != c.asked || age != c.age || w.Body.String() != "{}" {
 				t.Errorf("step %d, %s: the node was asked %d times; %q is %q ms old", i, c.path, len(n.got), w.Body, age)
 			}
 		}

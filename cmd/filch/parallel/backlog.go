@@ -20,118 +20,118 @@ import (
 //
 // The owner's lock guards it.
 type backlog struct {
-	dir    string
-	base   uint64 // the row of states[0]; rows before it are released
-	states []rowState
-	held   map[uint64]Output
-	weight int64      // of held, bytes
-	data   *blockFile // records: length of stdout, length of stderr, both
-	index  *blockFile // 8 bytes per row at row*8: offset of its record in data
-	end    int64      // of data
-	onDisk int        // records in data that are not released
+	dir          string
+	firstRow     uint64 // the row of states[0]; rows before it are released
+	states       []rowState
+	inMemory     map[uint64]Output
+	memoryBytes  int64      // of held, bytes
+	data         *blockFile // records: length of stdout, length of stderr, both
+	index        *blockFile // 8 bytes per row at row*8: offset of its record in data
+	dataEnd      int64      // of data
+	spilledCount int        // records in data that are not released
 }
 
 type rowState byte
 
 const (
-	running rowState = iota // not ended, as far as known
-	silent                  // ended and printed nothing
-	inHand                  // in held
-	onDisk                  // on disk, in data
+	rowRunning  rowState = iota // not ended, as far as known
+	rowSilent                   // ended and printed nothing
+	rowInMemory                 // in held
+	rowOnDisk                   // on disk, in data
 )
 
 const (
-	// maxHeld bounds the outputs held in memory in number, because each may have files open.
-	maxHeld = 256
-	// maxHeldBytes bounds them in size.
-	maxHeldBytes = 16 << 20
-	// maxStreamWeight is the most that one held output counts: a longer one is already in a file, not in memory.
-	maxStreamWeight = 1 << 20
-	// recordHeader is the length of the two lengths before a record in data.
-	recordHeader = 16
+	// maxBufferedOutputs bounds the outputs held in memory in number, because each may have files open.
+	maxBufferedOutputs = 256
+	// maxBufferedBytes bounds them in size.
+	maxBufferedBytes = 16 << 20
+	// maxStreamMemory is the most that one held output counts: a longer one is already in a file, not in memory.
+	maxStreamMemory = 1 << 20
+	// recordHeaderSize is the length of the two lengths before a record in data.
+	recordHeaderSize = 16
 )
 
 func newBacklog(dir string) backlog {
-	return backlog{dir: dir, base: 1, held: map[uint64]Output{}}
+	return backlog{dir: dir, firstRow: 1, inMemory: map[uint64]Output{}}
 }
 
 // add stores o, which has output to print, until its turn.
 func (b *backlog) add(o Output, s *Sequencer) error {
-	weight := o.weight()
-	if len(b.held) < maxHeld && b.weight+weight <= maxHeldBytes {
-		b.held[o.Seq] = o
-		b.weight += weight
-		b.mark(o.Seq, inHand)
+	weight := o.memoryBytes()
+	if len(b.inMemory) < maxBufferedOutputs && b.memoryBytes+weight <= maxBufferedBytes {
+		b.inMemory[o.Seq] = o
+		b.memoryBytes += weight
+		b.setState(o.Seq, rowInMemory)
 		return nil
 	}
 	defer o.close()
 	if err := b.spill(o, s); err != nil {
-		return fmt.Errorf("cannot buffer the output of task %d in %s: %w (set TMPDIR to another directory, or omit --keep-order)", o.Seq, b.place(), err)
+		return fmt.Errorf("cannot buffer the output of task %d in %s: %w (set TMPDIR to another directory, or omit --keep-order)", o.Seq, b.spillDir(), err)
 	}
-	b.mark(o.Seq, onDisk)
+	b.setState(o.Seq, rowOnDisk)
 	return nil
 }
 
 // release writes the output of row seq if the row has ended, through s.
 func (b *backlog) release(seq uint64, s *Sequencer) (found bool, err error) {
-	state := b.take(seq)
+	state := b.takeState(seq)
 	switch state {
-	case running:
+	case rowRunning:
 		return false, nil
-	case inHand:
-		o := b.held[seq]
-		delete(b.held, seq)
-		b.weight -= o.weight()
+	case rowInMemory:
+		o := b.inMemory[seq]
+		delete(b.inMemory, seq)
+		b.memoryBytes -= o.memoryBytes()
 		err = s.write(o)
-	case onDisk:
+	case rowOnDisk:
 		err = b.unspill(seq, s)
 	}
 	return true, err
 }
 
-// mark records the state of row seq.
-func (b *backlog) mark(seq uint64, state rowState) {
-	for i := seq - b.base; uint64(len(b.states)) <= i; {
-		b.states = append(b.states, running)
+// setState records the state of row seq.
+func (b *backlog) setState(seq uint64, state rowState) {
+	for i := seq - b.firstRow; uint64(len(b.states)) <= i; {
+		b.states = append(b.states, rowRunning)
 	}
-	b.states[seq-b.base] = state
+	b.states[seq-b.firstRow] = state
 }
 
-// take returns the state of row seq, the lowest not yet released, and removes it unless the row is still running.
-func (b *backlog) take(seq uint64) rowState {
-	done := seq - b.base
+// takeState returns the state of row seq, the lowest not yet released, and removes it unless the row is still running.
+func (b *backlog) takeState(seq uint64) rowState {
+	done := seq - b.firstRow
 	if done >= uint64(len(b.states)) {
-		b.base, b.states = seq, b.states[:0]
-		return running
+		b.firstRow, b.states = seq, b.states[:0]
+		return rowRunning
 	}
 	// Remove released rows when they are half of all: constant work per row.
 	if done > uint64(len(b.states))/2 {
 		b.states = b.states[:copy(b.states, b.states[done:])]
-		b.base = seq
+		b.firstRow = seq
 	}
-	return b.states[seq-b.base]
+	return b.states[seq-b.firstRow]
 }
 
-// last returns the highest row with a known state.
-func (b *backlog) last() uint64 { return b.base + uint64(len(b.states)) - 1 }
+// lastRow returns the highest row with a known state.
+func (b *backlog) lastRow() uint64 { return b.firstRow + uint64(len(b.states)) - 1 }
 
 // spill appends o to data and its position to index.
 func (b *backlog) spill(o Output, s *Sequencer) error {
-	if err := b.open(); err != nil {
+	if err := b.openFiles(); err != nil {
 		return err
 	}
-	start := b.end
-	w := &appender{f: b.data, at: start + recordHeader}
+	start := b.dataEnd
+	w := &offsetWriter{file: b.data, offset: start + recordHeaderSize}
 	if err := s.render(w, o.Stdout, "", &o); err != nil {
 		return err
 	}
-	mid := w.at
+	mid := w.offset
 	if err := s.render(w, o.Stderr, o.Note, &o); err != nil {
 		return err
 	}
-	var header [recordHeader]byte
-	binary.NativeEndian.PutUint64(header[:8], uint64(mid-start-recordHeader))
-	binary.NativeEndian.PutUint64(header[8:], uint64(w.at-mid))
+	var header [recordHeaderSize]byte
+	binary.NativeEndian.PutUint64(header[:8], uint64(mid-start-recordHeaderSize))
+	binary.NativeEndian.PutUint64(header[8:], uint64(w.offset-mid))
 	if err := w.finish(start, header[:]); err != nil {
 		return err
 	}
@@ -140,15 +140,15 @@ func (b *backlog) spill(o Output, s *Sequencer) error {
 	if _, err := b.index.WriteAt(place[:], int64(o.Seq)*8); err != nil {
 		return err
 	}
-	b.end = w.at
-	b.onDisk++
+	b.dataEnd = w.offset
+	b.spilledCount++
 	return nil
 }
 
 // unspill writes the output that spill stored.
 func (b *backlog) unspill(seq uint64, s *Sequencer) error {
 	var place [8]byte
-	var header [recordHeader]byte
+	var header [recordHeaderSize]byte
 	if _, err := b.index.ReadAt(place[:], int64(seq)*8); err != nil {
 		return fmt.Errorf("cannot read back the output of task %d: %w", seq, err)
 	}
@@ -158,47 +158,47 @@ func (b *backlog) unspill(seq uint64, s *Sequencer) error {
 	}
 	out := int64(binary.NativeEndian.Uint64(header[:8]))
 	errs := int64(binary.NativeEndian.Uint64(header[8:]))
-	body := start + recordHeader
-	if err := s.copyOut(io.NewSectionReader(b.data, body, out), io.NewSectionReader(b.data, body+out, errs)); err != nil {
+	body := start + recordHeaderSize
+	if err := s.writeRendered(io.NewSectionReader(b.data, body, out), io.NewSectionReader(b.data, body+out, errs)); err != nil {
 		return err
 	}
-	if b.onDisk--; b.onDisk == 0 {
-		return b.rewind()
+	if b.spilledCount--; b.spilledCount == 0 {
+		return b.truncateFiles()
 	}
 	return nil
 }
 
-// rewind truncates the files when no row needs them.
-func (b *backlog) rewind() error {
-	b.end = 0
+// truncateFiles truncates the files when no row needs them.
+func (b *backlog) truncateFiles() error {
+	b.dataEnd = 0
 	return errors.Join(b.data.Truncate(0), b.index.Truncate(0))
 }
 
-// open creates the two files, and removes their names at once.
-func (b *backlog) open() (err error) {
+// openFiles creates the two files, and removes their names at once.
+func (b *backlog) openFiles() (err error) {
 	if b.data != nil {
 		return nil
 	}
-	if b.data, err = nameless(b.dir); err != nil {
+	if b.data, err = newBlockFile(b.dir); err != nil {
 		return err
 	}
-	if b.index, err = nameless(b.dir); err != nil {
+	if b.index, err = newBlockFile(b.dir); err != nil {
 		b.data.Close()
 		b.data = nil
 	}
 	return err
 }
 
-func nameless(dir string) (*blockFile, error) {
-	f, err := namelessFile(dir)
+func newBlockFile(dir string) (*blockFile, error) {
+	f, err := createUnlinkedFile(dir)
 	if err != nil {
 		return nil, err
 	}
 	return &blockFile{File: f}, nil
 }
 
-// namelessFile makes a file that is gone when it is closed.
-func namelessFile(dir string) (*os.File, error) {
+// createUnlinkedFile makes a file that is gone when it is closed.
+func createUnlinkedFile(dir string) (*os.File, error) {
 	f, err := os.CreateTemp(dir, "filch-order-")
 	if err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func namelessFile(dir string) (*os.File, error) {
 	return f, nil
 }
 
-func (b *backlog) place() string {
+func (b *backlog) spillDir() string {
 	if b.dir == "" {
 		return os.TempDir()
 	}
@@ -219,56 +219,56 @@ func (b *backlog) place() string {
 
 // close releases all files and outputs.
 func (b *backlog) close() error {
-	for _, o := range b.held {
+	for _, o := range b.inMemory {
 		o.close()
 	}
-	clear(b.held)
+	clear(b.inMemory)
 	if b.data == nil {
 		return nil
 	}
 	return errors.Join(b.data.Close(), b.index.Close())
 }
 
-// weight estimates the memory that o holds.
-func (o *Output) weight() int64 {
+// memoryBytes estimates the memory that o holds.
+func (o *Output) memoryBytes() int64 {
 	n := int64(len(o.Tag) + len(o.Note))
-	return n + min(length(o.Stdout), maxStreamWeight) + min(length(o.Stderr), maxStreamWeight)
+	return n + min(streamLength(o.Stdout), maxStreamMemory) + min(streamLength(o.Stderr), maxStreamMemory)
 }
 
 // An appender writes to a position in a file. It collects small writes, so that a short output costs one system call.
-type appender struct {
-	f   *blockFile
-	at  int64 // end of the written and collected data
-	buf []byte
+type offsetWriter struct {
+	file   *blockFile
+	offset int64 // end of the written and collected data
+	buf    []byte
 }
 
-const appenderBuffer = 4 << 10
+const offsetWriterBufferSize = 4 << 10
 
-func (a *appender) Write(p []byte) (int, error) {
+func (a *offsetWriter) Write(p []byte) (int, error) {
 	a.buf = append(a.buf, p...)
-	a.at += int64(len(p))
-	if len(a.buf) < appenderBuffer {
+	a.offset += int64(len(p))
+	if len(a.buf) < offsetWriterBufferSize {
 		return len(p), nil
 	}
 	return len(p), a.flush()
 }
 
-func (a *appender) flush() error {
-	_, err := a.f.WriteAt(a.buf, a.at-int64(len(a.buf)))
+func (a *offsetWriter) flush() error {
+	_, err := a.file.WriteAt(a.buf, a.offset-int64(len(a.buf)))
 	a.buf = a.buf[:0]
 	return err
 }
 
 // finish writes the collected data, and the header at start.
-func (a *appender) finish(start int64, header []byte) error {
-	if a.at-int64(len(a.buf)) == start+int64(len(header)) { // all of it is still in buf
-		_, err := a.f.WriteAt(append(header, a.buf...), start)
+func (a *offsetWriter) finish(start int64, header []byte) error {
+	if a.offset-int64(len(a.buf)) == start+int64(len(header)) { // all of it is still in buf
+		_, err := a.file.WriteAt(append(header, a.buf...), start)
 		return err
 	}
 	if err := a.flush(); err != nil {
 		return err
 	}
-	_, err := a.f.WriteAt(header, start)
+	_, err := a.file.WriteAt(header, start)
 	return err
 }
 
@@ -276,22 +276,22 @@ func (a *appender) finish(start int64, header []byte) error {
 // written and read some hundred at a time.
 type blockFile struct {
 	*os.File
-	base  int64  // of block in the file, a multiple of blockSize
-	block []byte // nil before the first use
-	dirty bool   // block is newer than the file
+	blockOffset int64  // of block in the file, a multiple of blockSize
+	block       []byte // nil before the first use
+	dirty       bool   // block is newer than the file
 }
 
 // blockSize is small enough for a change of blocks to cost no more than the system calls of one output.
 const blockSize = 8 << 10
 
-// use loads the block of an offset into memory, and returns the offset within it.
-func (b *blockFile) use(off int64) (in int, err error) {
+// loadBlock loads the block of an offset into memory, and returns the offset within it.
+func (b *blockFile) loadBlock(off int64) (in int, err error) {
 	base := off &^ (blockSize - 1)
-	if in = int(off - base); b.block != nil && b.base == base {
+	if in = int(off - base); b.block != nil && b.blockOffset == base {
 		return in, nil
 	}
 	if b.dirty {
-		if _, err := b.File.WriteAt(b.block, b.base); err != nil {
+		if _, err := b.File.WriteAt(b.block, b.blockOffset); err != nil {
 			return 0, err
 		}
 		b.dirty = false
@@ -304,14 +304,14 @@ func (b *blockFile) use(off int64) (in int, err error) {
 		b.block = nil
 		return 0, err
 	}
-	b.base, b.block = base, b.block[:n]
+	b.blockOffset, b.block = base, b.block[:n]
 	return in, nil
 }
 
 // WriteAt implements io.WriterAt.
 func (b *blockFile) WriteAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
-		in, err := b.use(off + int64(n))
+		in, err := b.loadBlock(off + int64(n))
 		if err != nil {
 			return n, err
 		}
@@ -330,7 +330,7 @@ func (b *blockFile) WriteAt(p []byte, off int64) (n int, err error) {
 // ReadAt implements io.ReaderAt.
 func (b *blockFile) ReadAt(p []byte, off int64) (n int, err error) {
 	for n < len(p) {
-		in, err := b.use(off + int64(n))
+		in, err := b.loadBlock(off + int64(n))
 		if err != nil {
 			return n, err
 		}

@@ -55,7 +55,7 @@ func ParseTrim(s string) (Trim, error) {
 
 const whiteSpace = " \t\n\r\f\v"
 
-func (t Trim) of(s string) string {
+func (t Trim) apply(s string) string {
 	if t&TrimLeft != 0 {
 		s = strings.TrimLeft(s, whiteSpace)
 	}
@@ -66,23 +66,23 @@ func (t Trim) of(s string) string {
 }
 
 // A splitter cuts records at a separator.
-type splitter struct {
-	text    string         // the separator, if it is plain text
-	pattern *regexp.Regexp // else
-	quotes  Quotes
-	csv     bool // a column may be in quotes that it does not need
+type columnSplitter struct {
+	separator string         // the separator, if it is plain text
+	pattern   *regexp.Regexp // else
+	quotes    Quotes
+	isCSV     bool // a column may be in quotes that it does not need
 }
 
-// newSplitter reads the separator, of which \t and the like are a part. One character without another meaning is plain text.
-func newSplitter(c Columns) (*splitter, error) {
-	s := &splitter{quotes: c.Quotes}
+// newColumnSplitter reads the separator, of which \t and the like are a part. One character without another meaning is plain text.
+func newColumnSplitter(c Columns) (*columnSplitter, error) {
+	s := &columnSplitter{quotes: c.Quotes}
 	pattern, err := regexp.Compile("(?s)" + c.Separator)
 	if err != nil {
 		return nil, fmt.Errorf("%q is not a valid regular expression (filch uses RE2 syntax): %w", c.Separator, err)
 	}
 	if text, whole := pattern.LiteralPrefix(); whole && text != "" {
-		s.text = text
-		s.csv = c.Quotes == QuotesAcross || text == "," || text == ";"
+		s.separator = text
+		s.isCSV = c.Quotes == QuotesAcross || text == "," || text == ";"
 		return s, nil
 	}
 	s.pattern = pattern
@@ -92,39 +92,39 @@ func newSplitter(c Columns) (*splitter, error) {
 	return s, nil
 }
 
-// errQuote reports a quote without an end.
-var errQuote = errors.New("a column has an opening double quote but no closing one")
+// errUnclosedQuote reports a quote without an end.
+var errUnclosedQuote = errors.New("a column has an opening double quote but no closing one")
 
-// cut splits a record. errQuote: it may go on in the next one.
-func (s *splitter) cut(record string) ([]string, error) {
-	if s.quotes != QuotesAreText && s.text != "" && strings.IndexByte(record, '"') >= 0 {
-		return s.cutQuoted(record)
+// split splits a record. errUnclosedQuote: it may go on in the next one.
+func (s *columnSplitter) split(record string) ([]string, error) {
+	if s.quotes != QuotesAreText && s.separator != "" && strings.IndexByte(record, '"') >= 0 {
+		return s.splitQuoted(record)
 	}
-	if s.text != "" {
-		return strings.Split(record, s.text), nil
+	if s.separator != "" {
+		return strings.Split(record, s.separator), nil
 	}
 	return s.pattern.Split(record, -1), nil
 }
 
-// cutQuoted follows RFC 4180: a column that begins with a quote ends at the next one that is not doubled, and there the separator or the end follows.
-func (s *splitter) cutQuoted(record string) (columns []string, _ error) {
+// splitQuoted follows RFC 4180: a column that begins with a quote ends at the next one that is not doubled, and there the separator or the end follows.
+func (s *columnSplitter) splitQuoted(record string) (columns []string, _ error) {
 	for rest, more := record, true; more; {
 		column, after, err := s.unquote(rest)
 		if err != nil {
 			return nil, err
 		}
 		if column == nil {
-			text, _, _ := strings.Cut(rest, s.text)
+			text, _, _ := strings.Cut(rest, s.separator)
 			column, after = &text, rest[len(text):]
 		}
 		columns = append(columns, *column)
-		rest, more = strings.CutPrefix(after, s.text)
+		rest, more = strings.CutPrefix(after, s.separator)
 	}
 	return columns, nil
 }
 
 // unquote returns the column in quotes at the start of a record, and what follows it; nil: its quotes, if any, belong to the value.
-func (s *splitter) unquote(record string) (column *string, after string, _ error) {
+func (s *columnSplitter) unquote(record string) (column *string, after string, _ error) {
 	rest, quoted := strings.CutPrefix(record, `"`)
 	if !quoted {
 		return nil, "", nil
@@ -134,7 +134,7 @@ func (s *splitter) unquote(record string) (column *string, after string, _ error
 		inside, after, ends := strings.Cut(rest, `"`)
 		text.WriteString(inside)
 		if !ends {
-			return nil, "", errQuote
+			return nil, "", errUnclosedQuote
 		}
 		if rest = after; strings.HasPrefix(rest, `"`) {
 			text.WriteByte('"')
@@ -142,11 +142,11 @@ func (s *splitter) unquote(record string) (column *string, after string, _ error
 			continue
 		}
 		value := text.String()
-		written := s.csv || doubled || strings.Contains(value, s.text) || strings.Contains(value, ",") // by a spreadsheet, which quotes nothing else
-		if after = rest; !strings.HasPrefix(after, s.text) {
+		written := s.isCSV || doubled || strings.Contains(value, s.separator) || strings.Contains(value, ",") // by a spreadsheet, which quotes nothing else
+		if after = rest; !strings.HasPrefix(after, s.separator) {
 			after = strings.TrimLeft(after, " ")
 		}
-		if !written || after != "" && !strings.HasPrefix(after, s.text) {
+		if !written || after != "" && !strings.HasPrefix(after, s.separator) {
 			return nil, "", nil
 		}
 		return &value, after, nil
@@ -154,21 +154,21 @@ func (s *splitter) unquote(record string) (column *string, after string, _ error
 }
 
 // A table is an open source of which each record has become the values of its columns.
-type table struct {
-	values
+type columnReader struct {
+	valueReader
 	Columns
-	split *splitter // nil: a record is one value
-	name  string    // for errors
-	names []string  // of the columns, from the header
-	ended bool      // next has returned io.EOF
-	skips bool      // the first record is no input
+	splitter    *columnSplitter // nil: a record is one value
+	sourceName  string          // for errors
+	columnNames []string        // of the columns, from the header
+	atEOF       bool            // next has returned io.EOF
+	skipsFirst  bool            // the first record is no input
 }
 
-func newTable(v values, name string, c Columns) (*table, error) {
-	t := &table{values: v, Columns: c, name: name}
+func newColumnReader(v valueReader, name string, c Columns) (*columnReader, error) {
+	t := &columnReader{valueReader: v, Columns: c, sourceName: name}
 	if c.Separator != "" {
 		var err error
-		if t.split, err = newSplitter(c); err != nil {
+		if t.splitter, err = newColumnSplitter(c); err != nil {
 			return nil, err
 		}
 	}
@@ -176,7 +176,7 @@ func newTable(v values, name string, c Columns) (*table, error) {
 }
 
 // readHeader takes the names of the columns from the first record.
-func (t *table) readHeader() error {
+func (t *columnReader) readHeader() error {
 	if !t.Header {
 		return nil
 	}
@@ -184,48 +184,48 @@ func (t *table) readHeader() error {
 	if err != nil && err != io.EOF {
 		return err
 	}
-	if t.split != nil && t.split.quotes != QuotesAreText && !slices.ContainsFunc(names, func(name string) bool { return !isQuoted(name) }) {
-		t.split.csv = true // its writer puts all in quotes
+	if t.splitter != nil && t.splitter.quotes != QuotesAreText && !slices.ContainsFunc(names, func(name string) bool { return !isQuoted(name) }) {
+		t.splitter.isCSV = true // its writer puts all in quotes
 		for i, name := range names {
 			names[i] = name[1 : len(name)-1]
 		}
 	}
-	t.names, t.ended = names, false
+	t.columnNames, t.atEOF = names, false
 	return nil
 }
 
 func isQuoted(s string) bool { return len(s) > 1 && s[0] == '"' && s[len(s)-1] == '"' }
 
 // next returns the columns of the next record; io.EOF after the last.
-func (t *table) next() ([]string, error) {
-	if t.ended {
+func (t *columnReader) next() ([]string, error) {
+	if t.atEOF {
 		return nil, io.EOF
 	}
-	record, err := t.record()
+	record, err := t.nextRecord()
 	if err != nil {
-		t.ended = err == io.EOF
+		t.atEOF = err == io.EOF
 		return nil, err
 	}
 	columns := []string{record}
-	if t.split != nil {
-		if columns, err = t.cut(record); err != nil {
+	if t.splitter != nil {
+		if columns, err = t.splitRecord(record); err != nil {
 			return nil, err
 		}
 	}
 	if t.Trim != 0 {
 		for i, c := range columns {
-			columns[i] = t.Trim.of(c)
+			columns[i] = t.Trim.apply(c)
 		}
 	}
 	return columns, nil
 }
 
-// record is next before the columns.
-func (t *table) record() (string, error) {
-	record, err := t.values.next()
+// nextRecord is next before the columns.
+func (t *columnReader) nextRecord() (string, error) {
+	record, err := t.valueReader.next()
 	for err == nil && t.Continued && record != strings.TrimRight(record, " \t") {
 		var more string
-		if more, err = t.values.next(); err != nil {
+		if more, err = t.valueReader.next(); err != nil {
 			break
 		}
 		record += more
@@ -239,33 +239,33 @@ func (t *table) record() (string, error) {
 	return record, err
 }
 
-// maxQuoted is how many lines a column in quotes may have: a quote too many would otherwise take the rest of the file.
-const maxQuoted = 10_000
+// maxQuotedLines is how many lines a column in quotes may have: a quote too many would otherwise take the rest of the file.
+const maxQuotedLines = 10_000
 
-func (t *table) cut(record string) ([]string, error) {
-	columns, err := t.split.cut(record)
-	for lines := 1; err != nil && t.split.quotes == QuotesAcross && lines < maxQuoted; lines++ {
-		more, end := t.values.next()
+func (t *columnReader) splitRecord(record string) ([]string, error) {
+	columns, err := t.splitter.split(record)
+	for lines := 1; err != nil && t.splitter.quotes == QuotesAcross && lines < maxQuotedLines; lines++ {
+		more, end := t.valueReader.next()
 		if end != nil {
 			break
 		}
 		record += "\n" + more
-		columns, err = t.split.cut(record)
+		columns, err = t.splitter.split(record)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %.60q (use --csv to allow newlines inside quotes, or --raw to treat quotes as ordinary text)", t.name, err, record)
+		return nil, fmt.Errorf("%s: %w: %.60q (use --csv to allow newlines inside quotes, or --raw to treat quotes as ordinary text)", t.sourceName, err, record)
 	}
 	return columns, nil
 }
 
 // restart has next begin anew, after the header.
-func (t *table) restart() error {
-	t.ended = false
-	if err := t.values.again(); err != nil {
+func (t *columnReader) restart() error {
+	t.atEOF = false
+	if err := t.valueReader.rewind(); err != nil {
 		return err
 	}
 	var err error
-	if t.skips {
+	if t.skipsFirst {
 		_, err = t.next()
 	}
 	if t.Header && err == nil {

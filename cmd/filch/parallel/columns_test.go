@@ -25,7 +25,7 @@ func TestTextAsPeopleSaveIt(t *testing.T) {
 	crlf := strings.ReplaceAll(clean, "\n", "\r\n")
 	want := [][]string{{`Müller; "J"`, "1"}, {"𝄞", "2"}}
 	for name, text := range map[string]string{
-		"clean": clean, "CRLF": crlf, "no last newline": strings.TrimSuffix(clean, "\n"), "byte-order mark": markUTF8 + crlf,
+		"clean": clean, "CRLF": crlf, "no last newline": strings.TrimSuffix(clean, "\n"), "byte-order mark": bomUTF8 + crlf,
 		"UTF-16": wide(crlf, false), "UTF-16, big endian": wide(clean, true),
 	} {
 		r := open(t, nil, Options{Stdin: strings.NewReader(text), Tidy: true, Columns: Columns{Separator: ";", Quotes: QuotesWithin, Header: true}})
@@ -67,7 +67,7 @@ func FuzzColumns(f *testing.F) {
 	f.Add("a", `b"c`, "d\n,")
 	f.Add("", `""`, " x ")
 	f.Fuzz(func(t *testing.T, a, b, c string) {
-		s, err := newSplitter(Columns{Separator: ",", Quotes: QuotesAcross})
+		s, err := newColumnSplitter(Columns{Separator: ",", Quotes: QuotesAcross})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func FuzzColumns(f *testing.F) {
 		for _, v := range want {
 			quoted = append(quoted, `"`+strings.ReplaceAll(v, `"`, `""`)+`"`)
 		}
-		if got, err := s.cut(strings.Join(quoted, ",")); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := s.split(strings.Join(quoted, ",")); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: got %q, %v", want, got, err)
 		}
 	})
@@ -100,8 +100,8 @@ func FuzzLanguage(f *testing.F) {
 		template.Words(row)
 		one := len(template.Line(row))
 		row.Columns = []string{value, value}
-		if two := len(template.Line(row)); len(l.Expressions()) == 0 && !strings.Contains(text, "{2") && !strings.Contains(text, "{-") && !template.verbatim && two != one+template.growth(value) {
-			t.Errorf("%q of %q: %d bytes, then %d, not %d more", text, value, one, two, template.growth(value))
+		if two := len(template.Line(row)); len(l.Expressions()) == 0 && !strings.Contains(text, "{2") && !strings.Contains(text, "{-") && !template.verbatim && two != one+template.lengthAddedBy(value) {
+			t.Errorf("%q of %q: %d bytes, then %d, not %d more", text, value, one, two, template.lengthAddedBy(value))
 		}
 	})
 }
@@ -120,11 +120,11 @@ func TestQuotesOfAValueStay(t *testing.T) {
 		{",", `"Heroes" (live).flac,"x" ,"",`, []string{`"Heroes" (live).flac`, "x", "", ""}},
 		{";", `"a;""b""";c"d"`, []string{`a;"b"`, `c"d"`}},
 	} {
-		s, err := newSplitter(Columns{Separator: c.separator, Quotes: QuotesWithin})
+		s, err := newColumnSplitter(Columns{Separator: c.separator, Quotes: QuotesWithin})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := s.cut(c.record); !reflect.DeepEqual(got, c.want) || err != nil {
+		if got, err := s.split(c.record); !reflect.DeepEqual(got, c.want) || err != nil {
 			t.Errorf("%q: got %q, %v, want %q", c.record, got, err, c.want)
 		}
 	}

@@ -29,17 +29,17 @@ const (
 	OnDone
 )
 
-var whys = map[string]Why{"fail": OnFail, "success": OnSuccess, "done": OnDone}
+var haltReasons = map[string]Why{"fail": OnFail, "success": OnSuccess, "done": OnDone}
 
-// oldHalts are the forms of before 2015, which scripts still use.
-var oldHalts = map[string]string{"0": "never", "1": "soon,fail=1", "2": "now,fail=1", "-1": "soon,success=1", "-2": "now,success=1"}
+// legacyHaltForms are the forms of before 2015, which scripts still use.
+var legacyHaltForms = map[string]string{"0": "never", "1": "soon,fail=1", "2": "now,fail=1", "-1": "soon,success=1", "-2": "now,success=1"}
 
 // ErrHalt explains the syntax of --halt.
 var ErrHalt = errors.New("give never, or WHEN,WHY=N or WHEN,WHY=N%, where WHEN is now or soon and WHY is fail, success or done: for example now,fail=1")
 
 // ParseHalt reads the argument of --halt.
 func ParseHalt(s string) (HaltRule, error) {
-	if now, ok := oldHalts[s]; ok {
+	if now, ok := legacyHaltForms[s]; ok {
 		s = now
 	} else if n, ok := strings.CutSuffix(s, "%"); ok && !strings.Contains(n, ",") {
 		s = "soon,fail=" + s
@@ -49,7 +49,7 @@ func ParseHalt(s string) (HaltRule, error) {
 	}
 	when, rest, _ := strings.Cut(s, ",")
 	word, number, ok := strings.Cut(rest, "=")
-	r := HaltRule{Now: when == "now", Why: whys[word]}
+	r := HaltRule{Now: when == "now", Why: haltReasons[word]}
 	if !ok || r.Why == Never || when != "now" && when != "soon" {
 		return HaltRule{}, fmt.Errorf("%q: %w", s, ErrHalt)
 	}
@@ -89,16 +89,16 @@ func (h *Halter) Ended(exit int) bool {
 	if exit != 0 {
 		h.failed++
 	}
-	return h.look(exit)
+	return h.checkRule(exit)
 }
 
 // Total sets the number of tasks, which a percentage needs. It reports whether the run halts now.
 func (h *Halter) Total(n int64) bool {
 	h.total = n
-	return h.look(1)
+	return h.checkRule(1)
 }
 
-func (h *Halter) look(exit int) bool {
+func (h *Halter) checkRule(exit int) bool {
 	if h.halted || h.rule.Why == Never {
 		return false
 	}

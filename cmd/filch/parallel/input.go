@@ -26,8 +26,8 @@ var Stdin = Source{File: "-"}
 // Separators are the words that begin sources on a command line. The zero value stands for ::: and ::::.
 type Separators struct{ Values, Files string }
 
-// kind tells whether arg begins a source, and which.
-func (s Separators) kind(arg string) (files, linked, ok bool) {
+// classify tells whether arg begins a source, and which.
+func (s Separators) classify(arg string) (files, linked, ok bool) {
 	arg, linked = strings.CutSuffix(arg, "+")
 	switch arg {
 	case cmp.Or(s.Values, ":::"):
@@ -42,7 +42,7 @@ func (s Separators) kind(arg string) (files, linked, ok bool) {
 // the sources after ":::", ":::+", "::::" and "::::+".
 func (s Separators) Split(args []string) (command []string, sources []Source) {
 	next := func() int {
-		return slices.IndexFunc(args, func(arg string) bool { _, _, ok := s.kind(arg); return ok })
+		return slices.IndexFunc(args, func(arg string) bool { _, _, ok := s.classify(arg); return ok })
 	}
 	n := next()
 	if n < 0 {
@@ -50,7 +50,7 @@ func (s Separators) Split(args []string) (command []string, sources []Source) {
 	}
 	command, args = args[:n], args[n:]
 	for len(args) > 0 {
-		files, linked, _ := s.kind(args[0])
+		files, linked, _ := s.classify(args[0])
 		args = args[1:]
 		if n = next(); n < 0 {
 			n = len(args)
@@ -69,84 +69,84 @@ func (s Separators) Split(args []string) (command []string, sources []Source) {
 }
 
 const (
-	// maxRecord bounds one value. Linux allows at most 128 KiB for an argument, so a longer record is a
+	// maxRecordSize bounds one value. Linux allows at most 128 KiB for an argument, so a longer record is a
 	// mistake, such as a missing -0; the limit is far above that so that the affected task reports the mistake
 	// and other rows still run.
-	maxRecord = 64 << 20
-	// readBuffer is the size of a single read.
-	readBuffer = 64 << 10
+	maxRecordSize = 64 << 20
+	// readBufferSize is the size of a single read.
+	readBufferSize = 64 << 10
 )
 
-// values is an open source. next returns io.EOF after the last value.
-type values interface {
+// valueReader is an open source. next returns io.EOF after the last value.
+type valueReader interface {
 	next() (string, error)
-	lasts() bool  // again can be called
-	again() error // has next begin with the first value
+	canRewind() bool // again can be called
+	rewind() error   // has next begin with the first value
 	io.Closer
 }
 
 // A list is a source of values from the command line.
-type list struct {
-	all []string
-	at  int
+type valueList struct {
+	values    []string
+	nextIndex int
 }
 
-func (l *list) next() (string, error) {
-	if l.at == len(l.all) {
+func (l *valueList) next() (string, error) {
+	if l.nextIndex == len(l.values) {
 		return "", io.EOF
 	}
-	l.at++
-	return l.all[l.at-1], nil
+	l.nextIndex++
+	return l.values[l.nextIndex-1], nil
 }
 
-func (l *list) lasts() bool  { return true }
-func (l *list) again() error { l.at = 0; return nil }
-func (l *list) Close() error { return nil }
+func (l *valueList) canRewind() bool { return true }
+func (l *valueList) rewind() error   { l.nextIndex = 0; return nil }
+func (l *valueList) Close() error    { return nil }
 
-// records is a source of separated values from a file. The last record needs no delimiter.
-type records struct {
-	name      string
-	r         *bufio.Reader
-	file      *os.File // nil: another owner closes it
-	delimiter string
-	tidy      tidy // what is removed beside the delimiter
-	number    int  // of the current record, from 1, for errors
-	limit     int  // bytes in a record
+// recordReader is a source of separated values from a file. The last record needs no delimiter.
+type recordReader struct {
+	name         string
+	r            *bufio.Reader
+	file         *os.File // nil: another owner closes it
+	delimiter    string
+	textMode     textMode // what is removed beside the delimiter
+	recordNumber int      // of the current record, from 1, for errors
+	maxSize      int      // bytes in a record
 }
 
-func newRecords(name string, r io.Reader, file *os.File, delimiter string) *records {
-	return &records{name: name, r: bufio.NewReaderSize(r, readBuffer), file: file, delimiter: delimiter, limit: maxRecord}
+func newRecordReader(name string, r io.Reader, file *os.File, delimiter string) *recordReader {
+	return &recordReader{name: name, r: bufio.NewReaderSize(r, readBufferSize), file: file, delimiter: delimiter, maxSize: maxRecordSize}
 }
 
-func (s *records) next() (string, error) {
-	record, terminated, err := s.line()
+func (s *recordReader) next() (string, error) {
+	record, terminated, err := s.readRaw()
 	if err == nil {
-		record = s.tidy.record(record, terminated, s.number)
+		record = s.textMode.trimCR(record, terminated, s.recordNumber)
 	}
 	return record, err
 }
 
-// line returns a record as it stands, and reports whether the delimiter was there.
-func (s *records) line() (record string, terminated bool, err error) {
-	if s.number == 0 && s.tidy != rawText {
-		if err := s.decode(); err != nil {
+// readRaw returns a record as it stands, and reports whether the delimiter was there.
+func (s *recordReader) readRaw() (record string, terminated bool, err error) {
+	if s.recordNumber == 0 && s.textMode != rawText {
+		if err := s.handleBOM(); err != nil {
 			return "", false, err
 		}
 	}
-	s.number++
+	s.recordNumber++
 	last := s.delimiter[len(s.delimiter)-1]
 	chunk, err := s.r.ReadSlice(last)
-	if err == nil && len(chunk) <= s.limit && len(s.delimiter) == 1 {
+	if err == nil && len(chunk) <= s.maxSize && len(s.delimiter) == 1 {
 		return string(chunk[:len(chunk)-1]), true, nil
 	}
-	return s.finish(chunk, err)
+	return s.readRemainder(chunk, err)
 }
 
-// finish reads the rest of a record that starts with chunk: one longer than the buffer, the last one, or one whose delimiter has several bytes.
-func (s *records) finish(chunk []byte, err error) (record string, terminated bool, _ error) {
+// readRemainder reads the rest of a record that starts with chunk: one longer than the buffer, the last one, or one whose delimiter has several bytes.
+func (s *recordReader) readRemainder(chunk []byte, err error) (record string, terminated bool, _ error) {
 	var long []byte
 	last := s.delimiter[len(s.delimiter)-1]
-	for len(long) <= s.limit {
+	for len(long) <= s.maxSize {
 		long = append(long, chunk...)
 		if err == nil && bytes.HasSuffix(long, []byte(s.delimiter)) || err != nil && !errors.Is(err, bufio.ErrBufferFull) {
 			break
@@ -160,16 +160,16 @@ func (s *records) finish(chunk []byte, err error) (record string, terminated boo
 	case err == io.EOF && len(long) == 0:
 		return "", false, io.EOF
 	case err != nil && err != io.EOF && !errors.Is(err, bufio.ErrBufferFull):
-		return "", false, fmt.Errorf("cannot read %s after record %d: %w", s.name, s.number-1, err)
+		return "", false, fmt.Errorf("cannot read %s after record %d: %w", s.name, s.recordNumber-1, err)
 	}
-	if len(long) > s.limit {
-		return "", false, fmt.Errorf("record %d of %s is longer than %d bytes: check the separator (newline, or NUL with -0)", s.number, s.name, s.limit)
+	if len(long) > s.maxSize {
+		return "", false, fmt.Errorf("record %d of %s is longer than %d bytes: check the separator (newline, or NUL with -0)", s.recordNumber, s.name, s.maxSize)
 	}
 	return string(long), terminated, nil
 }
 
-// lasts reports whether the source is a regular file. What comes through a pipe can be read only once.
-func (s *records) lasts() bool {
+// canRewind reports whether the source is a regular file. What comes through a pipe can be read only once.
+func (s *recordReader) canRewind() bool {
 	if s.file == nil {
 		return false
 	}
@@ -177,37 +177,37 @@ func (s *records) lasts() bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-func (s *records) again() error {
+func (s *recordReader) rewind() error {
 	if _, err := s.file.Seek(0, io.SeekStart); err != nil {
 		return fmt.Errorf("cannot read %s again: %w", s.name, err)
 	}
-	s.r = bufio.NewReaderSize(s.file, readBuffer) // not that of UTF-16
-	s.number = 0
+	s.r = bufio.NewReaderSize(s.file, readBufferSize) // not that of UTF-16
+	s.recordNumber = 0
 	return nil
 }
 
-func (s *records) Close() error {
+func (s *recordReader) Close() error {
 	if s.file == nil {
 		return nil
 	}
 	return s.file.Close()
 }
 
-// openFile opens a file of records.
-func openFile(path, delimiter string) (*records, error) {
+// openRecordFile opens a file of records.
+func openRecordFile(path, delimiter string) (*recordReader, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("cannot open the input file %q: %w", path, reason(err))
+		return nil, fmt.Errorf("cannot open the input file %q: %w", path, unwrapPathError(err))
 	}
 	if info, err := f.Stat(); err == nil && info.IsDir() {
 		f.Close()
 		return nil, fmt.Errorf("cannot read the input file %q: it is a directory", path)
 	}
-	return newRecords(fmt.Sprintf("%q", path), f, f, delimiter), nil
+	return newRecordReader(fmt.Sprintf("%q", path), f, f, delimiter), nil
 }
 
-// reason removes the operation and path, which the error of os repeats.
-func reason(err error) error {
+// unwrapPathError removes the operation and path, which the error of os repeats.
+func unwrapPathError(err error) error {
 	var pe *os.PathError
 	if errors.As(err, &pe) {
 		return pe.Err

@@ -37,28 +37,28 @@ func (e *Entry) AppendTo(dst []byte) []byte {
 	return append(dst, '\n')
 }
 
-// errEntry reports a malformed line.
-var errEntry = errors.New("invalid job log entry")
+// errInvalidEntry reports a malformed line.
+var errInvalidEntry = errors.New("invalid job log entry")
 
 // ParseEntry reads a line of a job log, without its newline.
 func ParseEntry(line string) (Entry, error) {
 	const columns = 9
 	f := strings.SplitN(line, "\t", columns) // the command may have tabs
 	if len(f) < columns {
-		return Entry{}, fmt.Errorf("%w: it has %d of %d columns", errEntry, len(f), columns)
+		return Entry{}, fmt.Errorf("%w: it has %d of %d columns", errInvalidEntry, len(f), columns)
 	}
 	var bad error
 	number := func(s string) int64 {
 		n, err := strconv.ParseInt(strings.TrimSpace(s), 10, 64)
 		if err != nil && bad == nil {
-			bad = fmt.Errorf("%w: %q is not a number", errEntry, s)
+			bad = fmt.Errorf("%w: %q is not a number", errInvalidEntry, s)
 		}
 		return n
 	}
 	seconds := func(s string) time.Duration {
 		n, err := strconv.ParseFloat(strings.TrimSpace(s), 64)
 		if (err != nil || math.IsNaN(n) || math.Abs(n) > maxDuration.Seconds()) && bad == nil {
-			bad = fmt.Errorf("%w: %q is not a number of seconds", errEntry, s)
+			bad = fmt.Errorf("%w: %q is not a number of seconds", errInvalidEntry, s)
 			return 0
 		}
 		return time.Duration(math.Round(n*1000)) * time.Millisecond
@@ -70,14 +70,14 @@ func ParseEntry(line string) (Entry, error) {
 	e.Start = time.Unix(0, 0).Add(seconds(f[2]))
 	seq, err := strconv.ParseUint(f[0], 10, 64)
 	if err != nil || seq == 0 {
-		return Entry{}, fmt.Errorf("%w: %q is not a sequence number", errEntry, f[0])
+		return Entry{}, fmt.Errorf("%w: %q is not a sequence number", errInvalidEntry, f[0])
 	}
 	e.Seq = seq
 	return e, bad
 }
 
-// maxEntry bounds a line: the largest command that a system starts, quoted.
-const maxEntry = 64 << 20
+// maxEntrySize bounds a line: the largest command that a system starts, quoted.
+const maxEntrySize = 64 << 20
 
 // Failed reports whether the task failed.
 func (e *Entry) Failed() bool { return e.Exit != 0 || e.Signal != 0 }
@@ -92,11 +92,11 @@ type JoblogEnd struct {
 // ReadJoblog calls f with every entry of a job log, and the place of its line. An editor or a spreadsheet may have saved the log. A malformed line is an
 // error that quotes it: skipping the wrong tasks would be worse than skipping none.
 func ReadJoblog(r io.Reader, f func(e Entry, at int64)) (end JoblogEnd, err error) {
-	s := newRecords("the job log", r, nil, "\n")
-	s.limit = maxEntry
+	s := newRecordReader("the job log", r, nil, "\n")
+	s.maxSize = maxEntrySize
 	end.Newline = "\n"
 	for n := 1; ; n++ {
-		line, terminated, err := s.line()
+		line, terminated, err := s.readRaw()
 		if err == io.EOF {
 			return end, nil
 		}
@@ -107,7 +107,7 @@ func ReadJoblog(r io.Reader, f func(e Entry, at int64)) (end JoblogEnd, err erro
 		if n == 1 && strings.HasSuffix(line, "\r") {
 			end.Newline = "\r\n"
 		}
-		if line = end.clean(line); strings.TrimSpace(line) != "" && (n > 1 || !isJoblogHeader(line)) {
+		if line = end.cleanLine(line); strings.TrimSpace(line) != "" && (n > 1 || !isJoblogHeader(line)) {
 			e, err := ParseEntry(line)
 			if err != nil && !terminated {
 				return end, nil
@@ -127,14 +127,14 @@ func ReadJoblog(r io.Reader, f func(e Entry, at int64)) (end JoblogEnd, err erro
 
 func isJoblogHeader(line string) bool { return strings.TrimRight(line, " ")+"\n" == JoblogHeader }
 
-// clean returns a line of the log as its writer wrote it, without the newline.
-func (end *JoblogEnd) clean(line string) string {
-	line = strings.TrimSuffix(strings.TrimPrefix(line, markUTF8), "\n")
+// cleanLine returns a line of the log as its writer wrote it, without the newline.
+func (end *JoblogEnd) cleanLine(line string) string {
+	line = strings.TrimSuffix(strings.TrimPrefix(line, bomUTF8), "\n")
 	return strings.TrimSuffix(line, strings.TrimSuffix(end.Newline, "\n"))
 }
 
 // Entry reads a line of the log that was read before.
-func (end *JoblogEnd) Entry(line string) (Entry, error) { return ParseEntry(end.clean(line)) }
+func (end *JoblogEnd) Entry(line string) (Entry, error) { return ParseEntry(end.cleanLine(line)) }
 
 // CheckJoblog returns an error for a file that is no job log by its first line. An empty file is one, and a file with a
 // single line that was cut off.
@@ -143,10 +143,10 @@ func CheckJoblog(r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if order, _ := plainUTF16(head); order != nil {
+	if order, _ := detectUTF16(head); order != nil {
 		return errors.New("this file is encoded in UTF-16, but a job log must be UTF-8: convert it to UTF-8")
 	}
-	first, _, whole := strings.Cut(strings.TrimPrefix(string(head), markUTF8), "\n")
+	first, _, whole := strings.Cut(strings.TrimPrefix(string(head), bomUTF8), "\n")
 	first = strings.TrimSuffix(first, "\r")
 	if isJoblogHeader(first) || !whole && strings.HasPrefix(JoblogHeader, first) {
 		return nil
@@ -175,9 +175,9 @@ type Finished struct {
 	pages map[uint64]*finishedPage
 }
 
-const pageTasks = 512
+const tasksPerPage = 512
 
-type finishedPage [pageTasks]uint64
+type finishedPage [tasksPerPage]uint64
 
 // Add stores an entry. A later one with the same number replaces it.
 func (f *Finished) Add(e Entry) { f.set(e.Seq, commandHash(e.Command)) }
@@ -189,24 +189,24 @@ func (f *Finished) set(seq, hash uint64) {
 	if f.pages == nil {
 		f.pages = map[uint64]*finishedPage{}
 	}
-	page := f.pages[seq/pageTasks]
+	page := f.pages[seq/tasksPerPage]
 	if page == nil {
 		page = new(finishedPage)
-		f.pages[seq/pageTasks] = page
+		f.pages[seq/tasksPerPage] = page
 	}
-	page[seq%pageTasks] = hash
+	page[seq%tasksPerPage] = hash
 }
 
 // HasNumber reports whether task seq has run, whatever its command was.
 func (f *Finished) HasNumber(seq uint64) bool {
-	page := f.pages[seq/pageTasks]
-	return page != nil && page[seq%pageTasks] != 0
+	page := f.pages[seq/tasksPerPage]
+	return page != nil && page[seq%tasksPerPage] != 0
 }
 
 // Has reports whether task seq has run with exactly this command.
 func (f *Finished) Has(seq uint64, command string) bool {
-	page := f.pages[seq/pageTasks]
-	return page != nil && page[seq%pageTasks] == commandHash(command)
+	page := f.pages[seq/tasksPerPage]
+	return page != nil && page[seq%tasksPerPage] == commandHash(command)
 }
 
 // commandHash is never 0. Two different commands at the same number collide once in 2^63 times. Blanks at the end, which editors remove or add, do not count.

@@ -58,8 +58,8 @@ func TestJoblogAsEditorsSaveIt(t *testing.T) {
 	clean := JoblogHeader + "1\t:\t1.000\t1.000\t0\t0\t0\t0\ta\tb\r x\n2\t:\t1.000\t1.000\t0\t0\t3\t0\tc\n"
 	crlf := strings.ReplaceAll(clean, "\n", "\r\n")
 	for name, text := range map[string]string{
-		"clean": clean, "CRLF": crlf, "byte-order mark": markUTF8 + crlf, "no last newline": strings.TrimSuffix(clean, "\n"), "CRLF, no last newline": strings.TrimSuffix(crlf, "\r\n"),
-		"blank lines": clean + "\n  \n", "a blank behind the header": strings.Replace(clean, "\n", " \n", 1), "no header": markUTF8 + strings.TrimPrefix(crlf, JoblogHeader[:len(JoblogHeader)-1]+"\r\n"),
+		"clean": clean, "CRLF": crlf, "byte-order mark": bomUTF8 + crlf, "no last newline": strings.TrimSuffix(clean, "\n"), "CRLF, no last newline": strings.TrimSuffix(crlf, "\r\n"),
+		"blank lines": clean + "\n  \n", "a blank behind the header": strings.Replace(clean, "\n", " \n", 1), "no header": bomUTF8 + strings.TrimPrefix(crlf, JoblogHeader[:len(JoblogHeader)-1]+"\r\n"),
 		"both line ends": crlf[:len(crlf)-2] + "\n",
 	} {
 		var got []string

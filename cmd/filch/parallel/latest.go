@@ -12,17 +12,17 @@ import (
 
 // A Latest gives each command one line of a terminal, which shows the latest line that the command printed and stays when it ends. It is safe for concurrent use.
 type Latest struct {
-	terminal io.Writer
-	size     func() (width, height int)
+	terminal     io.Writer
+	terminalSize func() (width, height int)
 
-	mu   sync.Mutex // guards the fields below, and the order of writes
-	rows int        // lines drawn so far
-	kept int        // lines before this one are no longer drawn over: other text came after them
+	mu          sync.Mutex // guards the fields below, and the order of writes
+	lineCount   int        // lines drawn so far
+	frozenLines int        // lines before this one are no longer drawn over: other text came after them
 }
 
 // NewLatest returns a Latest that draws on terminal, whose cursor is at the start of an empty line.
 func NewLatest(terminal io.Writer, size func() (width, height int)) *Latest {
-	return &Latest{terminal: terminal, size: size}
+	return &Latest{terminal: terminal, terminalSize: size}
 }
 
 // Beside returns a writer to w, which is the same terminal. Text that is written there stays, and commands that run get new lines below it.
@@ -30,29 +30,29 @@ func (l *Latest) Beside(w io.Writer) io.Writer {
 	return writerFunc(func(p []byte) (int, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.kept = l.rows
+		l.frozenLines = l.lineCount
 		return w.Write(p)
 	})
 }
 
 // Command returns a writer for what a command prints, and draws its line. style is put before the line, such as a colour; "" for none. end draws a last line that has no newline.
 func (l *Latest) Command(style, tag string) (w io.Writer, end func() error) {
-	c := &latestLine{l: l, style: style, tag: tag, row: -1}
+	c := &latestLine{display: l, style: style, tag: tag, terminalRow: -1}
 	c.draw(nil)
 	return c, c.end
 }
 
-// maxLatest is how much of a line is kept, in bytes: more than a terminal shows.
-const maxLatest = 8 << 10
+// maxLatestLineSize is how much of a line is kept, in bytes: more than a terminal shows.
+const maxLatestLineSize = 8 << 10
 
 type latestLine struct {
-	l          *Latest
+	display    *Latest
 	style, tag string
 
-	mu      sync.Mutex // guards the fields below
-	row     int        // its line on the terminal, as counted by Latest.rows
-	held    []byte     // the start of an unfinished line
-	returns bool       // the last byte was a carriage return: a newline right after it ends the same line
+	mu          sync.Mutex // guards the fields below
+	terminalRow int        // its line on the terminal, as counted by Latest.rows
+	partialLine []byte     // the start of an unfinished line
+	afterCR     bool       // the last byte was a carriage return: a newline right after it ends the same line
 }
 
 func (c *latestLine) Write(p []byte) (int, error) {
@@ -61,19 +61,19 @@ func (c *latestLine) Write(p []byte) (int, error) {
 	var line []byte
 	found := false
 	for rest := p; len(rest) > 0; {
-		if c.returns && rest[0] == '\n' {
-			c.returns, rest = false, rest[1:]
+		if c.afterCR && rest[0] == '\n' {
+			c.afterCR, rest = false, rest[1:]
 			continue
 		}
 		i := bytes.IndexAny(rest, "\r\n")
-		c.returns = i >= 0 && rest[i] == '\r'
+		c.afterCR = i >= 0 && rest[i] == '\r'
 		if i < 0 {
-			c.hold(rest)
+			c.appendPartial(rest)
 			break
 		}
-		c.hold(rest[:i])
-		line, found = append(line[:0], c.held...), true
-		c.held, rest = c.held[:0], rest[i+1:]
+		c.appendPartial(rest[:i])
+		line, found = append(line[:0], c.partialLine...), true
+		c.partialLine, rest = c.partialLine[:0], rest[i+1:]
 	}
 	if !found {
 		return len(p), nil
@@ -81,36 +81,36 @@ func (c *latestLine) Write(p []byte) (int, error) {
 	return len(p), c.draw(line)
 }
 
-func (c *latestLine) hold(p []byte) {
-	c.held = append(c.held, p[:min(len(p), maxLatest-len(c.held))]...)
+func (c *latestLine) appendPartial(p []byte) {
+	c.partialLine = append(c.partialLine, p[:min(len(p), maxLatestLineSize-len(c.partialLine))]...)
 }
 
 func (c *latestLine) end() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.held) == 0 {
+	if len(c.partialLine) == 0 {
 		return nil
 	}
-	return c.draw(c.held)
+	return c.draw(c.partialLine)
 }
 
 // draw shows line in place of the one before; on a new line of the terminal if that one is out of reach.
 func (c *latestLine) draw(line []byte) error {
-	c.l.mu.Lock()
-	defer c.l.mu.Unlock()
-	width, height := c.l.size()
+	c.display.mu.Lock()
+	defer c.display.mu.Unlock()
+	width, height := c.display.terminalSize()
 	text := ansi.Truncate(printable(c.tag+string(line)), width, ">")
 	if c.style != "" {
-		text = c.style + text + colorEnd
+		text = c.style + text + colorReset
 	}
-	up := c.l.rows - c.row
-	if c.row < c.l.kept || up >= height {
-		c.row = c.l.rows
-		c.l.rows++
-		_, err := io.WriteString(c.l.terminal, "\r\x1b[K"+text+"\r\n")
+	up := c.display.lineCount - c.terminalRow
+	if c.terminalRow < c.display.frozenLines || up >= height {
+		c.terminalRow = c.display.lineCount
+		c.display.lineCount++
+		_, err := io.WriteString(c.display.terminal, "\r\x1b[K"+text+"\r\n")
 		return err
 	}
-	_, err := fmt.Fprintf(c.l.terminal, "\x1b[%dA\r\x1b[K%s\r\x1b[%dB", up, text, up)
+	_, err := fmt.Fprintf(c.display.terminal, "\x1b[%dA\r\x1b[K%s\r\x1b[%dB", up, text, up)
 	return err
 }
 

@@ -92,7 +92,7 @@ func TestEachCommandHasOneLineOfTheTerminal(t *testing.T) {
 	}
 	io.WriteString(b, "40%\n") // its line has left a terminal of four
 	check("a       red     x|b       20%|a message|b       30%|0|1|2|3|b       40%|")
-	io.WriteString(b, strings.Repeat("x", 3*maxLatest))
+	io.WriteString(b, strings.Repeat("x", 3*maxLatestLineSize))
 	if err := endB(); err != nil {
 		t.Error(err)
 	}

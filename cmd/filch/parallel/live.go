@@ -12,38 +12,40 @@ import (
 const maxLiveLine = 1 << 20
 
 // A live is the output of a command that appears while it runs.
-type live struct{ out, err *liveWriter }
+type liveOutput struct{ out, err *liveWriter }
 
 // Live returns writers for the output of a row's command that appears while it runs, whole lines at a time unless Arrange.Pieces is set. finish
 // writes the rest when the command has ended; Put has to follow. With KeepOrder only the first command that runs appears at once: what later ones print waits for
 // their turn. Row 0 is none, and has no turn. Each writer is for one goroutine; different ones may be used at once. Errors are final, like those of Put.
 func (s *Sequencer) Live(seq uint64, tag string) (out, err io.Writer, finish func() error) {
-	if s.arrange.Tag {
+	if s.config.Tag {
 		tag += "\t"
 	}
-	l := &live{&liveWriter{s: s, seq: seq, tag: tag}, &liveWriter{s: s, seq: seq, tag: tag, isErr: true}}
-	if s.arrange.KeepOrder && seq != 0 {
+	l := &liveOutput{&liveWriter{sequencer: s, seq: seq, tag: tag}, &liveWriter{sequencer: s, seq: seq, tag: tag, isStderr: true}}
+	if s.config.KeepOrder && seq != 0 {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.lives == nil {
-			s.lives = make(map[uint64]*live)
+		if s.liveByRow == nil {
+			s.liveByRow = make(map[uint64]*liveOutput)
 		}
-		s.lives[seq] = l
+		s.liveByRow[seq] = l
 	}
-	return l.out, l.err, func() error { return errors.Join(l.out.pass(len(l.out.held)), l.err.pass(len(l.err.held))) }
+	return l.out, l.err, func() error {
+		return errors.Join(l.out.emit(len(l.out.partialLine)), l.err.emit(len(l.err.partialLine)))
+	}
 }
 
-// unpark writes what waited for the command's turn, which has come. The caller has the lock.
-func (l *live) unpark() error {
+// flushBuffered writes what waited for the command's turn, which has come. The caller has the lock.
+func (l *liveOutput) flushBuffered() error {
 	for _, w := range []*liveWriter{l.out, l.err} {
-		if w.parked == nil {
+		if w.buffered == nil {
 			continue
 		}
-		_, err := w.parked.WriteTo(writerFunc(w.write))
-		if err = errors.Join(err, w.parked.Close()); err != nil {
+		_, err := w.buffered.WriteTo(writerFunc(w.write))
+		if err = errors.Join(err, w.buffered.Close()); err != nil {
 			return err
 		}
-		w.parked = nil
+		w.buffered = nil
 	}
 	return nil
 }
@@ -53,80 +55,80 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 type liveWriter struct {
-	s      *Sequencer
-	seq    uint64
-	tag    string
-	isErr  bool
-	inLine bool    // the last piece that was written did not end its line
-	held   []byte  // an unfinished line
-	parked *parked // output before the command's turn. The Sequencer's lock guards it
+	sequencer   *Sequencer
+	seq         uint64
+	tag         string
+	isStderr    bool
+	midLine     bool         // the last piece that was written did not end its line
+	partialLine []byte       // an unfinished line
+	buffered    *spillBuffer // output before the command's turn. The Sequencer's lock guards it
 }
 
 func (l *liveWriter) Write(p []byte) (int, error) {
 	n := bytes.LastIndexByte(p, '\n') + 1
 	if n > 0 {
-		n += len(l.held)
+		n += len(l.partialLine)
 	}
-	l.held = append(l.held, p...)
-	if l.s.arrange.Pieces || n == 0 && len(l.held) > maxLiveLine {
-		n = len(l.held)
+	l.partialLine = append(l.partialLine, p...)
+	if l.sequencer.config.Pieces || n == 0 && len(l.partialLine) > maxLiveLine {
+		n = len(l.partialLine)
 	}
-	return len(p), l.pass(n)
+	return len(p), l.emit(n)
 }
 
-// pass writes the first n held bytes, or parks them.
-func (l *liveWriter) pass(n int) error {
+// emit writes the first n held bytes, or parks them.
+func (l *liveWriter) emit(n int) error {
 	if n == 0 {
 		return nil
 	}
-	l.s.mu.Lock()
-	defer l.s.mu.Unlock()
-	if l.s.broken != nil {
-		return l.s.broken
+	l.sequencer.mu.Lock()
+	defer l.sequencer.mu.Unlock()
+	if l.sequencer.firstErr != nil {
+		return l.sequencer.firstErr
 	}
-	if l.s.arrange.KeepOrder && l.seq != 0 && l.seq != l.s.next {
-		if l.parked == nil {
-			l.parked = &parked{dir: l.s.arrange.SpillDir}
+	if l.sequencer.config.KeepOrder && l.seq != 0 && l.seq != l.sequencer.nextRow {
+		if l.buffered == nil {
+			l.buffered = &spillBuffer{dir: l.sequencer.config.SpillDir}
 		}
-		_, l.s.broken = l.parked.Write(l.held[:n])
+		_, l.sequencer.firstErr = l.buffered.Write(l.partialLine[:n])
 	} else {
-		_, l.s.broken = l.write(l.held[:n])
+		_, l.sequencer.firstErr = l.write(l.partialLine[:n])
 	}
-	l.held = l.held[:copy(l.held, l.held[n:])]
-	return l.s.broken
+	l.partialLine = l.partialLine[:copy(l.partialLine, l.partialLine[n:])]
+	return l.sequencer.firstErr
 }
 
 // write writes p with its tags. The caller has the lock.
 func (l *liveWriter) write(p []byte) (int, error) {
-	to := l.s.out
-	if l.isErr {
-		to = l.s.err
+	to := l.sequencer.out
+	if l.isStderr {
+		to = l.sequencer.err
 	}
 	var w io.Writer = to
-	if l.s.arrange.Tag {
-		t := &tagger{w: to, tag: l.tag, inLine: l.inLine, returns: l.s.arrange.TagReturns}
-		defer func() { l.inLine = t.inLine }()
+	if l.sequencer.config.Tag {
+		t := &tagWriter{w: to, tag: l.tag, midLine: l.midLine, tagsAfterCR: l.sequencer.config.TagReturns}
+		defer func() { l.midLine = t.midLine }()
 		w = t
 	}
 	n, err := w.Write(p)
 	return n, flush(to, err)
 }
 
-// parked is output that waits for its turn: in memory, and in a file without a name beyond maxStreamWeight.
-type parked struct {
+// spillBuffer is output that waits for its turn: in memory, and in a file without a name beyond maxStreamMemory.
+type spillBuffer struct {
 	dir  string
 	text []byte
 	file *os.File
 	size int64
 }
 
-func (p *parked) Write(b []byte) (n int, err error) {
+func (p *spillBuffer) Write(b []byte) (n int, err error) {
 	p.size += int64(len(b))
-	if p.text = append(p.text, b...); len(p.text) < maxStreamWeight {
+	if p.text = append(p.text, b...); len(p.text) < maxStreamMemory {
 		return len(b), nil
 	}
 	if p.file == nil {
-		if p.file, err = namelessFile(p.dir); err != nil {
+		if p.file, err = createUnlinkedFile(p.dir); err != nil {
 			return 0, err
 		}
 	}
@@ -136,10 +138,10 @@ func (p *parked) Write(b []byte) (n int, err error) {
 }
 
 // Len implements Stream.
-func (p *parked) Len() int64 { return p.size }
+func (p *spillBuffer) Len() int64 { return p.size }
 
 // WriteTo implements Stream.
-func (p *parked) WriteTo(w io.Writer) (n int64, err error) {
+func (p *spillBuffer) WriteTo(w io.Writer) (n int64, err error) {
 	if p.file != nil {
 		if n, err = io.Copy(w, io.NewSectionReader(p.file, 0, p.size-int64(len(p.text)))); err != nil {
 			return n, err
@@ -150,15 +152,15 @@ func (p *parked) WriteTo(w io.Writer) (n int64, err error) {
 }
 
 // Close implements Stream.
-func (p *parked) Close() error {
+func (p *spillBuffer) Close() error {
 	if p.file == nil {
 		return nil
 	}
 	return p.file.Close()
 }
 
-// joined returns the stream that has output: a command that printed while it ran has no other.
-func joined(p *parked, s Stream) Stream {
+// preferBuffered returns the stream that has output: a command that printed while it ran has no other.
+func preferBuffered(p *spillBuffer, s Stream) Stream {
 	if p == nil {
 		return s
 	}

@@ -23,12 +23,12 @@ type Headed struct {
 }
 
 // Len implements Stream.
-func (h Headed) Len() int64 { return int64(len(h.Head)) + length(h.Stream) }
+func (h Headed) Len() int64 { return int64(len(h.Head)) + streamLength(h.Stream) }
 
 // WriteTo implements Stream.
 func (h Headed) WriteTo(w io.Writer) (int64, error) {
 	n, err := io.WriteString(w, h.Head)
-	if err != nil || length(h.Stream) == 0 {
+	if err != nil || streamLength(h.Stream) == 0 {
 		return int64(n), err
 	}
 	m, err := h.Stream.WriteTo(w)
@@ -54,12 +54,12 @@ func (e *WriteError) Error() string { return fmt.Sprintf("cannot write to %s: %v
 func (e *WriteError) Unwrap() error { return e.Err }
 
 // A sink marks the errors of a writer, to distinguish them from errors of the source that is copied to it.
-type sink struct {
+type namedWriter struct {
 	name string
 	w    io.Writer
 }
 
-func (s sink) Write(p []byte) (int, error) {
+func (s namedWriter) Write(p []byte) (int, error) {
 	n, err := s.w.Write(p)
 	if named := new(WriteError); err != nil && !errors.As(err, &named) {
 		err = &WriteError{s.name, err}
@@ -80,27 +80,27 @@ type Arrange struct {
 // output, then its standard error. It is safe for concurrent use. Put blocks while the reader of filch's output
 // does; that keeps commands from producing output that is not read.
 type Sequencer struct {
-	arrange  Arrange
+	config   Arrange
 	out, err *bufio.Writer
 
-	mu      sync.Mutex // guards the fields below, and the order of writes
-	next    uint64     // the first row not yet written, in order
-	waiting backlog
-	lives   map[uint64]*live // by row, with KeepOrder: commands that run
-	broken  error            // the first failure; nothing is written after it
+	mu        sync.Mutex // guards the fields below, and the order of writes
+	nextRow   uint64     // the first row not yet written, in order
+	backlog   backlog
+	liveByRow map[uint64]*liveOutput // by row, with KeepOrder: commands that run
+	firstErr  error                  // the first failure; nothing is written after it
 }
 
-// outputBuffer collects the small writes of tagged lines.
-const outputBuffer = 32 << 10
+// outputBufferSize collects the small writes of tagged lines.
+const outputBufferSize = 32 << 10
 
 // NewSequencer makes a Sequencer that writes to out and err.
 func NewSequencer(out, err io.Writer, a Arrange) *Sequencer {
 	return &Sequencer{
-		arrange: a,
-		out:     bufio.NewWriterSize(sink{"standard output", out}, outputBuffer),
-		err:     bufio.NewWriterSize(sink{"standard error", err}, outputBuffer),
-		next:    1,
-		waiting: newBacklog(a.SpillDir),
+		config:  a,
+		out:     bufio.NewWriterSize(namedWriter{"standard output", out}, outputBufferSize),
+		err:     bufio.NewWriterSize(namedWriter{"standard error", err}, outputBufferSize),
+		nextRow: 1,
+		backlog: newBacklog(a.SpillDir),
 	}
 }
 
@@ -109,70 +109,70 @@ func NewSequencer(out, err io.Writer, a Arrange) *Sequencer {
 func (s *Sequencer) Put(o Output) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.broken != nil {
+	if s.firstErr != nil {
 		o.close()
-		return s.broken
+		return s.firstErr
 	}
-	if l := s.lives[o.Seq]; l != nil { // it has printed before its turn
-		delete(s.lives, o.Seq)
-		o.Stdout, o.Stderr = joined(l.out.parked, o.Stdout), joined(l.err.parked, o.Stderr)
+	if l := s.liveByRow[o.Seq]; l != nil { // it has printed before its turn
+		delete(s.liveByRow, o.Seq)
+		o.Stdout, o.Stderr = preferBuffered(l.out.buffered, o.Stdout), preferBuffered(l.err.buffered, o.Stderr)
 	}
-	if s.arrange.KeepOrder && o.Seq != s.next {
-		s.broken = s.hold(o)
-		return s.broken
+	if s.config.KeepOrder && o.Seq != s.nextRow {
+		s.firstErr = s.postpone(o)
+		return s.firstErr
 	}
-	s.broken = s.write(o)
-	for s.next++; s.arrange.KeepOrder && s.broken == nil; s.next++ {
-		found, err := s.waiting.release(s.next, s)
+	s.firstErr = s.write(o)
+	for s.nextRow++; s.config.KeepOrder && s.firstErr == nil; s.nextRow++ {
+		found, err := s.backlog.release(s.nextRow, s)
 		if err != nil {
-			s.broken = err
+			s.firstErr = err
 		}
 		if !found {
-			if l := s.lives[s.next]; l != nil && err == nil {
-				s.broken = l.unpark()
+			if l := s.liveByRow[s.nextRow]; l != nil && err == nil {
+				s.firstErr = l.flushBuffered()
 			}
 			break
 		}
 	}
-	return s.broken
+	return s.firstErr
 }
 
 // Drain writes the output that is held back, in order, and skips missing rows: for the end of a run that was cut short.
 func (s *Sequencer) Drain() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for last := s.waiting.last(); s.broken == nil && s.next <= last; s.next++ {
-		_, s.broken = s.waiting.release(s.next, s)
+	for last := s.backlog.lastRow(); s.firstErr == nil && s.nextRow <= last; s.nextRow++ {
+		_, s.firstErr = s.backlog.release(s.nextRow, s)
 	}
-	return s.broken
+	return s.firstErr
 }
 
 // Close drops the output that is still held back.
 func (s *Sequencer) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.waiting.close()
+	return s.backlog.close()
 }
 
-// hold stores o until its turn.
-func (s *Sequencer) hold(o Output) error {
-	if o.empty() {
+// postpone stores o until its turn.
+func (s *Sequencer) postpone(o Output) error {
+	if o.isEmpty() {
 		o.close()
-		s.waiting.mark(o.Seq, silent)
+		s.backlog.setState(o.Seq, rowSilent)
 		return nil
 	}
-	return s.waiting.add(o, s)
+	return s.backlog.add(o, s)
 }
 
 // write writes o and closes it.
 func (s *Sequencer) write(o Output) error {
 	defer o.close()
-	if length(o.Stdout) > 0 {
+	if streamLength(o.Stdout) > 0 {
 		if err := flush(s.out, s.render(s.out, o.Stdout, "", &o)); err != nil {
 			return fmt.Errorf("task %d: %w", o.Seq, err)
 		}
 	}
-	if length(o.Stderr) > 0 || o.Note != "" {
+	if streamLength(o.Stderr) > 0 || o.Note != "" {
 		if err := flush(s.err, s.render(s.err, o.Stderr, o.Note, &o)); err != nil {
 			return fmt.Errorf("task %d: %w", o.Seq, err)
 		}
@@ -180,8 +180,8 @@ func (s *Sequencer) write(o Output) error {
 	return nil
 }
 
-// copyOut writes output that is rendered already.
-func (s *Sequencer) copyOut(out, errs *io.SectionReader) error {
+// writeRendered writes output that is rendered already.
+func (s *Sequencer) writeRendered(out, errs *io.SectionReader) error {
 	_, err := io.Copy(s.out, out)
 	if err := flush(s.out, err); err != nil {
 		return err
@@ -198,7 +198,7 @@ func flush(w *bufio.Writer, err error) error {
 	return w.Flush()
 }
 
-func length(s Stream) int64 {
+func streamLength(s Stream) int64 {
 	if s == nil {
 		return 0
 	}
@@ -207,13 +207,13 @@ func length(s Stream) int64 {
 
 // render writes a stream and a note to w in their final form.
 func (s *Sequencer) render(w io.Writer, stream Stream, note string, o *Output) (err error) {
-	if s.arrange.Tag || o.Color != "" {
-		t := &tagger{w: w, tag: o.Color, returns: s.arrange.TagReturns}
-		if s.arrange.Tag {
+	if s.config.Tag || o.Color != "" {
+		t := &tagWriter{w: w, tag: o.Color, tagsAfterCR: s.config.TagReturns}
+		if s.config.Tag {
 			t.tag += o.Tag + "\t"
 		}
 		if o.Color != "" {
-			t.end = colorEnd
+			t.lineSuffix = colorReset
 			defer func() { err = errors.Join(err, t.finish()) }()
 		}
 		w = t
@@ -230,8 +230,8 @@ func (s *Sequencer) render(w io.Writer, stream Stream, note string, o *Output) (
 	return nil
 }
 
-func (o *Output) empty() bool {
-	return o.Note == "" && length(o.Stdout) == 0 && length(o.Stderr) == 0
+func (o *Output) isEmpty() bool {
+	return o.Note == "" && streamLength(o.Stdout) == 0 && streamLength(o.Stderr) == 0
 }
 
 // close frees the streams, which were read already, or are not needed.
@@ -245,33 +245,35 @@ func (o *Output) close() {
 }
 
 // A tagger puts a tag before each line that passes through.
-type tagger struct {
-	w       io.Writer
-	tag     string
-	end     string // put before the end of each line
-	returns bool   // a line ends at a carriage return, too
-	inLine  bool
+type tagWriter struct {
+	w           io.Writer
+	tag         string
+	lineSuffix  string // put before the end of each line
+	tagsAfterCR bool   // a line ends at a carriage return, too
+	midLine     bool
 }
 
 // Tagged returns a writer that puts a tag and a TAB before each line, and after each carriage return, as GNU parallel does.
-func Tagged(w io.Writer, tag string) io.Writer { return &tagger{w: w, tag: tag + "\t", returns: true} }
+func Tagged(w io.Writer, tag string) io.Writer {
+	return &tagWriter{w: w, tag: tag + "\t", tagsAfterCR: true}
+}
 
-// colorEnd returns to the colours of the terminal.
-const colorEnd = "\x1b[m"
+// colorReset returns to the colours of the terminal.
+const colorReset = "\x1b[m"
 
 // finish ends a line that has no newline.
-func (t *tagger) finish() error {
-	if !t.inLine {
+func (t *tagWriter) finish() error {
+	if !t.midLine {
 		return nil
 	}
-	_, err := io.WriteString(t.w, t.end)
+	_, err := io.WriteString(t.w, t.lineSuffix)
 	return err
 }
 
-func (t *tagger) Write(p []byte) (int, error) {
+func (t *tagWriter) Write(p []byte) (int, error) {
 	n := 0
 	for n < len(p) {
-		if !t.inLine {
+		if !t.midLine {
 			if _, err := io.WriteString(t.w, t.tag); err != nil {
 				return n, err
 			}
@@ -280,12 +282,12 @@ func (t *tagger) Write(p []byte) (int, error) {
 		if i := bytes.IndexByte(line, '\n'); i >= 0 {
 			line = line[:i+1]
 		}
-		if i := bytes.IndexByte(line, '\r'); i >= 0 && t.returns {
+		if i := bytes.IndexByte(line, '\r'); i >= 0 && t.tagsAfterCR {
 			line = line[:i+1]
 		}
-		t.inLine = line[len(line)-1] != '\n' && (!t.returns || line[len(line)-1] != '\r')
-		if t.end != "" && line[len(line)-1] == '\n' {
-			if _, err := io.WriteString(t.w, string(line[:len(line)-1])+t.end+"\n"); err != nil {
+		t.midLine = line[len(line)-1] != '\n' && (!t.tagsAfterCR || line[len(line)-1] != '\r')
+		if t.lineSuffix != "" && line[len(line)-1] == '\n' {
+			if _, err := io.WriteString(t.w, string(line[:len(line)-1])+t.lineSuffix+"\n"); err != nil {
 				return n, err
 			}
 			n += len(line)

@@ -70,7 +70,7 @@ func TestTagAcrossWrites(t *testing.T) {
 	const in, want = "ab\n\nc\nd", "T\tab\nT\t\nT\tc\nT\td"
 	for cut := range len(in) {
 		var b bytes.Buffer
-		w := &tagger{w: &b, tag: "T\t"}
+		w := &tagWriter{w: &b, tag: "T\t"}
 		for _, piece := range []string{in[:cut], in[cut:]} {
 			if n, err := io.WriteString(w, piece); n != len(piece) || err != nil {
 				t.Fatal(n, err)
@@ -85,8 +85,8 @@ func TestTagAcrossWrites(t *testing.T) {
 // TestKeepOrder: all output appears once, in the order of the rows, whatever the order of their ends, in memory
 // or on disk.
 func TestKeepOrder(t *testing.T) {
-	for _, size := range []int{1, 50_000} { // the second fills maxHeldBytes soon
-		n := 3 * maxHeld
+	for _, size := range []int{1, 50_000} { // the second fills maxBufferedBytes soon
+		n := 3 * maxBufferedOutputs
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
@@ -132,14 +132,14 @@ func TestKeepOrder(t *testing.T) {
 					t.Fatalf("stream %d was not closed", i)
 				}
 			}
-			if s.waiting.data == nil {
+			if s.backlog.data == nil {
 				t.Error("nothing went to disk: the test tests less than it should")
 			}
-			if info, err := s.waiting.data.Stat(); err != nil || info.Size() != 0 {
+			if info, err := s.backlog.data.Stat(); err != nil || info.Size() != 0 {
 				t.Errorf("the disk was not given back: %v, %v", info, err)
 			}
-			if len(s.waiting.held) != 0 || s.waiting.weight != 0 {
-				t.Errorf("%d held, %d bytes", len(s.waiting.held), s.waiting.weight)
+			if len(s.backlog.inMemory) != 0 || s.backlog.memoryBytes != 0 {
+				t.Errorf("%d held, %d bytes", len(s.backlog.inMemory), s.backlog.memoryBytes)
 			}
 			if err := s.Close(); err != nil {
 				t.Error(err)
@@ -158,7 +158,7 @@ func TestStalledFirst(t *testing.T) {
 	for seq := uint64(2); seq <= n; seq++ {
 		put(t, s, Output{Seq: seq, Stdout: &text{s: "a line\n"}})
 	}
-	if grown := heap() - before; grown > 3*n+maxHeld*200 {
+	if grown := heap() - before; grown > 3*n+maxBufferedOutputs*200 {
 		t.Errorf("%d bytes are held for %d rows", grown, n)
 	}
 	if out.n != 0 {
@@ -168,8 +168,8 @@ func TestStalledFirst(t *testing.T) {
 	if out.n != 7*(n-1) {
 		t.Errorf("%d bytes came out", out.n)
 	}
-	if cap(s.waiting.states) > 2*n {
-		t.Errorf("%d states", cap(s.waiting.states))
+	if cap(s.backlog.states) > 2*n {
+		t.Errorf("%d states", cap(s.backlog.states))
 	}
 }
 
@@ -212,7 +212,7 @@ func TestUnreadableStream(t *testing.T) {
 func TestNoPlaceToSpill(t *testing.T) {
 	s := NewSequencer(io.Discard, io.Discard, Arrange{KeepOrder: true, SpillDir: "/proc/nonexistent"})
 	var err error
-	for seq := uint64(2); seq < maxHeld+10 && err == nil; seq++ {
+	for seq := uint64(2); seq < maxBufferedOutputs+10 && err == nil; seq++ {
 		err = s.Put(Output{Seq: seq, Stdout: &text{s: "x"}})
 	}
 	if err == nil || !strings.Contains(err.Error(), "TMPDIR") {
@@ -272,7 +272,7 @@ func TestLiveInOrder(t *testing.T) {
 	a, _, endA := s.Live(1, "A")
 	b, be, endB := s.Live(2, "B")
 	c, _, endC := s.Live(3, "C")
-	long := strings.Repeat("x", maxStreamWeight)
+	long := strings.Repeat("x", maxStreamMemory)
 	for _, step := range []struct {
 		do   func()
 		want string
@@ -305,7 +305,7 @@ func TestLiveLongLine(t *testing.T) {
 	w, _, end := s.Live(1, "T")
 	for range 3 * maxLiveLine / 1024 {
 		w.Write(bytes.Repeat([]byte("x"), 1024))
-		if held := cap(w.(*liveWriter).held); held > 3*maxLiveLine {
+		if held := cap(w.(*liveWriter).partialLine); held > 3*maxLiveLine {
 			t.Fatalf("%d bytes are held", held)
 		}
 	}

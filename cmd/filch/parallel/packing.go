@@ -20,12 +20,12 @@ const DefaultChars = 96 << 10
 
 // A Packer is a Feed of rows that have the inputs of several rows of another one.
 type Packer struct {
-	from  *Rows
-	t     *Template
-	p     Packing
-	seq   uint64
-	ahead []Row // read already, for the next commands
-	over  error // what from has returned at its end
+	source    *Rows
+	template  *Template
+	limits    Packing
+	seq       uint64
+	readAhead []Row // read already, for the next commands
+	sourceErr error // what from has returned at its end
 }
 
 // Pack returns rows whose lines, made by t, are as long as p allows. It closes from.
@@ -37,22 +37,22 @@ func Pack(from *Rows, t *Template, p Packing) Feed {
 	if p.Chars == 0 {
 		p.Chars = DefaultChars
 	}
-	return &Packer{from: from, t: t, p: p}
+	return &Packer{source: from, template: t, limits: p}
 }
 
 // Close implements Feed.
-func (k *Packer) Close() error { return k.from.Close() }
+func (k *Packer) Close() error { return k.source.Close() }
 
 // Next implements Feed.
 func (k *Packer) Next() (Row, error) {
-	rows, err := k.gather()
+	rows, err := k.nextBatch()
 	if err != nil {
 		return Row{}, err
 	}
 	k.seq++
-	if k.p.None {
+	if k.limits.None {
 		row := Row{Seq: k.seq, Sources: rows[0].Sources}
-		if k.p.Most > 1 {
+		if k.limits.Most > 1 {
 			row.Columns, row.Blank = make([]string, len(rows)), true
 		}
 		return row, nil
@@ -67,59 +67,59 @@ func (k *Packer) Next() (Row, error) {
 	return row, nil
 }
 
-// gather returns the rows that go into the next command.
-func (k *Packer) gather() ([]Row, error) {
+// nextBatch returns the rows that go into the next command.
+func (k *Packer) nextBatch() ([]Row, error) {
 	var size, n int
-	for ; n < k.p.Most; n++ {
-		if n == len(k.ahead) && !k.read() {
+	for ; n < k.limits.Most; n++ {
+		if n == len(k.readAhead) && !k.readMore() {
 			break
 		}
-		size += k.size(k.ahead[n], n == 0)
-		if size+1 <= k.p.Chars {
+		size += k.rowSize(k.readAhead[n], n == 0)
+		if size+1 <= k.limits.Chars {
 			continue
 		}
-		if n == 0 && k.p.Strict {
-			return nil, fmt.Errorf("--max-chars: the command for %.60q has %d characters, but the limit is %d", k.ahead[0].Columns, size+1, k.p.Chars)
+		if n == 0 && k.limits.Strict {
+			return nil, fmt.Errorf("--max-chars: the command for %.60q has %d characters, but the limit is %d", k.readAhead[0].Columns, size+1, k.limits.Chars)
 		}
 		n = max(n, 1)
 		break
 	}
-	if len(k.ahead) == 0 {
-		return nil, k.over
+	if len(k.readAhead) == 0 {
+		return nil, k.sourceErr
 	}
-	if k.p.Share > 1 && n == len(k.ahead) && !k.read() { // the inputs end here
-		n = (n + k.p.Share - 1) / k.p.Share
-		k.p.Most, k.p.Share = n, 1
+	if k.limits.Share > 1 && n == len(k.readAhead) && !k.readMore() { // the inputs end here
+		n = (n + k.limits.Share - 1) / k.limits.Share
+		k.limits.Most, k.limits.Share = n, 1
 	}
-	rows := k.ahead[:n:n]
-	k.ahead = k.ahead[n:]
+	rows := k.readAhead[:n:n]
+	k.readAhead = k.readAhead[n:]
 	return rows, nil
 }
 
-// read reads one more row ahead; false: there is none.
-func (k *Packer) read() bool {
-	if k.over != nil {
+// readMore reads one more row ahead; false: there is none.
+func (k *Packer) readMore() bool {
+	if k.sourceErr != nil {
 		return false
 	}
-	row, err := k.from.Next()
-	if k.over = err; err != nil {
+	row, err := k.source.Next()
+	if k.sourceErr = err; err != nil {
 		return false
 	}
-	k.ahead = append(k.ahead, row)
+	k.readAhead = append(k.readAhead, row)
 	return true
 }
 
-// size is how much of a command line a row takes.
-func (k *Packer) size(row Row, first bool) int {
+// rowSize is how much of a command line a row takes.
+func (k *Packer) rowSize(row Row, first bool) int {
 	switch {
-	case k.p.None:
+	case k.limits.None:
 		return len(" ")
 	case first:
-		return len(k.t.Line(row))
+		return len(k.template.Line(row))
 	}
 	n := 0
 	for _, v := range row.Columns {
-		n += k.t.growth(v)
+		n += k.template.lengthAddedBy(v)
 	}
 	return n
 }

@@ -17,9 +17,9 @@ func withoutExtension(v string) string {
 	return v
 }
 
-// directory returns the same as dirname in Perl's File::Basename: trailing slashes do not count as a name
+// dirName returns the same as dirname in Perl's File::Basename: trailing slashes do not count as a name
 // ("a/b/" is in "a"), and a root of several slashes stays one.
-func directory(v string) string {
+func dirName(v string) string {
 	dir, base := splitPath(v)
 	if base == "" {
 		dir, _ = splitPath(dir)

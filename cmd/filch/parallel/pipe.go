@@ -48,35 +48,35 @@ func ParseHeader(s string) string {
 
 // Pipe is a Feed of rows that have the blocks of a stream on their standard inputs. Next waits while enough blocks are in memory.
 type Pipe struct {
-	cut    *cutter
-	remove bool
-	begin  *regexp.Regexp // of the header; nil: it has been read
-	header []byte
-	jobs   int
-	seq    uint64
-	text   bool // the start of the stream is looked at for UTF-16
+	cutter            *blockCutter
+	removesSeparators bool
+	headerPattern     *regexp.Regexp // of the header; nil: it has been read
+	header            []byte
+	jobs              int
+	seq               uint64
+	checksEncoding    bool // the start of the stream is looked at for UTF-16
 
-	mu     sync.Mutex // guards what follows
-	room   sync.Cond  // a block was freed
-	held   int        // blocks
-	bytes  int        // in them
-	closed bool
+	mu          sync.Mutex // guards what follows
+	hasRoom     sync.Cond  // a block was freed
+	blocksInUse int        // blocks
+	bytesInUse  int        // in them
+	closed      bool
 }
 
 // OpenPipe returns the rows of a stream, which the caller closes.
 func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
-	m, err := newMarks(b.Marks)
+	m, err := newRecordSeparator(b.Marks)
 	if err != nil {
 		return nil, err
 	}
 	if b.Patience > 0 {
-		r = newHasty(r, b.Patience)
+		r = newTimeoutReader(r, b.Patience)
 	}
-	p := &Pipe{remove: b.Remove, jobs: max(1, b.Jobs), text: b.Text}
-	p.room.L = &p.mu
-	p.cut = &cutter{r: r, marks: m, size: cmp.Or(b.Size, DefaultBlock), records: b.Records, lines: max(1, b.Lines), warn: b.Warn, free: make(chan []byte, p.jobs+spareBlocks)}
+	p := &Pipe{removesSeparators: b.Remove, jobs: max(1, b.Jobs), checksEncoding: b.Text}
+	p.hasRoom.L = &p.mu
+	p.cutter = &blockCutter{r: r, separator: m, blockSize: cmp.Or(b.Size, DefaultBlock), recordsPerBlock: b.Records, linesPerRecord: max(1, b.Lines), warn: b.Warn, freeBuffers: make(chan []byte, p.jobs+spareBlocks)}
 	if b.Header != "" {
-		if p.begin, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
+		if p.headerPattern, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
 			return nil, fmt.Errorf("--header: %q is not a valid regular expression (filch uses RE2 syntax): %w", b.Header, err)
 		}
 	}
@@ -89,56 +89,56 @@ const (
 	spareBytes  = 1 << 20 // of small blocks
 )
 
-// wait waits for room; false: the pipe was closed.
-func (p *Pipe) wait() bool {
+// waitForRoom waits for room; false: the pipe was closed.
+func (p *Pipe) waitForRoom() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.held >= p.jobs+spareBlocks && p.bytes >= spareBytes && !p.closed {
-		p.room.Wait()
+	for p.blocksInUse >= p.jobs+spareBlocks && p.bytesInUse >= spareBytes && !p.closed {
+		p.hasRoom.Wait()
 	}
 	return !p.closed
 }
 
 // Next implements Feed.
 func (p *Pipe) Next() (Row, error) {
-	b, err := p.next()
+	b, err := p.nextBlock()
 	if err != nil {
 		return Row{}, err
 	}
 	p.seq++
-	return Row{Seq: p.seq, Stdin: &stream{size: int64(len(b.header) + len(b.data)), write: b.write, free: b.free}}, nil
+	return Row{Seq: p.seq, Stdin: &pipeInput{size: int64(len(b.header) + len(b.data)), write: b.write, free: b.free}}, nil
 }
 
-// next returns the next block, which the caller frees.
-func (p *Pipe) next() (*block, error) {
-	if !p.wait() {
+// nextBlock returns the next block, which the caller frees.
+func (p *Pipe) nextBlock() (*block, error) {
+	if !p.waitForRoom() {
 		return nil, os.ErrClosed
 	}
-	if p.begin != nil {
-		header, err := p.cut.header(p.begin)
+	if p.headerPattern != nil {
+		header, err := p.cutter.readHeader(p.headerPattern)
 		if err != nil {
 			return nil, err
 		}
-		p.header, p.begin = header, nil
+		p.header, p.headerPattern = header, nil
 	}
 	var b *block
 	for b == nil || len(b.data) == 0 { // a block of marks alone is none
-		data, err := p.cut.next()
+		data, err := p.cutter.next()
 		if err != nil {
 			return nil, err
 		}
 		b = &block{pipe: p, memory: data, size: len(data), header: p.header, data: data}
-		if p.text {
-			p.text = false
-			warnOfUTF16(slices.Concat(b.header, data[:min(len(data), textSample)]), "standard input", p.cut.warn)
+		if p.checksEncoding {
+			p.checksEncoding = false
+			warnOfUTF16(slices.Concat(b.header, data[:min(len(data), encodingSampleSize)]), "standard input", p.cutter.warn)
 		}
-		if p.remove {
-			b.data = p.cut.marks.remove(data)
+		if p.removesSeparators {
+			b.data = p.cutter.separator.remove(data)
 		}
 	}
 	p.mu.Lock()
-	p.held++
-	p.bytes += b.size
+	p.blocksInUse++
+	p.bytesInUse += b.size
 	p.mu.Unlock()
 	return b, nil
 }
@@ -148,7 +148,7 @@ func (p *Pipe) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	p.room.Broadcast()
+	p.hasRoom.Broadcast()
 	return nil
 }
 
@@ -173,34 +173,36 @@ func (b *block) write(w io.Writer) error {
 // free makes room for another block.
 func (b *block) free() {
 	p := b.pipe
-	p.cut.reuse(b.memory)
+	p.cutter.recycle(b.memory)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held--
-	p.bytes -= b.size
-	p.room.Broadcast()
+	p.blocksInUse--
+	p.bytesInUse -= b.size
+	p.hasRoom.Broadcast()
 }
 
 // WithoutBlank returns a stream without the lines that are white space alone.
-func WithoutBlank(r io.Reader) io.Reader { return &unblanked{r: bufio.NewReaderSize(r, readBuffer)} }
-
-type unblanked struct {
-	r    *bufio.Reader
-	rest []byte // of what was read last
-	long bool   // which goes on with the same line
+func WithoutBlank(r io.Reader) io.Reader {
+	return &blankLineFilter{r: bufio.NewReaderSize(r, readBufferSize)}
 }
 
-func (u *unblanked) Read(p []byte) (int, error) {
-	for len(u.rest) == 0 {
+type blankLineFilter struct {
+	r       *bufio.Reader
+	pending []byte // of what was read last
+	midLine bool   // which goes on with the same line
+}
+
+func (u *blankLineFilter) Read(p []byte) (int, error) {
+	for len(u.pending) == 0 {
 		line, err := u.r.ReadSlice('\n')
-		if u.long || err != nil || len(bytes.TrimSpace(line)) > 0 {
-			u.rest = line
+		if u.midLine || err != nil || len(bytes.TrimSpace(line)) > 0 {
+			u.pending = line
 		}
-		if u.long = err == bufio.ErrBufferFull; err != nil && !u.long && len(line) == 0 {
+		if u.midLine = err == bufio.ErrBufferFull; err != nil && !u.midLine && len(line) == 0 {
 			return 0, err
 		}
 	}
-	n := copy(p, u.rest)
-	u.rest = u.rest[n:]
+	n := copy(p, u.pending)
+	u.pending = u.pending[n:]
 	return n, nil
 }

@@ -166,15 +166,15 @@ func TestBlocksAreTheBytesOfTheInput(t *testing.T) {
 		}
 		return string(b)
 	}
-	crlf := strings.Repeat("a,b\r\n", readBuffer/4)
+	crlf := strings.Repeat("a,b\r\n", readBufferSize/4)
 	for name, c := range map[string]struct {
 		text     string
 		reported bool
 	}{
 		"binary behind a mark of UTF-16": {text: "\xFE\xFF\x00\x00\x01\x00\r\n"},
-		"binary behind a mark of UTF-8":  {text: markUTF8 + "\x00\r\n\x01"},
+		"binary behind a mark of UTF-8":  {text: bomUTF8 + "\x00\r\n\x01"},
 		"a picture behind text":          {text: crlf + "\x89PNG\r\n\x1A\n\x00"},
-		"CRLF, no last newline":          {text: markUTF8 + crlf + "a"},
+		"CRLF, no last newline":          {text: bomUTF8 + crlf + "a"},
 		"UTF-16LE":                       {wide(binary.LittleEndian, "näme𝄞\r\na\r\n"), true},
 		"UTF-16BE":                       {wide(binary.BigEndian, "näme\na"), true},
 	} {
@@ -220,7 +220,7 @@ func TestLateBlockIsPassedOn(t *testing.T) {
 			data  string
 			after time.Duration
 		}{{"a\nb\n", time.Second}, {"cd\n", time.Hour}} {
-			b, err := p.next()
+			b, err := p.nextBlock()
 			if err != nil {
 				t.Fatalf("no %q: %v", want.data, err)
 			}
@@ -228,7 +228,7 @@ func TestLateBlockIsPassedOn(t *testing.T) {
 				t.Errorf("%q after %v, want %+v", b.data, time.Since(begun), want)
 			}
 		}
-		if _, err := p.next(); err != io.EOF {
+		if _, err := p.nextBlock(); err != io.EOF {
 			t.Errorf("at the end: %v", err)
 		}
 	})

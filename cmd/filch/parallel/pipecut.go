@@ -9,40 +9,40 @@ import (
 	"slices"
 )
 
-// maxBlock bounds a block, in bytes, since it is in memory: a stream without a single mark would otherwise fill that.
-const maxBlock = min(2<<30, math.MaxInt/4)
+// maxBlockSize bounds a block, in bytes, since it is in memory: a stream without a single mark would otherwise fill that.
+const maxBlockSize = min(2<<30, math.MaxInt/4)
 
 // A cutter cuts a stream into blocks that end where a record does. The blocks together are the stream. One goroutine uses it at a time.
-type cutter struct {
-	r       io.Reader
-	marks   *marks
-	size    int // bytes of a block, at most, unless a record is longer
-	records int // in each block; 0: as many as fit
-	lines   int // a record has so many marks
-	warn    func(string)
+type blockCutter struct {
+	r               io.Reader
+	separator       *recordSeparator
+	blockSize       int // bytes of a block, at most, unless a record is longer
+	recordsPerBlock int // in each block; 0: as many as fit
+	linesPerRecord  int // a record has so many marks
+	warn            func(string)
 
-	buf     []byte // read, and not yet returned
-	counted search // in buf
-	begun   bool   // the start of the stream was searched for what is before the first record
-	over    error  // what r has returned at its end
-	free    chan []byte
+	buf             []byte          // read, and not yet returned
+	search          separatorSearch // in buf
+	checkedPreamble bool            // the start of the stream was searched for what is before the first record
+	readErr         error           // what r has returned at its end
+	freeBuffers     chan []byte
 }
 
 // next returns the next block, which the caller owns; io.EOF after the last.
-func (c *cutter) next() ([]byte, error) {
+func (c *blockCutter) next() ([]byte, error) {
 	for {
-		if n := c.border(); n > 0 {
+		if n := c.nextBoundary(); n > 0 {
 			return c.take(n), nil
 		}
-		if c.over != nil && (c.over != io.EOF || len(c.buf) == 0) {
-			return nil, c.over
+		if c.readErr != nil && (c.readErr != io.EOF || len(c.buf) == 0) {
+			return nil, c.readErr
 		}
-		if c.over != nil {
+		if c.readErr != nil {
 			return c.take(len(c.buf)), nil
 		}
 		err := c.fill()
-		if errors.Is(err, errLate) {
-			if n := c.marks.last(c.buf); n > 0 {
+		if errors.Is(err, errReadTimeout) {
+			if n := c.separator.lastBoundary(c.buf); n > 0 {
 				return c.take(n), nil
 			}
 			err = nil
@@ -53,106 +53,106 @@ func (c *cutter) next() ([]byte, error) {
 	}
 }
 
-// border is where the next block ends; 0: that is not known yet, or the stream has no further mark.
-func (c *cutter) border() int {
-	whole := len(c.buf) >= c.size || c.over == io.EOF
-	block := c.buf[:min(len(c.buf), c.size)] // behind a long header more may have been read
+// nextBoundary is where the next block ends; 0: that is not known yet, or the stream has no further mark.
+func (c *blockCutter) nextBoundary() int {
+	whole := len(c.buf) >= c.blockSize || c.readErr == io.EOF
+	block := c.buf[:min(len(c.buf), c.blockSize)] // behind a long header more may have been read
 	switch {
-	case c.records > 0 && whole && c.marks.pattern != nil && !c.begun:
-		if c.begun = true; !c.marks.atStart.Match(c.buf) { // a block of its own, as in parallel
-			if n := c.marks.after(c.buf, 1, &c.counted); n > 0 {
+	case c.recordsPerBlock > 0 && whole && c.separator.pattern != nil && !c.checkedPreamble:
+		if c.checkedPreamble = true; !c.separator.startPattern.Match(c.buf) { // a block of its own, as in parallel
+			if n := c.separator.boundaryAfter(c.buf, 1, &c.search); n > 0 {
 				return n
 			}
 		}
-		return c.border()
-	case c.records > 0 && (whole || c.marks.pattern == nil):
-		return c.marks.after(c.buf, c.records*c.lines, &c.counted)
-	case c.records > 0 || !whole:
+		return c.nextBoundary()
+	case c.recordsPerBlock > 0 && (whole || c.separator.pattern == nil):
+		return c.separator.boundaryAfter(c.buf, c.recordsPerBlock*c.linesPerRecord, &c.search)
+	case c.recordsPerBlock > 0 || !whole:
 		return 0
-	case c.lines > 1:
-		return c.marks.lastOf(block, c.lines)
-	case c.over == io.EOF && len(block) == len(c.buf):
+	case c.linesPerRecord > 1:
+		return c.separator.lastGroupBoundary(block, c.linesPerRecord)
+	case c.readErr == io.EOF && len(block) == len(c.buf):
 		return len(block)
 	}
-	return c.marks.last(block)
+	return c.separator.lastBoundary(block)
 }
 
 // take removes n bytes from the buffer. A large block is the buffer itself, and the rest moves.
-func (c *cutter) take(n int) []byte {
-	c.counted = search{}
+func (c *blockCutter) take(n int) []byte {
+	c.search = separatorSearch{}
 	if n < cap(c.buf)/2 {
 		block := slices.Clone(c.buf[:n])
 		c.buf = c.buf[n:]
 		return block
 	}
 	block, rest := c.buf[:n:n], c.buf[n:]
-	c.buf = append(c.empty(), rest...)
+	c.buf = append(c.newBuffer(), rest...)
 	return block
 }
 
-// empty returns a buffer of the size of a block.
-func (c *cutter) empty() []byte {
+// newBuffer returns a buffer of the size of a block.
+func (c *blockCutter) newBuffer() []byte {
 	select {
-	case b := <-c.free:
-		if cap(b) >= c.size {
+	case b := <-c.freeBuffers:
+		if cap(b) >= c.blockSize {
 			return b[:0]
 		}
 	default:
 	}
-	return make([]byte, 0, c.size)
+	return make([]byte, 0, c.blockSize)
 }
 
-// reuse takes back the memory of a block. Any goroutine may call it.
-func (c *cutter) reuse(b []byte) {
-	if cap(b) < readBuffer {
+// recycle takes back the memory of a block. Any goroutine may call it.
+func (c *blockCutter) recycle(b []byte) {
+	if cap(b) < readBufferSize {
 		return
 	}
 	select {
-	case c.free <- b:
+	case c.freeBuffers <- b:
 	default:
 	}
 }
 
 // fill reads once. A buffer that is full without a border grows.
-func (c *cutter) fill() error {
-	if len(c.buf) >= c.size {
-		before := c.size
-		c.size += (3*c.size+9)/10 + 1
-		if c.size > maxBlock {
+func (c *blockCutter) fill() error {
+	if len(c.buf) >= c.blockSize {
+		before := c.blockSize
+		c.blockSize += (3*c.blockSize+9)/10 + 1
+		if c.blockSize > maxBlockSize {
 			return fmt.Errorf("--pipe: a record is longer than %d bytes: set the record separator with --recend or --recstart, or use --recend '' to split anywhere", before)
 		}
-		c.warn(fmt.Sprintf("a record was longer than %d bytes: increasing --block to %d", before, c.size))
+		c.warn(fmt.Sprintf("a record was longer than %d bytes: increasing --block to %d", before, c.blockSize))
 	}
-	if cap(c.buf) < c.size {
-		c.buf = append(make([]byte, 0, c.size), c.buf...)
+	if cap(c.buf) < c.blockSize {
+		c.buf = append(make([]byte, 0, c.blockSize), c.buf...)
 	}
-	n, err := c.r.Read(c.buf[len(c.buf):c.size])
+	n, err := c.r.Read(c.buf[len(c.buf):c.blockSize])
 	c.buf = c.buf[:len(c.buf)+n]
-	if errors.Is(err, errLate) {
+	if errors.Is(err, errReadTimeout) {
 		return err
 	}
-	c.over = err
+	c.readErr = err
 	return nil
 }
 
-// maxHeader bounds the search for a header that is a regular expression, in bytes.
-const maxHeader = 1 << 20
+// maxHeaderSize bounds the search for a header that is a regular expression, in bytes.
+const maxHeaderSize = 1 << 20
 
-// header removes what the expression matches at the start of the stream, and returns it; nil: it matches nothing.
-func (c *cutter) header(pattern *regexp.Regexp) ([]byte, error) {
-	size := c.size
-	defer func() { c.size = size }()
+// readHeader removes what the expression matches at the start of the stream, and returns it; nil: it matches nothing.
+func (c *blockCutter) readHeader(pattern *regexp.Regexp) ([]byte, error) {
+	size := c.blockSize
+	defer func() { c.blockSize = size }()
 	for {
-		if c.over != nil || len(c.buf) >= c.size {
+		if c.readErr != nil || len(c.buf) >= c.blockSize {
 			if found := pattern.FindIndex(c.buf); found != nil && found[1] > 0 {
 				header := slices.Clone(c.buf[:found[1]])
 				c.buf = c.buf[found[1]:]
 				return header, nil
 			}
-			if c.over != nil || len(c.buf) >= maxHeader {
+			if c.readErr != nil || len(c.buf) >= maxHeaderSize {
 				return nil, nil
 			}
-			c.size = 2 * len(c.buf)
+			c.blockSize = 2 * len(c.buf)
 		}
 		if err := c.fill(); err != nil {
 			return nil, err

@@ -13,30 +13,30 @@ import (
 )
 
 // A stream is the standard input of a command, which reads it through a pipe.
-type stream struct {
+type pipeInput struct {
 	size  int64
 	write func(io.Writer) error // from the start; an error of the writer is no failure: the command has read as much as it wanted
 	free  func()
 
-	writing sync.WaitGroup
-	ends    []*os.File // of the pipes that are written to
+	writers   sync.WaitGroup
+	writeEnds []*os.File // of the pipes that are written to
 }
 
-// pipeHolds is how many bytes a pipe takes at least before anything reads it.
-const pipeHolds = 4 << 10
+// minPipeCapacity is how many bytes a pipe takes at least before anything reads it.
+const minPipeCapacity = 4 << 10
 
 // Open implements Input.
-func (s *stream) Open() (*os.File, error) {
+func (s *pipeInput) Open() (*os.File, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
 	r.Fd() // has reads wait, as commands expect it
-	if s.size <= pipeHolds {
+	if s.size <= minPipeCapacity {
 		return r, errors.Join(s.write(w), w.Close())
 	}
-	s.ends = append(s.ends, w)
-	s.writing.Go(func() {
+	s.writeEnds = append(s.writeEnds, w)
+	s.writers.Go(func() {
 		_ = s.write(w)
 		w.Close()
 	})
@@ -44,11 +44,11 @@ func (s *stream) Open() (*os.File, error) {
 }
 
 // Close implements Input.
-func (s *stream) Close() error {
-	for _, w := range s.ends {
+func (s *pipeInput) Close() error {
+	for _, w := range s.writeEnds {
 		w.Close() // a write that waits for a reader returns
 	}
-	s.writing.Wait()
+	s.writers.Wait()
 	if s.free != nil {
 		s.free()
 	}
@@ -56,7 +56,7 @@ func (s *stream) Close() error {
 }
 
 // Len implements Input.
-func (s *stream) Len() int64 { return s.size }
+func (s *pipeInput) Len() int64 { return s.size }
 
 // Named is a Feed whose commands find their input in a file, of which the name is their value, and read nothing on standard input.
 type Named struct {
@@ -94,7 +94,7 @@ type namedInput struct {
 	Input
 	name    string
 	mkfifo  func(path string) error
-	writing sync.WaitGroup
+	writers sync.WaitGroup
 }
 
 // Open makes the file, and returns one that is empty.
@@ -112,7 +112,7 @@ func (n *namedInput) Open() (*os.File, error) {
 			in.Close()
 			return nil, fmt.Errorf("--fifo: %w", err)
 		}
-		n.writing.Go(func() { _ = copyTo(n.name, in) }) // an error is the command's: it has not read all
+		n.writers.Go(func() { _ = copyTo(n.name, in) }) // an error is the command's: it has not read all
 		return os.Open(os.DevNull)
 	}
 	if err := copyTo(n.name, in); err != nil {
@@ -146,7 +146,7 @@ func (n *namedInput) remove() error {
 func (n *namedInput) stopWriter() {
 	ended := make(chan struct{})
 	go func() {
-		n.writing.Wait()
+		n.writers.Wait()
 		close(ended)
 	}()
 	again := time.NewTicker(time.Millisecond)

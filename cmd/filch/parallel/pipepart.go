@@ -10,33 +10,33 @@ import (
 
 // Parts is a Feed of rows that have the parts of files on their standard inputs. No part is in memory: its command reads the file, through a pipe.
 type Parts struct {
-	marks  *marks
-	begin  *regexp.Regexp // of the header; nil: there is none
-	files  []*os.File
-	sizes  []int64
-	blocks Blocks
-	seq    uint64
+	separator     *recordSeparator
+	headerPattern *regexp.Regexp // of the header; nil: there is none
+	files         []*os.File
+	sizes         []int64
+	config        Blocks
+	seq           uint64
 
-	at     int   // the file that is divided
-	from   int64 // in it
-	header []byte
+	fileIndex int   // the file that is divided
+	offset    int64 // in it
+	header    []byte
 }
 
 // OpenParts returns the rows of files. With divides, the parts have such a size that all files together give about so many.
 func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
-	p := &Parts{blocks: b}
-	if p.marks, err = newMarks(b.Marks); err != nil {
+	p := &Parts{config: b}
+	if p.separator, err = newRecordSeparator(b.Marks); err != nil {
 		return nil, err
 	}
 	if b.Header != "" {
-		if p.begin, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
+		if p.headerPattern, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
 			return nil, fmt.Errorf("--header: %q is not a valid regular expression (filch uses RE2 syntax): %w", b.Header, err)
 		}
 	}
 	for _, name := range names {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("cannot open the input file %q: %w", name, reason(err)), p.Close())
+			return nil, errors.Join(fmt.Errorf("cannot open the input file %q: %w", name, unwrapPathError(err)), p.Close())
 		}
 		p.files = append(p.files, f)
 		size, err := f.Seek(0, io.SeekEnd)
@@ -44,7 +44,7 @@ func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 			return nil, errors.Join(fmt.Errorf("--pipe-part: %q is not a seekable file: use --pipe and pass the data on standard input", name), p.Close())
 		}
 		if b.Text {
-			start := make([]byte, min(size, textSample))
+			start := make([]byte, min(size, encodingSampleSize))
 			n, _ := f.ReadAt(start, 0) // the command that reads the file reports an error
 			warnOfUTF16(start[:n], name, b.Warn)
 		}
@@ -55,7 +55,7 @@ func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 		for _, size := range p.sizes {
 			total += size
 		}
-		p.blocks.Size = int(total/int64(divides)) + 1
+		p.config.Size = int(total/int64(divides)) + 1
 	}
 	return p, nil
 }
@@ -66,7 +66,7 @@ func Concatenate(names []string) (io.Reader, error) {
 	for i, name := range names {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, fmt.Errorf("cannot open the input file %q: %w", name, reason(err))
+			return nil, fmt.Errorf("cannot open the input file %q: %w", name, unwrapPathError(err))
 		}
 		readers[i] = f
 	}
@@ -87,21 +87,21 @@ func WholeFiles(names []string) (Feed, error) {
 }
 
 type wholeFiles struct {
-	files []*os.File
-	at    int
+	files     []*os.File
+	nextIndex int
 }
 
 func (w *wholeFiles) Next() (Row, error) {
-	if w.at == len(w.files) {
+	if w.nextIndex == len(w.files) {
 		return Row{}, io.EOF
 	}
-	f := w.files[w.at]
+	f := w.files[w.nextIndex]
 	info, err := f.Stat()
 	if err != nil {
 		return Row{}, err
 	}
-	w.at++
-	return Row{Seq: uint64(w.at), Stdin: section(f, 0, info.Size(), nil)}, nil
+	w.nextIndex++
+	return Row{Seq: uint64(w.nextIndex), Stdin: fileSection(f, 0, info.Size(), nil)}, nil
 }
 
 func (w *wholeFiles) Close() (err error) {
@@ -113,18 +113,18 @@ func (w *wholeFiles) Close() (err error) {
 
 // Next implements Feed.
 func (p *Parts) Next() (Row, error) {
-	if p.at == 0 && p.from == 0 || p.at < len(p.files) && p.from >= p.sizes[p.at] {
+	if p.fileIndex == 0 && p.offset == 0 || p.fileIndex < len(p.files) && p.offset >= p.sizes[p.fileIndex] {
 		if err := p.nextFile(); err != nil {
 			return Row{}, err
 		}
 	}
-	f, size := p.files[p.at], p.sizes[p.at]
-	to, err := p.border(f, p.from+int64(p.blocks.Size), size)
+	f, size := p.files[p.fileIndex], p.sizes[p.fileIndex]
+	to, err := p.boundaryFrom(f, p.offset+int64(p.config.Size), size)
 	if err != nil {
-		return Row{}, fmt.Errorf("cannot read %s: %w", f.Name(), reason(err))
+		return Row{}, fmt.Errorf("cannot read %s: %w", f.Name(), unwrapPathError(err))
 	}
-	row := Row{Stdin: section(f, p.from, to, p.header), Part: true}
-	p.from = to
+	row := Row{Stdin: fileSection(f, p.offset, to, p.header), Part: true}
+	p.offset = to
 	p.seq++
 	row.Seq = p.seq
 	return row, nil
@@ -132,69 +132,69 @@ func (p *Parts) Next() (Row, error) {
 
 // nextFile goes to the first part of the next file that has any, behind its header; io.EOF: there is none.
 func (p *Parts) nextFile() error {
-	if p.from > 0 {
-		p.at++
+	if p.offset > 0 {
+		p.fileIndex++
 	}
-	for ; p.at < len(p.files); p.at++ {
-		p.from, p.header = 0, nil
-		f, size := p.files[p.at], p.sizes[p.at]
-		if p.begin != nil {
-			start := make([]byte, min(size, maxHeader))
+	for ; p.fileIndex < len(p.files); p.fileIndex++ {
+		p.offset, p.header = 0, nil
+		f, size := p.files[p.fileIndex], p.sizes[p.fileIndex]
+		if p.headerPattern != nil {
+			start := make([]byte, min(size, maxHeaderSize))
 			if _, err := f.ReadAt(start, 0); err != nil && err != io.EOF {
-				return fmt.Errorf("cannot read %s: %w", f.Name(), reason(err))
+				return fmt.Errorf("cannot read %s: %w", f.Name(), unwrapPathError(err))
 			}
-			if found := p.begin.FindIndex(start); found != nil {
-				p.from, p.header = int64(found[1]), start[:found[1]:found[1]]
+			if found := p.headerPattern.FindIndex(start); found != nil {
+				p.offset, p.header = int64(found[1]), start[:found[1]:found[1]]
 			}
 		}
-		if p.from < size {
+		if p.offset < size {
 			return nil
 		}
 	}
 	return io.EOF
 }
 
-// section is a part of a file as the standard input of a command, behind a header.
-func section(f *os.File, from, to int64, header []byte) Input {
-	return &stream{size: int64(len(header)) + to - from, write: func(w io.Writer) error {
+// fileSection is a part of a file as the standard input of a command, behind a header.
+func fileSection(f *os.File, from, to int64, header []byte) Input {
+	return &pipeInput{size: int64(len(header)) + to - from, write: func(w io.Writer) error {
 		if len(header) > 0 {
 			if _, err := w.Write(header); err != nil {
 				return err
 			}
 		}
 		r := io.NewSectionReader(f, from, to-from)
-		_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, max(1, min(to-from, copyBuffer))))
+		_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, max(1, min(to-from, copyBufferSize))))
 		return err
 	}}
 }
 
-// copyBuffer is the size of a read from a file on its way to a command.
-const copyBuffer = 256 << 10
+// copyBufferSize is the size of a read from a file on its way to a command.
+const copyBufferSize = 256 << 10
 
-// partBuffer is how far an expression is searched for at first, in bytes. The last match counts, so this decides where GNU parallel cuts.
-const partBuffer = 128 << 10
+// patternSearchSize is how far an expression is searched for at first, in bytes. The last match counts, so this decides where GNU parallel cuts.
+const patternSearchSize = 128 << 10
 
-// border returns a border at or behind at, or the size of the file.
-func (p *Parts) border(f *os.File, at, size int64) (int64, error) {
-	if len(p.marks.text) == 0 {
+// boundaryFrom returns a border at or behind at, or the size of the file.
+func (p *Parts) boundaryFrom(f *os.File, at, size int64) (int64, error) {
+	if len(p.separator.text) == 0 {
 		return min(at, size), nil
 	}
-	length := int64(readBuffer)
-	if p.marks.pattern != nil {
-		length = partBuffer
+	length := int64(readBufferSize)
+	if p.separator.pattern != nil {
+		length = patternSearchSize
 	}
 	for ; at < size; length *= 4 {
 		b := make([]byte, min(length, size-at))
 		if _, err := f.ReadAt(b, at); err != nil && err != io.EOF {
 			return 0, err
 		}
-		if n := p.marks.behind(b); n >= 0 {
+		if n := p.separator.findBoundary(b); n >= 0 {
 			return at + int64(n), nil
 		}
 		if at+length >= size {
 			break
 		}
-		if length > maxBlock {
+		if length > maxBlockSize {
 			return 0, errors.New("a record is too long: set the record separator with --recend")
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // A teed feed has all of a stream on the standard input of each row. The stream waits in a file, so that any number of commands reads it, in their time.
-type teed struct {
+type teeFeed struct {
 	Feed
 	file *os.File
 	size int64
@@ -17,25 +17,25 @@ type teed struct {
 
 // Tee reads a stream to its end, and returns the rows of a feed with it. It closes from.
 func Tee(r io.Reader, from Feed) (Feed, error) {
-	f, err := namelessFile("")
+	f, err := createUnlinkedFile("")
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("--tee: %w", err), from.Close())
 	}
-	t := &teed{Feed: from, file: f}
-	if t.size, err = io.Copy(f, bufio.NewReaderSize(r, readBuffer)); err != nil {
+	t := &teeFeed{Feed: from, file: f}
+	if t.size, err = io.Copy(f, bufio.NewReaderSize(r, readBufferSize)); err != nil {
 		return nil, errors.Join(fmt.Errorf("--tee: cannot save standard input to a temporary file: %w", err), t.Close())
 	}
 	return t, nil
 }
 
 // Next implements Feed.
-func (t *teed) Next() (Row, error) {
+func (t *teeFeed) Next() (Row, error) {
 	row, err := t.Feed.Next()
 	if err == nil {
-		row.Stdin = section(t.file, 0, t.size, nil)
+		row.Stdin = fileSection(t.file, 0, t.size, nil)
 	}
 	return row, err
 }
 
 // Close implements Feed.
-func (t *teed) Close() error { return errors.Join(t.Feed.Close(), t.file.Close()) }
+func (t *teeFeed) Close() error { return errors.Join(t.Feed.Close(), t.file.Close()) }

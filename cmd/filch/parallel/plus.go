@@ -10,29 +10,29 @@ import (
 
 // plusTags are the replacement strings of --plus. GNU parallel's manual defines them by expressions in Perl; these functions do
 // the same without it.
-func plusTags() []tag {
-	return slices.Concat([]tag{
-		fixed("{+/}", replacement{of: found(`^(.*)/[^/]*$`)}),
-		fixed("{+.}", replacement{of: found(`^.*\.(.*)$`)}),
-		fixed("{+..}", replacement{of: found(`^.*\.([^/.]+\.[^/.]+)$`)}),
-		fixed("{+...}", replacement{of: found(`^.*\.([^/.]+\.[^/.]+\.[^/.]+)$`)}),
-		fixed("{..}", replacement{of: cut(twoExtensions)}),
-		fixed("{...}", replacement{of: cut(threeExtensions)}),
-		fixed("{/..}", replacement{of: func(v string) string { return cut(twoExtensions)(baseName(v)) }}),
-		fixed("{/...}", replacement{of: func(v string) string { return cut(threeExtensions)(baseName(v)) }}),
-		fixed("{##}", replacement{kind: aTotal}),
-		fixed("{0#}", replacement{kind: aSeq, padded: true}),
-		fixed("{00#}", replacement{kind: aSeq, padded: true}),
-		fixed("{0%}", replacement{kind: aSlot, padded: true}),
-		fixed("{00%}", replacement{kind: aSlot, padded: true}),
-		fixed("{choose_k}", replacement{skip: isNoChoice}),
-		fixed("{uniq}", replacement{skip: hasTwins}),
-		fixed("{slot}", replacement{kind: aText, code: "${PARALLEL_JOBSLOT}"}),
-		fixed("{host}", replacement{kind: aText, code: "${PARALLEL_SSHHOST}"}),
-		fixed("{sshlogin}", replacement{kind: aText, code: "${PARALLEL_SSHLOGIN}"}),
-		fixed("{hgrp}", replacement{kind: aText, code: "${PARALLEL_HOSTGROUPS}"}),
-		fixed("{agrp}", replacement{kind: aText, code: "${PARALLEL_ARGHOSTGROUPS}"}),
-	}, expansions())
+func plusTags() []replacementTag {
+	return slices.Concat([]replacementTag{
+		fixedTag("{+/}", replacement{transform: groupExtractor(`^(.*)/[^/]*$`)}),
+		fixedTag("{+.}", replacement{transform: groupExtractor(`^.*\.(.*)$`)}),
+		fixedTag("{+..}", replacement{transform: groupExtractor(`^.*\.([^/.]+\.[^/.]+)$`)}),
+		fixedTag("{+...}", replacement{transform: groupExtractor(`^.*\.([^/.]+\.[^/.]+\.[^/.]+)$`)}),
+		fixedTag("{..}", replacement{transform: matchRemover(twoExtensions)}),
+		fixedTag("{...}", replacement{transform: matchRemover(threeExtensions)}),
+		fixedTag("{/..}", replacement{transform: func(v string) string { return matchRemover(twoExtensions)(baseName(v)) }}),
+		fixedTag("{/...}", replacement{transform: func(v string) string { return matchRemover(threeExtensions)(baseName(v)) }}),
+		fixedTag("{##}", replacement{kind: kindTotal}),
+		fixedTag("{0#}", replacement{kind: kindSeq, zeroPadded: true}),
+		fixedTag("{00#}", replacement{kind: kindSeq, zeroPadded: true}),
+		fixedTag("{0%}", replacement{kind: kindSlot, zeroPadded: true}),
+		fixedTag("{00%}", replacement{kind: kindSlot, zeroPadded: true}),
+		fixedTag("{choose_k}", replacement{skipsRow: isNotAscending}),
+		fixedTag("{uniq}", replacement{skipsRow: hasDuplicates}),
+		fixedTag("{slot}", replacement{kind: kindShellText, code: "${PARALLEL_JOBSLOT}"}),
+		fixedTag("{host}", replacement{kind: kindShellText, code: "${PARALLEL_SSHHOST}"}),
+		fixedTag("{sshlogin}", replacement{kind: kindShellText, code: "${PARALLEL_SSHLOGIN}"}),
+		fixedTag("{hgrp}", replacement{kind: kindShellText, code: "${PARALLEL_HOSTGROUPS}"}),
+		fixedTag("{agrp}", replacement{kind: kindShellText, code: "${PARALLEL_ARGHOSTGROUPS}"}),
+	}, bashExpansionTags())
 }
 
 const (
@@ -40,8 +40,8 @@ const (
 	threeExtensions = `\.[^/.]+\.[^/.]+\.[^/.]+$`
 )
 
-// found returns a function that returns the first group of a pattern in a value; "" if the value does not match.
-func found(pattern string) func(string) string {
+// groupExtractor returns a function that returns the first group of a pattern in a value; "" if the value does not match.
+func groupExtractor(pattern string) func(string) string {
 	re := regexp.MustCompile(pattern)
 	return func(v string) string {
 		if m := re.FindStringSubmatch(v); m != nil {
@@ -51,8 +51,8 @@ func found(pattern string) func(string) string {
 	}
 }
 
-// cut returns a function that removes the match of a pattern.
-func cut(pattern string) func(string) string {
+// matchRemover returns a function that removes the match of a pattern.
+func matchRemover(pattern string) func(string) string {
 	re := regexp.MustCompile(pattern)
 	return func(v string) string {
 		if m := re.FindStringIndex(v); m != nil {
@@ -62,14 +62,14 @@ func cut(pattern string) func(string) string {
 	}
 }
 
-// hasTwins reports whether two columns are equal.
-func hasTwins(columns []string) bool {
+// hasDuplicates reports whether two columns are equal.
+func hasDuplicates(columns []string) bool {
 	sorted := slices.Sorted(slices.Values(columns))
 	return len(slices.Compact(sorted)) < len(columns)
 }
 
-// isNoChoice reports whether columns are not in order, as those of each choice are that is counted once.
-func isNoChoice(columns []string) bool {
+// isNotAscending reports whether columns are not in order, as those of each choice are that is counted once.
+func isNotAscending(columns []string) bool {
 	for i := 1; i < len(columns); i++ {
 		if columns[i-1] >= columns[i] {
 			return true
@@ -78,16 +78,16 @@ func isNoChoice(columns []string) bool {
 	return false
 }
 
-// expansions are those of --plus that follow bash's parameter expansion.
-func expansions() (tags []tag) {
+// bashExpansionTags are those of --plus that follow bash's parameter expansion.
+func bashExpansionTags() (tags []replacementTag) {
 	add := func(text string, meaning func(groups []string) (func(string) string, error)) {
-		t, err := tag{text: text, meaning: func(groups []string) (replacement, error) {
+		t, err := replacementTag{text: text, toReplacement: func(groups []string) (replacement, error) {
 			of, err := meaning(groups)
 			if err != nil {
 				err = fmt.Errorf("%s: %q is not a valid regular expression (filch uses RE2 syntax): %w", text, groups[0], err)
 			}
-			return replacement{of: of}, err
-		}}.withGroups()
+			return replacement{transform: of}, err
+		}}.compilePattern()
 		if err != nil {
 			panic(err) // a bug: the patterns are below
 		}

@@ -17,14 +17,14 @@ type Progress struct {
 	Least, Most time.Duration
 }
 
-// minBar is the width below which a bar shows less than the percentage.
-const minBar = 10
+// minBarWidth is the width below which a bar shows less than the percentage.
+const minBarWidth = 10
 
 // Line renders p in at most width columns; with a bar if there is room for one.
 func (p Progress) Line(width int, bar bool) string {
 	text := p.text()
 	if p.Total > 0 && bar {
-		if room := width - len(text) - len("[] "); room >= minBar {
+		if room := width - len(text) - len("[] "); room >= minBarWidth {
 			filled := int(int64(room) * min(p.Done, p.Total) / p.Total)
 			return "[" + strings.Repeat("#", filled) + strings.Repeat(".", room-filled) + "] " + text
 		}
@@ -48,8 +48,8 @@ func (p Progress) Local(eta bool) string {
 	return "\r" + text
 }
 
-// roughFrom is the estimate beyond which seconds are left out.
-const roughFrom = 10 * time.Minute
+// roughETAThreshold is the estimate beyond which seconds are left out.
+const roughETAThreshold = 10 * time.Minute
 
 func (p Progress) text() string {
 	var b strings.Builder
@@ -61,13 +61,13 @@ func (p Progress) text() string {
 	if p.Failed > 0 {
 		fmt.Fprintf(&b, ", %d failed", p.Failed)
 	}
-	fmt.Fprintf(&b, ", %d running, %s", p.Running, short(p.Elapsed))
+	fmt.Fprintf(&b, ", %d running, %s", p.Running, formatDuration(p.Elapsed))
 	if p.Most > 0 {
 		unit := time.Second
-		if p.Most > roughFrom {
+		if p.Most > roughETAThreshold {
 			unit = time.Minute
 		}
-		fmt.Fprintf(&b, ", ETA %s-%s", short(p.Least.Truncate(unit)), short(p.Most.Truncate(unit)+unit))
+		fmt.Fprintf(&b, ", ETA %s-%s", formatDuration(p.Least.Truncate(unit)), formatDuration(p.Most.Truncate(unit)+unit))
 	}
 	return b.String()
 }
@@ -81,8 +81,8 @@ func (p Progress) Left() (left time.Duration, ok bool) {
 	return time.Duration(min(each*float64(p.Total-p.Done), float64(maxDuration))), true
 }
 
-// short renders d in seconds, without trailing units that are zero.
-func short(d time.Duration) string {
+// formatDuration renders d in seconds, without trailing units that are zero.
+func formatDuration(d time.Duration) string {
 	s := d.Round(time.Second).String()
 	if strings.HasSuffix(s, "m0s") {
 		s = strings.TrimSuffix(s, "0s")

@@ -11,7 +11,7 @@ func (x Syntax) AppendQuoted(dst []byte, s string) []byte {
 	switch {
 	case s == "":
 		return append(dst, "''"...)
-	case harmless(s):
+	case isShellSafe(s):
 		return append(dst, s...)
 	case x == Csh:
 		return appendEscaped(dst, s)
@@ -38,7 +38,7 @@ func (x Syntax) AppendQuoted(dst []byte, s string) []byte {
 
 // quotedLength is the length of what AppendQuoted appends, or a little more.
 func (x Syntax) quotedLength(s string) int {
-	if s != "" && harmless(s) {
+	if s != "" && isShellSafe(s) {
 		return len(s)
 	}
 	return len(x.AppendQuoted(nil, s))
@@ -51,7 +51,7 @@ func appendEscaped(dst []byte, s string) []byte {
 		switch c := s[i]; {
 		case c == '\n':
 			dst = append(dst, "\"\\\n\""...)
-		case special[c]:
+		case specialByte[c]:
 			dst = append(dst, '\\', c)
 		default:
 			dst = append(dst, c)
@@ -64,7 +64,7 @@ func appendEscaped(dst []byte, s string) []byte {
 func appendQuotedRc(dst []byte, s string) []byte {
 	for s != "" {
 		n := 0
-		for n < len(s) && (special[s[n]] || s[n] == '\n' || s[n] > 0x81) {
+		for n < len(s) && (specialByte[s[n]] || s[n] == '\n' || s[n] > 0x81) {
 			n++
 		}
 		if n > 0 {
@@ -80,29 +80,29 @@ func appendQuotedRc(dst []byte, s string) []byte {
 	return dst
 }
 
-// special holds the ASCII bytes that csh and rc may treat as more than text, apart from the newline.
-var special = func() (set [256]bool) {
-	set = bytesOf("\\#?`(){}[]^*<=>~|; \"!$&'")
+// specialByte holds the ASCII bytes that csh and rc may treat as more than text, apart from the newline.
+var specialByte = func() (set [256]bool) {
+	set = byteSet("\\#?`(){}[]^*<=>~|; \"!$&'")
 	for c := 2; c <= 26; c++ {
 		set[c] = c != '\n'
 	}
 	return set
 }()
 
-// harmless reports whether s is plain text to every shell.
-func harmless(s string) bool {
+// isShellSafe reports whether s is plain text to every shell.
+func isShellSafe(s string) bool {
 	for i := range len(s) {
-		if !harmlessByte[s[i]] {
+		if !shellSafeByte[s[i]] {
 			return false
 		}
 	}
 	return true
 }
 
-var harmlessByte = bytesOf("-+./_0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz")
+var shellSafeByte = byteSet("-+./_0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz")
 
-// bytesOf returns the set of the bytes of s.
-func bytesOf(s string) (set [256]bool) {
+// byteSet returns the set of the bytes of s.
+func byteSet(s string) (set [256]bool) {
 	for i := range len(s) {
 		set[s[i]] = true
 	}

@@ -45,7 +45,7 @@ func (t JSONTime) MarshalJSON() ([]byte, error) {
 // "stdout_base64" and "stderr_base64" if it is not UTF-8. The output, of any length, is encoded as it is
 // written. The returned stream owns the two others.
 func RecordStream(r Record, stdout, stderr Stream) (Stream, error) {
-	r.keepRaw()
+	r.setRawFields()
 	head, err := json.Marshal(r)
 	if err != nil {
 		return nil, fmt.Errorf("cannot encode task %d as JSON: %w", r.Seq, err)
@@ -53,8 +53,8 @@ func RecordStream(r Record, stdout, stderr Stream) (Stream, error) {
 	return &recordStream{head: head[:len(head)-1], out: stdout, err: stderr}, nil
 }
 
-// keepRaw adds inputs and command in base64 where JSON cannot express them.
-func (r *Record) keepRaw() {
+// setRawFields adds inputs and command in base64 where JSON cannot express them.
+func (r *Record) setRawFields() {
 	if !utf8.ValidString(r.Command) {
 		r.RawCommand = []byte(r.Command)
 	}
@@ -73,18 +73,18 @@ type recordStream struct {
 
 // Len is an estimate, never 0.
 func (r *recordStream) Len() int64 {
-	return int64(len(r.head)) + length(r.out) + length(r.err) + 1
+	return int64(len(r.head)) + streamLength(r.out) + streamLength(r.err) + 1
 }
 
 func (r *recordStream) WriteTo(w io.Writer) (int64, error) {
-	b := bufio.NewWriterSize(w, outputBuffer)
+	b := bufio.NewWriterSize(w, outputBufferSize)
 	c := &byteCounter{w: b}
 	c.Write(r.head)
 	for _, s := range []struct {
 		name   string
 		stream Stream
 	}{{"stdout", r.out}, {"stderr", r.err}} {
-		if err := writeMember(c, s.name, s.stream); err != nil {
+		if err := writeJSONMember(c, s.name, s.stream); err != nil {
 			return c.n, err
 		}
 	}
@@ -98,17 +98,17 @@ func (r *recordStream) Close() error {
 	return nil
 }
 
-// writeMember writes ,"name":"…".
-func writeMember(w io.Writer, name string, s Stream) error {
-	text := &textCheck{}
-	if length(s) > 0 {
+// writeJSONMember writes ,"name":"…".
+func writeJSONMember(w io.Writer, name string, s Stream) error {
+	text := &utf8Checker{}
+	if streamLength(s) > 0 {
 		if _, err := s.WriteTo(text); err != nil {
 			return err
 		}
 	}
-	if text.isText() {
+	if text.isValid() {
 		fmt.Fprintf(w, `,"%s":"`, name)
-		if length(s) > 0 {
+		if streamLength(s) > 0 {
 			if _, err := s.WriteTo(&jsonEscaper{w: w}); err != nil {
 				return err
 			}
@@ -139,27 +139,27 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// A textCheck detects whether data written to it, in pieces, is UTF-8.
-type textCheck struct {
-	rest []byte // the start of a character
-	bad  bool
+// A utf8Checker detects whether data written to it, in pieces, is UTF-8.
+type utf8Checker struct {
+	partialRune []byte // the start of a character
+	isInvalid   bool
 }
 
-func (t *textCheck) Write(p []byte) (int, error) {
-	b := append(t.rest, p...)
-	for len(b) > 0 && !t.bad {
+func (t *utf8Checker) Write(p []byte) (int, error) {
+	b := append(t.partialRune, p...)
+	for len(b) > 0 && !t.isInvalid {
 		if !utf8.FullRune(b) {
 			break
 		}
 		r, n := utf8.DecodeRune(b)
-		t.bad = r == utf8.RuneError && n == 1
+		t.isInvalid = r == utf8.RuneError && n == 1
 		b = b[n:]
 	}
-	t.rest = append([]byte(nil), b[:min(len(b), utf8.UTFMax)]...)
+	t.partialRune = append([]byte(nil), b[:min(len(b), utf8.UTFMax)]...)
 	return len(p), nil
 }
 
-func (t *textCheck) isText() bool { return !t.bad && len(t.rest) == 0 }
+func (t *utf8Checker) isValid() bool { return !t.isInvalid && len(t.partialRune) == 0 }
 
 // A jsonEscaper writes UTF-8 as the inside of a JSON string.
 type jsonEscaper struct{ w io.Writer }

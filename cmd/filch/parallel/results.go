@@ -17,10 +17,10 @@ type Results struct {
 	Table string // "csv", "tsv" or "json": a record for each task goes into File, and nothing is saved elsewhere
 	File  string // of the table; "-" is standard output
 
-	dir   string    // with a directory for each row; or
-	name  *Template // the name of a row's file, or of its directory if it ends with a slash
-	names []string  // of columns
-	exact bool
+	dir           string    // with a directory for each row; or
+	nameTemplate  *Template // the name of a row's file, or of its directory if it ends with a slash
+	columnNames   []string  // of columns
+	gnuCompatible bool
 }
 
 // ParseResults reads the argument of --results. exact names directories as GNU parallel does, also where values have the same
@@ -30,15 +30,15 @@ func ParseResults(s string, l *Language, exact bool) (*Results, error) {
 		return nil, errors.New("give the name of a directory")
 	}
 	if l == nil {
-		l = plainLanguage()
+		l = defaultLanguage()
 	}
-	r := &Results{dir: s, names: l.names, exact: exact}
+	r := &Results{dir: s, columnNames: l.columnNames, gnuCompatible: exact}
 	name, found, err := l.ParseName(s)
 	if err != nil {
 		return nil, err
 	}
 	if found {
-		r.name = name
+		r.nameTemplate = name
 		return r, nil
 	}
 	if ext := strings.ToLower(filepath.Ext(s)); ext == ".csv" || ext == ".tsv" || ext == ".json" {
@@ -52,7 +52,7 @@ func ParseResults(s string, l *Language, exact bool) (*Results, error) {
 
 // Dir returns the directory below which the results are; "" if rows have names of their own.
 func (r *Results) Dir() string {
-	if r.name != nil || r.Table != "" {
+	if r.nameTemplate != nil || r.Table != "" {
 		return ""
 	}
 	return r.dir
@@ -61,19 +61,19 @@ func (r *Results) Dir() string {
 // Files returns the files for the output of a row.
 func (r *Results) Files(row Row) (stdout, stderr, seq string, err error) {
 	dir := ""
-	if r.name != nil {
-		if dir = r.name.Line(row); !strings.HasSuffix(dir, "/") {
-			return dir, dir + ".err", dir + ".seq", r.inside(row)
+	if r.nameTemplate != nil {
+		if dir = r.nameTemplate.Line(row); !strings.HasSuffix(dir, "/") {
+			return dir, dir + ".err", dir + ".seq", r.checkContained(row)
 		}
-		err = r.inside(row)
+		err = r.checkContained(row)
 	} else {
 		dir = filepath.Join(r.dir, r.dirOf(row))
 	}
 	return filepath.Join(dir, "stdout"), filepath.Join(dir, "stderr"), filepath.Join(dir, "seq"), err
 }
 
-// inside refuses values that lead out of the directory that the user has named.
-func (r *Results) inside(row Row) error {
+// checkContained refuses values that lead out of the directory that the user has named.
+func (r *Results) checkContained(row Row) error {
 	for _, v := range row.Columns {
 		if !filepath.IsLocal(strings.TrimLeft(v, "/")) && slices.Contains(strings.Split(v, "/"), "..") {
 			return fmt.Errorf("--results: the input %q would put files outside the results directory: use {/} or {#} in the file names", v)
@@ -89,14 +89,14 @@ func (r *Results) dirOf(row Row) string {
 	if row.Void {
 		return ""
 	}
-	if !r.exact && (len(row.Columns) == 0 || row.Blank) {
+	if !r.gnuCompatible && (len(row.Columns) == 0 || row.Blank) {
 		return strconv.FormatUint(row.Seq, 10) // no input tells it from others
 	}
 	sources := max(row.Sources, 1)
 	if row.Sources == 0 {
 		sources = len(row.Columns)
 	}
-	if len(row.Columns) == 0 && r.exact && (row.Stdin == nil || row.Part) {
+	if len(row.Columns) == 0 && r.gnuCompatible && (row.Stdin == nil || row.Part) {
 		return `1/\0noarg`
 	}
 	type step struct{ name, value string }
@@ -104,23 +104,23 @@ func (r *Results) dirOf(row Row) string {
 	for i, v := range row.Columns {
 		name := strconv.Itoa(i%sources + 1)
 		column := i
-		if r.exact { // each input of a command has the same names
+		if r.gnuCompatible { // each input of a command has the same names
 			column %= sources
 		}
-		if column < len(r.names) {
-			name = r.names[column]
+		if column < len(r.columnNames) {
+			name = r.columnNames[column]
 		}
-		if !r.exact {
+		if !r.gnuCompatible {
 			v = ResultsName(v)
 		} else {
 			v = resultsEscapes.Replace(v)
-			v = v[:min(len(v), maxName)]
+			v = v[:min(len(v), maxFileNameLength)]
 		}
 		steps = append(steps, step{resultsEscapes.Replace(name), v})
 	}
-	if len(r.names) > 0 {
+	if len(r.columnNames) > 0 {
 		size := len(steps)
-		if r.exact {
+		if r.gnuCompatible {
 			size = sources
 		}
 		for input := range slices.Chunk(steps, size) {
@@ -141,8 +141,8 @@ func (r *Results) Record(e Entry, row Row, stdout, stderr string) (header, recor
 		columns = nil
 	}
 	if r.Table == "json" {
-		if r.exact {
-			return "", exactResult(e, columns, stdout, stderr)
+		if r.gnuCompatible {
+			return "", gnuJSONResult(e, columns, stdout, stderr)
 		}
 		return "", jsonResult(e, columns, stdout, stderr)
 	}
@@ -154,17 +154,17 @@ func (r *Results) Record(e Entry, row Row, stdout, stderr string) (header, recor
 	}
 	for i, c := range columns {
 		title := "V" + strconv.Itoa(i+1)
-		if i < len(r.names) {
-			title = r.names[i]
+		if i < len(r.columnNames) {
+			title = r.columnNames[i]
 		}
 		titles, fields = append(titles, title), append(fields, c)
 	}
 	titles, fields = append(titles, "Stdout", "Stderr"), append(fields, stdout, stderr)
-	return r.line(titles), r.line(fields)
+	return r.formatLine(titles), r.formatLine(fields)
 }
 
-// line joins fields, in quotes if they have a meaning otherwise.
-func (r *Results) line(fields []string) string {
+// formatLine joins fields, in quotes if they have a meaning otherwise.
+func (r *Results) formatLine(fields []string) string {
 	separator := ","
 	if r.Table == "tsv" {
 		separator = "\t"
@@ -197,8 +197,8 @@ func jsonResult(e Entry, columns []string, stdout, stderr string) string {
 	return string(line) + "\n"
 }
 
-// exactResult is the same with the blanks and escapes of GNU parallel, which scripts may search for.
-func exactResult(e Entry, columns []string, stdout, stderr string) string {
+// gnuJSONResult is the same with the blanks and escapes of GNU parallel, which scripts may search for.
+func gnuJSONResult(e Entry, columns []string, stdout, stderr string) string {
 	quoted := func(s string) string {
 		var b strings.Builder
 		b.WriteByte('"')
@@ -224,10 +224,10 @@ func exactResult(e Entry, columns []string, stdout, stderr string) string {
 }
 
 const (
-	// maxName is the longest file name that file systems allow, in bytes.
-	maxName = 255
-	// keptOfLong is how much of a longer name stays, before the hash that makes it unique.
-	keptOfLong = 200
+	// maxFileNameLength is the longest file name that file systems allow, in bytes.
+	maxFileNameLength = 255
+	// hashedNamePrefixLength is how much of a longer name stays, before the hash that makes it unique.
+	hashedNamePrefixLength = 200
 )
 
 // ResultsName returns the name of the directory for a value. As in parallel a slash becomes \_, a backslash is
@@ -242,9 +242,9 @@ func ResultsName(v string) string {
 		return `\` + v
 	}
 	name := resultsEscapes.Replace(v)
-	if len(name) > maxName {
+	if len(name) > maxFileNameLength {
 		sum := sha256.Sum256([]byte(v))
-		name = name[:keptOfLong] + `\h` + hex.EncodeToString(sum[:16])
+		name = name[:hashedNamePrefixLength] + `\h` + hex.EncodeToString(sum[:16])
 	}
 	return name
 }

@@ -87,7 +87,7 @@ func FuzzResultsName(f *testing.F) {
 	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, a, b string) {
 		name := ResultsName(a)
-		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") || len(name) > maxName {
+		if name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00") || len(name) > maxFileNameLength {
 			t.Errorf("%q is %q", a, name)
 		}
 		if a != b && name == ResultsName(b) {

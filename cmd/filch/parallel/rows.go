@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// maxRemembered bounds the values of all sources but the first, which the cross product has to store, in bytes
+// maxStoredInputBytes bounds the values of all sources but the first, which the cross product has to store, in bytes
 // with their overhead: a clear error is better than the kernel's out-of-memory killer.
-const maxRemembered = 4 << 30
+const maxStoredInputBytes = 4 << 30
 
 // stringOverhead is the memory for a stored value beyond its bytes.
 const stringOverhead = 16
@@ -19,17 +19,17 @@ const stringOverhead = 16
 // Rows combines sources: linked ones advance together and end with the shortest; the resulting groups are
 // crossed, the last varying fastest. It is used by one goroutine at a time.
 type Rows struct {
-	first *group       // streamed
-	rest  []*group     // streamed once into kept
-	kept  [][][]string // rows of each of rest
-	limit int64        // bytes in kept
+	firstGroup     *sourceGroup   // streamed
+	otherGroups    []*sourceGroup // streamed once into kept
+	storedRows     [][][]string   // rows of each of rest
+	maxStoredBytes int64          // bytes in kept
 
-	head   []string // the current row of first
-	odo    []int    // the current row of each of rest; nil before the first
-	seq    uint64
-	opened []*table
-	skip   bool
-	over   error // the error that ended the rows
+	currentFirst []string // the current row of first
+	odometer     []int    // the current row of each of rest; nil before the first
+	seq          uint64
+	readers      []*columnReader
+	skipsBlank   bool
+	finalErr     error // the error that ended the rows
 }
 
 // Options configure how sources are read.
@@ -50,23 +50,23 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 	if len(sources) == 0 {
 		sources = []Source{Stdin}
 	}
-	r := &Rows{limit: maxRemembered, skip: o.SkipBlank}
-	var stdin *records // shared by all sources that name it
-	var groups []*group
+	r := &Rows{maxStoredBytes: maxStoredInputBytes, skipsBlank: o.SkipBlank}
+	var stdin *recordReader // shared by all sources that name it
+	var groups []*sourceGroup
 	for _, s := range sources {
 		v, name, err := o.open(s, &stdin)
 		if err != nil {
 			r.Close()
 			return nil, err
 		}
-		t, err := newTable(v, name, o.Columns)
+		t, err := newColumnReader(v, name, o.Columns)
 		if err == nil && o.SkipFirst && len(groups) == 0 {
-			t.skips = true
+			t.skipsFirst = true
 			_, err = t.next()
-			t.ended = false
+			t.atEOF = false
 		}
 		if err == nil || err == io.EOF {
-			r.opened = append(r.opened, t)
+			r.readers = append(r.readers, t)
 			err = t.readHeader()
 		}
 		if err != nil {
@@ -74,55 +74,55 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 			return nil, err
 		}
 		if !s.Linked && !o.Link || len(groups) == 0 {
-			groups = append(groups, &group{limit: &r.limit})
+			groups = append(groups, &sourceGroup{bytesAvailable: &r.maxStoredBytes})
 		}
 		g := groups[len(groups)-1]
 		g.sources = append(g.sources, t)
 		if o.Link {
-			g.loops = append(g.loops, loop{})
+			g.loops = append(g.loops, sourceLoop{})
 		}
 	}
-	r.first, r.rest = groups[0], groups[1:]
+	r.firstGroup, r.otherGroups = groups[0], groups[1:]
 	return r, nil
 }
 
 // open opens a source. stdin is the one that is standard input, if there has been one.
-func (o *Options) open(s Source, stdin **records) (values, string, error) {
+func (o *Options) open(s Source, stdin **recordReader) (valueReader, string, error) {
 	delimiter := cmp.Or(o.Delimiter, "\n")
 	if s.Values != nil {
 		all := s.Values
 		if o.SplitValues && len(all) > 0 {
 			all = strings.Split(strings.Join(all, delimiter), delimiter)
 		}
-		return &list{all: all}, "the command line", nil
+		return &valueList{values: all}, "the command line", nil
 	}
 	name := s.File
 	if s.File != "-" {
-		f, err := openFile(s.File, delimiter)
+		f, err := openRecordFile(s.File, delimiter)
 		if err != nil {
 			return nil, "", err
 		}
-		f.tidy = o.tidy(delimiter)
+		f.textMode = o.textModeFor(delimiter)
 		return f, name, nil
 	}
 	if *stdin == nil {
-		*stdin = newRecords("standard input", o.Stdin, nil, delimiter)
-		(*stdin).tidy = o.tidy(delimiter)
+		*stdin = newRecordReader("standard input", o.Stdin, nil, delimiter)
+		(*stdin).textMode = o.textModeFor(delimiter)
 	}
 	return *stdin, "standard input", nil
 }
 
-func (o *Options) tidy(delimiter string) tidy {
+func (o *Options) textModeFor(delimiter string) textMode {
 	if o.Tidy && delimiter == "\n" {
-		return tidyText
+		return textUndetected
 	}
 	return rawText
 }
 
 // Names returns the names of the columns of a row, in order; nil without Header.
 func (r *Rows) Names() (names []string) {
-	for _, t := range r.opened {
-		names = append(names, t.names...)
+	for _, t := range r.readers {
+		names = append(names, t.columnNames...)
 	}
 	return names
 }
@@ -130,7 +130,7 @@ func (r *Rows) Names() (names []string) {
 // Close closes the files of all sources.
 func (r *Rows) Close() error {
 	var errs []error
-	for _, v := range r.opened {
+	for _, v := range r.readers {
 		errs = append(errs, v.Close())
 	}
 	return errors.Join(errs...)
@@ -139,7 +139,7 @@ func (r *Rows) Close() error {
 // Next returns the next row, with its sequence number; io.EOF after the last.
 // Any other error is final. It blocks while a source does.
 func (r *Rows) Next() (Row, error) {
-	columns, err := r.wanted()
+	columns, err := r.nextUnskipped()
 	if err != nil {
 		return Row{}, err
 	}
@@ -147,16 +147,16 @@ func (r *Rows) Next() (Row, error) {
 	return Row{Seq: r.seq, Columns: columns, Sources: len(columns)}, nil
 }
 
-// wanted is next without the rows that are skipped.
-func (r *Rows) wanted() ([]string, error) {
-	for r.over == nil {
+// nextUnskipped is next without the rows that are skipped.
+func (r *Rows) nextUnskipped() ([]string, error) {
+	for r.finalErr == nil {
 		var columns []string
-		columns, r.over = r.next()
-		if r.over == nil && !(r.skip && allBlank(columns)) {
+		columns, r.finalErr = r.next()
+		if r.finalErr == nil && !(r.skipsBlank && allBlank(columns)) {
 			return columns, nil
 		}
 	}
-	return nil, r.over
+	return nil, r.finalErr
 }
 
 func allBlank(columns []string) bool {
@@ -169,35 +169,35 @@ func allBlank(columns []string) bool {
 }
 
 func (r *Rows) next() ([]string, error) {
-	if r.odo == nil {
+	if r.odometer == nil {
 		if err := r.start(); err != nil {
 			return nil, err
 		}
-	} else if !r.turn() {
-		head, err := r.first.next()
+	} else if !r.advanceOdometer() {
+		head, err := r.firstGroup.next()
 		if err != nil {
 			return nil, err
 		}
-		r.head = head
+		r.currentFirst = head
 	}
-	if len(r.rest) == 0 {
-		return r.head, nil
+	if len(r.otherGroups) == 0 {
+		return r.currentFirst, nil
 	}
-	columns := slices.Clone(r.head)
-	for i, rows := range r.kept {
-		columns = append(columns, rows[r.odo[i]]...)
+	columns := slices.Clone(r.currentFirst)
+	for i, rows := range r.storedRows {
+		columns = append(columns, rows[r.odometer[i]]...)
 	}
 	return columns, nil
 }
 
-// turn advances the odometer; it returns false when all digits are back at zero.
-func (r *Rows) turn() bool {
-	for i := len(r.odo) - 1; i >= 0; i-- {
-		r.odo[i]++
-		if r.odo[i] < len(r.kept[i]) {
+// advanceOdometer advances the odometer; it returns false when all digits are back at zero.
+func (r *Rows) advanceOdometer() bool {
+	for i := len(r.odometer) - 1; i >= 0; i-- {
+		r.odometer[i]++
+		if r.odometer[i] < len(r.storedRows[i]) {
 			return true
 		}
-		r.odo[i] = 0
+		r.odometer[i] = 0
 	}
 	return false
 }
@@ -205,15 +205,15 @@ func (r *Rows) turn() bool {
 // start reads the first row of the first group, then all rows of the others, in this order because standard
 // input may be in both. If no source has a value there are no rows.
 func (r *Rows) start() error {
-	r.odo = make([]int, len(r.rest))
-	head, err := r.first.next()
+	r.odometer = make([]int, len(r.otherGroups))
+	head, err := r.firstGroup.next()
 	if err != nil {
 		return err
 	}
-	r.head = head
-	some := r.first.some
+	r.currentFirst = head
+	some := r.firstGroup.hasValue
 	var size int64
-	for _, g := range r.rest {
+	for _, g := range r.otherGroups {
 		var rows [][]string
 		for {
 			row, err := g.next()
@@ -226,13 +226,13 @@ func (r *Rows) start() error {
 			for _, v := range row {
 				size += int64(len(v)) + stringOverhead
 			}
-			if size > r.limit {
-				return fmt.Errorf("filch keeps all input sources except the first in memory, and they exceed %d bytes: give the largest source first", r.limit)
+			if size > r.maxStoredBytes {
+				return fmt.Errorf("filch keeps all input sources except the first in memory, and they exceed %d bytes: give the largest source first", r.maxStoredBytes)
 			}
 			rows = append(rows, row)
 		}
-		r.kept = append(r.kept, rows)
-		some = some || g.some
+		r.storedRows = append(r.storedRows, rows)
+		some = some || g.hasValue
 	}
 	if !some {
 		return io.EOF
@@ -241,28 +241,28 @@ func (r *Rows) start() error {
 }
 
 // A group is a set of sources that advance together.
-type group struct {
-	sources []*table
-	begun   bool
-	some    bool   // any source has had a value
-	loops   []loop // by source: with --link the longest one determines the end; nil: the shortest one
-	limit   *int64 // bytes that may be kept
+type sourceGroup struct {
+	sources        []*columnReader
+	hasStarted     bool
+	hasValue       bool         // any source has had a value
+	loops          []sourceLoop // by source: with --link the longest one determines the end; nil: the shortest one
+	bytesAvailable *int64       // bytes that may be kept
 }
 
 // next returns the next columns of each source, until one has no more. A source that is empty
 // from the start counts as one empty value.
-func (g *group) next() ([]string, error) {
+func (g *sourceGroup) next() ([]string, error) {
 	var row []string
 	for i, s := range g.sources {
 		next := s.next
 		if len(g.sources) > 1 && g.loops != nil {
-			next = func() ([]string, error) { return g.recycle(s, &g.loops[i]) }
+			next = func() ([]string, error) { return g.nextLooping(s, &g.loops[i]) }
 		}
 		columns, err := next()
 		switch {
 		case err == nil:
-			g.some = true
-		case err == io.EOF && !g.begun:
+			g.hasValue = true
+		case err == io.EOF && !g.hasStarted:
 			columns = []string{""}
 		default:
 			return nil, err
@@ -273,42 +273,42 @@ func (g *group) next() ([]string, error) {
 			row = append(row, columns...)
 		}
 	}
-	g.begun = true
+	g.hasStarted = true
 	return row, nil
 }
 
 // A loop is a source that begins again at its end.
-type loop struct {
-	past bool       // it has come to its end
-	kept [][]string // the rows of a source that cannot be read again
-	at   int        // the next one of kept
+type sourceLoop struct {
+	reachedEnd bool       // it has come to its end
+	storedRows [][]string // the rows of a source that cannot be read again
+	nextIndex  int        // the next one of kept
 }
 
-// recycle returns the next columns of a source that begins again at its end, until each source has come to its end.
-func (g *group) recycle(s *table, l *loop) ([]string, error) {
-	if l.past && l.kept != nil {
-		l.at++
-		return l.kept[(l.at-1)%len(l.kept)], nil
+// nextLooping returns the next columns of a source that begins again at its end, until each source has come to its end.
+func (g *sourceGroup) nextLooping(s *columnReader, l *sourceLoop) ([]string, error) {
+	if l.reachedEnd && l.storedRows != nil {
+		l.nextIndex++
+		return l.storedRows[(l.nextIndex-1)%len(l.storedRows)], nil
 	}
 	columns, err := s.next()
-	if err == nil && !l.past && !s.lasts() {
+	if err == nil && !l.reachedEnd && !s.canRewind() {
 		for _, c := range columns {
-			*g.limit -= int64(len(c)) + stringOverhead
+			*g.bytesAvailable -= int64(len(c)) + stringOverhead
 		}
-		if *g.limit < 0 {
-			return nil, fmt.Errorf("%s is too large for --link to keep in memory, and a pipe cannot be read twice: save it to a file first", s.name)
+		if *g.bytesAvailable < 0 {
+			return nil, fmt.Errorf("%s is too large for --link to keep in memory, and a pipe cannot be read twice: save it to a file first", s.sourceName)
 		}
-		l.kept = append(l.kept, columns)
+		l.storedRows = append(l.storedRows, columns)
 	}
-	if err != io.EOF || !g.begun {
+	if err != io.EOF || !g.hasStarted {
 		return columns, err
 	}
-	l.past = true
-	if !slices.ContainsFunc(g.loops, func(l loop) bool { return !l.past }) {
+	l.reachedEnd = true
+	if !slices.ContainsFunc(g.loops, func(l sourceLoop) bool { return !l.reachedEnd }) {
 		return nil, io.EOF
 	}
-	if l.kept != nil {
-		return g.recycle(s, l)
+	if l.storedRows != nil {
+		return g.nextLooping(s, l)
 	}
 	if err := s.restart(); err != nil {
 		return nil, err

@@ -77,9 +77,9 @@ func TestRecords(t *testing.T) {
 		{"a\x00b\n", false, []string{"a\x00b"}},
 		{"a\nb\x00c", true, []string{"a\nb", "c"}},
 		{long + "\n" + long, false, []string{long, long}},
-		{long[:readBuffer-1] + "\nb\n", false, []string{long[:readBuffer-1], "b"}},
-		{long[:readBuffer] + "\nb\n", false, []string{long[:readBuffer], "b"}},
-		{long[:readBuffer] + "\n", false, []string{long[:readBuffer]}},
+		{long[:readBufferSize-1] + "\nb\n", false, []string{long[:readBufferSize-1], "b"}},
+		{long[:readBufferSize] + "\nb\n", false, []string{long[:readBufferSize], "b"}},
+		{long[:readBufferSize] + "\n", false, []string{long[:readBufferSize]}},
 	} {
 		r := open(t, nil, Options{Stdin: strings.NewReader(c.in), Delimiter: delimiter(c.null)})
 		var got []string
@@ -94,8 +94,8 @@ func TestRecords(t *testing.T) {
 
 func TestRecordLimit(t *testing.T) {
 	for _, text := range []string{"ok\n12345678901\n", "ok\n12345678901"} {
-		s := newRecords("F", iotest.OneByteReader(strings.NewReader(text)), nil, "\n")
-		s.limit = 10
+		s := newRecordReader("F", iotest.OneByteReader(strings.NewReader(text)), nil, "\n")
+		s.maxSize = 10
 		if v, err := s.next(); v != "ok" || err != nil {
 			t.Fatal(v, err)
 		}
@@ -104,8 +104,8 @@ func TestRecordLimit(t *testing.T) {
 		}
 		t.Errorf("%q: a record beyond the limit was accepted", text)
 	}
-	s := newRecords("F", strings.NewReader(strings.Repeat("x", 3*readBuffer)), nil, "\n")
-	s.limit = 2 * readBuffer
+	s := newRecordReader("F", strings.NewReader(strings.Repeat("x", 3*readBufferSize)), nil, "\n")
+	s.maxSize = 2 * readBufferSize
 	if _, err := s.next(); err == nil || !strings.Contains(err.Error(), "record 1 of F is longer") {
 		t.Errorf("got %v", err)
 	}
@@ -190,7 +190,7 @@ func TestRowsArriveAsRead(t *testing.T) {
 
 func TestRememberedIsBounded(t *testing.T) {
 	r := open(t, []Source{{Values: []string{"a"}}, {File: "-"}}, Options{Stdin: strings.NewReader(strings.Repeat("b\n", 100))})
-	r.limit = 50
+	r.maxStoredBytes = 50
 	if _, err := r.Next(); err == nil || !strings.Contains(err.Error(), "largest source first") {
 		t.Errorf("got %v", err)
 	}

@@ -13,10 +13,10 @@ import (
 // A spool is a Feed of rows that were all read before the first one is returned, since their number or another order is
 // wanted. They wait in a file without a name, and in memory is one number for each.
 type spool struct {
-	from   Feed
-	file   *os.File
-	places []int64 // of the rows in file, in the order in which they are returned
-	next   int
+	source     Feed
+	file       *os.File
+	rowOffsets []int64 // of the rows in file, in the order in which they are returned
+	nextIndex  int
 
 	shuffled bool
 	r        *bufio.Reader // of file
@@ -25,32 +25,32 @@ type spool struct {
 // Gather reads all rows of a feed and returns them with their total, in the order of shuffle if it is not nil. It closes from.
 // dir is for the file: "" is the default directory for temporary files.
 func Gather(from Feed, shuffle *rand.Rand, dir string) (Feed, error) {
-	s := &spool{from: from}
+	s := &spool{source: from}
 	err := s.fill(dir)
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	if s.shuffled = shuffle != nil; s.shuffled {
-		shuffle.Shuffle(len(s.places), func(i, j int) { s.places[i], s.places[j] = s.places[j], s.places[i] })
+		shuffle.Shuffle(len(s.rowOffsets), func(i, j int) { s.rowOffsets[i], s.rowOffsets[j] = s.rowOffsets[j], s.rowOffsets[i] })
 	}
 	return s, nil
 }
 
 func (s *spool) fill(dir string) (err error) {
-	if s.file, err = namelessFile(dir); err != nil {
+	if s.file, err = createUnlinkedFile(dir); err != nil {
 		return fmt.Errorf("cannot save the inputs to a temporary file: %w", err)
 	}
-	w := bufio.NewWriterSize(s.file, readBuffer)
+	w := bufio.NewWriterSize(s.file, readBufferSize)
 	var at int64
 	for {
-		row, err := s.from.Next()
+		row, err := s.source.Next()
 		if err == io.EOF {
 			return w.Flush()
 		}
 		if err != nil {
 			return err
 		}
-		s.places = append(s.places, at)
+		s.rowOffsets = append(s.rowOffsets, at)
 		record := binary.AppendUvarint(nil, uint64(row.Sources))
 		record = binary.AppendUvarint(record, uint64(len(row.Columns)))
 		for _, c := range row.Columns {
@@ -66,14 +66,14 @@ func (s *spool) fill(dir string) (err error) {
 
 // Next implements Feed.
 func (s *spool) Next() (Row, error) {
-	if s.next == len(s.places) {
+	if s.nextIndex == len(s.rowOffsets) {
 		return Row{}, io.EOF
 	}
 	if s.r == nil || s.shuffled {
-		s.r = bufio.NewReader(io.NewSectionReader(s.file, s.places[s.next], 1<<62))
+		s.r = bufio.NewReader(io.NewSectionReader(s.file, s.rowOffsets[s.nextIndex], 1<<62))
 	}
-	s.next++
-	row := Row{Seq: uint64(s.next), Total: uint64(len(s.places))}
+	s.nextIndex++
+	row := Row{Seq: uint64(s.nextIndex), Total: uint64(len(s.rowOffsets))}
 	var err error
 	number := func() int {
 		n, e := binary.ReadUvarint(s.r)
@@ -89,14 +89,14 @@ func (s *spool) Next() (Row, error) {
 		row.Columns = append(row.Columns, string(value))
 	}
 	if err != nil {
-		return Row{}, fmt.Errorf("cannot read back input %d: %w", s.next, err)
+		return Row{}, fmt.Errorf("cannot read back input %d: %w", s.nextIndex, err)
 	}
 	return row, nil
 }
 
 // Close implements Feed.
 func (s *spool) Close() error {
-	err := s.from.Close()
+	err := s.source.Close()
 	if s.file != nil {
 		err = errors.Join(err, s.file.Close())
 	}

@@ -29,8 +29,8 @@ func (r *Row) Free() {
 	}
 }
 
-// hasBare reports whether an expression made a value that the shell is to read.
-func (r *Row) hasBare() bool {
+// hasUnquotedValue reports whether an expression made a value that the shell is to read.
+func (r *Row) hasUnquotedValue() bool {
 	return slices.ContainsFunc(r.Computed, func(values []Value) bool { return slices.ContainsFunc(values, func(v Value) bool { return v.Bare }) })
 }
 
@@ -56,13 +56,13 @@ type Value struct {
 // A Template is a command with replacement strings. It is immutable, so any
 // number of goroutines may use it at once.
 type Template struct {
-	parts    []part  // the whole line, for a shell
-	chunks   []chunk // the same between blanks, if each is repeated for each value
-	words    []word  // the line split into words; nil if that needs a shell
-	verbatim bool    // values are inserted without quoting
-	quoted   bool    // the words are the user's own, and are quoted for a shell
-	syntax   Syntax  // of the shell that Line is for
-	jobs     int     // as many as run at a time
+	parts    []templatePart // the whole line, for a shell
+	chunks   []chunk        // the same between blanks, if each is repeated for each value
+	words    []word         // the line split into words; nil if that needs a shell
+	verbatim bool           // values are inserted without quoting
+	quoted   bool           // the words are the user's own, and are quoted for a shell
+	syntax   Syntax         // of the shell that Line is for
+	jobs     int            // as many as run at a time
 }
 
 // A Style sets how the words of a command are interpreted.
@@ -84,15 +84,15 @@ func ParseTemplate(command []string, s Style) (*Template, error) {
 	}
 	line := strings.Join(command, " ")
 	if s.Literal && s.Quote {
-		return literal(command, s.Syntax), nil
+		return literalTemplate(command, s.Syntax), nil
 	}
 	if s.Literal {
-		parts := []part{{text: line}}
+		parts := []templatePart{{text: line}}
 		return &Template{parts: parts, words: splitWords(parts, s.Syntax, false), syntax: s.Syntax}, nil
 	}
 	l := s.Language
 	if l == nil {
-		l = plainLanguage()
+		l = defaultLanguage()
 	}
 	t := &Template{syntax: s.Syntax, jobs: s.Jobs}
 	if s.Quote {
@@ -104,10 +104,10 @@ func ParseTemplate(command []string, s Style) (*Template, error) {
 	}
 	if !found && !s.NoInput {
 		if len(parts) == 0 {
-			parts = []part{{}}
+			parts = []templatePart{{}}
 		}
 		parts[len(parts)-1].text += " "
-		parts = append(parts, part{field: new(field)})
+		parts = append(parts, templatePart{placeholder: new(placeholder)})
 	}
 	t.parts = parts
 	if t.verbatim = valueNamesCommand(parts); t.verbatim {
@@ -122,7 +122,7 @@ func ParseTemplate(command []string, s Style) (*Template, error) {
 
 // ParseName makes a template of the name of a file, into which values are inserted as they are. found: it has replacement strings.
 func ParseName(name string) (t *Template, found bool) {
-	t, found, _ = plainLanguage().ParseName(name) // there are no patterns in it
+	t, found, _ = defaultLanguage().ParseName(name) // there are no patterns in it
 	return t, found
 }
 
@@ -134,7 +134,7 @@ func (l *Language) ParseName(name string) (t *Template, found bool, err error) {
 
 // ParseText makes a template of the contents of a file, in which {name} may be text.
 func (l *Language) ParseText(text string) (*Template, error) {
-	parts, _, err := l.cut(text)
+	parts, _, err := l.splitParts(text)
 	return &Template{parts: parts, verbatim: true}, err
 }
 
@@ -145,12 +145,12 @@ func (t *Template) Repeated() *Template {
 	return &r
 }
 
-func literal(command []string, x Syntax) *Template {
+func literalTemplate(command []string, x Syntax) *Template {
 	t := &Template{quoted: true, syntax: x}
 	for _, w := range command {
-		p := part{text: w}
+		p := templatePart{text: w}
 		t.parts = append(t.parts, p)
-		t.words = append(t.words, word{parts: []part{p}, fixed: true})
+		t.words = append(t.words, word{parts: []templatePart{p}, presentIfEmpty: true})
 	}
 	return t
 }
@@ -158,7 +158,7 @@ func literal(command []string, x Syntax) *Template {
 // parseQuoted makes a template of unchanged words.
 func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
 	t.quoted = true
-	var all []part
+	var all []templatePart
 	any := false
 	for _, w := range command {
 		parts, found, err := l.parse(w)
@@ -167,24 +167,24 @@ func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
 		}
 		any = any || found
 		all = append(all, parts...)
-		word := word{parts: parts, fixed: !found || slices.ContainsFunc(parts, func(p part) bool { return p.text != "" }), repeats: s.Repeat && hasInput(parts)}
+		word := word{parts: parts, presentIfEmpty: !found || slices.ContainsFunc(parts, func(p templatePart) bool { return p.text != "" }), repeats: s.Repeat && hasAllValuesPlaceholder(parts)}
 		if chunks := splitChunks(parts); word.repeats && len(chunks) > 1 {
-			word.again = chunks[len(chunks)-1].parts
+			word.repeatedParts = chunks[len(chunks)-1].parts
 		}
 		t.words = append(t.words, word)
 	}
 	if !any && !s.NoInput {
-		input := part{field: new(field)}
+		input := templatePart{placeholder: new(placeholder)}
 		all = append(all, input)
-		t.words = append(t.words, word{parts: []part{input}})
+		t.words = append(t.words, word{parts: []templatePart{input}})
 	}
 	t.parts = all
 	return nil
 }
 
 // valueNamesCommand reports whether the first word of parts has a value in it: then the values are commands.
-func valueNamesCommand(parts []part) bool {
-	if len(parts) > 0 && parts[0].field != nil {
+func valueNamesCommand(parts []templatePart) bool {
+	if len(parts) > 0 && parts[0].placeholder != nil {
 		return true
 	}
 	return len(parts) > 1 && !strings.ContainsAny(parts[0].text, " \t\n\r\f\v=")
@@ -204,40 +204,44 @@ func (t *Template) Program() string {
 
 // UsesSlot reports whether the command of a row contains its slot.
 func (t *Template) UsesSlot() bool {
-	return t.uses(aSlot, "slot") || slices.ContainsFunc(t.parts, func(p part) bool { return strings.Contains(p.text, "PARALLEL_JOBSLOT") })
+	return t.uses(kindSlot, "slot") || slices.ContainsFunc(t.parts, func(p templatePart) bool { return strings.Contains(p.text, "PARALLEL_JOBSLOT") })
 }
 
 // UsesVariables reports whether it contains variables that GNU parallel sets: PARALLEL_SEQ, PARALLEL_JOBSLOT and others.
 func (t *Template) UsesVariables() bool {
-	return slices.ContainsFunc(t.parts, func(p part) bool { return strings.Contains(p.text, "PARALLEL_") })
+	return slices.ContainsFunc(t.parts, func(p templatePart) bool { return strings.Contains(p.text, "PARALLEL_") })
 }
 
 // UsesTotal reports whether it contains the number of all rows.
 func (t *Template) UsesTotal() bool {
-	return t.uses(aTotal, "total_jobs") || slices.ContainsFunc(t.parts, func(p part) bool { return p.field != nil && p.field.kind == aSeq && p.field.padded })
+	return t.uses(kindTotal, "total_jobs") || slices.ContainsFunc(t.parts, func(p templatePart) bool {
+		return p.placeholder != nil && p.placeholder.kind == kindSeq && p.placeholder.zeroPadded
+	})
 }
 
 // uses reports whether the template has a replacement string of this kind, or an expression with word.
-func (t *Template) uses(k kind, word string) bool {
-	return slices.ContainsFunc(t.parts, func(p part) bool {
-		return p.field != nil && (p.field.kind == k || p.field.kind == aCode && strings.Contains(p.field.code, word))
+func (t *Template) uses(k replacementKind, word string) bool {
+	return slices.ContainsFunc(t.parts, func(p templatePart) bool {
+		return p.placeholder != nil && (p.placeholder.kind == k || p.placeholder.kind == kindPerl && strings.Contains(p.placeholder.code, word))
 	})
 }
 
 // Chooses reports whether the command of a row has some of its values by their numbers, and no {} that stands for all.
 func (t *Template) Chooses() bool {
-	return !hasInput(t.parts) && slices.ContainsFunc(t.parts, func(p part) bool { return p.field != nil && p.field.column != 0 })
+	return !hasAllValuesPlaceholder(t.parts) && slices.ContainsFunc(t.parts, func(p templatePart) bool { return p.placeholder != nil && p.placeholder.column != 0 })
 }
 
 // Skips reports whether a replacement string leaves the row out.
 func (t *Template) Skips(r Row) bool {
-	return r.Skipped || slices.ContainsFunc(t.parts, func(p part) bool { return p.field != nil && p.field.skip != nil && p.field.skip(r.Columns) })
+	return r.Skipped || slices.ContainsFunc(t.parts, func(p templatePart) bool {
+		return p.placeholder != nil && p.placeholder.skipsRow != nil && p.placeholder.skipsRow(r.Columns)
+	})
 }
 
 // Words returns the words that a shell would find in Line(r), or nil if that needs a shell. The caller has to
 // check whether the first one is a program or a shell's own command.
 func (t *Template) Words(r Row) []string {
-	if t.words == nil || !t.quoted && (r.Blank || r.hasBare()) {
+	if t.words == nil || !t.quoted && (r.Blank || r.hasUnquotedValue()) {
 		return nil
 	}
 	return t.argv(&r)
@@ -257,7 +261,7 @@ func (t *Template) Line(r Row) string {
 		}
 	case t.chunks != nil && len(r.Columns) > 1:
 		for _, c := range t.chunks {
-			dst = append(dst, c.blank...)
+			dst = append(dst, c.leadingSpace...)
 			if !c.repeats {
 				dst = t.appendParts(dst, c.parts, &r, allValues)
 				continue
@@ -279,11 +283,11 @@ func (t *Template) Line(r Row) string {
 // It stops when dst has reached its capacity.
 func (t *Template) AppendValues(dst []string, r Row) []string {
 	for _, p := range t.parts {
-		if p.field == nil {
+		if p.placeholder == nil {
 			continue
 		}
-		for i, to := p.field.span(&r, allValues); i < to && len(dst) < cap(dst); i++ {
-			if v, _ := p.field.value(&r, i, t.jobs); !slices.Contains(dst, v) {
+		for i, to := p.placeholder.valueRange(&r, allValues); i < to && len(dst) < cap(dst); i++ {
+			if v, _ := p.placeholder.value(&r, i, t.jobs); !slices.Contains(dst, v) {
 				dst = append(dst, v)
 			}
 		}
@@ -292,18 +296,18 @@ func (t *Template) AppendValues(dst []string, r Row) []string {
 }
 
 // appendParts appends parts with the values of a row. only is the index of the one value that {} stands for, or allValues.
-func (t *Template) appendParts(dst []byte, parts []part, r *Row, only int) []byte {
+func (t *Template) appendParts(dst []byte, parts []templatePart, r *Row, only int) []byte {
 	for _, p := range parts {
-		if p.field == nil {
+		if p.placeholder == nil {
 			dst = append(dst, p.text...)
 			continue
 		}
-		from, to := p.field.span(r, only)
+		from, to := p.placeholder.valueRange(r, only)
 		for i := from; i < to; i++ {
 			if i > from {
 				dst = append(dst, ' ')
 			}
-			v, bare := p.field.value(r, i, t.jobs)
+			v, bare := p.placeholder.value(r, i, t.jobs)
 			if t.verbatim || bare {
 				dst = append(dst, v...)
 			} else {
@@ -314,26 +318,26 @@ func (t *Template) appendParts(dst []byte, parts []part, r *Row, only int) []byt
 	return dst
 }
 
-// growth is how much longer the line of a row becomes by one more value.
-func (t *Template) growth(v string) (n int) {
+// lengthAddedBy is how much longer the line of a row becomes by one more value.
+func (t *Template) lengthAddedBy(v string) (n int) {
 	r := Row{Columns: []string{v}}
-	measure := func(parts []part) {
+	measure := func(parts []templatePart) {
 		for _, p := range parts {
-			if p.field == nil || !p.field.isInput() {
+			if p.placeholder == nil || !p.placeholder.usesAllValues() {
 				continue
 			}
-			if p.field.kind != aValue {
+			if p.placeholder.kind != kindValue {
 				n += len(v) // an estimate
 				continue
 			}
-			s, _ := p.field.value(&r, 0, 0)
+			s, _ := p.placeholder.value(&r, 0, 0)
 			n += t.syntax.quotedLength(s)
 		}
 	}
 	if t.chunks == nil {
 		measure(t.parts)
 		for _, p := range t.parts {
-			if p.field != nil && p.field.isInput() {
+			if p.placeholder != nil && p.placeholder.usesAllValues() {
 				n++ // the blank
 			}
 		}
@@ -354,23 +358,23 @@ func (t *Template) growth(v string) (n int) {
 
 // A chunk is a part of a line between blanks.
 type chunk struct {
-	blank   string // before it
-	parts   []part
-	repeats bool // for each value of a row, since there is a {} in it
+	leadingSpace string // before it
+	parts        []templatePart
+	repeats      bool // for each value of a row, since there is a {} in it
 }
 
 // splitChunks cuts parts at white space.
-func splitChunks(parts []part) (chunks []chunk) {
+func splitChunks(parts []templatePart) (chunks []chunk) {
 	var cur chunk
 	end := func() {
-		if len(cur.parts) > 0 || cur.blank != "" {
-			cur.repeats = hasInput(cur.parts)
+		if len(cur.parts) > 0 || cur.leadingSpace != "" {
+			cur.repeats = hasAllValuesPlaceholder(cur.parts)
 			chunks = append(chunks, cur)
 		}
 		cur = chunk{}
 	}
 	for _, p := range parts {
-		if p.field != nil {
+		if p.placeholder != nil {
 			cur.parts = append(cur.parts, p)
 			continue
 		}
@@ -380,64 +384,66 @@ func splitChunks(parts []part) (chunks []chunk) {
 				n = len(text)
 			}
 			if n > 0 {
-				cur.parts = append(cur.parts, part{text: text[:n]})
+				cur.parts = append(cur.parts, templatePart{text: text[:n]})
 				text = text[n:]
 				continue
 			}
 			n = len(text) - len(strings.TrimLeft(text, whiteSpace))
 			end()
-			cur.blank, text = text[:n], text[n:]
+			cur.leadingSpace, text = text[:n], text[n:]
 		}
 	}
 	end()
 	return chunks
 }
 
-// hasInput reports whether parts have a {}, in any of its forms, that stands for each value of a row.
-func hasInput(parts []part) bool {
-	return slices.ContainsFunc(parts, func(p part) bool { return p.field != nil && p.field.isInput() })
+// hasAllValuesPlaceholder reports whether parts have a {}, in any of its forms, that stands for each value of a row.
+func hasAllValuesPlaceholder(parts []templatePart) bool {
+	return slices.ContainsFunc(parts, func(p templatePart) bool { return p.placeholder != nil && p.placeholder.usesAllValues() })
 }
 
-// isInput reports whether f stands for each value of a row.
-func (f *field) isInput() bool { return f.column == 0 && (f.kind == aValue || f.kind == aCode) }
+// usesAllValues reports whether f stands for each value of a row.
+func (f *placeholder) usesAllValues() bool {
+	return f.column == 0 && (f.kind == kindValue || f.kind == kindPerl)
+}
 
 // allValues has {} stand for all values of a row.
 const allValues = -1
 
-// span returns which values f stands for, by index: none if the row has no such column. An expression needs no value: of a row without any it makes one.
-func (f *field) span(r *Row, only int) (from, to int) {
+// valueRange returns which values f stands for, by index: none if the row has no such column. An expression needs no value: of a row without any it makes one.
+func (f *placeholder) valueRange(r *Row, only int) (from, to int) {
 	columns := len(r.Columns)
-	if f.kind == aCode {
+	if f.kind == kindPerl {
 		columns = max(columns, 1)
 	}
 	switch {
-	case f.kind != aValue && f.kind != aCode:
+	case f.kind != kindValue && f.kind != kindPerl:
 		return 0, 1
 	case f.column == 0 && only >= 0:
 		return only, only + 1
 	case f.column == 0:
 		return 0, columns
 	}
-	if i := f.index(columns); i >= 0 {
+	if i := f.columnIndex(columns); i >= 0 {
 		return i, i + 1
 	}
 	return 0, 0
 }
 
 // value returns what f makes of value i of a row, and whether that stays unquoted. jobs are as many as run at a time.
-func (f *field) value(r *Row, i, jobs int) (s string, bare bool) {
+func (f *placeholder) value(r *Row, i, jobs int) (s string, bare bool) {
 	switch f.kind {
-	case aSeq:
-		return f.number(r.Seq, r.Total), true
-	case aSlot:
-		return f.number(uint64(r.Slot), uint64(jobs)), true
-	case aTotal:
+	case kindSeq:
+		return f.formatNumber(r.Seq, r.Total), true
+	case kindSlot:
+		return f.formatNumber(uint64(r.Slot), uint64(jobs)), true
+	case kindTotal:
 		return strconv.FormatUint(r.Total, 10), true
-	case aCode:
-		if f.place >= len(r.Computed) {
+	case kindPerl:
+		if f.expressionIndex >= len(r.Computed) {
 			return "", false // before its time: the caller wants to know how long the line is
 		}
-		values := r.Computed[f.place]
+		values := r.Computed[f.expressionIndex]
 		if f.column != 0 {
 			i = 0
 		}
@@ -446,27 +452,27 @@ func (f *field) value(r *Row, i, jobs int) (s string, bare bool) {
 		}
 		return values[i].Text, values[i].Bare
 	}
-	if r.Blank || f.of == nil {
+	if r.Blank || f.transform == nil {
 		return r.Columns[i], r.Blank
 	}
-	return f.of(r.Columns[i]), false
+	return f.transform(r.Columns[i]), false
 }
 
-// number writes n, with zeros before it if f is padded to the length of the largest one.
-func (f *field) number(n, largest uint64) string {
+// formatNumber writes n, with zeros before it if f is padded to the length of the largest one.
+func (f *placeholder) formatNumber(n, largest uint64) string {
 	s := strconv.FormatUint(n, 10)
-	if f.padded {
+	if f.zeroPadded {
 		s = strings.Repeat("0", max(0, len(strconv.FormatUint(largest, 10))-len(s))) + s
 	}
 	return s
 }
 
-// index returns which of n columns f names, or -1 if there is no such column.
+// columnIndex returns which of n columns f names, or -1 if there is no such column.
 // f must not name all of them.
-func (f *field) index(n int) int {
+func (f *placeholder) columnIndex(n int) int {
 	i := f.column - 1
 	if f.column < 0 {
-		if i = n + f.column; i < 0 && f.wraps {
+		if i = n + f.column; i < 0 && f.wrapsColumns {
 			i += n
 		}
 	}

@@ -32,32 +32,32 @@ func ParseTimeout(s string) (Timeout, error) {
 	return Timeout{Percent: n}, nil
 }
 
-// minSample is the number of commands that must have ended before their median is used. parallel has the same.
-const minSample = 3
+// minMedianSamples is the number of commands that must have ended before their median is used. parallel has the same.
+const minMedianSamples = 3
 
 // Limit returns the longest run time of a command, given the times of others; 0 is without limit, for now.
 func (t Timeout) Limit(m *Median) time.Duration {
 	if t.Percent == 0 {
 		return t.Fixed
 	}
-	if m.Count() < minSample {
+	if m.Count() < minMedianSamples {
 		return 0
 	}
 	limit := float64(m.Value()) * t.Percent / 100
-	return max(shortest, time.Duration(min(limit, float64(maxDuration))))
+	return max(minRunTime, time.Duration(min(limit, float64(maxDuration))))
 }
 
 // A Median estimates the median of any number of times in constant memory: it counts them in buckets that are
 // 2% wide, so it is right within 1%. The zero value is ready. It is not safe for concurrent use.
 type Median struct {
-	counts [buckets]uint32
+	counts [bucketCount]uint32
 	total  uint64
 }
 
 const (
-	shortest  = 100 * time.Microsecond // shorter times count as this; no process starts and ends faster
-	bucketLog = 0.0198026272961797     // math.Log(1.02)
-	buckets   = 1550                   // log(maxDuration / shortest) / bucketLog, rounded up
+	minRunTime     = 100 * time.Microsecond // shorter times count as this; no process starts and ends faster
+	logBucketWidth = 0.0198026272961797     // math.Log(1.02)
+	bucketCount    = 1550                   // log(maxDuration / shortest) / logBucketWidth, rounded up
 )
 
 // Add counts a time.
@@ -74,25 +74,25 @@ func (m *Median) Value() time.Duration {
 	var seen uint64
 	for i, n := range m.counts {
 		if seen += uint64(n); seen > 0 && seen*2 >= m.total {
-			return time.Duration(float64(shortest) * math.Exp((float64(i)+0.5)*bucketLog))
+			return time.Duration(float64(minRunTime) * math.Exp((float64(i)+0.5)*logBucketWidth))
 		}
 	}
 	return 0
 }
 
 func bucketOf(d time.Duration) int {
-	if d <= shortest {
+	if d <= minRunTime {
 		return 0
 	}
-	i := int(math.Log(float64(d)/float64(shortest)) / bucketLog)
-	return min(i, buckets-1)
+	i := int(math.Log(float64(d)/float64(minRunTime)) / logBucketWidth)
+	return min(i, bucketCount-1)
 }
 
 // maxDuration bounds a duration: a hundred years, practically for ever and far below the overflow of time.Duration.
 const maxDuration = 100 * 365 * 24 * time.Hour
 
-// units are the units of a number.
-var units = map[string]time.Duration{
+// durationUnits are the units of a number.
+var durationUnits = map[string]time.Duration{
 	"": time.Second, "ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour,
 }
 
@@ -108,7 +108,7 @@ func ParseDuration(s string) (time.Duration, error) {
 		}
 		rest = rest[n:]
 		n = len(rest) - len(strings.TrimLeft(rest, "dhms"))
-		unit, ok := units[rest[:n]]
+		unit, ok := durationUnits[rest[:n]]
 		if !ok || rest[:n] == "" && (rest != "" || strings.ContainsAny(s, "dhms")) {
 			return 0, errDuration(s)
 		}

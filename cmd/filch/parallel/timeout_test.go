@@ -26,7 +26,7 @@ func TestParseTimeout(t *testing.T) {
 func TestLimit(t *testing.T) {
 	var m Median
 	percent := Timeout{Percent: 200}
-	for range minSample {
+	for range minMedianSamples {
 		if got := percent.Limit(&m); got != 0 {
 			t.Errorf("after %d: %v", m.Count(), got)
 		}
@@ -52,7 +52,7 @@ func TestMedian(t *testing.T) {
 	for range 200 {
 		var m Median
 		var all []time.Duration
-		scale := float64(shortest) * math.Exp(rng.Float64()*28)
+		scale := float64(minRunTime) * math.Exp(rng.Float64()*28)
 		for range 1 + rng.IntN(200) {
 			d := time.Duration(scale * (1 + 9*rng.Float64()))
 			m.Add(d)

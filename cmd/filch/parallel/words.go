@@ -8,12 +8,12 @@ import (
 
 // A word of a template that needs no shell.
 type word struct {
-	parts []part
-	// fixed reports that the word exists even if it becomes empty: it has text, or empty quotes. A word that is
+	parts []templatePart
+	// presentIfEmpty reports that the word exists even if it becomes empty: it has text, or empty quotes. A word that is
 	// only {7} is absent in rows of six columns.
-	fixed   bool
-	repeats bool   // for each value of a row, since there is a {} in it
-	again   []part // what is repeated, if not all: with -q, what follows the last blank
+	presentIfEmpty bool
+	repeats        bool           // for each value of a row, since there is a {} in it
+	repeatedParts  []templatePart // what is repeated, if not all: with -q, what follows the last blank
 }
 
 // splitWords splits a template like a shell, or returns nil if that needs a shell. It does not interpret the
@@ -21,12 +21,12 @@ type word struct {
 // and backslashes before plain characters; everything else, and every replacement string inside quotes, is left
 // to the shell. For a shell without Bourne syntax it handles blanks only.
 // With repeat, a word with {} stands for as many words as there are values.
-func splitWords(parts []part, x Syntax, repeat bool) []word {
-	s := wordSplitter{bare: x != Bourne, repeat: repeat}
+func splitWords(parts []templatePart, x Syntax, repeat bool) []word {
+	s := wordSplitter{rejectsQuotes: x != Bourne, repeat: repeat}
 	for _, p := range parts {
-		if p.field != nil {
-			s.field(p.field)
-		} else if !s.text(p.text) {
+		if p.placeholder != nil {
+			s.addPlaceholder(p.placeholder)
+		} else if !s.addText(p.text) {
 			return nil
 		}
 	}
@@ -36,44 +36,44 @@ func splitWords(parts []part, x Syntax, repeat bool) []word {
 
 // A wordSplitter collects words.
 type wordSplitter struct {
-	words []word
-	cur   word
-	buf   []byte // text of cur that is not a part yet
-	bare  bool   // quotes and backslashes are left to the shell
+	words         []word
+	cur           word
+	buf           []byte // text of cur that is not a part yet
+	rejectsQuotes bool   // quotes and backslashes are left to the shell
 
 	repeat bool // a {} repeats its word; that is what is between blanks, also if these are in quotes
 }
 
-func (s *wordSplitter) field(f *field) {
+func (s *wordSplitter) addPlaceholder(f *placeholder) {
 	s.endText()
-	s.cur.parts = append(s.cur.parts, part{field: f})
+	s.cur.parts = append(s.cur.parts, templatePart{placeholder: f})
 }
 
 func (s *wordSplitter) endText() {
 	if len(s.buf) > 0 {
-		s.cur.parts = append(s.cur.parts, part{text: string(s.buf)})
-		s.cur.fixed = true
+		s.cur.parts = append(s.cur.parts, templatePart{text: string(s.buf)})
+		s.cur.presentIfEmpty = true
 		s.buf = s.buf[:0]
 	}
 }
 
 func (s *wordSplitter) endWord() {
 	s.endText()
-	if len(s.cur.parts) > 0 || s.cur.fixed {
-		s.cur.repeats = s.repeat && hasInput(s.cur.parts)
+	if len(s.cur.parts) > 0 || s.cur.presentIfEmpty {
+		s.cur.repeats = s.repeat && hasAllValuesPlaceholder(s.cur.parts)
 		s.words = append(s.words, s.cur)
 	}
 	s.cur = word{}
 }
 
-// text takes text between two replacement strings; it returns false if that needs a shell. Quotes must open and
+// addText takes text between two replacement strings; it returns false if that needs a shell. Quotes must open and
 // close within it.
-func (s *wordSplitter) text(t string) bool {
+func (s *wordSplitter) addText(t string) bool {
 	for i := 0; i < len(t); i++ {
 		switch c := t[i]; {
 		case c == ' ' || c == '\t':
 			s.endWord()
-		case s.bare && (c == '\'' || c == '"' || c == '\\' || c >= 0x80):
+		case s.rejectsQuotes && (c == '\'' || c == '"' || c == '\\' || c >= 0x80):
 			return false
 		case c == '\'' || c == '"':
 			n := strings.IndexByte(t[i+1:], c)
@@ -85,7 +85,7 @@ func (s *wordSplitter) text(t string) bool {
 				return false
 			}
 			s.buf = append(s.buf, quoted...)
-			s.cur.fixed = true
+			s.cur.presentIfEmpty = true
 			i += n + 1
 		case c == '\\':
 			i++
@@ -103,7 +103,7 @@ func (s *wordSplitter) text(t string) bool {
 }
 
 // plainByte holds the bytes that do not end, join or change words outside quotes, at any position.
-var plainByte = bytesOf("-+./_,:@%=0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz")
+var plainByte = byteSet("-+./_,:@%=0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz")
 
 // argv substitutes a row into the words.
 func (t *Template) argv(r *Row) []string {
@@ -115,8 +115,8 @@ func (t *Template) argv(r *Row) []string {
 			continue
 		}
 		for k := range r.Columns {
-			if k == 1 && w.again != nil {
-				w = &word{parts: w.again}
+			if k == 1 && w.repeatedParts != nil {
+				w = &word{parts: w.repeatedParts}
 			}
 			argv = w.appendTo(argv, r, k, t.jobs)
 		}
@@ -127,19 +127,19 @@ func (t *Template) argv(r *Row) []string {
 // appendTo appends the arguments that w becomes for a row: usually one; more when a {} stands for several
 // columns, none when w is empty. only is the index of the value that {} stands for, or allValues.
 func (w *word) appendTo(argv []string, r *Row, only, jobs int) []string {
-	if len(w.parts) == 1 && w.parts[0].field == nil {
+	if len(w.parts) == 1 && w.parts[0].placeholder == nil {
 		return append(argv, w.parts[0].text)
 	}
 	var buf []byte
-	present := w.fixed
+	present := w.presentIfEmpty
 	for _, p := range w.parts {
-		if p.field == nil {
+		if p.placeholder == nil {
 			buf = append(buf, p.text...)
 			continue
 		}
-		from, to := p.field.span(r, only)
+		from, to := p.placeholder.valueRange(r, only)
 		for i := from; i < to; i++ {
-			v, _ := p.field.value(r, i, jobs)
+			v, _ := p.placeholder.value(r, i, jobs)
 			if len(w.parts) == 1 {
 				argv = append(argv, v)
 				continue
@@ -151,7 +151,7 @@ func (w *word) appendTo(argv []string, r *Row, only, jobs int) []string {
 			buf = append(buf, v...)
 			present = true
 		}
-		if len(w.parts) == 1 && (to > from || !w.fixed) {
+		if len(w.parts) == 1 && (to > from || !w.presentIfEmpty) {
 			return argv
 		}
 	}
@@ -175,7 +175,7 @@ func SplitAgain(command []string) string {
 	}
 	joins := slices.Contains([]string{"echo", "eval", "ssh"}, path.Base(command[0]))
 	for _, w := range command[1:] {
-		if fallsApart(w) && !strings.ContainsAny(w[:1], "|&;<>()-") && !(joins && isPhrase(w)) {
+		if hasUnquotedBlank(w) && !strings.ContainsAny(w[:1], "|&;<>()-") && !(joins && isPlainPhrase(w)) {
 			return w
 		}
 	}
@@ -184,8 +184,8 @@ func SplitAgain(command []string) string {
 
 const blanks = " \t\n"
 
-// fallsApart reports whether w has a blank that neither quotes nor a backslash protect.
-func fallsApart(w string) bool {
+// hasUnquotedBlank reports whether w has a blank that neither quotes nor a backslash protect.
+func hasUnquotedBlank(w string) bool {
 	quote := byte(0)
 	for i := 0; i < len(w); i++ {
 		switch c := w[i]; {
@@ -204,8 +204,8 @@ func fallsApart(w string) bool {
 	return false
 }
 
-// isPhrase reports whether w is plain text with single blanks between its words.
-func isPhrase(w string) bool {
+// isPlainPhrase reports whether w is plain text with single blanks between its words.
+func isPlainPhrase(w string) bool {
 	for i := range len(w) {
 		if c := w[i]; !plainByte[c] && c < 0x80 && strings.IndexByte(" {}", c) < 0 {
 			return false

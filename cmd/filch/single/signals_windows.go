@@ -2,10 +2,10 @@ package single
 
 import "os"
 
-var passedOn = []os.Signal{os.Interrupt}
+var forwardedSignals = []os.Signal{os.Interrupt}
 
-// forCommand drops signals: the console has sent them to the command, too.
-func forCommand(signals <-chan os.Signal, _ chan<- os.Signal) {
+// forwardSignals drops signals: the console has sent them to the command, too.
+func forwardSignals(signals <-chan os.Signal, _ chan<- os.Signal) {
 	for range signals {
 	}
 }

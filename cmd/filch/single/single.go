@@ -43,7 +43,7 @@ func Run(c proc.Command) (int, error) {
 	if err != nil {
 		return proc.ExitFilchFailed, err
 	}
-	code, err := codeOf(runner.Run(context.Background(), c))
+	code, err := exitCodeOf(runner.Run(context.Background(), c))
 	return code, errors.Join(err, runner.Close())
 }
 
@@ -58,17 +58,17 @@ func Report(err error) {
 // get lost in between.
 func catchSignals() (forIt <-chan os.Signal, end func()) {
 	caught, passed := make(chan os.Signal, 16), make(chan os.Signal)
-	for _, s := range passedOn {
+	for _, s := range forwardedSignals {
 		if !signal.Ignored(s) { // what we were started to ignore the command ignores, too
 			signal.Notify(caught, s)
 		}
 	}
-	go forCommand(caught, passed) // until we end
+	go forwardSignals(caught, passed) // until we end
 	return passed, func() { signal.Stop(caught) }
 }
 
-// codeOf returns the exit code for what the command ended in, and what there is to say about that.
-func codeOf(res proc.Result) (int, error) {
+// exitCodeOf returns the exit code for what the command ended in, and what there is to say about that.
+func exitCodeOf(res proc.Result) (int, error) {
 	var ran *proc.ExitError
 	var late *proc.TimeoutError
 	switch {

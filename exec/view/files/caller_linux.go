@@ -23,12 +23,12 @@ type caller struct {
 	cancel <-chan struct{} // closed at the first signal. Without pid: the caller has given up
 }
 
-func from(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
+func callerOf(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
 
 var errKilled = errors.New("a process of the command was killed while it waited for a file from another node")
 
-// killedEvery is how often a thread that has got a signal is looked at: the kernel reports only the first one.
-const killedEvery = 20 * time.Millisecond
+// killPollInterval is how often a thread that has got a signal is looked at: the kernel reports only the first one.
+const killPollInterval = 20 * time.Millisecond
 
 // wait returns nil when done is closed, or errKilled. Other signals do not end a request: programs do not expect EINTR or EIO from files.
 func (c caller) wait(done <-chan struct{}) error {
@@ -37,10 +37,10 @@ func (c caller) wait(done <-chan struct{}) error {
 		return nil
 	case <-c.cancel:
 	}
-	tick := time.NewTicker(killedEvery)
+	tick := time.NewTicker(killPollInterval)
 	defer tick.Stop()
 	for {
-		if c.killed() {
+		if c.isKilled() {
 			return errKilled
 		}
 		select {
@@ -51,8 +51,8 @@ func (c caller) wait(done <-chan struct{}) error {
 	}
 }
 
-// killed reports whether SIGKILL is pending. The kernel turns each fatal signal into one.
-func (c caller) killed() bool {
+// isKilled reports whether SIGKILL is pending. The kernel turns each fatal signal into one.
+func (c caller) isKilled() bool {
 	if c.pid == 0 {
 		return true
 	}
@@ -67,45 +67,45 @@ func (c caller) killed() bool {
 }
 
 // A question to the home is shared by all that wait for the answer, and ends when none does.
-type question struct {
+type homeRequest struct {
 	done    chan struct{}
 	err     error
-	waiting int
+	waiters int
 	cancel  context.CancelFunc
 }
 
-// share runs f, unless another caller has f run by the same name. It returns the error of f, or errKilled.
-func (s *Server) share(c caller, name string, f func(context.Context) error) error {
+// singleFlight runs f, unless another caller has f run by the same name. It returns the error of f, or errKilled.
+func (s *Server) singleFlight(c caller, name string, f func(context.Context) error) error {
 	s.mu.Lock()
-	q := s.asked[name]
+	q := s.pendingRequests[name]
 	if q == nil {
 		ctx, cancel := context.WithCancel(s.ctx)
-		q = &question{done: make(chan struct{}), cancel: cancel}
-		s.asked[name] = q
-		s.work.Go(func() {
+		q = &homeRequest{done: make(chan struct{}), cancel: cancel}
+		s.pendingRequests[name] = q
+		s.goroutines.Go(func() {
 			defer close(q.done)
 			defer cancel()
 			q.err = f(ctx)
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if s.asked[name] == q {
-				delete(s.asked, name)
+			if s.pendingRequests[name] == q {
+				delete(s.pendingRequests, name)
 			}
 		})
 	}
-	q.waiting++
-	s.waiting[c.pid]++
+	q.waiters++
+	s.waitsByThread[c.pid]++
 	s.mu.Unlock()
 	err := c.wait(q.done)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.waiting[c.pid]--; s.waiting[c.pid] == 0 {
-		delete(s.waiting, c.pid)
+	if s.waitsByThread[c.pid]--; s.waitsByThread[c.pid] == 0 {
+		delete(s.waitsByThread, c.pid)
 	}
-	if q.waiting--; q.waiting == 0 {
+	if q.waiters--; q.waiters == 0 {
 		q.cancel()
-		if s.asked[name] == q {
-			delete(s.asked, name)
+		if s.pendingRequests[name] == q {
+			delete(s.pendingRequests, name)
 		}
 	}
 	if err != nil {
@@ -114,8 +114,8 @@ func (s *Server) share(c caller, name string, f func(context.Context) error) err
 	return q.err
 }
 
-// ask calls try, with the Tree locked, until there is no question left. It passes questions on to the home.
-func (s *Server) ask(c caller, try func() *tree.Question) error {
+// resolve calls try, with the Tree locked, until there is no question left. It passes questions on to the home.
+func (s *Server) resolve(c caller, try func() *tree.Question) error {
 	for {
 		s.mu.Lock()
 		q := try()
@@ -123,21 +123,21 @@ func (s *Server) ask(c caller, try func() *tree.Question) error {
 		if q == nil {
 			return nil
 		}
-		if err := s.share(c, fmt.Sprint(q.Name, q.Path), func(ctx context.Context) error { return s.answer(ctx, q) }); err != nil {
-			return &failure{q.Path, err}
+		if err := s.singleFlight(c, fmt.Sprint(q.Name, q.Path), func(ctx context.Context) error { return s.askHome(ctx, q) }); err != nil {
+			return &pathError{q.Path, err}
 		}
 	}
 }
 
 // A failure is an error about a path.
-type failure struct {
+type pathError struct {
 	path string
 	error
 }
 
-func (f *failure) Unwrap() error { return f.error }
+func (f *pathError) Unwrap() error { return f.error }
 
-func (s *Server) answer(ctx context.Context, q *tree.Question) error {
+func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 	if !q.Name {
 		l, err := s.home.List(ctx, q.Path)
 		s.mu.Lock()
@@ -160,13 +160,13 @@ func (s *Server) answer(ctx context.Context, q *tree.Question) error {
 	return err
 }
 
-// fail reports what a process waits for in vain, and returns the status for its request.
-func (s *Server) fail(c caller, path string, why error) fuse.Status {
-	var at *failure
+// reportFailure reports what a process waits for in vain, and returns the status for its request.
+func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
+	var at *pathError
 	switch {
 	case errors.Is(why, errKilled):
 		return fuse.EINTR
-	case errors.Is(why, ErrUnreadable) && !c.copies():
+	case errors.Is(why, ErrUnreadable) && !c.isCopyingUp():
 		return fuse.EACCES
 	case s.ctx.Err() != nil:
 		return fuse.EIO
@@ -174,20 +174,20 @@ func (s *Server) fail(c caller, path string, why error) fuse.Status {
 		path, why = at.path, at.error
 	}
 	done := make(chan struct{})
-	s.work.Go(func() {
+	s.goroutines.Go(func() {
 		defer close(done)
-		s.needs(c.pid, path, why)
+		s.onNeed(c.pid, path, why)
 	})
 	_ = c.wait(done)
 	return fuse.EIO
 }
 
-// maxAwake is how long call waits for a thread that has made a request to go to sleep. It takes that long only if the
+// sleepWaitTimeout is how long call waits for a thread that has made a request to go to sleep. It takes that long only if the
 // kernel is reading ahead for a thread that does not wait for it.
-const maxAwake = 2 * time.Second
+const sleepWaitTimeout = 2 * time.Second
 
-// call returns the system call that the thread is in; false: it cannot be seen.
-func (c caller) call() (number int, args [4]uint64, ok bool) {
+// currentSyscall returns the system call that the thread is in; false: it cannot be seen.
+func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	var buf [256]byte
 	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.pid))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -195,7 +195,7 @@ func (c caller) call() (number int, args [4]uint64, ok bool) {
 	}
 	defer unix.Close(fd)
 	n, err := unix.Pread(fd, buf[:], 0)
-	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < maxAwake; {
+	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < sleepWaitTimeout; {
 		pause := unix.NsecToTimespec(int64(time.Since(began)/4 + time.Microsecond))
 		_ = unix.Nanosleep(&pause, nil)
 		n, err = unix.Pread(fd, buf[:], 0)
@@ -211,8 +211,8 @@ func (c caller) call() (number int, args [4]uint64, ok bool) {
 	return number, args, err == nil
 }
 
-// text returns a path in the memory of the thread, or "" if it cannot be read.
-func (c caller) text(at uint64) string {
+// readPath returns a path in the memory of the thread, or "" if it cannot be read.
+func (c caller) readPath(at uint64) string {
 	mem, err := os.Open("/proc/" + strconv.Itoa(int(c.pid)) + "/mem")
 	if err != nil {
 		return ""
@@ -224,9 +224,9 @@ func (c caller) text(at uint64) string {
 	return text
 }
 
-// copies reports whether the thread is in a call for which an overlay copies a file, and which at home does not need the right to read it.
-func (c caller) copies() bool {
-	number, args, ok := c.call()
+// isCopyingUp reports whether the thread is in a call for which an overlay copies a file, and which at home does not need the right to read it.
+func (c caller) isCopyingUp() bool {
+	number, args, ok := c.currentSyscall()
 	if !ok {
 		return false
 	}
@@ -240,10 +240,10 @@ func (c caller) copies() bool {
 	return runtime.GOARCH == "amd64" && (number == open && args[1]&unix.O_ACCMODE == unix.O_WRONLY || number == rename || number == link || number >= chmod && number <= lchown)
 }
 
-// opens reports whether the thread is in a call that opens a file, or connects to a socket. The kernel does that without a request, after it has
+// isOpening reports whether the thread is in a call that opens a file, or connects to a socket. The kernel does that without a request, after it has
 // looked up the name. It is true if the thread cannot be seen.
-func (c caller) opens() bool {
-	number, args, ok := c.call()
+func (c caller) isOpening() bool {
+	number, args, ok := c.currentSyscall()
 	if !ok {
 		return true
 	}

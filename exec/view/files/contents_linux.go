@@ -16,28 +16,28 @@ const maxOpen = 256
 
 // openFiles are the contents that were read last, by node.
 type openFiles struct {
-	mu   sync.Mutex
-	all  map[uint64]*openFile
-	uses uint64 // how many there were
+	mu       sync.Mutex
+	byNode   map[uint64]*openFile
+	useCount uint64 // how many there were
 }
 
 type openFile struct {
 	Contents
-	used    uint64 // the number of its last use
-	reading int
-	gone    bool // closed after the last read
+	lastUse   uint64 // the number of its last use
+	readers   int
+	isEvicted bool // closed after the last read
 }
 
-// contents returns those of a file, to be released with done.
-func (s *Server) contents(c caller, n tree.Node) (*openFile, error) {
+// acquireContents returns those of a file, to be released with done.
+func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 	for {
-		if f := s.open.use(n.ID); f != nil {
+		if f := s.openFiles.acquire(n.ID); f != nil {
 			return f, nil
 		}
 		if s.owner.mayWrite(n.Entry) {
-			s.noteOpen(c, n.Path) // a copy-up reads the contents first, and the home serves a log differently
+			s.reportOpen(c, n.Path) // a copy-up reads the contents first, and the home serves a log differently
 		}
-		err := s.share(c, fmt.Sprint("contents ", n.ID), func(ctx context.Context) error {
+		err := s.singleFlight(c, fmt.Sprint("contents ", n.ID), func(ctx context.Context) error {
 			f, err := s.home.Open(ctx, n.Path, n.Entry)
 			if err != nil {
 				return err
@@ -46,7 +46,7 @@ func (s *Server) contents(c caller, n tree.Node) (*openFile, error) {
 				_ = f.Close()
 				return fmt.Errorf("the file has %d bytes on the job's home node, but the copy that this node fetched has a different size: %w", n.Entry.Size, err)
 			}
-			s.open.add(n.ID, f)
+			s.openFiles.add(n.ID, f)
 			return nil
 		})
 		if err != nil {
@@ -55,14 +55,14 @@ func (s *Server) contents(c caller, n tree.Node) (*openFile, error) {
 	}
 }
 
-func (o *openFiles) use(id uint64) *openFile {
+func (o *openFiles) acquire(id uint64) *openFile {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	f := o.all[id]
+	f := o.byNode[id]
 	if f != nil {
-		o.uses++
-		f.used = o.uses
-		f.reading++
+		o.useCount++
+		f.lastUse = o.useCount
+		f.readers++
 	}
 	return f
 }
@@ -70,33 +70,33 @@ func (o *openFiles) use(id uint64) *openFile {
 func (o *openFiles) add(id uint64, file Contents) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.all) >= maxOpen {
+	if len(o.byNode) >= maxOpen {
 		oldest, at := uint64(0), (*openFile)(nil)
-		for other, f := range o.all {
-			if at == nil || f.used < at.used {
+		for other, f := range o.byNode {
+			if at == nil || f.lastUse < at.lastUse {
 				oldest, at = other, f
 			}
 		}
 		o.remove(oldest)
 	}
-	o.uses++
-	o.all[id] = &openFile{Contents: file, used: o.uses}
+	o.useCount++
+	o.byNode[id] = &openFile{Contents: file, lastUse: o.useCount}
 }
 
 // remove has a file closed as soon as no request reads it. The caller holds the lock.
 func (o *openFiles) remove(id uint64) {
-	if f := o.all[id]; f != nil {
-		delete(o.all, id)
-		if f.gone = true; f.reading == 0 {
+	if f := o.byNode[id]; f != nil {
+		delete(o.byNode, id)
+		if f.isEvicted = true; f.readers == 0 {
 			_ = f.Close()
 		}
 	}
 }
 
-func (o *openFiles) done(f *openFile) {
+func (o *openFiles) release(f *openFile) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if f.reading--; f.reading == 0 && f.gone {
+	if f.readers--; f.readers == 0 && f.isEvicted {
 		_ = f.Close()
 	}
 }
@@ -104,24 +104,24 @@ func (o *openFiles) done(f *openFile) {
 func (o *openFiles) closeAll() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for id := range o.all {
+	for id := range o.byNode {
 		o.remove(id)
 	}
 }
 
 // A part of a file goes to the kernel without a copy in this process.
-type part struct {
+type splicedRead struct {
 	fuse.ReadResult
-	from *openFiles
-	file *openFile
-	fd   uintptr
-	at   int64
-	size int
+	cache  *openFiles
+	file   *openFile
+	fd     uintptr
+	offset int64
+	size   int
 }
 
-func (p *part) Seekable() (fd uintptr, off int64, sz int) { return p.fd, p.at, p.size }
+func (p *splicedRead) Seekable() (fd uintptr, off int64, sz int) { return p.fd, p.offset, p.size }
 
-func (p *part) Done() { p.from.done(p.file) }
+func (p *splicedRead) Done() { p.cache.release(p.file) }
 
 // Offer gives the kernel the contents that a file has since the home described it as e, before a process reads them. It does nothing if no process has looked up the file.
 func (s *Server) Offer(path string, e *tree.Entry, contents []byte) {
@@ -129,6 +129,6 @@ func (s *Server) Offer(path string, e *tree.Entry, contents []byte) {
 	id, ok := s.tree.File(path, e)
 	s.mu.Unlock()
 	if ok {
-		_ = s.raw.InodeNotifyStoreCache(id, 0, contents) // after an error the process asks
+		_ = s.fuseServer.InodeNotifyStoreCache(id, 0, contents) // after an error the process asks
 	}
 }

@@ -12,8 +12,8 @@ import (
 // List returns what the command saw in a folder of the home, sorted by name. Of a folder that is not listed it is what was looked up.
 func (m *Moment) List(ctx context.Context, dir string) ([]tree.Entry, error) {
 	var names []string
-	err := m.s.ask(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
-		names, q = m.s.tree.Names(m.m, dir)
+	err := m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
+		names, q = m.server.tree.Names(m.treeMoment, dir)
 		return q
 	})
 	if errors.Is(err, errKilled) {

@@ -6,11 +6,11 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// setID are setuid and setgid.
-const setID = 0o6000
+// setIDBits are setuid and setgid.
+const setIDBits = 0o6000
 
-// rights returns what the home's user may do with a path: read 4, write 2, execute 1.
-func (o *Owner) rights(e *tree.Entry) uint32 {
+// permissions returns what the home's user may do with a path: read 4, write 2, execute 1.
+func (o *Owner) permissions(e *tree.Entry) uint32 {
 	switch {
 	case o.UID == 0:
 		return 7
@@ -22,27 +22,27 @@ func (o *Owner) rights(e *tree.Entry) uint32 {
 	return e.Mode & 7
 }
 
-// seen returns mode and owner as the node can show them. An owner that the node lacks is the user, because an overlay copies folders up with their owners.
+// shownOwnership returns mode and owner as the node can show them. An owner that the node lacks is the user, because an overlay copies folders up with their owners.
 // The user keeps the rights that it has at home.
-func (o *Owner) seen(e *tree.Entry) (mode, uid, gid uint32) {
+func (o *Owner) shownOwnership(e *tree.Entry) (mode, uid, gid uint32) {
 	if o.All || e.UID == o.UID && e.GID == o.GID {
 		return e.Mode, e.UID, e.GID
 	}
-	mode = e.Mode &^ setID
+	mode = e.Mode &^ setIDBits
 	if e.UID != o.UID && o.UID != 0 && e.Type() != tree.TypeLink {
-		mode = mode&^0o700 | o.rights(e)<<6
+		mode = mode&^0o700 | o.permissions(e)<<6
 	}
 	return mode, o.UID, o.GID
 }
 
 // mayWrite reports whether the home's user may write to a file or directory.
-func (o *Owner) mayWrite(e *tree.Entry) bool { return o.rights(e)&2 != 0 }
+func (o *Owner) mayWrite(e *tree.Entry) bool { return o.permissions(e)&2 != 0 }
 
 // mayShowOwner reports whether seen changes the mode of an entry only to keep the user from writing, and whether the
 // user would have the same rights if the entry were shown with an owner that the node lacks.
 func (o *Owner) mayShowOwner(e *tree.Entry) bool {
-	if o.All || e.UID == o.UID || o.mayWrite(e) || e.Mode&setID != 0 || e.Type() != tree.TypeFile && e.Type() != tree.TypeFolder {
+	if o.All || e.UID == o.UID || o.mayWrite(e) || e.Mode&setIDBits != 0 || e.Type() != tree.TypeFile && e.Type() != tree.TypeFolder {
 		return false
 	}
-	return e.GID == o.GID || o.rights(e) == e.Mode&7 // the node lacks the user's other groups
+	return e.GID == o.GID || o.permissions(e) == e.Mode&7 // the node lacks the user's other groups
 }

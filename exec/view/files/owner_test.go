@@ -28,7 +28,7 @@ func TestOwnersThatTheNodeLacksAreTheUser(t *testing.T) {
 		{root, file | 0o600, 1000, 100, [3]uint32{file | 0o600, 0, 0}},
 		{Owner{UID: 1000, GID: 100, All: true}, file | 0o4755, 0, 0, [3]uint32{file | 0o4755, 0, 0}},
 	} {
-		mode, uid, gid := c.o.seen(&tree.Entry{Mode: c.mode, UID: c.uid, GID: c.gid})
+		mode, uid, gid := c.o.shownOwnership(&tree.Entry{Mode: c.mode, UID: c.uid, GID: c.gid})
 		if got := [3]uint32{mode, uid, gid}; got != c.want {
 			t.Errorf("%o of %d:%d is shown to %d as %o of %d:%d, want %o of %d:%d", c.mode, c.uid, c.gid, c.o.UID, got[0], got[1], got[2], c.want[0], c.want[1], c.want[2])
 		}

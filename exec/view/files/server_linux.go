@@ -23,26 +23,26 @@ import (
 
 // A Server answers the kernel's requests for one mounted file system. Its methods may be called concurrently.
 type Server struct {
-	home  Home
-	owner Owner
-	needs Needs
-	raw   *fuse.Server
-	fd    int           // of /dev/fuse
-	ended chan struct{} // closed when no request is read any more
+	home       Home
+	owner      Owner
+	onNeed     Needs
+	fuseServer *fuse.Server
+	fuseFD     int           // of /dev/fuse
+	serveDone  chan struct{} // closed when no request is read any more
 
-	ctx   context.Context // of questions to the home
-	close context.CancelFunc
-	work  sync.WaitGroup // questions, and calls of needs
+	ctx        context.Context // of questions to the home
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup // questions, and calls of needs
 
-	begin   sync.Mutex // held by the one Begin that asks the home
-	mu      sync.Mutex
-	tree    *tree.Tree
-	asked   map[string]*question // under way
-	waiting map[uint32]int       // how many answers threads wait for
-	open    openFiles
+	beginMu         sync.Mutex // held by the one Begin that asks the home
+	mu              sync.Mutex
+	tree            *tree.Tree
+	pendingRequests map[string]*homeRequest // under way
+	waitsByThread   map[uint32]int          // how many answers threads wait for
+	openFiles       openFiles
 
 	watcher atomic.Pointer[Watcher]
-	foreign foreign
+	foreign foreignNodes
 }
 
 // Serve answers requests from fd, an open /dev/fuse that is mounted, until Close. The process that mounted it shares the caller's PID namespace.
@@ -65,11 +65,11 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 		}
 		copies[i] = one
 	}
-	s := &Server{home: h, owner: o, needs: n, fd: copies[1], ended: make(chan struct{}), tree: tree.New(), asked: make(map[string]*question), waiting: make(map[uint32]int)}
-	s.open.all = make(map[uint64]*openFile)
-	s.ctx, s.close = context.WithCancel(context.Background())
+	s := &Server{home: h, owner: o, onNeed: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
+	s.openFiles.byNode = make(map[uint64]*openFile)
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
-	s.raw, err = fuse.NewServer(&kernel{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
+	s.fuseServer, err = fuse.NewServer(&fuseHandler{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
 		MaxWrite:                 maxRead,
 		MaxBackground:            64,
 		EnableSymlinkCaching:     true,
@@ -78,30 +78,30 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 		PanicHandler:             func(why any) fuse.Status { panic(why) },
 	})
 	if err != nil {
-		s.close()
-		_ = unix.Close(s.fd)
+		s.cancel()
+		_ = unix.Close(s.fuseFD)
 		return nil, fmt.Errorf("cannot start the FUSE server that gives commands the home node's files: %w", err)
 	}
 	go func() {
-		defer close(s.ended)
-		s.raw.Serve()
+		defer close(s.serveDone)
+		s.fuseServer.Serve()
 	}()
 	return s, nil
 }
 
 // Close ends all questions to the home and all requests. What is still mounted then fails with ENOTCONN. Close is called once.
 func (s *Server) Close() error {
-	s.close()
+	s.cancel()
 	s.stopReading()
-	s.work.Wait()
-	s.open.closeAll()
-	return unix.Close(s.fd)
+	s.goroutines.Wait()
+	s.openFiles.closeAll()
+	return unix.Close(s.fuseFD)
 }
 
 // stopReading ends the threads that wait for requests. They do not end by themselves as long as any namespace of the machine has a copy of the mount.
 // A signal has them call read(2) again, which no longer waits. SIGURG is the one that the Go runtime interrupts threads with, too.
 func (s *Server) stopReading() {
-	_ = unix.SetNonblock(s.fd, true)
+	_ = unix.SetNonblock(s.fuseFD, true)
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
 	for {
@@ -112,7 +112,7 @@ func (s *Server) stopReading() {
 			}
 		}
 		select {
-		case <-s.ended:
+		case <-s.serveDone:
 			return
 		case <-again.C:
 		}
@@ -121,14 +121,14 @@ func (s *Server) stopReading() {
 
 // A Moment is what the home had when a command began. Folders that no command had looked into by then are as they were at the first look.
 type Moment struct {
-	s *Server
-	m *tree.Moment
+	server     *Server
+	treeMoment *tree.Moment
 }
 
 // Begin asks the home for changes, and returns the moment for a command that starts after this call.
 func (s *Server) Begin(ctx context.Context) (*Moment, error) {
-	s.begin.Lock()
-	defer s.begin.Unlock()
+	s.beginMu.Lock()
+	defer s.beginMu.Unlock()
 	changed, err := s.home.Changed(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("cannot ask the home node which files have changed: %w", err)
@@ -136,28 +136,28 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	s.mu.Lock()
 	m, stale := s.tree.Begin(changed)
 	s.mu.Unlock()
-	s.tell(stale)
+	s.invalidate(stale)
 	return &Moment{s, m}, nil
 }
 
-// tell makes the kernel forget. It takes locks of the kernel that other requests hold, so the caller holds none.
-func (s *Server) tell(all []tree.Stale) {
+// invalidate makes the kernel forget. It takes locks of the kernel that other requests hold, so the caller holds none.
+func (s *Server) invalidate(all []tree.Stale) {
 	for _, stale := range all {
 		if stale.Name != "" { // an error means that the kernel does not have it
-			_ = s.raw.EntryNotify(stale.Node, stale.Name)
+			_ = s.fuseServer.EntryNotify(stale.Node, stale.Name)
 		} else {
-			_ = s.raw.InodeNotify(stale.Node, 0, 0)
+			_ = s.fuseServer.InodeNotify(stale.Node, 0, 0)
 		}
 	}
 }
 
 // Layers returns the folders in the root of the mount that show the moment together, as lower layers of an overlay, the uppermost first.
-func (m *Moment) Layers() []string { return m.m.Layers() }
+func (m *Moment) Layers() []string { return m.treeMoment.Layers() }
 
 // Find returns what the command saw at an absolute path of the home, nil if nothing was there. Links in the path are not followed.
 func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err error) {
-	err = m.s.ask(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
-		e, q = m.s.tree.Find(m.m, path)
+	err = m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
+		e, q = m.server.tree.Find(m.treeMoment, path)
 		return q
 	})
 	if errors.Is(err, errKilled) {
@@ -171,18 +171,20 @@ func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err erro
 
 // Waiting returns the threads that wait for the home.
 func (m *Moment) Waiting() []uint32 {
-	m.s.mu.Lock()
-	defer m.s.mu.Unlock()
-	return slices.Collect(maps.Keys(m.s.waiting))
+	m.server.mu.Lock()
+	defer m.server.mu.Unlock()
+	return slices.Collect(maps.Keys(m.server.waitsByThread))
 }
 
 // Owner returns type, permissions and owner of an entry as the file system shows them.
-func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) { return m.s.owner.seen(e) }
+func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
+	return m.server.owner.shownOwnership(e)
+}
 
 // End releases the layers. Before, the caller has ended the processes that use them, and unmounted the overlay. It is called once.
 func (m *Moment) End() {
-	m.s.mu.Lock()
-	stale := m.s.tree.End(m.m)
-	m.s.mu.Unlock()
-	m.s.tell(stale)
+	m.server.mu.Lock()
+	stale := m.server.tree.End(m.treeMoment)
+	m.server.mu.Unlock()
+	m.server.invalidate(stale)
 }

@@ -37,8 +37,8 @@ const MaxRedirect = 256
 // Watch sets the Watcher of the Server.
 func (s *Server) Watch(w Watcher) { s.watcher.Store(&w) }
 
-// noteOpen tells the Watcher if a thread opens a path to append to it, and reports whether the call may create the file.
-func (s *Server) noteOpen(c caller, path string) (creates bool) {
+// reportOpen tells the Watcher if a thread opens a path to append to it, and reports whether the call may create the file.
+func (s *Server) reportOpen(c caller, path string) (creates bool) {
 	w := s.watcher.Load()
 	if w == nil {
 		return false
@@ -50,25 +50,25 @@ func (s *Server) noteOpen(c caller, path string) (creates bool) {
 	return flags&unix.O_CREAT != 0
 }
 
-// isCreated reports whether a thread is about to create a name that is missing from a directory. Then the kernel must
+// reportCreation reports whether a thread is about to create a name that is missing from a directory. Then the kernel must
 // not remember that it is missing, or the next command would create it unseen.
-func (k *kernel) isCreated(c caller, dir *tree.Node, name string) bool {
-	return dir.Path != "" && (dir.Path == "/" || k.owner.mayWrite(dir.Entry)) && k.noteOpen(c, path.Join(dir.Path, name))
+func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool {
+	return dir.Path != "" && (dir.Path == "/" || k.owner.mayWrite(dir.Entry)) && k.reportOpen(c, path.Join(dir.Path, name))
 }
 
 // ListXAttr says that files have no extended attributes. ENOSYS would keep the kernel from asking again.
-func (k *kernel) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) (uint32, fuse.Status) {
+func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) (uint32, fuse.Status) {
 	n, ok := k.node(in.NodeId)
-	switch c, w := from(cancel, in), k.watcher.Load(); {
+	switch c, w := callerOf(cancel, in), k.watcher.Load(); {
 	case !ok || w == nil:
 	case n.Entry.Type() == tree.TypeFile:
 		if n.Entry.Nlink > 1 {
 			(*w).CopiesLinked(c.pid, n.Path)
 		}
 		if k.owner.mayWrite(n.Entry) {
-			k.noteOpen(c, n.Path)
+			k.reportOpen(c, n.Path)
 		}
-	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.moves(path.Base(n.Path)):
+	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.isMovingOut(path.Base(n.Path)):
 		(*w).MovesDeep(c.pid, n.Path)
 	}
 	return 0, fuse.Status(unix.EOPNOTSUPP)
@@ -77,7 +77,7 @@ func (k *kernel) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) 
 // openFlags returns the flags with which the thread opens a file, or 0 if it is in another call.
 func (c caller) openFlags() uint64 {
 	const open, open32, openat32 = 2, 5, 295 // on amd64, and in its 32-bit programs
-	switch number, args, ok := c.call(); {
+	switch number, args, ok := c.currentSyscall(); {
 	case !ok:
 	case number == unix.SYS_OPENAT, runtime.GOARCH == "amd64" && number == openat32:
 		return args[2]
@@ -87,16 +87,16 @@ func (c caller) openFlags() uint64 {
 	return 0
 }
 
-// moves reports whether the thread renames something with this name into another directory.
-func (c caller) moves(name string) bool {
+// isMovingOut reports whether the thread renames something with this name into another directory.
+func (c caller) isMovingOut(name string) bool {
 	const rename = 82 // on amd64
-	number, args, ok := c.call()
+	number, args, ok := c.currentSyscall()
 	switch {
 	case ok && runtime.GOARCH == "amd64" && number == rename:
 		args = [4]uint64{0, args[0], 0, args[1]}
 	case !ok || number != unix.SYS_RENAMEAT && number != unix.SYS_RENAMEAT2:
 		return false
 	}
-	from, to := path.Clean(c.text(args[1])), path.Clean(c.text(args[3]))
+	from, to := path.Clean(c.readPath(args[1])), path.Clean(c.readPath(args[3]))
 	return path.Base(from) == name && (int32(args[0]) != int32(args[2]) || path.Dir(from) != path.Dir(to))
 }

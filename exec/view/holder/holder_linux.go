@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// program is this program. Its path may be that of another version by now.
-	program = "/proc/self/exe"
+	// selfExecutable is this program. Its path may be that of another version by now.
+	selfExecutable = "/proc/self/exe"
 
 	// holderName is the first argument of a holder; behind it stands what plan.args makes.
 	holderName = "filch-holder"
@@ -26,8 +26,8 @@ const (
 // A process that was started as a holder gets no further than here. Go initialises packages in the order of their import paths, as far as their own imports
 // let it, so what takes long in a node comes later.
 func init() {
-	if len(os.Args) == 2+planArgs && os.Args[0] == program && os.Args[1] == holderName {
-		os.Exit(hold(os.Args[2:]))
+	if len(os.Args) == 2+planArgCount && os.Args[0] == selfExecutable && os.Args[1] == holderName {
+		os.Exit(runHolder(os.Args[2:]))
 	}
 }
 
@@ -45,13 +45,13 @@ type Plan struct {
 	Runs     proc.User
 }
 
-const planArgs = 4
+const planArgCount = 4
 
 func (p *Plan) args() []string {
 	own, user := "", ""
 	if p.Own {
 		own = "own"
-		if p.isAnother() {
+		if p.runsAsOtherUser() {
 			user = fmt.Sprint(p.UID, " ", p.GID)
 		}
 	}
@@ -65,10 +65,10 @@ type Holder struct {
 	PID      int      // of the process
 	MaxFiles uint64   // how many files a program may open that this one starts
 
-	users  *os.File // the namespace of users; nil: that of this process
-	socket *os.File
-	gone   chan struct{} // closed when the process has ended
-	once   sync.Once
+	userNamespace *os.File // the namespace of users; nil: that of this process
+	socket        *os.File
+	exited        chan struct{} // closed when the process has ended
+	closeOnce     sync.Once
 }
 
 // Start starts a holder. If there is a Fuse, the caller serves it and then calls Ready. An error that wraps errors.ErrUnsupported says that this machine makes
@@ -78,24 +78,24 @@ func Start(p *Plan) (*Holder, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Holder{socket: os.NewFile(uintptr(pair[0]), "holder"), gone: make(chan struct{})}
+	h := &Holder{socket: os.NewFile(uintptr(pair[0]), "holder"), exited: make(chan struct{})}
 	theirs := os.NewFile(uintptr(pair[1]), "socket")
 	defer theirs.Close()
 	c := &exec.Cmd{
-		Path: program, Args: append([]string{program, holderName}, p.args()...), Env: environment(), Dir: "/",
-		Stdin: theirs, Stderr: os.Stderr, SysProcAttr: p.attributes(),
+		Path: selfExecutable, Args: append([]string{selfExecutable, holderName}, p.args()...), Env: environment(), Dir: "/",
+		Stdin: theirs, Stderr: os.Stderr, SysProcAttr: p.sysProcAttr(),
 	}
 	ended, err := proc.StartHelper(c)
 	if err != nil {
 		h.socket.Close()
-		return nil, unsupported("this machine does not allow unprivileged mounts (user namespaces)", err)
+		return nil, unsupportedError("this machine does not allow unprivileged mounts (user namespaces)", err)
 	}
 	h.PID = c.Process.Pid
 	go func() {
 		<-ended
-		close(h.gone)
+		close(h.exited)
 	}()
-	if err := h.begin(p); err != nil {
+	if err := h.receiveHandshake(p); err != nil {
 		h.Close()
 		return nil, err
 	}
@@ -113,17 +113,17 @@ func environment() []string {
 	return env
 }
 
-// isAnother reports whether commands run as another user than this process.
-func (p *Plan) isAnother() bool { return int(p.Runs.UID) != os.Geteuid() }
+// runsAsOtherUser reports whether commands run as another user than this process.
+func (p *Plan) runsAsOtherUser() bool { return int(p.Runs.UID) != os.Geteuid() }
 
-func (p *Plan) attributes() *syscall.SysProcAttr {
+func (p *Plan) sysProcAttr() *syscall.SysProcAttr {
 	a := &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS, Setpgid: true}
 	if p.Own {
 		a.Cloneflags |= unix.CLONE_NEWUSER
 		a.UidMappings = []syscall.SysProcIDMap{{ContainerID: int(p.UID), HostID: int(p.Runs.UID), Size: 1}}
 		a.GidMappings = []syscall.SysProcIDMap{{ContainerID: int(p.GID), HostID: int(p.Runs.GID), Size: 1}}
 		a.AmbientCaps = []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE}
-		if p.isAnother() {
+		if p.runsAsOtherUser() {
 			a.GidMappingsEnableSetgroups = true
 			a.AmbientCaps = append(a.AmbientCaps, unix.CAP_SETUID, unix.CAP_SETGID)
 		}
@@ -131,19 +131,19 @@ func (p *Plan) attributes() *syscall.SysProcAttr {
 	return a
 }
 
-// begin takes what the holder sends first.
-func (h *Holder) begin(p *Plan) error {
+// receiveHandshake takes what the holder sends first.
+func (h *Holder) receiveHandshake(p *Plan) error {
 	text, files, err := receive(int(h.socket.Fd()))
 	if err != nil {
 		return err
 	}
 	said, ok := strings.CutPrefix(text, "files ")
 	if !ok {
-		return unsupported(text, nil)
+		return unsupportedError(text, nil)
 	}
 	h.MaxFiles, _ = strconv.ParseUint(said, 10, 64)
 	if p.Own && len(files) > 0 {
-		h.users, files = files[0], files[1:]
+		h.userNamespace, files = files[0], files[1:]
 	}
 	if p.Lower == "" && len(files) > 0 {
 		h.Fuse = files[0]
@@ -153,41 +153,41 @@ func (h *Holder) begin(p *Plan) error {
 
 // Ready says that Fuse is served, and returns when files can be opened there.
 func (h *Holder) Ready() error {
-	_, err := h.ask("ready")
+	_, err := h.request("ready")
 	return err
 }
 
 // Bring has all later roots show a file of this machine at a path that is there. What this machine does not have is left out.
 func (h *Holder) Bring(from, to string) error {
-	_, err := h.ask("bring " + from + "\x00" + to)
+	_, err := h.request("bring " + from + "\x00" + to)
 	return err
 }
 
 // Root makes what a command has as its root: layers, the uppermost first, under a new one. They are folders in Dir, such as those in View. n names another
 // one, where the caller has made upper, work and root. The namespaces are entered in this order, and the caller closes the last one.
 func (h *Holder) Root(layers []string, n string) (namespaces []*os.File, err error) {
-	return h.namespaces("root " + n + " " + strings.Join(layers, ":"))
+	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":"))
 }
 
 // Among is Root for layers that are no whole machine: the command has this machine's root, and finds the layers at the path at. dir is its working directory
 // there. Without n the one layer is shown as it is.
 func (h *Holder) Among(layers []string, n, at, dir string) (namespaces []*os.File, err error) {
-	return h.namespaces("root " + n + " " + strings.Join(layers, ":") + "\x00" + at + "\x00" + dir)
+	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":") + "\x00" + at + "\x00" + dir)
 }
 
-func (h *Holder) namespaces(question string) (namespaces []*os.File, err error) {
-	files, err := h.ask(question)
+func (h *Holder) requestNamespaces(question string) (namespaces []*os.File, err error) {
+	files, err := h.request(question)
 	if err != nil {
 		return nil, err
 	}
-	if h.users != nil {
-		namespaces = append(namespaces, h.users)
+	if h.userNamespace != nil {
+		namespaces = append(namespaces, h.userNamespace)
 	}
 	return append(namespaces, files...), nil
 }
 
-// ask sends a question, with a socket for the answer.
-func (h *Holder) ask(question string) ([]*os.File, error) {
+// request sends a question, with a socket for the answer.
+func (h *Holder) request(question string) ([]*os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -204,7 +204,7 @@ func (h *Holder) ask(question string) ([]*os.File, error) {
 		return nil, err
 	case text == "":
 		return nil, ErrGone
-	case text != done:
+	case text != replyDone:
 		return nil, errors.New(text)
 	}
 	return files, nil
@@ -212,11 +212,11 @@ func (h *Holder) ask(question string) ([]*os.File, error) {
 
 // Close ends the process. Commands that still run keep their files, but for those of Fuse.
 func (h *Holder) Close() {
-	h.once.Do(func() {
+	h.closeOnce.Do(func() {
 		h.socket.Close()
-		<-h.gone
-		if h.users != nil {
-			h.users.Close()
+		<-h.exited
+		if h.userNamespace != nil {
+			h.userNamespace.Close()
 		}
 		if h.Fuse != nil {
 			h.Fuse.Close()
@@ -224,15 +224,15 @@ func (h *Holder) Close() {
 	})
 }
 
-func unsupported(why string, err error) error {
+func unsupportedError(why string, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w (%w)", why, err, errors.ErrUnsupported)
 	}
 	return fmt.Errorf("%s (%w)", why, errors.ErrUnsupported)
 }
 
-// done is the answer to a question that was carried out.
-const done = "done"
+// replyDone is the answer to a question that was carried out.
+const replyDone = "done"
 
 // send passes a text and descriptors.
 func send(socket int, text string, fds ...int) error {
@@ -245,13 +245,13 @@ func send(socket int, text string, fds ...int) error {
 }
 
 const (
-	maxMessage = 16 << 10 // bytes
-	maxPassed  = 4        // descriptors with a message
+	maxMessageSize = 16 << 10 // bytes
+	maxPassedFDs   = 4        // descriptors with a message
 )
 
 // receive takes a message and what came with it. At the end the text is empty.
 func receive(socket int) (text string, files []*os.File, err error) {
-	buf, rights := make([]byte, maxMessage), make([]byte, unix.CmsgSpace(4*maxPassed))
+	buf, rights := make([]byte, maxMessageSize), make([]byte, unix.CmsgSpace(4*maxPassedFDs))
 	n, rn, _, _, err := unix.Recvmsg(socket, buf, rights, unix.MSG_CMSG_CLOEXEC)
 	for err == unix.EINTR {
 		n, rn, _, _, err = unix.Recvmsg(socket, buf, rights, unix.MSG_CMSG_CLOEXEC)

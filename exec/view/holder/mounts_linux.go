@@ -27,30 +27,30 @@ const Plain = "plain"
 
 // A mounter makes roots for commands.
 type mounter struct {
-	own bool // in a namespace of users
+	inUserNamespace bool // in a namespace of users
 
-	mu    sync.Mutex
-	nodes []node
+	mu         sync.Mutex
+	hostMounts []hostMount
 }
 
 // A node's path is shown to commands, at one of theirs. The rest is their home's.
-type node struct{ from, to string }
+type hostMount struct{ from, to string }
 
-// nodes lists what each command has of the machine on which it runs.
-var nodes = []node{
+// defaultHostMounts lists what each command has of the machine on which it runs.
+var defaultHostMounts = []hostMount{
 	{"/proc", "/proc"}, {"/sys", "/sys"}, {"/dev", "/dev"},
 	{"/etc/hosts", "/etc/hosts"}, {"/etc/resolv.conf", "/etc/resolv.conf"}, {"/etc/hostname", "/etc/hostname"},
 }
 
-// hold is the life of a holder. It ends when the other end of its socket is closed.
-func hold(args []string) int {
+// runHolder is the life of a holder. It ends when the other end of its socket is closed.
+func runHolder(args []string) int {
 	const socket = 0
 	if kind, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_TYPE); err != nil || kind != unix.SOCK_SEQPACKET {
 		os.Stderr.WriteString(holderName + ": this is an internal helper process of filch; do not run it directly\n")
 		return proc.ExitFilchFailed
 	}
-	m := &mounter{own: args[2] != "", nodes: nodes}
-	passed, err := m.prepare(args[0], args[1], args[3])
+	m := &mounter{inUserNamespace: args[2] != "", hostMounts: defaultHostMounts}
+	passed, err := m.mountLower(args[0], args[1], args[3])
 	text := "files " + strconv.FormatUint(fileLimit(), 10)
 	if err != nil {
 		text = err.Error()
@@ -69,8 +69,8 @@ func hold(args []string) int {
 		go func() {
 			defer files[0].Close()
 			var made []int
-			err := m.answer(question, &made)
-			text := done
+			err := m.handleRequest(question, &made)
+			text := replyDone
 			if err != nil {
 				text = err.Error()
 			}
@@ -93,9 +93,9 @@ func fileLimit() uint64 {
 	return limit.Cur
 }
 
-// prepare mounts the lower layers in the folder view of dir, and returns what the caller of the holder needs: the namespace of users, if there is one, and the
+// mountLower mounts the lower layers in the folder view of dir, and returns what the caller of the holder needs: the namespace of users, if there is one, and the
 // FUSE device.
-func (m *mounter) prepare(dir, lower, user string) (passed []int, err error) {
+func (m *mounter) mountLower(dir, lower, user string) (passed []int, err error) {
 	// What is mounted on the machine from now on appears here, too, but not the other way round.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return nil, fmt.Errorf("this machine does not allow unprivileged mounts: %w", err)
@@ -103,7 +103,7 @@ func (m *mounter) prepare(dir, lower, user string) (passed []int, err error) {
 	if err := unix.Chdir(dir); err != nil {
 		return nil, &fs.PathError{Op: "enter", Path: dir, Err: err}
 	}
-	if m.own {
+	if m.inUserNamespace {
 		users, err := unix.Open("/proc/self/ns/user", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return nil, err
@@ -112,23 +112,23 @@ func (m *mounter) prepare(dir, lower, user string) (passed []int, err error) {
 	}
 	if lower != "" {
 		if err = unix.Mount(lower, View, "", unix.MS_BIND|unix.MS_REC, ""); err == nil {
-			err = become(user)
+			err = switchUser(user)
 		}
-		return passed, explain("bind the lower layers", err)
+		return passed, wrapError("bind the lower layers", err)
 	}
 	device, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open /dev/fuse: %w", err)
 	}
-	if err := become(user); err != nil {
+	if err := switchUser(user); err != nil {
 		return nil, err
 	}
 	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=%d,group_id=%d,allow_other", device, os.Geteuid(), os.Getegid())
-	return append(passed, device), explain("mount a FUSE file system", unix.Mount("filch", View, "fuse", unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options))
+	return append(passed, device), wrapError("mount a FUSE file system", unix.Mount("filch", View, "fuse", unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options))
 }
 
-// become makes this process one of the user that commands run as: "UID GID". Until then it has the rights of root, and enters dir. "" changes nothing.
-func become(user string) error {
+// switchUser makes this process one of the user that commands run as: "UID GID". Until then it has the rights of root, and enters dir. "" changes nothing.
+func switchUser(user string) error {
 	if user == "" {
 		return nil
 	}
@@ -143,32 +143,32 @@ func become(user string) error {
 	if err == nil {
 		err = syscall.Setresuid(uid, uid, uid)
 	}
-	return explain("switch to the commands' user", err)
+	return wrapError("switch to the commands' user", err)
 }
 
-func explain(what string, err error) error {
+func wrapError(what string, err error) error {
 	if err != nil {
 		return fmt.Errorf("cannot %s: %w", what, err)
 	}
 	return nil
 }
 
-// answer does what a question asks for.
-func (m *mounter) answer(question string, made *[]int) error {
+// handleRequest does what a question asks for.
+func (m *mounter) handleRequest(question string, made *[]int) error {
 	what, rest, _ := strings.Cut(question, " ")
 	switch what {
 	case "ready":
-		return poll()
+		return disableFusePoll()
 	case "bring":
 		from, to, _ := strings.Cut(rest, "\x00")
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.nodes = append(slices.Clip(m.nodes), node{from, to}) // a root that is being made has the former ones
+		m.hostMounts = append(slices.Clip(m.hostMounts), hostMount{from, to}) // a root that is being made has the former ones
 		return nil
 	case "root":
 		n, layers, _ := strings.Cut(rest, " ")
 		layers, among, _ := strings.Cut(layers, "\x00")
-		namespace, err := m.makeRoot(n, strings.Split(layers, ":"), among)
+		namespace, err := m.newMountNamespace(n, strings.Split(layers, ":"), among)
 		if err == nil {
 			*made = append(*made, namespace)
 		}
@@ -177,8 +177,8 @@ func (m *mounter) answer(question string, made *[]int) error {
 	return fmt.Errorf("%q: %w", question, errors.ErrUnsupported)
 }
 
-// poll has the kernel learn that files of the mount cannot be polled. Else a Go program that opens one, and serves the mount itself, may wait for itself.
-func poll() error {
+// disableFusePoll has the kernel learn that files of the mount cannot be polled. Else a Go program that opens one, and serves the mount itself, may wait for itself.
+func disableFusePoll() error {
 	fd, err := unix.Open(View+"/.go-fuse-epoll-hack", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil // it is not served by go-fuse
@@ -188,22 +188,22 @@ func poll() error {
 	return err
 }
 
-// makeRoot returns a namespace of mounts with an overlay as its root, or among the files of this machine: at a path, with a working directory. It works on a thread of its own, which ends with it.
-func (m *mounter) makeRoot(n string, layers []string, among string) (namespace int, err error) {
+// newMountNamespace returns a namespace of mounts with an overlay as its root, or among the files of this machine: at a path, with a working directory. It works on a thread of its own, which ends with it.
+func (m *mounter) newMountNamespace(n string, layers []string, among string) (namespace int, err error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		runtime.LockOSThread() // for ever: no other goroutine gets into the namespace
-		if err = explain("create a mount namespace", unix.Unshare(unix.CLONE_NEWNS)); err != nil {
+		if err = wrapError("create a mount namespace", unix.Unshare(unix.CLONE_NEWNS)); err != nil {
 			return
 		}
 		if namespace, err = unix.Open("/proc/thread-self/ns/mnt", unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
 			return
 		}
 		if at, dir, ok := strings.Cut(among, "\x00"); ok {
-			err = m.layOutAmong(n, layers, at, dir)
+			err = m.mountIntoHostRoot(n, layers, at, dir)
 		} else {
-			err = m.layOut(n, layers)
+			err = m.mountAsRoot(n, layers)
 		}
 		if err != nil {
 			unix.Close(namespace)
@@ -227,13 +227,13 @@ func overlayOptions(n string, layers []string, own bool) string {
 
 // mountOverlay mounts layers under a new one, and returns where.
 func (m *mounter) mountOverlay(n string, layers []string) (root string, err error) {
-	options := overlayOptions(n, layers, m.own)
+	options := overlayOptions(n, layers, m.inUserNamespace)
 	root = n + "/root"
-	return root, explain("mount an overlay ("+options+")", unix.Mount("overlay", root, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options))
+	return root, wrapError("mount an overlay ("+options+")", unix.Mount("overlay", root, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options))
 }
 
-// layOut makes the root of the thread's namespace.
-func (m *mounter) layOut(n string, layers []string) error {
+// mountAsRoot makes the root of the thread's namespace.
+func (m *mounter) mountAsRoot(n string, layers []string) error {
 	root, err := m.mountOverlay(n, layers)
 	if err != nil {
 		return err
@@ -244,20 +244,20 @@ func (m *mounter) layOut(n string, layers []string) error {
 	}
 	defer unix.Close(top)
 	m.mu.Lock()
-	all := m.nodes
+	all := m.hostMounts
 	m.mu.Unlock()
 	for _, one := range all {
-		if err := bring(one, top); err != nil {
+		if err := mountHostPath(one, top); err != nil {
 			return err
 		}
 	}
 	// A process that enters the namespace gets what is uppermost at / as its root. To unmount the former one would take longer than all of the above.
-	return explain("change the root directory", unix.Mount(root, "/", "", unix.MS_MOVE, ""))
+	return wrapError("change the root directory", unix.Mount(root, "/", "", unix.MS_MOVE, ""))
 }
 
-// bring mounts a path of this machine under top. What either of them does not have is left out. A link, such as many an /etc/resolv.conf, is covered itself: it
+// mountHostPath mounts a path of this machine under top. What either of them does not have is left out. A link, such as many an /etc/resolv.conf, is covered itself: it
 // may lead to what is not shown.
-func bring(one node, top int) error {
+func mountHostPath(one hostMount, top int) error {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT}
 	at, err := unix.Openat2(top, one.to, &how)
 	for err == unix.EAGAIN || err == unix.EINTR { // something was renamed meanwhile
@@ -274,5 +274,5 @@ func bring(one node, top int) error {
 	if err == unix.ENOENT {
 		return nil
 	}
-	return explain("mount "+one.from+" of this machine", err)
+	return wrapError("mount "+one.from+" of this machine", err)
 }

@@ -171,13 +171,13 @@ func (k *kernel) begin(now int) *command {
 		}
 		c.layers = append(c.layers, id)
 	}
-	var add func(string, *folder)
-	add = func(dir string, f *folder) {
-		if f.partial { // names are looked up one by one
+	var add func(string, *dirVersion)
+	add = func(dir string, f *dirVersion) {
+		if f.isPartial { // names are looked up one by one
 			return
 		}
-		c.known[dir] = f.listed
-		for n, in := range f.within {
+		c.known[dir] = f.isListed
+		for n, in := range f.subdirs {
 			add(path.Join(dir, n), in)
 		}
 	}

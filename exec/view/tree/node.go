@@ -20,38 +20,38 @@ type Node struct {
 	Entry *Entry // not to be changed
 }
 
-type node struct {
-	key
-	entry *Entry
-	count uint64 // how often the kernel was told of it
+type kernelNode struct {
+	nodeKey
+	entry       *Entry
+	lookupCount uint64 // how often the kernel was told of it
 }
 
 // A key tells nodes apart. Folders belong to a layer. Of a file each version is a node, in whichever layers it is: so the kernel reads it once.
-type key struct {
+type nodeKey struct {
 	layer       *layer
 	path        string
-	id          uint64 // of a folder
+	dirID       uint64 // of a folder
 	ino, dev    uint64
 	ctime, size int64
 }
 
-// number returns the node with this key, and counts that the kernel is told of it.
-func (t *Tree) number(k key, e *Entry) *Node {
-	id, ok := t.numbers[k]
+// referenceNode returns the node with this key, and counts that the kernel is told of it.
+func (t *Tree) referenceNode(k nodeKey, e *Entry) *Node {
+	id, ok := t.nodeIDs[k]
 	if !ok {
-		t.last++
-		id = t.last
-		t.numbers[k], t.nodes[id] = id, &node{key: k}
+		t.lastNodeID++
+		id = t.lastNodeID
+		t.nodeIDs[k], t.nodes[id] = id, &kernelNode{nodeKey: k}
 	}
 	n := t.nodes[id]
 	n.entry = e
-	n.count++
+	n.lookupCount++
 	return &Node{id, k.path, e}
 }
 
 // File returns the number by which the kernel knows a version of a file, and false if it does not.
 func (t *Tree) File(path string, e *Entry) (id uint64, ok bool) {
-	id, ok = t.numbers[key{path: path, ino: e.Ino, dev: e.Dev, ctime: e.CTime, size: e.Size}]
+	id, ok = t.nodeIDs[nodeKey{path: path, ino: e.Ino, dev: e.Dev, ctime: e.CTime, size: e.Size}]
 	return id, ok
 }
 
@@ -61,10 +61,10 @@ func (t *Tree) Forget(id, count uint64) {
 	if n == nil {
 		return
 	}
-	n.count -= min(count, n.count)
-	if n.count == 0 {
+	n.lookupCount -= min(count, n.lookupCount)
+	if n.lookupCount == 0 {
 		delete(t.nodes, id)
-		delete(t.numbers, n.key)
+		delete(t.nodeIDs, n.nodeKey)
 	}
 }
 
@@ -81,9 +81,9 @@ func (t *Tree) Node(id uint64) (Node, bool) {
 		return Node{}, false
 	}
 	if n.layer != nil && n.path != "/" { // its attributes follow those of the layer
-		if around := n.layer.root.at(path.Dir(n.path)); around != nil {
+		if around := n.layer.root.descendant(path.Dir(n.path)); around != nil {
 			name := path.Base(n.path)
-			if e, _ := around.get(name); e != nil && around.within[name] != nil && around.within[name].id == n.id {
+			if e, _ := around.get(name); e != nil && around.subdirs[name] != nil && around.subdirs[name].id == n.dirID {
 				n.entry = e
 			}
 		}
@@ -92,13 +92,13 @@ func (t *Tree) Node(id uint64) (Node, bool) {
 }
 
 // folder returns the folder that a node is, and its layer; nil if it is none, or another one by now.
-func (t *Tree) folderOf(id uint64) (*layer, string, *folder) {
+func (t *Tree) dirOfNode(id uint64) (*layer, string, *dirVersion) {
 	n := t.nodes[id]
 	if n == nil || n.layer == nil {
 		return nil, "", nil
 	}
-	f := n.layer.root.at(n.path)
-	if f == nil || f.id != n.id {
+	f := n.layer.root.descendant(n.path)
+	if f == nil || f.id != n.dirID {
 		return nil, "", nil
 	}
 	return n.layer, n.path, f

@@ -31,7 +31,7 @@ func TestEachCommandSeesItsMoment(t *testing.T) {
 func randomCommands(t *testing.T, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	k := newKernel(t, r)
-	k.tree.maxDrift = 1 + r.IntN(30)
+	k.tree.maxChangedListings = 1 + r.IntN(30)
 	busy := r.IntN(5) // how many commands may run meanwhile
 	var past []map[string]Entry
 	var running []*command
@@ -65,7 +65,7 @@ func randomCommands(t *testing.T, seed uint64) {
 	if m, _ := k.tree.Begin(nil); len(m.Layers()) != 1 || len(k.tree.layers) != 1 {
 		t.Errorf("without commands there are the layers %v of %v", m.Layers(), k.tree.layers)
 	}
-	if k.forgetAll(); len(k.tree.nodes)+len(k.tree.numbers) > 0 {
+	if k.forgetAll(); len(k.tree.nodes)+len(k.tree.nodeIDs) > 0 {
 		t.Errorf("the kernel has forgotten all, and %d nodes are left", len(k.tree.nodes))
 	}
 }

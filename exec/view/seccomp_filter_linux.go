@@ -9,29 +9,29 @@ import (
 )
 
 // A call is a system call that opens or renames a file. The numbers are those of its arguments; none: there is no such argument.
-type call struct {
-	arch               uint32
-	number             int32
-	dirfd, path, flags int // flags none: it renames
+type pathSyscall struct {
+	arch                        uint32
+	number                      int32
+	dirfdArg, pathArg, flagsArg int // flags none: it renames
 }
 
-const none = -1
+const noArg = -1
 
-// calls lists those of this machine. Files that are opened otherwise (openat2, io_uring) count as changed, however the command writes to them.
-var calls = map[string][]call{
+// pathSyscalls lists those of this machine. Files that are opened otherwise (openat2, io_uring) count as changed, however the command writes to them.
+var pathSyscalls = map[string][]pathSyscall{
 	"amd64": {
-		{unix.AUDIT_ARCH_X86_64, 257, 0, 1, 2}, {unix.AUDIT_ARCH_X86_64, 2, none, 0, 1},
-		{unix.AUDIT_ARCH_X86_64, 82, none, 0, none}, {unix.AUDIT_ARCH_X86_64, 264, 0, 1, none}, {unix.AUDIT_ARCH_X86_64, 316, 0, 1, none},
-		{unix.AUDIT_ARCH_I386, 295, 0, 1, 2}, {unix.AUDIT_ARCH_I386, 5, none, 0, 1},
-		{unix.AUDIT_ARCH_I386, 38, none, 0, none}, {unix.AUDIT_ARCH_I386, 302, 0, 1, none}, {unix.AUDIT_ARCH_I386, 353, 0, 1, none},
+		{unix.AUDIT_ARCH_X86_64, 257, 0, 1, 2}, {unix.AUDIT_ARCH_X86_64, 2, noArg, 0, 1},
+		{unix.AUDIT_ARCH_X86_64, 82, noArg, 0, noArg}, {unix.AUDIT_ARCH_X86_64, 264, 0, 1, noArg}, {unix.AUDIT_ARCH_X86_64, 316, 0, 1, noArg},
+		{unix.AUDIT_ARCH_I386, 295, 0, 1, 2}, {unix.AUDIT_ARCH_I386, 5, noArg, 0, 1},
+		{unix.AUDIT_ARCH_I386, 38, noArg, 0, noArg}, {unix.AUDIT_ARCH_I386, 302, 0, 1, noArg}, {unix.AUDIT_ARCH_I386, 353, 0, 1, noArg},
 	},
-	"arm64": {{unix.AUDIT_ARCH_AARCH64, 56, 0, 1, 2}, {unix.AUDIT_ARCH_AARCH64, 38, 0, 1, none}, {unix.AUDIT_ARCH_AARCH64, 276, 0, 1, none}},
+	"arm64": {{unix.AUDIT_ARCH_AARCH64, 56, 0, 1, 2}, {unix.AUDIT_ARCH_AARCH64, 38, 0, 1, noArg}, {unix.AUDIT_ARCH_AARCH64, 276, 0, 1, noArg}},
 }[runtime.GOARCH]
 
-// callOf returns the call that a notification is about.
-func callOf(n *notification) *call {
-	for i := range calls {
-		if c := &calls[i]; c.arch == n.arch && c.number == n.number {
+// pathSyscallOf returns the call that a notification is about.
+func pathSyscallOf(n *seccompNotification) *pathSyscall {
+	for i := range pathSyscalls {
+		if c := &pathSyscalls[i]; c.arch == n.arch && c.number == n.number {
 			return c
 		}
 	}
@@ -58,13 +58,13 @@ func filterProgram(appends, renames bool) (b []byte) {
 	)
 	notify := unix.SockFilter{Code: end, K: unix.SECCOMP_RET_USER_NOTIF}
 	program := lockFilter()
-	for _, c := range calls {
-		if c.flags == none && !renames || c.flags != none && !appends {
+	for _, c := range pathSyscalls {
+		if c.flagsArg == noArg && !renames || c.flagsArg != noArg && !appends {
 			continue
 		}
 		what := []unix.SockFilter{notify}
-		if c.flags != none {
-			what = []unix.SockFilter{{Code: load, K: atArgs + 8*uint32(c.flags)}, {Code: ifAny, K: unix.O_APPEND, Jf: 1}, notify}
+		if c.flagsArg != noArg {
+			what = []unix.SockFilter{{Code: load, K: atArgs + 8*uint32(c.flagsArg)}, {Code: ifAny, K: unix.O_APPEND, Jf: 1}, notify}
 		}
 		program = append(program,
 			unix.SockFilter{Code: load, K: atNumber},

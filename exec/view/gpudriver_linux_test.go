@@ -68,7 +68,7 @@ func TestTheDriverIsTheNodes(t *testing.T) {
 		plant(t, h.dir, c.home)
 		h.begin(t, "")
 		v := h.viewAs(t, c.user)
-		v.driver = findDriver(node)
+		v.gpuDriver = findDriver(node)
 		res := v.Run(t.Context(), newRunner(t), proc.Command{Argv: []string{"sh", "-c", script, folder}, Dir: project, Env: environ})
 		want := "the smi of the node\n" + c.out + h.run(t, project, `stat -c "%n %Y" /etc /usr/bin `+folder).Out
 		if out, errs := text(res.Stdout), text(res.Stderr); out != want || errs != "" {

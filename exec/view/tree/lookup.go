@@ -9,14 +9,14 @@ import (
 type Question struct {
 	Path   string
 	Name   bool // whether the path is there. Else: what is in this folder
-	folder *folder
+	folder *dirVersion
 }
 
 // Listed takes the answer to a question about a folder.
 func (t *Tree) Listed(q *Question, l Folder) {
-	if !q.folder.listed { // else the home has told of a change meanwhile
-		t.fill(q.folder, l, nil)
-		t.own[q.Path] = l.Own
+	if !q.folder.isListed { // else the home has told of a change meanwhile
+		t.fillListing(q.folder, l, nil)
+		t.pendingDirAttrs[q.Path] = l.Own
 	}
 }
 
@@ -32,61 +32,61 @@ func (t *Tree) Looked(q *Question, e *Entry) {
 		e = &one
 	}
 	if e != nil {
-		t.enter(q.folder, e, q.folder)
+		t.linkSubdir(q.folder, e, q.folder)
 	}
-	q.folder.learn(name, e, q.folder.within[name])
+	q.folder.recordLookup(name, e, q.folder.subdirs[name])
 }
 
-// learn adds the answer about a name to a partial folder.
-func (f *folder) learn(name string, e *Entry, sub *folder) {
-	if f.looked == nil {
-		f.looked = make(map[string]*Entry)
+// recordLookup adds the answer about a name to a partial folder.
+func (f *dirVersion) recordLookup(name string, e *Entry, sub *dirVersion) {
+	if f.lookedUp == nil {
+		f.lookedUp = make(map[string]*Entry)
 	}
-	f.looked[name] = e
+	f.lookedUp[name] = e
 	if e == nil || sub == nil {
-		delete(f.within, name)
+		delete(f.subdirs, name)
 	} else {
-		f.within[name] = sub
+		f.subdirs[name] = sub
 	}
 }
 
-// list returns the question for a folder without a list.
-func list(f *folder, dir string) *Question {
-	if f.listed {
+// listQuestion returns the question for a folder without a list.
+func listQuestion(f *dirVersion, dir string) *Question {
+	if f.isListed {
 		return nil
 	}
 	return &Question{Path: dir, folder: f}
 }
 
-// name returns the entry of a name in a folder that has its list, nil if there is none. What was looked up in the newest version holds for the
+// findEntry returns the entry of a name in a folder that has its list, nil if there is none. What was looked up in the newest version holds for the
 // others, too: so they have the same folders below.
-func (t *Tree) name(f *folder, dir, name string) (*Entry, *Question) {
+func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 	e, known := f.get(name)
 	if known {
 		return e, nil
 	}
-	now := t.now.at(dir)
-	if now == nil || !now.listed {
+	now := t.currentRoot.descendant(dir)
+	if now == nil || !now.isListed {
 		now = f
 	}
 	if e, known = now.get(name); !known {
 		return nil, &Question{Path: path.Join(dir, name), Name: true, folder: now}
 	}
-	f.learn(name, e, now.within[name])
+	f.recordLookup(name, e, now.subdirs[name])
 	return e, nil
 }
 
-// shown returns what a layer has of a name in a folder, nil if nothing.
-func (t *Tree) shown(l *layer, dir string, f *folder, name string) (*Entry, *Question) {
-	e, q := t.name(f, dir, name)
+// layerEntry returns what a layer has of a name in a folder, nil if nothing.
+func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*Entry, *Question) {
+	e, q := t.findEntry(f, dir, name)
 	if l.under == nil || q != nil {
 		return e, q
 	}
-	below := l.under.root.at(dir)
+	below := l.under.root.descendant(dir)
 	if below == nil {
 		return e, nil
 	}
-	b, q := t.name(below, dir, name)
+	b, q := t.findEntry(below, dir, name)
 	switch {
 	case q != nil:
 		return nil, q
@@ -94,21 +94,21 @@ func (t *Tree) shown(l *layer, dir string, f *folder, name string) (*Entry, *Que
 		return nil, nil
 	case e == nil:
 		return &whiteout, nil
-	case b != nil && *e == *b && f.within[name] == below.within[name]:
+	case b != nil && *e == *b && f.subdirs[name] == below.subdirs[name]:
 		return nil, nil
 	}
 	return e, nil
 }
 
-// open returns a folder of the kernel's with its list, and with that of the folder under it.
-func (t *Tree) open(id uint64) (l *layer, dir string, f *folder, q *Question) {
-	l, dir, f = t.folderOf(id)
+// openDir returns a folder of the kernel's with its list, and with that of the folder under it.
+func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Question) {
+	l, dir, f = t.dirOfNode(id)
 	if f == nil {
 		return nil, "", nil, nil
 	}
-	if q = list(f, dir); q == nil && l.under != nil {
-		if below := l.under.root.at(dir); below != nil {
-			q = list(below, dir)
+	if q = listQuestion(f, dir); q == nil && l.under != nil {
+		if below := l.under.root.descendant(dir); below != nil {
+			q = listQuestion(below, dir)
 		}
 	}
 	return l, dir, f, q
@@ -118,52 +118,52 @@ func (t *Tree) open(id uint64) (l *layer, dir string, f *folder, q *Question) {
 func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	if parent == RootNode {
 		if l := t.layers[name]; l != nil {
-			return t.number(key{layer: l, path: "/", id: l.root.id}, rootEntry), nil
+			return t.referenceNode(nodeKey{layer: l, path: "/", dirID: l.root.id}, rootEntry), nil
 		}
 		return nil, nil
 	}
-	l, dir, f, q := t.open(parent)
+	l, dir, f, q := t.openDir(parent)
 	if f == nil || q != nil {
 		return nil, q
 	}
-	e, q := t.shown(l, dir, f, name)
+	e, q := t.layerEntry(l, dir, f, name)
 	switch {
 	case e == nil || q != nil:
 		return nil, q
 	case e == &whiteout:
 		return &Node{whiteoutNode, "", e}, nil
 	}
-	k := key{path: path.Join(dir, name)}
-	if sub := f.within[name]; sub != nil {
-		k.layer, k.id = l, sub.id
+	k := nodeKey{path: path.Join(dir, name)}
+	if sub := f.subdirs[name]; sub != nil {
+		k.layer, k.dirID = l, sub.id
 	} else {
 		k.ino, k.dev, k.ctime, k.size = e.Ino, e.Dev, e.CTime, e.Size
 	}
-	return t.number(k, e), nil
+	return t.referenceNode(k, e), nil
 }
 
 // List returns what is in a folder of the kernel's, sorted by name. It is partial if the home does not tell all names.
 func (t *Tree) List(id uint64) (all []Entry, partial bool, q *Question) {
-	l, dir, f, q := t.open(id)
+	l, dir, f, q := t.openDir(id)
 	if f == nil || q != nil {
 		return nil, false, q
 	}
 	if l.under == nil {
-		return f.entries, f.partial, nil
+		return f.entries, f.isPartial, nil
 	}
-	below := l.under.root.at(dir)
+	below := l.under.root.descendant(dir)
 	if below == f {
-		return nil, f.partial, nil
+		return nil, f.isPartial, nil
 	}
 	names := f.names()
 	if below != nil {
-		partial = below.partial
+		partial = below.isPartial
 		names = append(names, below.names()...)
 		slices.Sort(names)
 		names = slices.Compact(names)
 	}
 	for _, name := range names {
-		e, q := t.shown(l, dir, f, name)
+		e, q := t.layerEntry(l, dir, f, name)
 		if q != nil {
 			return nil, false, q
 		}
@@ -173,7 +173,7 @@ func (t *Tree) List(id uint64) (all []Entry, partial bool, q *Question) {
 			all = append(all, one)
 		}
 	}
-	return all, partial || f.partial, nil
+	return all, partial || f.isPartial, nil
 }
 
 // Find returns what a command saw at a path, nil if nothing.
@@ -190,33 +190,33 @@ func (t *Tree) Names(m *Moment, p string) ([]string, *Question) {
 	if f == nil || q != nil {
 		return nil, q
 	}
-	if q = list(f, p); q != nil {
+	if q = listQuestion(f, p); q != nil {
 		return nil, q
 	}
 	return f.names(), nil
 }
 
 // walk returns what is at a path, and the folder if it is one.
-func (t *Tree) walk(m *Moment, p string) (*Entry, *folder, *Question) {
+func (t *Tree) walk(m *Moment, p string) (*Entry, *dirVersion, *Question) {
 	if p == "/" {
 		return rootEntry, m.root(), nil
 	}
 	dir, name := path.Dir(p), path.Base(p)
 	_, f, q := t.walk(m, dir)
 	if f != nil && q == nil {
-		q = list(f, dir)
+		q = listQuestion(f, dir)
 	}
 	if f == nil || q != nil {
 		return nil, nil, q
 	}
-	e, q := t.name(f, dir, name)
+	e, q := t.findEntry(f, dir, name)
 	if e == nil || q != nil {
 		return nil, nil, q
 	}
-	return e, f.within[name], nil
+	return e, f.subdirs[name], nil
 }
 
-func (m *Moment) root() *folder {
+func (m *Moment) root() *dirVersion {
 	if m.delta != nil {
 		return m.delta.root
 	}

@@ -16,9 +16,9 @@ import (
 
 // This file runs in the holder. It shows a folder of another machine among the files of this one, at the path that it has there.
 
-// layOutAmong has the thread's namespace show a folder of another machine at the path at, with the working directory dir in it. Without room for it there, since
+// mountIntoHostRoot has the thread's namespace show a folder of another machine at the path at, with the working directory dir in it. Without room for it there, since
 // programs need what is at that path, only parts of it are shown.
-func (m *mounter) layOutAmong(n string, layers []string, at, dir string) error {
+func (m *mounter) mountIntoHostRoot(n string, layers []string, at, dir string) error {
 	box, err := layers[0], error(nil)
 	if n != "" {
 		box, err = m.mountOverlay(n, layers)
@@ -28,11 +28,11 @@ func (m *mounter) layOutAmong(n string, layers []string, at, dir string) error {
 	}
 	parts := []string{at}
 	if Hides(at) != "" {
-		if parts, err = partsOf(box, at, dir); err != nil {
+		if parts, err = mountableParts(box, at, dir); err != nil {
 			return err
 		}
 	}
-	return explain("mount the files at "+at, place(box, at, parts))
+	return wrapError("mount the files at "+at, mountParts(box, at, parts))
 }
 
 // Hides returns what a program cannot do without and would not find if a folder stood at that path; "": nothing.
@@ -46,9 +46,9 @@ func Hides(at string) string {
 	return ""
 }
 
-// partsOf returns what of the folder box can stand at the path at beside the files of this machine: the working directory dir, and each outermost folder that has
+// mountableParts returns what of the folder box can stand at the path at beside the files of this machine: the working directory dir, and each outermost folder that has
 // files, or is empty. Of a folder that programs need it is the files.
-func partsOf(box, at, dir string) (parts []string, err error) {
+func mountableParts(box, at, dir string) (parts []string, err error) {
 	if at == dir {
 		return []string{at}, nil
 	}
@@ -62,7 +62,7 @@ func partsOf(box, at, dir string) (parts []string, err error) {
 	for _, d := range names {
 		more := []string{filepath.Join(at, d.Name())}
 		if d.IsDir() {
-			if more, err = partsOf(filepath.Join(box, d.Name()), more[0], dir); err != nil {
+			if more, err = mountableParts(filepath.Join(box, d.Name()), more[0], dir); err != nil {
 				return nil, err
 			}
 		}
@@ -72,16 +72,16 @@ func partsOf(box, at, dir string) (parts []string, err error) {
 }
 
 // A missing part has a path of which only the beginning exists on this machine.
-type missing struct {
-	path   string // what follows
-	part   int    // the part, an open file
-	folder bool
+type missingMount struct {
+	missingPath string // what follows
+	sourceFD    int    // the part, an open file
+	isDir       bool
 }
 
-// place mounts parts of the folder box, which stands for the path at, at their paths. If there is no such path, the deepest folder of it that exists gets a copy with a
+// mountParts mounts parts of the folder box, which stands for the path at, at their paths. If there is no such path, the deepest folder of it that exists gets a copy with a
 // place for the part: an empty file system in memory, on which everything that is in the folder is mounted.
-func place(box, at string, parts []string) error {
-	extended := make(map[string][]missing) // by the folder that exists
+func mountParts(box, at string, parts []string) error {
+	extended := make(map[string][]missingMount) // by the folder that exists
 	for _, path := range parts {
 		within, err := filepath.Rel(at, path)
 		if err != nil {
@@ -92,53 +92,53 @@ func place(box, at string, parts []string) error {
 			return &fs.PathError{Op: "open", Path: path, Err: err}
 		}
 		defer unix.Close(part)
-		exists, m, err := lookUp(path, part)
-		if err == nil && m.path != "" && isForTemporary(exists) {
+		exists, m, err := findExistingPrefix(path, part)
+		if err == nil && m.missingPath != "" && isTempDir(exists) {
 			// Files that appear here later have to be seen. Empty ones do no harm.
-			err = m.makeRoom(exists)
-			m.path = ""
+			err = m.createMountPoint(exists)
+			m.missingPath = ""
 		}
-		if err == nil && m.path == "" {
-			err = bind(part, "", path)
+		if err == nil && m.missingPath == "" {
+			err = bindMount(part, "", path)
 		}
 		if err != nil {
 			return err
 		}
-		if m.path != "" {
+		if m.missingPath != "" {
 			extended[exists] = append(extended[exists], m)
 		}
 	}
 	for _, exists := range slices.Backward(slices.Sorted(maps.Keys(extended))) { // a copy has what is mounted below by then
-		if err := extend(exists, extended[exists]); err != nil {
+		if err := extendDir(exists, extended[exists]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// lookUp finds out how much of the path exists at which a part has to be.
-func lookUp(at string, part int) (exists string, m missing, err error) {
+// findExistingPrefix finds out how much of the path exists at which a part has to be.
+func findExistingPrefix(at string, part int) (exists string, m missingMount, err error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(part, &st); err != nil {
 		return "", m, err
 	}
-	m = missing{part: part, folder: st.Mode&unix.S_IFMT == unix.S_IFDIR}
-	for exists = at; ; exists, m.path = filepath.Dir(exists), filepath.Join(filepath.Base(exists), m.path) {
+	m = missingMount{sourceFD: part, isDir: st.Mode&unix.S_IFMT == unix.S_IFDIR}
+	for exists = at; ; exists, m.missingPath = filepath.Dir(exists), filepath.Join(filepath.Base(exists), m.missingPath) {
 		info, err := os.Stat(exists)
-		if m.path == "" && !m.folder {
+		if m.missingPath == "" && !m.isDir {
 			info, err = os.Lstat(exists) // a link is covered itself
 		}
-		isOther := err == nil && info.IsDir() != (m.folder || m.path != "") // a file in place of a folder, say: a copy of the folder around it has the part instead
+		isOther := err == nil && info.IsDir() != (m.isDir || m.missingPath != "") // a file in place of a folder, say: a copy of the folder around it has the part instead
 		if !isOther && (err == nil || !errors.Is(err, fs.ErrNotExist)) {
 			return exists, m, err
 		}
 	}
 }
 
-// makeRoom makes what a part is mounted on.
-func (m *missing) makeRoom(root string) error {
-	at := filepath.Join(root, m.path)
-	if m.folder {
+// createMountPoint makes what a part is mounted on.
+func (m *missingMount) createMountPoint(root string) error {
+	at := filepath.Join(root, m.missingPath)
+	if m.isDir {
 		return os.MkdirAll(at, 0o755)
 	}
 	if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
@@ -147,8 +147,8 @@ func (m *missing) makeRoom(root string) error {
 	return os.WriteFile(at, nil, 0o600)
 }
 
-// bind mounts the folder, or a name in it, at another place.
-func bind(folder int, name, at string) error {
+// bindMount mounts the folder, or a name in it, at another place.
+func bindMount(folder int, name, at string) error {
 	from, to := filepath.Join("/proc/self/fd", strconv.Itoa(folder), name), at
 	if info, err := os.Lstat(at); err == nil && info.Mode().Type() == fs.ModeSymlink {
 		if from, err := os.Stat(from); err != nil || !from.IsDir() {
@@ -166,48 +166,48 @@ func bind(folder int, name, at string) error {
 	return nil
 }
 
-// isForTemporary reports whether all users make files in a folder, as in /tmp.
-func isForTemporary(dir string) bool {
+// isTempDir reports whether all users make files in a folder, as in /tmp.
+func isTempDir(dir string) bool {
 	info, err := os.Stat(dir)
 	return err == nil && info.Mode()&(fs.ModeSticky|0o002) == fs.ModeSticky|0o002 || dir == filepath.Clean(os.TempDir())
 }
 
-// maxBeside is how many files a folder may have that gets a copy. Each is a mount.
-const maxBeside = 1000
+// maxMirroredEntries is how many files a folder may have that gets a copy. Each is a mount.
+const maxMirroredEntries = 1000
 
-// extend mounts a copy of dir on dir, in which there is also what was missing.
-func extend(dir string, parts []missing) error {
+// extendDir mounts a copy of dir on dir, in which there is also what was missing.
+func extendDir(dir string, parts []missingMount) error {
 	beside, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
-	if len(beside) > maxBeside {
-		return fmt.Errorf("create the missing directory %s on this machine: filch needs it as a mount point, and cannot add it because %s has more than %d files", filepath.Join(dir, parts[0].path), dir, maxBeside)
+	if len(beside) > maxMirroredEntries {
+		return fmt.Errorf("create the missing directory %s on this machine: filch needs it as a mount point, and cannot add it because %s has more than %d files", filepath.Join(dir, parts[0].missingPath), dir, maxMirroredEntries)
 	}
 	old, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
 	defer unix.Close(old)
-	memory, err := mountMemory(dir)
+	memory, err := mountTmpfs(dir)
 	if err != nil {
 		return &fs.PathError{Op: "mount a copy of", Path: dir, Err: err}
 	}
 	defer unix.Close(memory)
 	root := filepath.Join("/proc/self/fd", strconv.Itoa(memory))
 	for _, d := range beside {
-		if slices.ContainsFunc(parts, func(m missing) bool { return strings.HasPrefix(m.path+"/", d.Name()+"/") }) {
+		if slices.ContainsFunc(parts, func(m missingMount) bool { return strings.HasPrefix(m.missingPath+"/", d.Name()+"/") }) {
 			continue
 		}
-		if err := mirror(old, d, filepath.Join(root, d.Name())); err != nil {
+		if err := mirrorEntry(old, d, filepath.Join(root, d.Name())); err != nil {
 			return err
 		}
 	}
 	for _, m := range parts {
-		if err := m.makeRoom(root); err != nil {
+		if err := m.createMountPoint(root); err != nil {
 			return err
 		}
-		if err := bind(m.part, "", filepath.Join(root, m.path)); err != nil {
+		if err := bindMount(m.sourceFD, "", filepath.Join(root, m.missingPath)); err != nil {
 			return err
 		}
 	}
@@ -215,8 +215,8 @@ func extend(dir string, parts []missing) error {
 	return unix.MountSetattr(memory, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 }
 
-// mountMemory mounts an empty file system on dir and returns its root.
-func mountMemory(dir string) (root int, err error) {
+// mountTmpfs mounts an empty file system on dir and returns its root.
+func mountTmpfs(dir string) (root int, err error) {
 	kind, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return 0, err
@@ -239,8 +239,8 @@ func mountMemory(dir string) (root int, err error) {
 	return root, nil
 }
 
-// mirror makes at show what d is in the folder old.
-func mirror(old int, d fs.DirEntry, at string) error {
+// mirrorEntry makes at show what d is in the folder old.
+func mirrorEntry(old int, d fs.DirEntry, at string) error {
 	target, err := os.Readlink(filepath.Join("/proc/self/fd", strconv.Itoa(old), d.Name()))
 	switch {
 	case err == nil:
@@ -253,7 +253,7 @@ func mirror(old int, d fs.DirEntry, at string) error {
 	if err != nil {
 		return err
 	}
-	if err = bind(old, d.Name(), at); errors.Is(err, fs.ErrNotExist) {
+	if err = bindMount(old, d.Name(), at); errors.Is(err, fs.ErrNotExist) {
 		err = nil // it has just gone
 	}
 	return err

@@ -13,18 +13,18 @@ type Marks struct {
 	Regexp     bool // both are regular expressions; ^ and $ match at each line
 }
 
-// marks find the borders between records.
-type marks struct {
-	text       []byte // End and Start
-	border     int    // the length of End
-	start, end []byte
+// recordSeparator find the borders between records.
+type recordSeparator struct {
+	text           []byte // End and Start
+	boundaryOffset int    // the length of End
+	start, end     []byte
 
-	pattern        *regexp.Regexp // of both; its first group is empty, and at the border. nil: text counts
-	atStart, atEnd *regexp.Regexp // of a block
+	pattern                  *regexp.Regexp // of both; its first group is empty, and at the border. nil: text counts
+	startPattern, endPattern *regexp.Regexp // of a block
 }
 
-func newMarks(m Marks) (*marks, error) {
-	k := &marks{text: []byte(m.End + m.Start), border: len(m.End), start: []byte(m.Start), end: []byte(m.End)}
+func newRecordSeparator(m Marks) (*recordSeparator, error) {
+	k := &recordSeparator{text: []byte(m.End + m.Start), boundaryOffset: len(m.End), start: []byte(m.Start), end: []byte(m.End)}
 	if !m.Regexp || len(k.text) == 0 {
 		return k, nil
 	}
@@ -33,7 +33,7 @@ func newMarks(m Marks) (*marks, error) {
 		text string
 	}{
 		{&k.pattern, "(?m)(?:" + m.End + ")()(?:" + m.Start + ")"},
-		{&k.atStart, `(?m)\A(?:` + m.Start + ")"}, {&k.atEnd, "(?m)(?:" + m.End + `)\z`},
+		{&k.startPattern, `(?m)\A(?:` + m.Start + ")"}, {&k.endPattern, "(?m)(?:" + m.End + `)\z`},
 	} {
 		var err error
 		if *p.re, err = regexp.Compile(p.text); err != nil {
@@ -44,14 +44,14 @@ func newMarks(m Marks) (*marks, error) {
 }
 
 // A search is how far a buffer has been searched for the border after its n-th record.
-type search struct {
-	records int
-	next    int // where the next mark may begin
+type separatorSearch struct {
+	recordsSeen int
+	nextOffset  int // where the next mark may begin
 }
 
-// after continues a search, and returns the border after n records; 0: the buffer ends before. The first record has at least one byte before
+// boundaryAfter continues a search, and returns the border after n records; 0: the buffer ends before. The first record has at least one byte before
 // its mark.
-func (m *marks) after(b []byte, n int, c *search) int {
+func (m *recordSeparator) boundaryAfter(b []byte, n int, c *separatorSearch) int {
 	if m.pattern != nil {
 		found := m.pattern.FindAllSubmatchIndex(b, n+1) // the first one may be at the start
 		if len(found) > 0 && found[0][2] == 0 {
@@ -68,22 +68,22 @@ func (m *marks) after(b []byte, n int, c *search) int {
 		}
 		return n
 	}
-	for c.next = max(c.next, 1); c.next < len(b); {
-		i := bytes.Index(b[c.next:], m.text)
+	for c.nextOffset = max(c.nextOffset, 1); c.nextOffset < len(b); {
+		i := bytes.Index(b[c.nextOffset:], m.text)
 		if i < 0 {
-			c.next = max(c.next, len(b)-len(m.text)+1)
+			c.nextOffset = max(c.nextOffset, len(b)-len(m.text)+1)
 			return 0
 		}
-		c.next += i + 1
-		if c.records++; c.records == n {
-			return c.next - 1 + m.border
+		c.nextOffset += i + 1
+		if c.recordsSeen++; c.recordsSeen == n {
+			return c.nextOffset - 1 + m.boundaryOffset
 		}
 	}
 	return 0
 }
 
-// behind returns a border in a buffer that begins behind the start of a record; -1: there is none. It is the first one, or of an expression the last.
-func (m *marks) behind(b []byte) int {
+// findBoundary returns a border in a buffer that begins behind the start of a record; -1: there is none. It is the first one, or of an expression the last.
+func (m *recordSeparator) findBoundary(b []byte) int {
 	if m.pattern != nil {
 		if found := m.pattern.FindAllSubmatchIndex(b, -1); len(found) > 0 {
 			return found[len(found)-1][2]
@@ -91,13 +91,13 @@ func (m *marks) behind(b []byte) int {
 		return -1
 	}
 	if i := bytes.Index(b, m.text); i >= 0 {
-		return i + m.border
+		return i + m.boundaryOffset
 	}
 	return -1
 }
 
-// last returns the last border in a buffer; 0: there is none.
-func (m *marks) last(b []byte) int {
+// lastBoundary returns the last border in a buffer; 0: there is none.
+func (m *recordSeparator) lastBoundary(b []byte) int {
 	switch {
 	case m.pattern != nil:
 		return m.lastMatch(b)
@@ -105,13 +105,13 @@ func (m *marks) last(b []byte) int {
 		return len(b)
 	}
 	if i := bytes.LastIndex(b, m.text); i >= 0 {
-		return i + m.border
+		return i + m.boundaryOffset
 	}
 	return 0
 }
 
 // lastMatch searches the end of the buffer first, since expressions are slow.
-func (m *marks) lastMatch(b []byte) int {
+func (m *recordSeparator) lastMatch(b []byte) int {
 	for size := 4 << 10; ; size *= 8 {
 		from := max(0, len(b)-size)
 		found := m.pattern.FindAllSubmatchIndex(b[from:], -1)
@@ -124,8 +124,8 @@ func (m *marks) lastMatch(b []byte) int {
 	}
 }
 
-// lastOf returns the last border in a buffer that has a multiple of n marks before it; 0: there is none.
-func (m *marks) lastOf(b []byte, n int) (border int) {
+// lastGroupBoundary returns the last border in a buffer that has a multiple of n marks before it; 0: there is none.
+func (m *recordSeparator) lastGroupBoundary(b []byte, n int) (border int) {
 	if m.pattern != nil {
 		found := m.pattern.FindAllSubmatchIndex(b, -1)
 		if whole := len(found) / n * n; whole > 0 {
@@ -142,18 +142,18 @@ func (m *marks) lastOf(b []byte, n int) (border int) {
 			return border
 		}
 		if at += i + 1; marks%n == 0 {
-			border = at - 1 + m.border
+			border = at - 1 + m.boundaryOffset
 		}
 	}
 }
 
 // remove moves the records of a block together, over the marks between them, and returns them without what marks the start of the first and the end of the last.
-func (m *marks) remove(b []byte) []byte {
+func (m *recordSeparator) remove(b []byte) []byte {
 	if len(m.text) == 0 {
 		return b
 	}
 	records, from := b[:0], 0
-	for at, length := range m.all(b) {
+	for at, length := range m.matches(b) {
 		records = append(records, b[from:at]...)
 		from = at + length
 	}
@@ -161,17 +161,17 @@ func (m *marks) remove(b []byte) []byte {
 	if m.pattern == nil {
 		return bytes.TrimSuffix(bytes.TrimPrefix(records, m.start), m.end)
 	}
-	if first := m.atStart.FindIndex(records); first != nil {
+	if first := m.startPattern.FindIndex(records); first != nil {
 		records = records[first[1]:]
 	}
-	if last := m.atEnd.FindIndex(records); last != nil {
+	if last := m.endPattern.FindIndex(records); last != nil {
 		records = records[:last[0]]
 	}
 	return records
 }
 
-// all returns where the marks of a buffer begin, and how long they are. Once one has been returned, the bytes before its end may change.
-func (m *marks) all(b []byte) iter.Seq2[int, int] {
+// matches returns where the marks of a buffer begin, and how long they are. Once one has been returned, the bytes before its end may change.
+func (m *recordSeparator) matches(b []byte) iter.Seq2[int, int] {
 	return func(yield func(at, length int) bool) {
 		if m.pattern != nil {
 			for _, found := range m.pattern.FindAllIndex(b, -1) {
