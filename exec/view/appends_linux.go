@@ -11,15 +11,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// appendTracker are the files that a command has opened to append, by the paths that it sees, with their sizes at that moment; changed: it has changed them
-// otherwise, too. In an overlay, package files reports them. In an ordinary folder, a seccomp filter does.
+// An appendTracker records which files a command has only appended to. For an overlay, package files reports the opens
+// with O_APPEND. For an ordinary directory, a seccomp filter reports them.
 type appendTracker struct {
-	mu           sync.Mutex       // guards files
-	upperDir     string           // the ordinary folder
-	initialFiles map[string]Entry // what the folder had, by path
+	mu           sync.Mutex       // guards sizeByPath
+	upperDir     string           // the overlay's upper layer, or the ordinary directory
+	initialFiles map[string]Entry // the initial contents of the ordinary directory, by path
 	sizeByPath   map[string]int64
 }
 
+// notAppendOnly is the value in appendTracker.sizeByPath for a file that the command has changed in another way than by
+// appending. Other values are the size of the file when the command last opened it to append.
 const notAppendOnly = -1
 
 // recordAppend records that a command's first write to a path is an append.
@@ -29,7 +31,7 @@ func (a *appendTracker) recordAppend(path string) {
 	a.sizeByPath[path] = 0
 }
 
-// recordOpen records that a thread is going to open a path in an ordinary folder with these flags, which have O_APPEND.
+// recordOpen records that a thread is about to open a path in an ordinary directory. The flags include O_APPEND.
 func (a *appendTracker) recordOpen(path string, flags uint64) {
 	var st unix.Stat_t
 	err := unix.Lstat(filepath.Join(a.upperDir, path), &st)
@@ -45,8 +47,8 @@ func (a *appendTracker) recordOpen(path string, flags uint64) {
 	a.sizeByPath[path] = st.Size
 }
 
-// isAppendOnly reports whether the command has opened a file to append, and not changed it otherwise before it did so last. What it does afterwards without that flag
-// is not known.
+// isAppendOnly reports whether the command opened a file with O_APPEND, and had not changed it in any other way before
+// the last such open. Later writes without O_APPEND are not detected.
 func (a *appendTracker) isAppendOnly(path string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -54,7 +56,8 @@ func (a *appendTracker) isAppendOnly(path string) bool {
 	return known && size != notAppendOnly
 }
 
-// targetPath returns the path of the file that a call opens or renames, without links, as the command sees it; "": there is none.
+// targetPath returns the path of the file that a system call opens or renames, as the command sees it and with symbolic
+// links resolved. It returns "" if the path cannot be determined.
 func (c *pathSyscall) targetPath(n *seccompNotification) string {
 	self := "/proc/" + strconv.Itoa(int(n.thread))
 	path, err := readPath(int(n.thread), n.args[c.pathArg])
@@ -79,23 +82,24 @@ func (c *pathSyscall) targetPath(n *seccompNotification) string {
 	defer unix.Close(root)
 	last := 0
 	if c.flagsArg == noArg {
-		last = unix.O_NOFOLLOW // a link is renamed itself
+		last = unix.O_NOFOLLOW // rename acts on a symbolic link, not on its target
 	}
 	if at := resolveInRoot(root, path, last); at != "" {
 		return at
 	}
-	i := strings.LastIndexByte(path, '/')                           // package filepath would take "link/.." away
-	if folder := resolveInRoot(root, path[:i+1], 0); folder != "" { // it is about to be made
+	i := strings.LastIndexByte(path, '/')                           // filepath.Dir would remove "link/.."
+	if folder := resolveInRoot(root, path[:i+1], 0); folder != "" { // the file is about to be created
 		return filepath.Join(folder, path[i+1:])
 	}
 	return ""
 }
 
-// resolveInRoot follows the links of a path below root, as a process does that has it as its root.
+// resolveInRoot resolves the symbolic links in a path as a process would that has the descriptor root as its root
+// directory. It returns "" on any error.
 func resolveInRoot(root int, path string, flags int) string {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_CLOEXEC | uint64(flags), Resolve: unix.RESOLVE_IN_ROOT}
 	fd, err := unix.Openat2(root, path, &how)
-	for err == unix.EAGAIN || err == unix.EINTR { // something was renamed meanwhile
+	for err == unix.EAGAIN || err == unix.EINTR { // a concurrent rename disturbed the lookup
 		fd, err = unix.Openat2(root, path, &how)
 	}
 	if err != nil {
@@ -106,10 +110,12 @@ func resolveInRoot(root int, path string, flags int) string {
 	return at
 }
 
-// useProcMem is set where process_vm_readv is forbidden, as in some containers. /proc/PID/mem takes three calls for one.
+// useProcMem is set once process_vm_readv has turned out to be forbidden, as it is in some containers. The fallback,
+// /proc/PID/mem, takes three system calls instead of one.
 var useProcMem atomic.Bool
 
-// readMemory reads up to size bytes of another process, but no further than to the end of their page: the next one may not exist.
+// readMemory reads up to size bytes from the memory of another process. It stops at the end of the page, because the
+// next page may not be mapped.
 func readMemory(thread int, at uint64, size int) ([]byte, error) {
 	buf := make([]byte, min(size, os.Getpagesize()-int(at%uint64(os.Getpagesize()))))
 	if !useProcMem.Load() {
@@ -131,7 +137,7 @@ func readMemory(thread int, at uint64, size int) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// readPath reads a path, which ends with a NUL byte.
+// readPath reads a NUL-terminated path from the memory of another process.
 func readPath(thread int, at uint64) (string, error) {
 	var text strings.Builder
 	for text.Len() < unix.PathMax {

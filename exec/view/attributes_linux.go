@@ -8,8 +8,8 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file finds owners, groups, ACLs and extended attributes that a command has set. None of them travels, so such a
-// command has to run at home.
+// This file detects owners, groups, ACLs and extended attributes that a command has set. filch cannot copy them back,
+// so such a command has to run on the home node.
 
 // The extended attributes that hold POSIX ACLs.
 const (
@@ -17,8 +17,9 @@ const (
 	defaultACL = "system.posix_acl_default"
 )
 
-// checkOwnership returns why a file of the upper layer cannot go home with its owner and attributes, or nil if it can. above
-// describes its folder, and before is what the home had at its path.
+// checkOwnership returns an error if the command gave the upper layer's file at an owner, a group or attributes that
+// cannot be copied back. above describes the file's directory. before is the home node's entry at the same path, and
+// alike reports whether that entry has the same file type.
 func (l *changeCollector) checkOwnership(st, above *unix.Stat_t, at string, before *tree.Entry, alike bool) error {
 	if hasAttributes(at, l.xattrPrefix) {
 		return ErrAttributes
@@ -36,10 +37,10 @@ func (l *changeCollector) checkOwnership(st, above *unix.Stat_t, at string, befo
 	_, copied := l.overlayXattr(at, "origin")
 	switch {
 	case copied && !alike:
-		return nil // it was moved here, with its owner
+		return nil // the command moved the file to this path, and it retains its owner
 	case copied:
 		uid, gid = before.UID, before.GID
-	case before != nil: // the home compares a file with the one that it replaces
+	case before != nil: // the home node compares a file with the file that it replaces
 		if st.Uid == before.UID {
 			uid = before.UID
 		}
@@ -59,7 +60,7 @@ func (l *changeCollector) checkOwnership(st, above *unix.Stat_t, at string, befo
 // HasAttributes reports whether a file has an ACL or extended attributes, other than labels that the system assigns.
 func HasAttributes(path string) bool { return hasAttributes(path, "\x00") }
 
-// hasAttributes is HasAttributes without the attributes whose names begin with ignored.
+// hasAttributes is like HasAttributes, but skips attributes with names that begin with ignored.
 func hasAttributes(path, ignored string) bool {
 	var b [1024]byte
 	n, err := unix.Llistxattr(path, b[:])

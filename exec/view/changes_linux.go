@@ -18,35 +18,38 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A left is what a command has left in its upper layer, on its way to being a list of changes.
+// A changeCollector scans the upper layer of a command that has ended, and turns it into a list of changes.
 type changeCollector struct {
 	moment          moment
-	upperDir        string // the layer
-	xattrPrefix     string // begins the names of the overlay's attributes
-	startTime       int64  // when the command did, in nanoseconds since 1970
+	upperDir        string // the overlay's upper layer
+	xattrPrefix     string // prefix of the overlay's extended attributes
+	startTime       int64  // when the command started, in nanoseconds since 1970
 	appends         *appendTracker
-	fileCreator     *proc.User // see View
-	commandFailed   bool       // the command has
-	copiedHardLinks []string   // see Result
+	fileCreator     *proc.User // see View.fileCreator
+	commandFailed   bool
+	copiedHardLinks []string // see Result.copiedHardLinks
 
-	needs            []Need // why the command has to run at home
-	present          []upperEntry
-	deleted          []Change
-	mtimeChanges     []Change             // see Result
-	deletedHardLinks map[fileVersion]bool // files with several names of which one is deleted: the overlay does not say that it has copied them
+	needs        []Need // reasons why the command has to run on the home node
+	present      []upperEntry
+	deleted      []Change
+	mtimeChanges []Change // see Result.Times
+	// deletedHardLinks holds the hard-linked files of which the command deleted one name. The overlay does not mark
+	// copies of such files as copied up.
+	deletedHardLinks map[fileVersion]bool
 }
 
-// An item is a path that is in the upper layer, or that an upper folder has taken along from another place at home.
+// An upperEntry is a path that exists in the upper layer, or that was moved along with a renamed directory.
 type upperEntry struct {
 	Change
-	original    *tree.Entry // at this path; nil: nothing
-	linkedInode uint64      // of a file with several names; else 0
-	isCopiedUp  bool        // from the home, when the command opened it for writing, renamed it, or changed its attributes
-	sourcePath  string      // where at home it may be from; "": it is not known
+	original    *tree.Entry // the home node's entry at this path, or nil
+	linkedInode uint64      // the inode if the file has several hard links, otherwise 0
+	isCopiedUp  bool        // the overlay copied the file up for a write, a rename or new attributes
+	sourcePath  string      // the path on the home node that the file probably came from, or ""
 }
 
-// collect returns how the home's files differ from what the command has left, in the order of Result.Changes. before is a folder that was made before the command
-// began: the times of a file system may be far behind the clock.
+// collect returns the command's changes in the order of Result.Changes. before is a directory that was created before
+// the command started. Its modification time serves as the start time, because the timestamps of a file system may lag
+// far behind the clock.
 func (l *changeCollector) collect(ctx context.Context, before string) ([]Change, error) {
 	info, err := os.Lstat(before)
 	if err != nil {
@@ -86,11 +89,11 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 	return slices.Clip(all), nil
 }
 
-// scanDir looks at the folder that a command sees at path. at is what the upper layer has of it, and shows the folder of the home that the overlay merges with
-// it; "": none. before is what was at path; nil: nothing.
+// scanDir scans the directory that the command sees at path. at is its location in the upper layer. shows is the home
+// node's directory that the overlay merges with it, or "". before is the entry that was originally at path, or nil.
 func (l *changeCollector) scanDir(ctx context.Context, path, at, shows string, before *tree.Entry) error {
 	names, err := os.ReadDir(at)
-	if errors.Is(err, fs.ErrPermission) { // of no use to the command, either
+	if errors.Is(err, fs.ErrPermission) { // the command has made the directory unreadable
 		if err = os.Chmod(at, 0o700); err == nil {
 			names, err = os.ReadDir(at)
 		}
@@ -102,7 +105,7 @@ func (l *changeCollector) scanDir(ctx context.Context, path, at, shows string, b
 	if err := unix.Lstat(at, &above); err != nil {
 		return &fs.PathError{Op: "stat", Path: at, Err: err}
 	}
-	seen := make(map[string]bool, len(names)) // true: it is there
+	seen := make(map[string]bool, len(names)) // false for a name that the command deleted
 	for _, name := range names {
 		was, err := l.findOriginal(ctx, before, filepath.Join(path, name.Name()))
 		if err != nil {
@@ -120,7 +123,8 @@ func (l *changeCollector) scanDir(ctx context.Context, path, at, shows string, b
 	return l.scanReplacedDir(ctx, path, shows, before, seen)
 }
 
-// findOriginal returns what was at a path; nil: nothing. folder is what was above it.
+// findOriginal returns the entry that was at path when the command started, or nil. folder is the original entry of the
+// parent directory.
 func (l *changeCollector) findOriginal(ctx context.Context, folder *tree.Entry, path string) (*tree.Entry, error) {
 	if !isDir(folder) {
 		return nil, nil
@@ -130,8 +134,9 @@ func (l *changeCollector) findOriginal(ctx context.Context, folder *tree.Entry, 
 
 func isDir(e *tree.Entry) bool { return e != nil && e.Mode&unix.S_IFMT == unix.S_IFDIR }
 
-// scanReplacedDir looks at what a folder has that came in place of another one, or from another path: the home's files of shows but for those seen in the upper
-// layer. What the former one had beside them is deleted.
+// scanReplacedDir handles a directory that replaced another directory or was moved to path. It records the entries of
+// the home node's directory shows as moved, except for the names in seen, which the upper layer has. It records the
+// remaining entries of the replaced directory as deleted.
 func (l *changeCollector) scanReplacedDir(ctx context.Context, path, shows string, before *tree.Entry, seen map[string]bool) error {
 	if shows != "" {
 		moved, err := l.moment.List(ctx, shows)
@@ -165,7 +170,8 @@ func (l *changeCollector) scanReplacedDir(ctx context.Context, path, shows strin
 	return nil
 }
 
-// recordMove records that e of the home, which is at the path from there, came to another path with its folder. folder is what was above that path.
+// recordMove records that the entry e was moved from the path from to path, along with its directory. folder is the
+// original entry of the parent of path.
 func (l *changeCollector) recordMove(ctx context.Context, path, from string, e, folder *tree.Entry) error {
 	before, err := l.findOriginal(ctx, folder, path)
 	if err != nil {
@@ -189,7 +195,7 @@ func (l *changeCollector) recordMove(ctx context.Context, path, from string, e, 
 	return nil
 }
 
-// recordDeletion records that something of the home is gone, with all that it had in it.
+// recordDeletion records that an entry of the home node was deleted, including everything below it.
 func (l *changeCollector) recordDeletion(ctx context.Context, path string, e *tree.Entry) error {
 	if kind := e.Mode & unix.S_IFMT; kind != unix.S_IFREG && kind != unix.S_IFDIR && kind != unix.S_IFLNK {
 		l.needs = append(l.needs, Need{path, files.ErrSpecial})
@@ -208,7 +214,7 @@ func (l *changeCollector) recordDeletion(ctx context.Context, path string, e *tr
 	return l.scanReplacedDir(ctx, path, "", e, make(map[string]bool))
 }
 
-// homeEntry describes what the home has, as the command has seen it.
+// homeEntry converts an entry of the home node into an Entry, with the mode that the command saw.
 func (l *changeCollector) homeEntry(path string, e *tree.Entry) Entry {
 	mode, _, _ := l.moment.Owner(e)
 	is := Entry{Path: path, Mode: fileMode(mode), MTime: e.MTime, Link: e.Link}
@@ -218,8 +224,9 @@ func (l *changeCollector) homeEntry(path string, e *tree.Entry) Entry {
 	return is
 }
 
-// scanEntry records what the upper layer has at path, and reports whether the command sees anything there. shows is the folder of the home that is merged into the
-// one above; before is what was at path, and above describes the folder of the upper layer that has it.
+// scanEntry records the upper layer's entry for path, which is stored at the location at, and reports whether the path
+// exists for the command. shows is the home node's directory that is merged into the parent, before is the original
+// entry at path, and above describes the parent in the upper layer.
 func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string, before *tree.Entry, above *unix.Stat_t) (there bool, err error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(at, &st); err != nil {
@@ -259,7 +266,8 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 			l.mtimeChanges = append(l.mtimeChanges, Change{Entry: i.Entry, Op: Attributes, Was: l.homeEntry(path, before)})
 		}
 		if l.commandFailed && l.xattrPrefix == rootXattrPrefix && shows == path && len(path) > files.MaxRedirect {
-			l.needs = append(l.needs, Need{path, errDeepRename}) // once a folder is copied up, the attempt to move it is not seen
+			// Once a directory has been copied up, a failed attempt to move it cannot be observed.
+			l.needs = append(l.needs, Need{path, errDeepRename})
 		}
 		return true, l.scanDir(ctx, path, at, shows, before)
 	case unix.S_IFLNK:
@@ -274,13 +282,13 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 			i.linkedInode = st.Ino
 		}
 		_, i.isCopiedUp = l.overlayXattr(at, "origin")
-		i.isCopiedUp = i.isCopiedUp || alike && before.Nlink > 1 // the overlay does not say so of these
+		i.isCopiedUp = i.isCopiedUp || alike && before.Nlink > 1 // the overlay does not mark hard-linked files
 		i.Fresh, i.Retouched = !i.isCopiedUp, st.Ctim != st.Mtim
 		if i.isCopiedUp && shows != "" {
 			i.sourcePath = filepath.Join(shows, filepath.Base(path))
 		}
 		if st.Mode&0o400 == 0 && err == nil {
-			err = os.Chmod(at, 0o600) // for those that read the contents
+			err = os.Chmod(at, 0o600) // so that filch can read the contents
 		}
 	case unix.S_IFIFO:
 		if !isTempPath(path) {
@@ -288,18 +296,20 @@ func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string,
 		}
 		return true, nil
 	default:
-		return true, nil // a socket is of no use without its process
+		return true, nil // a socket is useless without its process
 	}
 	l.present = append(l.present, i)
 	return true, err
 }
 
-// isTempPath reports whether a path is where programs leave pipes that they do not need any more.
+// isTempPath reports whether a path is in a temporary directory, where programs leave named pipes that they no longer
+// need.
 func isTempPath(path string) bool {
 	return strings.HasPrefix(path, "/tmp/") || strings.HasPrefix(path, "/var/tmp/") || strings.HasPrefix(path, "/run/")
 }
 
-// attributeOp is the kind of change of what kept its contents.
+// attributeOp returns the kind of change for an entry with unchanged contents: Attributes if the mode has changed or
+// differ is set, otherwise 0.
 func (l *changeCollector) attributeOp(i *upperEntry, differ bool) Op {
 	if mode, _, _ := l.moment.Owner(i.original); differ || fileMode(mode) != i.Mode {
 		return Attributes
@@ -307,7 +317,8 @@ func (l *changeCollector) attributeOp(i *upperEntry, differ bool) Op {
 	return 0
 }
 
-// mergedHomeDir returns the folder of the home that the overlay merges with an upper one; "": none. above is that of the folder above.
+// mergedHomeDir returns the home node's directory that the overlay merges with the upper directory at, or "" if there
+// is none. above is the result for the parent directory.
 func (l *changeCollector) mergedHomeDir(ctx context.Context, at, above string) (string, error) {
 	if opaque, _ := l.overlayXattr(at, "opaque"); opaque == "y" {
 		return "", nil
@@ -327,14 +338,14 @@ func (l *changeCollector) mergedHomeDir(ctx context.Context, at, above string) (
 	return path, nil
 }
 
-// overlayXattr returns what the overlay has noted about a file of the upper layer.
+// overlayXattr returns an extended attribute that the overlay has set on a file in the upper layer.
 func (l *changeCollector) overlayXattr(path, name string) (string, bool) {
 	var b [unix.PathMax]byte
 	n, err := unix.Lgetxattr(path, l.xattrPrefix+name, b[:])
 	return string(b[:max(n, 0)]), err == nil
 }
 
-// fileMode is the mode of stat(2) as Go has it.
+// fileMode converts a mode from stat(2) to an fs.FileMode.
 func fileMode(mode uint32) fs.FileMode {
 	m := fs.FileMode(mode) & fs.ModePerm
 	for bit, is := range map[uint32]fs.FileMode{unix.S_ISUID: fs.ModeSetuid, unix.S_ISGID: fs.ModeSetgid, unix.S_ISVTX: fs.ModeSticky} {

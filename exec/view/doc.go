@@ -1,55 +1,68 @@
-// Package view runs a command so that it sees another machine, the home: all files there, at their paths, with their owners, permissions and times. What the
-// command changes stays apart, and the caller brings it home.
+// Package view runs a command so that it sees the files of another machine, the home node, with their paths, owners,
+// permissions and times. The command's changes are collected separately, and the caller copies them back.
 //
-//	v, err := view.New(dir, home, owner, user)   // errors.ErrUnsupported: this machine cannot do it
-//	res := v.Run(ctx, runner, command)           // command.Dir, its program and its environment are the home's
-//	// res.Changes goes home
+//	v, err := view.New(dir, home, owner, user)   // errors.ErrUnsupported if this machine has no views
+//	res := v.Run(ctx, runner, command)           // the directory, program and environment are the home node's
+//	// send res.Changes to the home node
 //	res.Close()
 //
-// The package knows nothing of networks and jobs. Package files shows the home's files; the caller answers its questions. Commands run under package proc,
-// with its supervisor, limits, leash and output.
+// The package knows nothing of networks and jobs. Package files serves the home node's files, and the caller answers
+// its requests. Commands run under package proc, with its supervisor, limits, leash and output handling.
 //
 // # How it works
 //
-// A process, the holder, has the home's files mounted, in namespaces of its own (package holder). Each command has a root of its own: an overlay of these
-// files with an upper layer, which the kernel fills with what the command changes. Of the machine itself a command has /proc, /sys, /dev, the network, the
-// files that name its hosts, and the driver of an NVIDIA GPU (gpudriver_linux.go). It enters all this between fork and exec, and then looks for its program
-// itself (proc.Watch): only there links lead where they lead at home.
+// A helper process, the mount holder, has the home node's files mounted in its own namespaces (package holder). Each
+// command gets its own root: an overlay of these files with an upper layer, in which the kernel stores the command's
+// changes. From the local machine, a command sees /proc, /sys, /dev, the network, the files that configure host names,
+// and the driver of an NVIDIA GPU (gpudriver_linux.go). The command enters the namespaces between fork and exec, and
+// only then looks up its program (proc.Watch), because only inside them do symbolic links resolve as they do on the
+// home node.
 //
-// If a command waits for what the home does not give out, it is killed, and its Result has the Needs. The namespace of mounts tells which command a thread
-// belongs to.
+// If a command needs a file that the home node does not provide, it is killed, and Result.Needs gives the reason. The
+// mount namespace of a thread tells which command it belongs to.
 //
-// When the command has ended, its upper layer is read once (changes_linux.go). What the home has already does not travel: contents are compared with those of
-// the home where the overlay has copied a file (sources_linux.go). A file was appended to if the command first opened it with O_APPEND, which package
-// files sees in the overlay's requests. In an ordinary folder a seccomp filter reports that flag (appends_linux.go).
+// When the command has ended, its upper layer is scanned once (changes_linux.go). Contents that the home node already
+// has are not sent back: every file that the overlay has copied up is compared with the original (sources_linux.go). A
+// file counts as appended to if the command first opened it with O_APPEND, which package files can tell from the
+// overlay's requests. In an ordinary directory, a seccomp filter reports that flag (appends_linux.go).
 //
-// View.At has commands see this machine instead, with a folder of the home in it. If there is no such path here, the folder where it would begin is replaced by a copy in
-// memory, on which everything that is in it is mounted, as bubblewrap does (holder/hostroot_linux.go). What commands make in that copy is refused; in /tmp there are empty
-// folders instead, which stay. A command that has to run at home can also run in an ordinary folder here, if the caller fetches all files for it (View.RunPlain).
+// After View.At, commands see the local machine instead, with one directory of the home node mounted into it. If the
+// mount point does not exist, its deepest existing ancestor is replaced by a read-only tmpfs into which all of the
+// ancestor's entries are bind-mounted, as bubblewrap does (holder/hostroot_linux.go). In /tmp, real empty directories
+// are created instead, and they are not removed. A command that an overlay cannot support can also run in an ordinary
+// local directory, if the caller fetches all files first (View.RunPlain).
 //
 // # Which user
 //
-// Where root runs this process, commands run as the home's user in numbers, with its groups, and all files have their owners. Elsewhere, and where the node
-// chooses the user, a namespace of users shows the user under the number of the home's. It has no other user, so files of others seem to be the user's, with
-// the rights that the user has at home. Read-only files of the system keep their modes, and belong to the overflow user.
+// If this process runs as root, commands run with the user and group IDs of the home node's user, and all files have
+// their true owners. Otherwise, and if the node chooses the user, a user namespace maps the local user to the ID of the
+// home node's user. That namespace has no other user, so files of other users appear to belong to this user, with the
+// permissions that the user has on the home node. Read-only system files retain their modes and belong to the overflow
+// user.
 //
-// # What always holds
+// # Invariants
 //
-//   - Nothing is mounted on the machine itself. Mounts and processes end with the View, and with this process, whatever ends that.
-//   - No command sees what another one changes, nor what changes at home while it runs.
-//   - What a command leaves behind may finish its work for half a minute, and is killed when it is idle. So the changes are complete, and no server goes on
-//     with old files.
+//   - Nothing is mounted in the machine's own namespace. Mounts and processes end with the View, and with this process,
+//     however it ends.
+//   - A command sees neither the changes of other commands nor changes on the home node while it runs.
+//   - Processes that a command leaves behind may go on working for half a minute, and are killed once they are idle. As
+//     a result, the changes are complete, and no server keeps running with outdated files.
 //
 // # Limits
 //
-//   - On a node of an ordinary user, a command that renames a folder of the home has to run at home: the kernel refuses that in an overlay of such a user.
-//     On a node of root, that applies to moving a folder whose path is longer than 256 bytes.
-//   - A signal whose handler does not restart system calls can make a copy-up fail with EINTR, and any call that the seccomp filter reports.
-//   - A file with several names (hard links) that a command changes would be another one under the other names. So the command has to run at home.
-//   - On a node of an ordinary user, renaming a new hard link onto the file that it was made from fails with ESTALE. So a
-//     command that fails there after it has linked a file runs at home.
-//   - A file that a command first appends to and then rewrites counts as appended, if it still begins with what the home had.
-//   - Processes have the numbers of the machine. A namespace for them was rejected: its first process cannot be killed from within (kill -9 $$), and package
-//     proc would see none of the others.
-//   - Pipes, sockets and devices do not travel. Neither do owners, ACLs and extended attributes: a command that sets them has to run at home.
+//   - If the node runs as an ordinary user, a command that renames one of the home node's directories has to run on the
+//     home node, because the kernel refuses that in an unprivileged overlay. If the node runs as root, this applies
+//     only to moving a directory with a path longer than 256 bytes.
+//   - A signal handler that does not restart system calls can make a copy-up fail with EINTR. So can any call that the
+//     seccomp filter reports.
+//   - A change to a file with several hard links would not show under its other names, so the command has to run on the
+//     home node.
+//   - If the node runs as an ordinary user, renaming a new hard link onto the file that it was made from fails with
+//     ESTALE. A command that fails on such a node after it has linked a file therefore runs on the home node.
+//   - A file that a command first appends to and then rewrites counts as appended to, if it still begins with the
+//     original contents.
+//   - Commands see the machine's real process IDs. A PID namespace was rejected because its first process cannot be
+//     killed from within (kill -9 $$), and package proc would see none of the other processes.
+//   - Pipes, sockets and devices are not transferred. Neither are owners, ACLs and extended attributes: a command that
+//     sets them has to run on the home node.
 package view

@@ -17,33 +17,35 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file has commands use the libraries of this machine's GPU driver: those of another version than the kernel's part of it refuse to work. So NVIDIA's are
-// this machine's. AMD's driver serves libraries of any version, which are the home's, as in containers.
+// This file makes commands use this machine's NVIDIA driver libraries, which refuse to work unless their version
+// matches the kernel module. AMD's driver accepts libraries of any version, so those come from the home node, as they
+// would come from the image in a container.
 
-// libraryDirs are where systems have their libraries for this processor. The first one that is a folder is the one in which programs look without being told.
+// libraryDirs lists where Linux distributions put the libraries for this architecture. The first entry that exists is
+// the directory that programs search by default.
 var libraryDirs = []string{"/usr/lib/" + map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH] + "-linux-gnu", "/usr/lib64", "/usr/lib"}
 
-// nixDriverDir is where programs of NixOS look for a driver. It has none of libraryDirs.
+// nixDriverDir is where programs on NixOS look for a driver. NixOS has none of libraryDirs.
 const nixDriverDir = "/run/opengl-driver/lib"
 
-// driverDirs are where some systems have those of the driver.
+// driverDirs lists further directories in which some distributions put the driver's libraries.
 var driverDirs = []string{"/usr/lib64/nvidia", "/usr/lib/nvidia", "/usr/local/nvidia/lib64", "/usr/lib/wsl/lib", nixDriverDir}
 
-// driverLibraryPrefixes begin the names of the driver's libraries.
+// driverLibraryPrefixes lists the prefixes of the file names of the driver's libraries.
 var driverLibraryPrefixes = []string{"libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so", "libvdpau_nvidia.so",
 	"libGLX_nvidia.so", "libEGL_nvidia.so", "libGLESv1_CM_nvidia.so", "libGLESv2_nvidia.so"}
 
-// driverFiles are its programs, and what tells programs of its libraries.
+// driverFiles lists the driver's programs, and the configuration files that point other programs to its libraries.
 var driverFiles = []string{"/usr/bin/nvidia-smi", "/usr/bin/nvidia-debugdump", "/usr/bin/nvidia-cuda-mps-control", "/usr/bin/nvidia-cuda-mps-server",
 	"/etc/OpenCL/vendors/nvidia.icd", "/usr/share/glvnd/egl_vendor.d/10_nvidia.json", "/usr/share/vulkan/icd.d/nvidia_icd.json", "/etc/vulkan/icd.d/nvidia_icd.json"}
 
-// A driver is what a machine has of one.
+// A gpuDriver describes the NVIDIA driver that is installed on this machine.
 type gpuDriver struct {
-	root      string            // of the machine's files
-	libraries map[string]string // their paths, by name
+	root      string            // prefix of all paths; empty except in tests
+	libraries map[string]string // paths by file name
 }
 
-// findDriver returns the driver of this machine; nil: it has none.
+// findDriver returns this machine's NVIDIA driver, or nil if there is none.
 func findDriver(root string) *gpuDriver {
 	if _, err := os.Stat(root + "/dev/nvidiactl"); err != nil {
 		return nil
@@ -61,27 +63,29 @@ func findDriver(root string) *gpuDriver {
 }
 
 func isDriverLibrary(name string) bool {
-	return strings.Contains(name, ".so") && !strings.HasPrefix(name, "libnvidia-container") && // which has versions of its own
+	// libnvidia-container is versioned independently of the driver.
+	return strings.Contains(name, ".so") && !strings.HasPrefix(name, "libnvidia-container") &&
 		slices.ContainsFunc(driverLibraryPrefixes, func(begin string) bool { return strings.HasPrefix(name, begin) })
 }
 
-// driverLayer is a folder of a view, which lies over the files of the home. It has empty files where the home has none of the driver: only what is there can be
-// covered.
+// driverLayer is the directory of a view that forms a layer above the home node's files. It contains an empty file for
+// each driver file that the home node lacks, because a bind mount needs an existing target.
 const driverLayer = "driver"
 
-// A placing finds out where commands look for a driver.
+// A driverPlacer works out at which paths commands will look for the driver's files, and builds the driver layer.
 type driverPlacer struct {
 	ctx         context.Context
 	moment      moment
 	layerDir    string
-	bindSources map[string]string      // paths of the home, and what is shown there
-	layerDirs   map[string]*tree.Entry // those in the layer, as the home has them; nil: as they are
+	bindSources map[string]string      // for each path that commands see, the local file to mount on it
+	layerDirs   map[string]*tree.Entry // the layer's directories with the home node's entries; nil if it has none
 }
 
-// placeDriver has the commands of a view find the driver of this machine where the home has one, or would have it. The caller has the first command's moment.
+// placeDriver mounts this machine's driver files at the paths where the home node has a driver, or would have one. m is
+// the moment of the view's first command.
 func (v *View) placeDriver(ctx context.Context, m moment) error {
 	p := &driverPlacer{ctx: ctx, moment: m, layerDir: filepath.Join(v.dir, driverLayer), bindSources: make(map[string]string), layerDirs: map[string]*tree.Entry{"/": nil}}
-	err := removeAll(p.layerDir) // of a command that was ended meanwhile
+	err := removeAll(p.layerDir) // a cancelled command may have left an incomplete layer
 	if err == nil {
 		err = os.Mkdir(p.layerDir, 0o755)
 	}
@@ -102,7 +106,7 @@ func (v *View) placeDriver(ctx context.Context, m moment) error {
 	return nil
 }
 
-// planMounts decides where the files of a driver are.
+// planMounts decides at which paths the files of d are mounted.
 func (p *driverPlacer) planMounts(d *gpuDriver) error {
 	system := nixDriverDir
 	for _, dir := range slices.Backward(libraryDirs) {
@@ -131,7 +135,8 @@ func (p *driverPlacer) planMounts(d *gpuDriver) error {
 	return nil
 }
 
-// addMount has a file of this machine cover a path of the home. If nothing is there it needs a place in the layer.
+// addMount plans to mount the local file from on the path to. If the home node has no such path, addMount creates a
+// mount point in the layer if always is set, and otherwise does nothing.
 func (p *driverPlacer) addMount(from, to string, always bool) error {
 	e, err := p.moment.Find(p.ctx, to)
 	if err != nil || e == nil && !always {
@@ -149,7 +154,8 @@ func (p *driverPlacer) addMount(from, to string, always bool) error {
 	return nil
 }
 
-// makeDir makes a folder in the layer; false: the home has a link there, or a file, which it would hide.
+// makeDir creates a directory and its parents in the layer. It returns false if that would hide a file or a symbolic
+// link of the home node.
 func (p *driverPlacer) makeDir(dir string) (ok bool, err error) {
 	if _, known := p.layerDirs[dir]; known {
 		return true, nil
@@ -165,9 +171,11 @@ func (p *driverPlacer) makeDir(dir string) (ok bool, err error) {
 	return true, os.Mkdir(p.layerDir+dir, 0o755)
 }
 
-// copyDirAttributes gives the folders of a layer the attributes that they have at home: the overlay shows those of the uppermost layer.
+// copyDirAttributes gives the layer's directories the attributes that they have on the home node, because the overlay
+// shows the attributes of the uppermost layer.
 func (v *View) copyDirAttributes(p *driverPlacer) error {
-	for _, dir := range slices.Backward(slices.Sorted(maps.Keys(p.layerDirs))) { // what is made in a folder changes its time
+	// Handle children first, because creating an entry changes the modification time of its directory.
+	for _, dir := range slices.Backward(slices.Sorted(maps.Keys(p.layerDirs))) {
 		e := p.layerDirs[dir]
 		if e == nil {
 			continue

@@ -12,16 +12,21 @@ import (
 	"github.com/filchsched/filch/exec/view/holder"
 )
 
-// This file has commands see this machine with a folder of the home in it, instead of all of the home's.
+// This file lets commands keep this machine's root file system, with one directory of the home node mounted into it.
 
-// At has commands see this machine, with the home's files at an absolute path, which need not exist here. What else is there they do not see. If programs need
-// any of that, as in / or /home, they find there the working directory and the outermost folders with files. At is for before the first Run.
+// At makes commands see this machine's file system, with the home node's files mounted at path. The path is absolute
+// and need not exist on this machine; the mount hides any local files below it. If programs need those files, as they
+// do for / or /home, only the working directory and the outermost directories that contain files are mounted. Call At
+// before the first Run.
 func (v *View) At(path string) { v.mountPoint = filepath.Clean(path) }
 
-// fallbackMountPoint is where commands find the home's files if programs need what this machine has in their working directory, as in /tmp, or if there is no room for them.
+// fallbackMountPoint is where the home node's files are mounted if their own path cannot be used: either programs need
+// this machine's files in the working directory, as with /tmp, or the mount point cannot be created.
 const fallbackMountPoint = "/filch"
 
-// mountRoot returns the namespaces in which a command sees the home's files, and their path there; "": they are its root.
+// mountRoot returns the namespaces in which a command sees the home node's files, and the path at which these are
+// mounted. The path is empty if they are the command's root. If mountRoot has to use fallbackMountPoint, it adjusts
+// c.Dir and records the reason in res.Aside.
 func (v *View) mountRoot(layers []string, n string, c *proc.Command, res *Result) (namespaces []*os.File, at string, err error) {
 	if v.mountPoint == "" {
 		namespaces, err = v.holder.Root(layers, n)
@@ -44,11 +49,13 @@ func (v *View) mountRoot(layers []string, n string, c *proc.Command, res *Result
 	return namespaces, fallbackMountPoint, err
 }
 
-// Plain returns an ordinary folder that RunPlain shows instead of the home's files. The caller makes it.
+// Plain returns the path of the ordinary directory that RunPlain shows to commands in place of an overlay. The caller
+// creates and fills it.
 func (v *View) Plain() string { return filepath.Join(v.dir, holder.Plain) }
 
-// RunPlain is Run for a command that does what no overlay can: see the Needs of a Result. The folder Plain has all files of the home, and the caller looks
-// there for changes. before is what was there, by path. appended reports whether the command has only appended to a file.
+// RunPlain is like Run, but for a command that does something that an overlay cannot support (see Result.Needs). The
+// caller first puts all of the home node's files into the directory Plain, and afterwards scans it for changes. before
+// describes its initial contents by path. appended reports whether the command has only appended to a file.
 func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, before map[string]Entry) (res Result, appended func(path string) bool) {
 	namespaces, at, err := v.mountRoot([]string{holder.Plain}, "", &c, &res)
 	if err != nil {

@@ -12,42 +12,46 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A rest is the processes that a command has left behind. What they make could get home only before the changes are read. So those that still work, such as a
-// gzip at the other end of a pipe, may finish. The others, such as servers, are killed: they would show later commands what the home had once.
+// A leftoverReaper ends the processes that a command has left behind. Their output is copied back only if they write it
+// before the changes are collected, so busy processes, such as a gzip at the end of a pipe, may finish. Idle processes,
+// such as servers, are killed, because they would serve outdated files to later commands.
 type leftoverReaper struct {
-	ctx            context.Context // is done when nothing of the command is needed any more
-	mountNamespace uint64          // of the command's namespace of mounts
-	waitingThreads func() []uint32 // returns threads that wait for the home; nil: none does
+	ctx            context.Context // is done when the command's results are no longer wanted
+	mountNamespace uint64          // inode of the command's mount namespace
+	waitingThreads func() []uint32 // returns the threads that are waiting for the home node; may be nil
 
-	killedBusyName string    // the name of a process that was killed although it worked; "": there was none
-	waitStart      time.Time // of the first look
-	firstKillTime  time.Time // of the first kill
-	cpuTicks       uint64    // processor time until the last look
-	idlePolls      int       // looks in a row that have seen no work
+	killedBusyName string    // name of a process that was killed while it was busy, or ""
+	waitStart      time.Time // when leftoverWorkTimeout began to run
+	firstKillTime  time.Time
+	cpuTicks       uint64 // total CPU time of the processes at the last poll
+	idlePolls      int    // consecutive polls that found no busy process
 }
 
 const (
-	// idlePollInterval is the time between two looks, and maxIdlePolls how many of them in a row may see no work: on a busy machine what waits for the home seems idle until
-	// this process has taken its question. leftoverWorkTimeout is how long they may work.
+	// idlePollInterval is the time between two polls, and maxIdlePolls is the number of consecutive idle polls after
+	// which the processes are killed. One poll is not enough: on a loaded machine, a process that waits for the home
+	// node looks idle until this process has read its request. leftoverWorkTimeout is how long busy processes may go
+	// on.
 	idlePollInterval    = 100 * time.Millisecond
 	maxIdlePolls        = 3
 	leftoverWorkTimeout = 30 * time.Second
 
-	// killTimeout is how long killed processes may take to end.
+	// killTimeout is how long killed processes may take to exit.
 	killTimeout = 10 * time.Second
 )
 
-// poll kills what is not waited for any more, and returns when to look again. It returns false if killed processes do not end.
+// poll checks the leftover processes and kills them once they are idle or out of time. It returns the delay until the
+// next poll, and false if killed processes have not exited within killTimeout.
 func (r *leftoverReaper) poll() (wait time.Duration, ok bool) {
 	hurry := r.ctx.Err() != nil
-	if r.waitStart.IsZero() && !hurry { // most of them are just about to end
+	if r.waitStart.IsZero() && !hurry { // most leftover processes are just about to exit
 		r.waitStart = time.Now()
 		return idlePollInterval, true
 	}
 	all := processesInNamespace(r.mountNamespace)
 	if r.firstKillTime.IsZero() && !hurry {
 		if r.anyWaitsForHome(all) {
-			r.waitStart, r.idlePolls = time.Now(), 0 // the home may be away for long
+			r.waitStart, r.idlePolls = time.Now(), 0 // the home node may be unreachable for a long time
 			return idlePollInterval, true
 		}
 		works := r.busyProcessName(all)
@@ -62,11 +66,11 @@ func (r *leftoverReaper) poll() (wait time.Duration, ok bool) {
 	if r.firstKillTime.IsZero() {
 		r.firstKillTime = time.Now()
 	}
-	killAll(all) // they may start others meanwhile
+	killAll(all) // repeated at every poll, because they may have started others
 	return time.Millisecond, time.Since(r.firstKillTime) < killTimeout
 }
 
-// anyWaitsForHome reports whether one of these processes waits for the home.
+// anyWaitsForHome reports whether one of the processes is waiting for the home node.
 func (r *leftoverReaper) anyWaitsForHome(all []process) bool {
 	if r.waitingThreads == nil {
 		return false
@@ -81,7 +85,7 @@ func (r *leftoverReaper) anyWaitsForHome(all []process) bool {
 	return false
 }
 
-// busyProcessName returns the name of one of these processes that has worked since the last look; "": none has.
+// busyProcessName returns the name of a process that has been busy since the last poll, or "" if all were idle.
 func (r *leftoverReaper) busyProcessName(all []process) (name string) {
 	used := uint64(0)
 	for _, p := range all {
@@ -96,18 +100,18 @@ func (r *leftoverReaper) busyProcessName(all []process) (name string) {
 	return name
 }
 
-// A process is one of this machine.
+// A process describes a local process, as read from /proc/PID/stat.
 type process struct {
 	name        string
 	pid, parent int
-	isBusy      bool   // it runs, or waits for a disk
-	cpuTicks    uint64 // processor time, in the kernel's unit
+	isBusy      bool   // it is running or waiting for a disk
+	cpuTicks    uint64 // user and system time, in clock ticks
 }
 
-// readProcess reads what the kernel says of a process, or of a thread.
+// readProcess reads /proc/PID/stat for a process or a thread.
 func readProcess(pid int) (p process, ok bool) {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	end := bytes.LastIndexByte(text, ')') // of the name
+	end := bytes.LastIndexByte(text, ')') // the end of the process name
 	fields := strings.Fields(string(text[end+1:]))
 	if err != nil || len(fields) < 13 {
 		return p, false
@@ -121,9 +125,10 @@ func readProcess(pid int) (p process, ok bool) {
 	return p, true
 }
 
-// processesInNamespace returns the processes in a namespace of mounts, and those that they have started in others, such as a sandbox of their own.
+// processesInNamespace returns the processes in a mount namespace. It includes their descendants in other namespaces,
+// such as a sandbox that the command has created.
 func processesInNamespace(inode uint64) (found []process) {
-	if inode == 0 { // so seem the namespaces of other users' processes, and of those that have just ended
+	if inode == 0 { // 0 would match other users' processes and processes that have just exited
 		return nil
 	}
 	names, _ := os.ReadDir("/proc")
@@ -152,7 +157,7 @@ func killAll(all []process) {
 	}
 }
 
-// mountNamespaceOf returns the inode of the namespace of mounts that a thread is in; 0: it is not to be known.
+// mountNamespaceOf returns the inode of a thread's mount namespace, or 0 if it cannot be read.
 func mountNamespaceOf(pid int) uint64 {
 	var st unix.Stat_t
 	if unix.Stat("/proc/"+strconv.Itoa(pid)+"/ns/mnt", &st) != nil {

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file finds the locks that a command takes. The kernel grants them within the command's own overlay, where no
-// other process competes for them, so the caller has to check them against the home.
+// This file detects the file locks that a command takes. The kernel grants them within the command's own overlay, where
+// no other process competes for them, so the caller has to check them against the home node.
 
-// A lockSyscall is flock(2), or fcntl(2) if record is set. Both take a descriptor and an operation.
+// A lockSyscall is flock(2), or fcntl(2) if isFcntl is set. Both take a descriptor and an operation.
 type lockSyscall struct {
 	arch    uint32
 	number  int32
@@ -30,17 +30,17 @@ var lockSyscalls = map[string][]lockSyscall{
 	"arm64": {{unix.AUDIT_ARCH_AARCH64, 32, false}, {unix.AUDIT_ARCH_AARCH64, 25, true}},
 }[runtime.GOARCH]
 
-// fcntlLockOps lists the operations of fcntl that set a lock: F_SETLK and F_SETLKW, their 64-bit forms for 32-bit programs,
-// and those for open file descriptions.
+// fcntlLockOps lists the operations of fcntl that set a lock: F_SETLK and F_SETLKW, their 64-bit forms for 32-bit
+// programs, and the forms for open file descriptions.
 var fcntlLockOps = []uint32{6, 7, 13, 14, unix.F_OFD_SETLK, unix.F_OFD_SETLKW}
 
-// lockFilter returns the part of a seccomp filter that notifies of these calls. Other calls fall through it.
+// lockFilter returns the part of a seccomp filter that reports lockSyscalls. Other calls fall through it.
 func lockFilter() (program []unix.SockFilter) {
 	const (
 		load        = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		ifEqual     = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
 		ifAny       = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
-		atNumber    = 0 // in struct seccomp_data
+		atNumber    = 0 // offsets in struct seccomp_data
 		atArch      = 4
 		atOperation = 24
 	)
@@ -64,8 +64,8 @@ func lockFilter() (program []unix.SockFilter) {
 	return program
 }
 
-// lockOf returns the lock that a waiting thread is about to take on one of the home's files, which the command sees
-// below at. It returns false for any other call.
+// lockOf returns the lock that a waiting thread is about to take on one of the home node's files, which are mounted at
+// the path at. It returns false for any other system call.
 func lockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 	i := slices.IndexFunc(lockSyscalls, func(c lockSyscall) bool { return c.arch == n.arch && c.number == n.number })
 	if i < 0 {
@@ -90,8 +90,8 @@ func lockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 	return l, ok && l.Path[0] == '/'
 }
 
-// checkLock ends a command if the home does not let it have a lock. The moment may be nil. A file that the home did not
-// have when the command began is not asked about.
+// checkLock aborts a command if the home node refuses it a lock. It does not ask about files that the home node did not
+// have when the command started. m may be nil.
 func (v *View) checkLock(ctx context.Context, m moment, one *runningCommand, l Lock) {
 	if v.locker == nil {
 		return

@@ -7,19 +7,25 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A lower is what lies under the upper layers of commands.
+// A lowerSource provides the read-only lower layers of the commands' overlays.
 type lowerSource interface {
-	Begin(context.Context) (moment, error) // for one command
+	Begin(context.Context) (moment, error) // returns the snapshot for one command
 	Close() error
 }
 
-// A moment is what the home had when a command began.
+// A moment is a snapshot of the home node's files, taken when a command started.
 type moment interface {
-	Layers() []string                                                             // for the overlay, the uppermost first
-	Find(ctx context.Context, path string) (*tree.Entry, error)                   // nil: nothing is there
-	List(ctx context.Context, dir string) ([]tree.Entry, error)                   // of a folder that is there
-	Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) // of a regular file
-	Owner(e *tree.Entry) (mode, uid, gid uint32)                                  // as the command sees them
-	Waiting() []uint32                                                            // threads that wait for the home
+	// Layers returns the lower layers for the overlay, the uppermost first.
+	Layers() []string
+	// Find returns the entry at path, or nil if there is none.
+	Find(ctx context.Context, path string) (*tree.Entry, error)
+	// List returns the entries of an existing directory.
+	List(ctx context.Context, dir string) ([]tree.Entry, error)
+	// Open returns the contents of a regular file.
+	Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error)
+	// Owner returns the mode and owner of e as the command sees them.
+	Owner(e *tree.Entry) (mode, uid, gid uint32)
+	// Waiting returns the threads that are waiting for the home node.
+	Waiting() []uint32
 	End()
 }

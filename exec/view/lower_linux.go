@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// homeSource are the files of a home, as package files shows them.
+// A homeSource is the lowerSource that serves the home node's files through package files.
 type homeSource struct {
 	*files.Server
 	home files.Home

@@ -15,18 +15,18 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A View needs Linux. Elsewhere there is none.
+// A View is available only on Linux. On other systems, this type is a stub.
 type View struct{}
 
 var errPlatform = fmt.Errorf("mounting the files of another machine requires Linux, but this system is %s (%w)", runtime.GOOS, errors.ErrUnsupported)
 
-// Probe returns an error that says why there is no View here.
+// Probe returns an error, because views are not supported on this system.
 func Probe(string) error { return errPlatform }
 
 // New returns the error of Probe.
 func New(string, files.Home, files.Owner, *proc.User) (*View, error) { return nil, errPlatform }
 
-// At does nothing here.
+// At does nothing on this system.
 func (*View) At(string) {}
 
 // Run returns a Result with the error of Probe.
@@ -34,7 +34,7 @@ func (*View) Run(context.Context, *proc.Runner, proc.Command) Result {
 	return Result{Result: proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: errPlatform}}}
 }
 
-// Plain returns nothing here.
+// Plain returns "" on this system.
 func (*View) Plain() string { return "" }
 
 // RunPlain returns a Result with the error of Probe.
@@ -42,11 +42,11 @@ func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, _ m
 	return v.Run(ctx, r, c), nil
 }
 
-// Offer does nothing here.
+// Offer does nothing on this system.
 func (*View) Offer(string, *tree.Entry, []byte) {}
 
-// Close does nothing here.
+// Close does nothing on this system.
 func (*View) Close() error { return nil }
 
-// HasAttributes returns false here.
+// HasAttributes returns false on this system.
 func HasAttributes(string) bool { return false }

@@ -12,8 +12,9 @@ import (
 	"github.com/filchsched/filch/exec/view/files"
 )
 
-// Probe returns nil if this machine can show another one to commands, with a view in the folder dir; else an error that says why not and wraps
-// errors.ErrUnsupported. It mounts what a view mounts, which takes as long as a start of this program, and leaves nothing.
+// Probe checks whether this machine can create a view in the directory dir. If not, the error gives the reason and
+// wraps errors.ErrUnsupported. Probe performs the same mounts as a real view and removes them again, which takes about
+// as long as starting this program.
 func Probe(dir string) error {
 	at, err := os.MkdirTemp(dir, "probe")
 	if err != nil {
@@ -47,13 +48,13 @@ func Probe(dir string) error {
 	return nil
 }
 
-// mountObstacles are what keeps a program from mounting files.
+// mountObstacles describes the system settings that may prevent this program from mounting file systems.
 type mountObstacles struct {
 	executable         string
 	inContainer        bool
-	hasAppArmorProfile bool // AppArmor has a profile for this program
-	userNSRestricted   bool // AppArmor lets only programs with a profile mount files in a namespace of users
-	userNSDisabled     bool // there are no such namespaces for ordinary users
+	hasAppArmorProfile bool // AppArmor enforces a profile for this program
+	userNSRestricted   bool // AppArmor allows mounts in user namespaces only to programs with a profile
+	userNSDisabled     bool // ordinary users cannot create user namespaces
 	fuseErr            error
 }
 
@@ -80,7 +81,7 @@ func findMountObstacles() (o mountObstacles) {
 	return o
 }
 
-// remedy returns what to do about them, behind a colon; "" if that is not known.
+// remedy returns advice for the user, prefixed with a colon, or "" if it has none.
 func (o *mountObstacles) remedy() string {
 	switch {
 	case o.inContainer && o.hasAppArmorProfile:

@@ -14,7 +14,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A running command is known by the namespace of mounts that its processes are in.
+// A runningCommand is a command in progress. The mount namespace of its processes identifies it.
 type runningCommand struct {
 	mountNamespace uint64
 	cancel         context.CancelCauseFunc
@@ -23,14 +23,14 @@ type runningCommand struct {
 
 	mu              sync.Mutex
 	needs           []Need
-	copiedHardLinks []string // see Result
+	copiedHardLinks []string // see Result.copiedHardLinks
 }
 
-// errMustRunAtHome is why a command was ended that has to run at home.
+// errMustRunAtHome is the cancellation cause of a command that has to run on the home node.
 var errMustRunAtHome = errors.New("the command must run on the job's home node, because it needs files that are not available to other nodes")
 
-// execute runs c, which finds the home's files below at, and ends what it leaves behind. a gets the files that c has only appended to. Without a moment these are in an
-// ordinary folder.
+// execute runs c and then ends the processes that it leaves behind. The home node's files are mounted at the path at,
+// and a records the files that c has only appended to. m is nil if the files are in an ordinary directory.
 func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m moment, a *appendTracker, at string, res *Result) error {
 	inode, err := inodeOf(c.Watch.Namespaces[len(c.Watch.Namespaces)-1])
 	if err != nil {
@@ -48,7 +48,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 			}
 		}
 	}
-	locks := make(map[Lock]bool) // only the server uses it until it has ended
+	locks := make(map[Lock]bool) // only the seccomp server uses it until its shutdown
 	s, socket, err := newSeccompServer(a, at, renames, func(l Lock) {
 		if !locks[l] {
 			locks[l] = true
@@ -85,7 +85,8 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	return err
 }
 
-// abortThread ends the command to which a thread belongs: it waits for what its home does not give out.
+// abortThread aborts the command to which a thread belongs, because the thread is waiting for a file that the home node
+// does not provide.
 func (v *View) abortThread(thread uint32, path string, why error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -94,7 +95,7 @@ func (v *View) abortThread(thread uint32, path string, why error) {
 	}
 }
 
-// A watcher passes on to the commands of a View what package files sees them do.
+// A writeWatcher implements files.Watcher. It passes each event on to the command that caused it.
 type writeWatcher struct{ *View }
 
 func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
@@ -106,8 +107,8 @@ func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
 	}
 }
 
-// CopiesLinked notes the file for every running command if it cannot tell to which one the thread belongs, because a
-// false alarm costs only a run at home.
+// CopiesLinked implements files.Watcher. If the thread's command is unknown, it records the file for every running
+// command, because a false alarm only costs a rerun on the home node.
 func (w writeWatcher) CopiesLinked(thread uint32, path string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -134,7 +135,7 @@ func (v *View) uniqueCommandOf(thread uint32) *runningCommand {
 	return nil
 }
 
-// abort ends a command that has to run at home.
+// abort kills a command that has to run on the home node, and records the reason.
 func (r *runningCommand) abort(path string, why error) {
 	r.mu.Lock()
 	r.needs = append(r.needs, Need{path, why})
@@ -143,19 +144,20 @@ func (r *runningCommand) abort(path string, why error) {
 	killAll(processesInNamespace(r.mountNamespace))
 }
 
-// isUnrenamableDir reports whether rename(2) would fail because a path is a folder of the home: an overlay that an ordinary user mounts returns EXDEV. mv would then copy
-// all that is in it.
+// isUnrenamableDir reports whether path is one of the home node's directories. In an overlay that an ordinary user has
+// mounted, renaming such a directory fails with EXDEV, and mv would then copy all of its contents.
 func (v *View) isUnrenamableDir(ctx context.Context, m moment, upper, path string) bool {
 	l := changeCollector{moment: m, xattrPrefix: v.xattrPrefix}
 	if opaque, _ := l.overlayXattr(filepath.Join(upper, path), "opaque"); opaque == "y" {
-		return false // the command has made it anew
+		return false // the command has deleted and recreated the directory
 	}
 	e, err := m.Find(ctx, path)
 	return err == nil && isDir(e)
 }
 
-// commandsOf returns the command to which a thread belongs, or all that run if that is not to be known: none may go on with a file that it has not got. This
-// process and the holder report their errors themselves. The caller holds the lock.
+// commandsOf returns the command to which a thread belongs. If that is unknown, it returns all running commands,
+// because none may continue without a file that it needs. It returns nil for threads of this process and of the mount
+// holder, which report their own errors. The caller holds v.mu.
 func (v *View) commandsOf(thread int) []*runningCommand {
 	if _, err := os.Stat("/proc/self/task/" + strconv.Itoa(thread)); err == nil {
 		return nil

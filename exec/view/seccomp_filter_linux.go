@@ -8,16 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A call is a system call that opens or renames a file. The numbers are those of its arguments; none: there is no such argument.
+// A pathSyscall describes a system call that opens or renames a file.
 type pathSyscall struct {
 	arch                        uint32
 	number                      int32
-	dirfdArg, pathArg, flagsArg int // flags none: it renames
+	dirfdArg, pathArg, flagsArg int // positions of these arguments, or noArg; a rename has no flagsArg
 }
 
+// noArg stands for an argument that a pathSyscall does not take.
 const noArg = -1
 
-// pathSyscalls lists those of this machine. Files that are opened otherwise (openat2, io_uring) count as changed, however the command writes to them.
+// pathSyscalls lists the system calls that open or rename files on this architecture. A file that is opened in another
+// way (openat2, io_uring) counts as changed, even if the command only appends to it.
 var pathSyscalls = map[string][]pathSyscall{
 	"amd64": {
 		{unix.AUDIT_ARCH_X86_64, 257, 0, 1, 2}, {unix.AUDIT_ARCH_X86_64, 2, noArg, 0, 1},
@@ -28,7 +30,7 @@ var pathSyscalls = map[string][]pathSyscall{
 	"arm64": {{unix.AUDIT_ARCH_AARCH64, 56, 0, 1, 2}, {unix.AUDIT_ARCH_AARCH64, 38, 0, 1, noArg}, {unix.AUDIT_ARCH_AARCH64, 276, 0, 1, noArg}},
 }[runtime.GOARCH]
 
-// pathSyscallOf returns the call that a notification is about.
+// pathSyscallOf returns the system call that a notification is about, or nil if it neither opens nor renames a file.
 func pathSyscallOf(n *seccompNotification) *pathSyscall {
 	for i := range pathSyscalls {
 		if c := &pathSyscalls[i]; c.arch == n.arch && c.number == n.number {
@@ -38,23 +40,25 @@ func pathSyscallOf(n *seccompNotification) *pathSyscall {
 	return nil
 }
 
-// These are programs that the kernel runs for each system call of a command, as it has them in memory. A call that is
-// notified can fail with EINTR if the command handles signals, so a command gets the one that notifies of the least.
+// These functions return the seccomp filters for commands, as BPF programs in the kernel's memory layout. All of them
+// report file locks. A reported system call can fail with EINTR if the command handles signals, so each command gets
+// the filter that reports the fewest calls.
 var (
 	baseFilter   = sync.OnceValue(func() []byte { return filterProgram(false, false) })
-	appendFilter = sync.OnceValue(func() []byte { return filterProgram(true, false) }) // also of opens with O_APPEND
-	renameFilter = sync.OnceValue(func() []byte { return filterProgram(false, true) }) // also of renames
+	appendFilter = sync.OnceValue(func() []byte { return filterProgram(true, false) }) // adds opens with O_APPEND
+	renameFilter = sync.OnceValue(func() []byte { return filterProgram(false, true) }) // adds renames
 )
 
+// filterProgram assembles a seccomp filter that reports locks and, if asked, opens with O_APPEND and renames.
 func filterProgram(appends, renames bool) (b []byte) {
 	const (
 		load     = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		ifEqual  = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
 		ifAny    = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
 		end      = unix.BPF_RET | unix.BPF_K
-		atNumber = 0 // in struct seccomp_data
+		atNumber = 0 // offsets in struct seccomp_data
 		atArch   = 4
-		atArgs   = 16 // each has 8 bytes, the lower ones first
+		atArgs   = 16 // each argument has 8 bytes, the low half first
 	)
 	notify := unix.SockFilter{Code: end, K: unix.SECCOMP_RET_USER_NOTIF}
 	program := lockFilter()

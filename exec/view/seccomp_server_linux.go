@@ -11,18 +11,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A server gets the listeners of the filter of one command, and answers its notifications. When no process of the command is left, they hang up.
+// A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
+// a socket. A listener hangs up when the last process under its filter has exited.
 type seccompServer struct {
-	mountPoint     string         // where the command has the home's files; "": it is their root
-	appends        *appendTracker // to be read when the server has ended
-	onRename       func(string)   // gets the paths of files before they are renamed; nil: the filter does not notify of that
-	onLock         func(Lock)     // gets each lock before it is taken
-	listenerSocket int            // from which the listeners come
-	stopFD         int            // an eventfd, readable when the server has to end
+	mountPoint     string         // where the home node's files are mounted; "" if they are the root
+	appends        *appendTracker // read it after shutdown
+	onRename       func(string)   // called before a file is renamed; nil if the filter does not report renames
+	onLock         func(Lock)     // called before a lock is taken
+	listenerSocket int            // delivers the listener descriptors
+	stopFD         int            // an eventfd that becomes readable when the server has to stop
 	done           chan struct{}  // closed when serve returns
 }
 
-// newSeccompServer returns a running server, and the socket that takes its listeners.
+// newSeccompServer starts a server and returns it, with the socket to which the command sends its listeners.
 func newSeccompServer(a *appendTracker, at string, renames func(path string), locks func(Lock)) (*seccompServer, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -38,8 +39,8 @@ func newSeccompServer(a *appendTracker, at string, renames func(path string), lo
 	return s, os.NewFile(uintptr(pair[1]), "socket"), nil
 }
 
-// shutdown returns when no process of the command is left, nor anything of the server. The command has ended, or never begun, and the other end of the socket is
-// closed.
+// shutdown waits until all of the command's processes have exited, with rest killing any leftovers, and then releases
+// the server. The command must have ended or never started, and the other end of the socket must be closed.
 func (s *seccompServer) shutdown(rest *leftoverReaper) error {
 	defer unix.Close(s.listenerSocket)
 	defer unix.Close(s.stopFD)
@@ -63,7 +64,7 @@ func (s *seccompServer) shutdown(rest *leftoverReaper) error {
 	return errors.New("cannot stop a process that the command left running, so the command's output files may still change")
 }
 
-// serve is the life of the server's goroutine.
+// serve answers the notifications of one listener after another, until the socket is closed.
 func (s *seccompServer) serve() {
 	defer close(s.done)
 	for {
@@ -71,7 +72,8 @@ func (s *seccompServer) serve() {
 		if !ok {
 			return
 		}
-		// Linux 6.6 then runs the server on the caller's core, which halves what a call costs. Before, it does no harm.
+		// With this flag, Linux 6.6 and later run the server on the core of the calling thread, which halves the cost
+		// of a notification. Older kernels reject it harmlessly.
 		_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
 		for s.answerNext(fd) {
 		}
@@ -79,7 +81,7 @@ func (s *seccompServer) serve() {
 	}
 }
 
-// receiveListener takes a listener from the socket.
+// receiveListener receives the next listener descriptor from the socket.
 func (s *seccompServer) receiveListener() (fd int, ok bool) {
 	buf, rights := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	n, rn, _, _, err := unix.Recvmsg(s.listenerSocket, buf, rights, unix.MSG_CMSG_CLOEXEC)
@@ -100,7 +102,7 @@ func (s *seccompServer) receiveListener() (fd int, ok bool) {
 	return fds[0], true
 }
 
-// A notification is the kernel's struct seccomp_notif: a thread waits in a system call.
+// A seccompNotification is the kernel's struct seccomp_notif. It describes a thread that is waiting in a system call.
 type seccompNotification struct {
 	id          uint64
 	thread      uint32
@@ -111,7 +113,7 @@ type seccompNotification struct {
 	args        [6]uint64
 }
 
-// A response is the kernel's struct seccomp_notif_resp.
+// A seccompResponse is the kernel's struct seccomp_notif_resp.
 type seccompResponse struct {
 	id    uint64
 	value int64
@@ -119,7 +121,8 @@ type seccompResponse struct {
 	flags uint32
 }
 
-// answerNext has the next call that is notified go on. It returns false when no process is under the filter any more, or when the server has to end.
+// answerNext handles the next notification and lets the system call continue. It returns false when no process uses the
+// filter any more, or when the server has to stop.
 func (s *seccompServer) answerNext(listener int) bool {
 	fds := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}, {Fd: int32(s.stopFD), Events: unix.POLLIN}}
 	if _, err := unix.Poll(fds, -1); err != nil {
@@ -128,18 +131,20 @@ func (s *seccompServer) answerNext(listener int) bool {
 	if fds[1].Revents != 0 || fds[0].Revents&unix.POLLIN == 0 {
 		return false // the listener has hung up
 	}
-	n := new(seccompNotification) // the kernel wants zeros
+	n := new(seccompNotification) // the kernel requires a zeroed struct
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(n)))
 	if errno != 0 {
-		return errno == unix.EINTR || errno == unix.ENOENT // the thread was killed meanwhile
+		return errno == unix.EINTR || errno == unix.ENOENT // ENOENT means that the thread has been killed
 	}
 	s.handleSyscall(n)
 	r := seccompResponse{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r))) // the thread may be dead by now
+	// An error only means that the thread has died in the meantime.
+	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
 	return true
 }
 
-// handleSyscall looks at what a thread is going to do. The thread waits until note returns.
+// handleSyscall reports the lock, rename or append that a thread is about to perform. The thread waits until
+// handleSyscall returns.
 func (s *seccompServer) handleSyscall(n *seccompNotification) {
 	if l, ok := lockOf(n, s.mountPoint); ok {
 		s.onLock(l)
@@ -150,7 +155,7 @@ func (s *seccompServer) handleSyscall(n *seccompNotification) {
 		return
 	}
 	switch path, ok := strings.CutPrefix(c.targetPath(n), s.mountPoint); {
-	case !ok || path == "" || path[0] != '/': // a file of this machine
+	case !ok || path == "" || path[0] != '/': // not one of the home node's files
 	case c.flagsArg == noArg:
 		s.onRename(path)
 	default:

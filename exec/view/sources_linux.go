@@ -14,13 +14,15 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A version tells files apart, not for sure.
+// A fileVersion identifies the contents of a file by size and modification time. Different files may have the same
+// fileVersion.
 type fileVersion struct{ size, mtime int64 }
 
-// findSources finds the files that the home has with the same contents, at the same path or another one. A file that the overlay has copied need not differ:
-// the command may have renamed it, or changed its permissions. Times do not say so, as programs set them back, so contents are compared.
+// findSources finds the files with contents that the home node already has, at the same path or another one. A file
+// that the overlay has copied up is not necessarily different: the command may have only renamed it or changed its
+// permissions. Programs can reset modification times, so the contents are compared.
 func (l *changeCollector) findSources(ctx context.Context) error {
-	gone := make(map[fileVersion][]string) // files of the home that the command has deleted, renamed or replaced
+	gone := make(map[fileVersion][]string) // files of the home node that the command has deleted, renamed or replaced
 	for _, c := range l.deleted {
 		if c.Mode.IsRegular() {
 			v := fileVersion{c.Size, c.MTime}
@@ -33,7 +35,7 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 			gone[v] = append(gone[v], i.Path)
 		}
 	}
-	names := make(map[uint64]string) // of files with several names: where the home has the contents
+	names := make(map[uint64]string) // by inode of a hard-linked file, the home node's path with its contents
 	for n := range l.present {
 		i := &l.present[n]
 		if !i.isCopiedUp && !l.deletedHardLinks[fileVersion{i.Size, i.MTime}] || i.linkedInode != 0 && names[i.linkedInode] != "" {
@@ -57,7 +59,7 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 			}
 		}
 	}
-	intact := make(map[string]bool) // files of the home that still exist under some name, with the same contents
+	intact := make(map[string]bool) // files of the home node that still exist unchanged under some name
 	for n := range l.present {
 		i := &l.present[n]
 		if i.linkedInode != 0 && i.From == "" {
@@ -70,13 +72,14 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 		}
 		if i.From != "" {
 			i.File = ""
-			// Renaming one link of a file onto another does nothing at home, but the overlay takes them for two files.
+			// Renaming one hard link of a file onto another does nothing on the home node, but the overlay treats them
+			// as two files.
 			if was := i.original; was != nil && was.Nlink > 1 && l.deletedHardLinks[fileVersion{was.Size, was.MTime}] {
 				l.needs = append(l.needs, Need{i.Path, ErrNames})
 			}
 		}
 		switch {
-		case i.From == i.Path && i.From != "": // it has kept its contents
+		case i.From == i.Path && i.From != "": // the contents are unchanged
 			i.From = ""
 			i.Op = l.attributeOp(i, i.original.MTime != i.MTime)
 		case i.From == "" && i.File != "":
@@ -94,7 +97,8 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 	return nil
 }
 
-// classifyModified decides how a file with contents of its own has come to them.
+// classifyModified examines a file with new contents. It sets fs.ModeAppend if the command has only appended to the
+// file, and records a Need if the original has several hard links.
 func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) error {
 	was := i.original != nil && i.original.Type() == tree.TypeFile
 	if was && i.original.Nlink > 1 {
@@ -104,7 +108,8 @@ func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) e
 		return nil
 	}
 	if i.original != nil {
-		if same, err := l.hasHomePrefix(ctx, i, i.Path, i.original); err != nil || !same { // another file of the home was moved here
+		// The command may have moved another of the home node's files to this path.
+		if same, err := l.hasHomePrefix(ctx, i, i.Path, i.original); err != nil || !same {
 			return err
 		}
 	}
@@ -112,7 +117,7 @@ func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) e
 	return nil
 }
 
-// hasSameContents reports whether the home has the contents of a file at a path.
+// hasSameContents reports whether the file i has the same contents as the home node's file at path.
 func (l *changeCollector) hasSameContents(ctx context.Context, i *upperEntry, path string) (bool, error) {
 	e, err := l.moment.Find(ctx, path)
 	if err != nil || e == nil || e.Mode&unix.S_IFMT != unix.S_IFREG || e.Size != i.Size {
@@ -121,13 +126,13 @@ func (l *changeCollector) hasSameContents(ctx context.Context, i *upperEntry, pa
 	return l.hasHomePrefix(ctx, i, path, e)
 }
 
-// hasHomePrefix reports whether a file begins with all that the home has in e.
+// hasHomePrefix reports whether the file i begins with the whole contents of the home node's file e.
 func (l *changeCollector) hasHomePrefix(ctx context.Context, i *upperEntry, path string, e *tree.Entry) (bool, error) {
 	if e.Size == 0 {
 		return true, nil
 	}
 	was, err := l.moment.Open(ctx, path, e)
-	if err != nil { // the home has it no more: so it is another file
+	if err != nil { // the home node no longer has this version, so treat the file as different
 		return false, ctx.Err()
 	}
 	defer was.Close()
@@ -157,7 +162,8 @@ func (l *changeCollector) hasHomePrefix(ctx context.Context, i *upperEntry, path
 	return true, nil
 }
 
-// assignHardLinks sets Link of changes that are names of one file with contents of its own.
+// assignHardLinks finds changes that are hard links to the same new contents, and sets their Link to the first of the
+// paths. Only that first change retains its File.
 func (l *changeCollector) assignHardLinks() {
 	first := make(map[uint64]*upperEntry)
 	for n := range l.present {

@@ -11,41 +11,50 @@ import (
 	"github.com/filchsched/filch/exec/view/holder"
 )
 
-// ErrGone is in the error of each Run of a View that can run nothing any more, because its holder was killed. The caller closes it and makes another one.
+// ErrGone is wrapped by the error of every Run once the View's mount holder has been killed. The caller then closes the
+// View and creates a new one.
 var ErrGone = holder.ErrGone
 
-// An Entry describes a file, folder or symbolic link.
+// An Entry describes a file, a directory or a symbolic link.
 type Entry struct {
 	Path  string      // absolute, as the command sees it
 	Mode  fs.FileMode // type, permissions and special bits
-	Size  int64       // bytes, of a file
-	MTime int64       // when its contents changed last, in nanoseconds since 1970
-	Link  string      // of a symbolic link: where it leads to. Of a file with several new names: the one that brings the contents
+	Size  int64       // in bytes, for a regular file
+	MTime int64       // modification time in nanoseconds since 1970
+	// Link is the target of a symbolic link. For a new file with several hard links, it is the path of the change that
+	// carries the contents.
+	Link string
 
-	Version uint64 // of a regular file of the home, as tree.Version returns it; 0: not known
+	Version uint64 // tree.Version of a regular file of the home node, or 0 if unknown
 }
 
-// A Change is a difference between what the home had when a command began and what the command left.
+// A Change is a difference between the home node's files when a command started and the files that the command left.
 type Change struct {
-	Entry         // as the command left it; what is deleted, as it was. fs.ModeAppend: all that the command did to the contents was to append to them
-	Op     Op     // what happened
-	From   string // unless empty, the path at which the home has these contents: of a file that was renamed, copied by a link, or moved with its folder
-	Was    Entry  // what the home had at this path when the command began; the zero Entry: nothing
-	Source Entry  // and at From
-	File   string // where the contents are on this machine until Result.Close, of a file that is Created or Changed and has no From
+	// Entry describes the path as the command left it, or as it was before a deletion. Its mode includes fs.ModeAppend
+	// if the command has only appended to the file.
+	Entry
+	Op Op // the kind of change
+	// From is the path at which the home node already has these contents, if the file was renamed, hard-linked or moved
+	// with its directory. Otherwise it is empty.
+	From   string
+	Was    Entry // the home node's entry at this path when the command started, or the zero Entry
+	Source Entry // the home node's entry at From
+	// File is the local path of the contents of a file that is Created or Changed and has no From. It is valid until
+	// Result.Close.
+	File string
 
-	Fresh     bool // the command has created this file or folder, rather than written to or renamed one of the home
-	Retouched bool // its mode may be from chmod(2) or from another place, rather than from its creation at this path
+	Fresh     bool // the command created this entry, instead of modifying or renaming one of the home node's
+	Retouched bool // the mode may come from chmod(2) or another path, instead of from the creation at this path
 }
 
 // An Op is a kind of change.
 type Op int
 
-// The kinds of change. A renamed file is one that is deleted and one that is new, with From.
+// The kinds of change. A rename appears as a deletion plus a new file with From set.
 const (
-	Created    Op = iota + 1 // nothing was there
-	Changed                  // contents, type or target of the link are others
-	Attributes               // only permissions or time are others
+	Created    Op = iota + 1 // the path did not exist
+	Changed                  // the contents, the file type or the link target differ
+	Attributes               // only the permissions or the modification time differ
 	Deleted
 )
 
@@ -53,33 +62,34 @@ func (o Op) String() string {
 	return [...]string{"unchanged", "created", "changed", "attributes", "deleted"}[o]
 }
 
-// A Lock is one that a command has taken on a file or directory, or tried to take.
+// A Lock describes a lock that a command has taken, or tried to take, on a file or directory.
 type Lock struct {
-	Path      string // absolute among the home's files
+	Path      string // absolute within the home node's files
 	Record    bool   // it was taken with fcntl(2) instead of flock(2)
 	Exclusive bool
 }
 
-// A Locker is a files.Home that is asked before a command first takes a lock on one of its files. If MayLock returns
-// an error, the command is ended with that as its Need.
+// A Locker is a files.Home that is asked before a command first takes a lock on one of its files. If MayLock returns an
+// error, the command is aborted with that error as its Need.
 type Locker interface {
 	MayLock(context.Context, Lock) error
 }
 
-// A Need is a file without which a command cannot go on.
+// A Need names a file that prevents a command from running in a view, and gives the reason.
 type Need struct {
 	Path string
-	Why  error // of package files, of this one, or of the home that the caller has made
+	Why  error // an error from package files, from this package, or from the caller's files.Home
 }
 
-// AtHome reports whether only the home itself can run the command. Else the home that the caller has made returned an error.
+// AtHome reports whether only the home node can run the command. If it is false, the caller's files.Home returned an
+// error.
 func (n *Need) AtHome() bool {
 	return slices.ContainsFunc([]error{files.ErrWithheld, files.ErrUnlisted, files.ErrSpecial, files.ErrUnreadable, ErrNames, ErrRename, errOwnerChange, ErrAttributes, errBackgroundProcess}, func(why error) bool {
 		return errors.Is(n.Why, why)
 	})
 }
 
-// Reasons of Needs that a folder without an overlay does not have.
+// Reasons for a Need that do not arise when the command runs in an ordinary directory.
 var (
 	ErrNames             = errors.New("the file has several hard links, and a change made on another node would reach only one of the file's names")
 	errOwnerChange       = errors.New("the command changes the file's owner, which is not possible from another node")
@@ -88,10 +98,10 @@ var (
 	errBackgroundProcess = errors.New("the command has exited, but a background process that it started is still active")
 )
 
-// ErrAttributes is the reason of a Need for a file that has got attributes which do not travel.
+// ErrAttributes is the reason for a Need if the command gave a file attributes that cannot be copied back.
 var ErrAttributes = errors.New("the command sets the file's group, ACL or extended attributes, which is not possible from another node")
 
-// deepRenameError is ErrRename on a node that runs as root.
+// deepRenameError is the form that ErrRename takes on a node that runs as root.
 type deepRenameError struct{}
 
 func (deepRenameError) Is(target error) bool { return target == ErrRename }
@@ -99,20 +109,21 @@ func (deepRenameError) Error() string {
 	return "the directory's path is too long for a command on another node to move it"
 }
 
-// A Result is how a command ended, with what it changed: deletions first and children before their folders, then the rest, folders before their children.
+// A Result describes how a command ended and what it changed. Changes lists the deletions first, with children before
+// their directories, and then all other changes, with directories before their children.
 type Result struct {
 	proc.Result
 	Changes []Change
-	Times   []Change // folders and links of the home that have only got a new modification time, as changes of Attributes
+	Times   []Change // existing directories and symbolic links with a new modification time, as Attributes
 	Locks   []Lock
-	Aside   error  // why the command has not found the home's files at their path (View.At), but by relative paths only; nil: it has
-	Needs   []Need // not empty: the command was ended, has no results, and has to run elsewhere
+	Aside   error  // why the files could not be mounted at View.At's path, so that only relative paths worked
+	Needs   []Need // if not empty, the command was aborted, has no results and has to run elsewhere
 
 	removeFiles     func()
-	copiedHardLinks []string // the home's files with several hard links that the overlay has copied up
+	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied up
 }
 
-// Close deletes the contents of the changes. The caller has read them, or does without.
+// Close deletes the files that hold the contents of the changes. Call it once they are no longer needed.
 func (r *Result) Close() {
 	if r.removeFiles != nil {
 		r.removeFiles()

@@ -24,39 +24,41 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A View shows the machine of a home to commands here. It is safe for concurrent use.
+// A View runs commands on this machine with the files of a home node. It is safe for concurrent use.
 type View struct {
 	dir            string
-	user           *proc.User // that runs the commands; nil: this process's user
-	layerOwner     *proc.User // of upper layers, as this machine numbers users; nil: this process's user
+	user           *proc.User // runs the commands; nil means this process's user
+	layerOwner     *proc.User // owns the upper layers, by local IDs; nil means this process's user
 	holder         *holder.Holder
-	xattrPrefix    string // begins the names of the overlay's attributes
+	xattrPrefix    string // prefix of the overlay's extended attributes
 	lower          lowerSource
-	lastCommandID  atomic.Int64      // number of the last command
-	gpuDriver      *gpuDriver        // of this machine's GPU; nil: there is none
-	isDriverPlaced bool              // commands find the driver; guarded by placing
-	notifyAppend   func(path string) // see files.Appender; nil: the home is none
-	locker         Locker            // nil: the home is none
+	lastCommandID  atomic.Int64      // names the scratch directory of the latest command
+	gpuDriver      *gpuDriver        // nil if this machine has no NVIDIA GPU
+	isDriverPlaced bool              // placeDriver has succeeded; guarded by driverMu
+	notifyAppend   func(path string) // nil unless the files.Home is a files.Appender
+	locker         Locker            // nil unless the files.Home is a Locker
 	mountPoint     string            // see At
-	fileCreator    *proc.User        // owns the files that commands create; nil: commands cannot give files to others
+	fileCreator    *proc.User        // owns the files that commands create; nil if commands cannot change owners
 
 	driverMu sync.Mutex
-	cleanups sync.WaitGroup // the folders of former commands
+	cleanups sync.WaitGroup // goroutines that delete the scratch directories of finished commands
 
 	mu      sync.Mutex
-	running map[uint64]*runningCommand // by the inode of their namespace of mounts
+	running map[uint64]*runningCommand // by the inode of their mount namespace
 }
 
-// What the names of an overlay's attributes begin with.
+// The prefixes of an overlay's extended attributes, when it is mounted by root and in a user namespace.
 const (
 	rootXattrPrefix = "trusted.overlay."
 	userXattrPrefix = "user.overlay."
 )
 
-// New returns a view of the home h, and keeps its files in dir, which it makes. o is the home's user, and u the user of this machine that runs the commands;
-// nil: that of this process. If root runs this process and u has the number of o, or is nil, commands run as the home's user with all groups. Else their user
-// seems to have the number of the home's, and all files of others seem to be that user's. An error that wraps errors.ErrUnsupported says that this machine
-// shows no files, and why.
+// New returns a view of the home node h. It creates the directory dir for the view's own files. o is the home node's
+// user, and u is the local user that runs the commands, or nil for this process's user.
+//
+// If this process runs as root and u is nil or has the user ID of o, commands run as the home node's user with all of
+// its groups. Otherwise, a user namespace maps the local user to the ID of o, and the files of other users appear to
+// belong to that user. If this machine does not support views, the error says why and wraps errors.ErrUnsupported.
 func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 	p := newPlan(dir, &o, u)
 	v, err := startView(p, &o)
@@ -68,7 +70,7 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 		v.holder.Close()
 		return nil, err
 	}
-	v.holder.Fuse = nil // it is the server's
+	v.holder.Fuse = nil // the server owns it now
 	v.gpuDriver = findDriver("")
 	v.lower = &homeSource{s, h}
 	v.locker, _ = h.(Locker)
@@ -82,7 +84,7 @@ func New(dir string, h files.Home, o files.Owner, u *proc.User) (*View, error) {
 	return v, nil
 }
 
-// newPlan decides which user commands run as, and whether in a namespace of users.
+// newPlan decides which user commands run as, and whether they need a user namespace.
 func newPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	p := &holder.Plan{Dir: dir, UID: o.UID, GID: o.GID}
 	o.All = proc.MayChangeUser() && (u == nil || u.UID == o.UID)
@@ -95,7 +97,7 @@ func newPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	return p
 }
 
-// startView returns a view without lower layers, and its holder.
+// startView starts the mount holder and returns a View that has no lower layers yet.
 func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	dir, err := filepath.Abs(p.Dir)
 	if err != nil {
@@ -124,14 +126,14 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	if err := v.makeDirs(dir, holder.View); err != nil {
 		return nil, err
 	}
-	_ = unix.Removexattr(dir, defaultACL) // files of commands must not inherit an ACL of this machine
+	_ = unix.Removexattr(dir, defaultACL) // the commands' files must not inherit an ACL of this machine
 	if v.holder, err = holder.Start(p); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return v, nil
 }
 
-// makeDirs makes a folder with others in it, for the user that mounts there.
+// makeDirs creates dir and the named subdirectories, owned by the user that mounts the overlays.
 func (v *View) makeDirs(dir string, names ...string) error {
 	for _, at := range append([]string{""}, names...) {
 		at = filepath.Join(dir, at)
@@ -147,9 +149,10 @@ func (v *View) makeDirs(dir string, names ...string) error {
 	return nil
 }
 
-// Run executes c, as r.Run does, on the home's files: c.Dir, its program and c.Env are those of the home. c.User is ignored. The caller closes the Result.
+// Run executes c as r.Run does, but on the home node's files: c.Dir, the program and c.Env refer to the home node.
+// c.User is ignored. The caller closes the Result.
 //
-// What the command leaves behind is ended: nothing that it makes could get home any more.
+// Processes that the command leaves behind are ended, because their later output could not be copied back.
 func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Result) {
 	m, err := v.lower.Begin(ctx)
 	if err != nil {
@@ -159,7 +162,8 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	n := strconv.FormatInt(v.lastCommandID.Add(1), 10)
 	scratch := filepath.Join(v.dir, n)
 	res.removeFiles = func() {
-		v.cleanups.Go(func() { _ = removeAll(scratch) }) // which takes as long as a short command. Close tries again
+		// Deleting takes as long as a short command, so do it in the background. View.Close retries after an error.
+		v.cleanups.Go(func() { _ = removeAll(scratch) })
 	}
 	defer func() {
 		if len(res.Changes) == 0 {
@@ -168,7 +172,8 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	}()
 	err = v.makeDirs(scratch, "upper", "work", "root")
 	if err == nil && v.mountPoint != "" && v.user != nil && v.layerOwner == nil {
-		err = os.Chown(filepath.Join(scratch, "upper"), int(v.user.UID), int(v.user.GID)) // the folder itself
+		// The root of the upper layer is the directory that the command sees at the mount point.
+		err = os.Chown(filepath.Join(scratch, "upper"), int(v.user.UID), int(v.user.GID))
 	}
 	if err != nil {
 		res.fail(err)
@@ -205,7 +210,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	return res
 }
 
-// lowerLayers returns the folders that lie under the upper layer of a command, the uppermost first.
+// lowerLayers returns the directories that lie below a command's upper layer, the uppermost first.
 func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err error) {
 	if v.gpuDriver != nil && v.mountPoint == "" {
 		v.driverMu.Lock()
@@ -222,7 +227,7 @@ func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err err
 	return all, err
 }
 
-// prepareCommand has c enter the namespaces.
+// prepareCommand sets c up to enter the namespaces and to run as the view's user.
 func (v *View) prepareCommand(c *proc.Command, namespaces []*os.File) {
 	c.Watch = &proc.Watch{Filter: baseFilter(), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
 	c.User = v.user
@@ -231,21 +236,22 @@ func (v *View) prepareCommand(c *proc.Command, namespaces []*os.File) {
 	}
 }
 
-// Offer has commands find the contents of a file of the home without a question, as files.Server.Offer does.
+// Offer preloads the contents of one of the home node's files, so that commands can read it without a request. See
+// files.Server.Offer.
 func (v *View) Offer(path string, e *tree.Entry, contents []byte) {
 	if h, ok := v.lower.(*homeSource); ok {
 		h.Server.Offer(path, e, contents)
 	}
 }
 
-// Close ends the view, and deletes its files. No command may run, and all Results are closed.
+// Close ends the view and deletes its files. No command may be running, and all Results must have been closed.
 func (v *View) Close() error {
 	v.cleanups.Wait()
 	v.holder.Close()
 	return errors.Join(v.lower.Close(), removeAll(v.dir))
 }
 
-// fail records that the command did not have what it needs, or that its results are lost.
+// fail records that the command could not be set up, or that its results were lost.
 func (r *Result) fail(err error) {
 	r.Changes = nil
 	if r.Start.IsZero() {
@@ -259,15 +265,16 @@ func failedResult(err error) (r Result) {
 	return r
 }
 
-// removeAll is os.RemoveAll, also for folders that their owner may not write to.
+// removeAll is like os.RemoveAll, but also removes directories that lack write permission.
 func removeAll(path string) error {
 	err := os.RemoveAll(path)
-	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() == 0 { // root needs no permissions, and follows no path that another user may change
+	// Root needs no permissions, and must not chmod along a path that another user could change.
+	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() == 0 {
 		return err
 	}
 	_ = filepath.WalkDir(path, func(p string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() {
-			return os.Chmod(p, 0o700) // before it is read
+			return os.Chmod(p, 0o700) // WalkDir calls this before it reads the directory
 		}
 		return nil
 	})

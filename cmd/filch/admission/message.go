@@ -10,21 +10,22 @@ import (
 	"unicode/utf8"
 )
 
-// Version is that of the exchange. Sides with different ones refuse each other.
+// Version is the version of the admission protocol. Sides with different versions refuse each other.
 const Version = 2
 
-// MaxMessage bounds a message, in bytes. A join string has up to 2 KiB with many addresses.
+// MaxMessage limits the size of a message, in bytes. A join string with many addresses takes up to 2 KiB.
 const MaxMessage = 16 << 10
 
-// A Party is what one side says about itself. The other side shows it to its user. Only the words are proof.
+// A Party is one side's description of itself, which the other side shows to its user. Only matching words prove that
+// it is genuine.
 type Party struct {
 	Name    string `json:"name"`
-	Cluster string `json:"cluster,omitempty"` // of a member: its public name
+	Cluster string `json:"cluster,omitempty"` // the public name of a member's cluster
 	Release string `json:"release,omitempty"`
 	Cores   int    `json:"cores,omitempty"`
 }
 
-// maxPartyFieldSize bounds each text of a Party, in bytes.
+// maxPartyFieldSize limits each string in a Party, in bytes.
 const maxPartyFieldSize = 128
 
 func (p Party) check() error {
@@ -39,18 +40,19 @@ func (p Party) check() error {
 	return nil
 }
 
-// The messages, as JSON. A message of another kind has none of the wanted fields, and is refused.
+// The messages of the protocol, which are encoded as JSON. A message of the wrong kind lacks the expected fields and is
+// refused.
 type (
 	hello struct {
 		Version    int    `json:"version"`
 		Party      Party  `json:"party"`
 		Commitment []byte `json:"commitment"`
 	}
-	keyReveal struct { // of a commitment
+	keyReveal struct { // opens the commitment in hello
 		Key   []byte `json:"key"`
 		Nonce []byte `json:"nonce"`
 	}
-	proof struct { // that the sender has the secret, and its user's word
+	proof struct { // proves that the sender has the shared secret and that its user has agreed
 		Proof []byte `json:"proof"`
 	}
 	sealedInvitation struct {
@@ -61,7 +63,7 @@ type (
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
-		panic(err) // a bug: the messages are plain types
+		panic(err) // cannot happen, because the messages are plain types
 	}
 	return b
 }
@@ -76,26 +78,27 @@ func decode[T any](b []byte) (v T, err error) {
 	return v, nil
 }
 
-// A secretKey is one side's key for one exchange, with the random number that hides it in its commitment.
+// A secretKey is one side's private key for one exchange, with the nonce that hides the public key in its commitment.
 type secretKey struct {
 	key   *ecdh.PrivateKey
 	nonce []byte
 }
 
-// SeedSize is how many random bytes each side needs for an exchange.
+// SeedSize is the number of random bytes that each side needs for an exchange.
 const SeedSize = 64
 
 func newSecretKey(seed [SeedSize]byte) secretKey {
 	key, err := ecdh.X25519().NewPrivateKey(seed[:32])
 	if err != nil {
-		panic(err) // a bug: any 32 bytes are a key
+		panic(err) // cannot happen, because any 32 bytes are a valid key
 	}
 	return secretKey{key, seed[32:]}
 }
 
 func (k secretKey) reveal() keyReveal { return keyReveal{k.key.PublicKey().Bytes(), k.nonce} }
 
-// commitment hides a key, and allows no other one later. role keeps a side from being sent its own commitment.
+// commitment returns a hash that binds the sender to its key without revealing it. Including role prevents an attacker
+// from reflecting a side's own commitment back to it.
 func (o keyReveal) commitment(role string) []byte {
 	h := hmac.New(sha256.New, o.Nonce)
 	h.Write([]byte(role))

@@ -11,23 +11,24 @@ import (
 	"fmt"
 )
 
-// A state is how far an exchange is.
+// A state is the progress of an exchange.
 type state int
 
 const (
-	stateAwaitHello state = iota // the other side's hello is awaited
-	stateAwaitKey                // its key is awaited
-	stateComparing               // there are words
+	stateAwaitHello state = iota // waiting for the other side's hello
+	stateAwaitKey                // waiting for the other side's key
+	stateComparing               // the words are available
 	stateAccepted                // the member's user has typed the words
-	stateClosed                  // no message is allowed any more
+	stateClosed                  // the exchange has finished or failed, and no message is allowed
 )
 
-// An exchange is what both sides have. Any error ends it: a side that is asked to go on after one could be led to try again and again.
+// An exchange is the protocol state that Asker and Member have in common. Any error ends it, because a side that
+// continued after an error would give an attacker repeated attempts.
 type exchange struct {
 	state      state
 	key        secretKey
 	peerHello  hello
-	transcript []byte // all messages before the words, each behind its length
+	transcript []byte // all messages that precede the words, each prefixed with its length
 	secret     []byte
 }
 
@@ -35,13 +36,13 @@ func (x *exchange) addToTranscript(b []byte) {
 	x.transcript = fmt.Appendf(x.transcript, "%d:%s", len(b), b)
 }
 
-// fail ends the exchange.
+// fail ends the exchange and returns err.
 func (x *exchange) fail(err error) error {
 	x.state = stateClosed
 	return err
 }
 
-// handleHello takes in the other side's hello.
+// handleHello validates and stores the other side's hello.
 func (x *exchange) handleHello(b []byte) (err error) {
 	if x.peerHello, err = decode[hello](b); err != nil {
 		return err
@@ -59,7 +60,7 @@ func (x *exchange) handleHello(b []byte) (err error) {
 	return nil
 }
 
-// handleKey takes in the other side's key, and derives the secret of both.
+// handleKey checks the other side's key against its commitment, and computes the shared secret.
 func (x *exchange) handleKey(b []byte, role string) error {
 	o, err := decode[keyReveal](b)
 	if err != nil {
@@ -72,21 +73,21 @@ func (x *exchange) handleKey(b []byte, role string) error {
 	if err != nil {
 		return err
 	}
-	x.secret, err = x.key.key.ECDH(key) // an error for keys that would make a known secret
+	x.secret, err = x.key.key.ECDH(key) // fails for low-order keys, which would give a predictable secret
 	return err
 }
 
-// derive returns bytes for one purpose, which depend on the secret and on all that was said.
+// derive returns n bytes of key material for one purpose, derived from the shared secret and the transcript.
 func (x *exchange) derive(purpose string, n int) []byte {
 	said := sha256.Sum256(x.transcript)
 	b, err := hkdf.Key(sha256.New, x.secret, said[:], "filch admission: "+purpose, n)
 	if err != nil {
-		panic(err) // a bug: the sizes are constants
+		panic(err) // cannot happen, because the sizes are constant
 	}
 	return b
 }
 
-// Words returns the three different words that both users compare; "" before there are any.
+// Words returns the three distinct words that both users compare, or "" before the keys have been exchanged.
 func (x *exchange) Words() string {
 	if x.secret == nil {
 		return ""
@@ -94,7 +95,7 @@ func (x *exchange) Words() string {
 	return chooseWords(x.derive("words", 8))
 }
 
-// Other returns what the other side says about itself.
+// Other returns the other side's description of itself.
 func (x *exchange) Other() Party { return x.peerHello.Party }
 
 func (x *exchange) verifyProof(b []byte, purpose string) error {
@@ -119,10 +120,10 @@ func (x *exchange) invitationCipher() cipher.AEAD {
 
 var errOutOfOrder = errors.New("the other machine sent a handshake message out of order")
 
-// An Asker is the new machine's side. One goroutine uses it.
+// An Asker is the new machine's side of an exchange. It is not safe for concurrent use.
 type Asker struct{ exchange }
 
-// NewAsker begins an exchange, and returns the first message. seed is random, and used once.
+// NewAsker begins an exchange and returns its first message. seed must be random and used only once.
 func NewAsker(seed [SeedSize]byte, me Party) (*Asker, []byte) {
 	a := &Asker{exchange{key: newSecretKey(seed)}}
 	first := encode(hello{Version, me, a.key.reveal().commitment(roleAsker)})
@@ -130,8 +131,8 @@ func NewAsker(seed [SeedSize]byte, me Party) (*Asker, []byte) {
 	return a, first
 }
 
-// Step takes in a message and returns the answer, if there is one. When Words returns some, the user reads them aloud; when Accepted returns
-// true, the user is asked; Confirm follows.
+// Step handles a message and returns the answer, if there is one. Once Words is not empty, the user reads the words
+// aloud. Once Accepted returns true, the caller asks the user to agree and then calls Confirm.
 func (a *Asker) Step(message []byte) (answer []byte, err error) {
 	switch a.state {
 	case stateAwaitHello:
@@ -170,7 +171,7 @@ func (a *Asker) Confirm() ([]byte, error) {
 	return encode(proof{a.derive("confirmed", sha256.Size)}), nil
 }
 
-// Invitation returns the join string of the last message.
+// Invitation decrypts the member's last message and returns the join string.
 func (a *Asker) Invitation(message []byte) (string, error) {
 	if a.state != stateAccepted {
 		return "", a.fail(errOutOfOrder)
@@ -181,25 +182,27 @@ func (a *Asker) Invitation(message []byte) (string, error) {
 		return "", err
 	}
 	aead := a.invitationCipher()
-	text, err := aead.Open(nil, make([]byte, aead.NonceSize()), s.Invitation, nil) // the key seals one message
+	// A zero nonce is safe, because the key encrypts only one message.
+	text, err := aead.Open(nil, make([]byte, aead.NonceSize()), s.Invitation, nil)
 	if err != nil {
 		return "", errors.New("the other machine sent a corrupt join string")
 	}
 	return string(text), nil
 }
 
-// A Member is the side that admits. One goroutine uses it.
+// A Member is the admitting side of an exchange. It is not safe for concurrent use.
 type Member struct {
 	exchange
 	me Party
 }
 
-// NewMember waits for the first message of an Asker. seed is random, and used once.
+// NewMember returns a Member that expects the first message of an Asker. seed must be random and used only once.
 func NewMember(seed [SeedSize]byte, me Party) *Member {
 	return &Member{exchange{key: newSecretKey(seed)}, me}
 }
 
-// Step takes in a message and returns the answer. After the second one there are words, which are not shown here: the user types them.
+// Step handles a message and returns the answer. After the second message, Words is available. The member's machine
+// must not show the words, because its user has to type them.
 func (m *Member) Step(message []byte) (answer []byte, err error) {
 	switch m.state {
 	case stateAwaitHello:
@@ -223,7 +226,8 @@ func (m *Member) Step(message []byte) (answer []byte, err error) {
 	return nil, m.fail(errOutOfOrder)
 }
 
-// Accept compares what the user has typed. It returns the message that says so, or nil if these are not the words.
+// Accept compares the typed text with the words. It returns the message that tells the Asker of the acceptance, or nil
+// if they do not match.
 func (m *Member) Accept(typed string) []byte {
 	if m.state != stateComparing || !wordsMatch(typed, m.Words()) {
 		return nil

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// wordList are the 256 to choose from. They are short, common, told apart by their first four letters, and easy to say and to hear.
+// wordList holds the 256 words to choose from. They are short, common, easy to say and to hear, and differ in their
+// first four letters.
 var wordList = strings.Fields(`
 	acorn actor alarm album amber anchor ankle apple april apron arrow atlas autumn award bacon badge
 	baker balcony bamboo banana banjo barrel basket beach beaver bicycle biscuit blanket blossom border bottle branch
@@ -26,7 +27,8 @@ var wordList = strings.Fields(`
 	tennis thunder ticket tiger tomato tractor trumpet tulip tunnel turtle umbrella valley velvet village violin volcano
 `)
 
-// chooseWords turns eight random bytes into three different words: a word that is said twice is heard once. There are 256 × 255 × 254 results.
+// chooseWords turns eight random bytes into three words. The words are distinct, because a listener might miss a
+// repeated word. There are 256 × 255 × 254 possible results.
 func chooseWords(random []byte) string {
 	n, left := binary.BigEndian.Uint64(random), slices.Clone(wordList)
 	var chosen [3]string
@@ -39,7 +41,8 @@ func chooseWords(random []byte) string {
 	return strings.Join(chosen[:], " ")
 }
 
-// wordsMatch reports whether a user has typed the words, in any case and with any blanks or hyphens between them.
+// wordsMatch reports whether typed consists of the words in want, in any case and with any blanks or hyphens between
+// them.
 func wordsMatch(typed, want string) bool {
 	fields := strings.FieldsFunc(strings.ToLower(typed), func(r rune) bool { return r < 'a' || r > 'z' })
 	return want != "" && strings.Join(fields, " ") == want

@@ -11,14 +11,15 @@ func init() {
 	args := arguments()
 	switch {
 	case len(args) == 2 && args[1] == Name:
-		// What the client had open beside its streams, such as a pipe to the end of which a shell waits. This process has opened nothing yet.
+		// Close the descriptors that were inherited from the client beyond its standard streams, such as a pipe on
+		// which a shell is waiting for EOF. This process has not opened anything itself yet.
 		syscall.RawSyscall(sysCloseRange, 3, uintptr(^uint32(0)), 0)
 	case mayBeCarriedExec(args) && (!isTerminal(0) || isUnderBuildTool()):
 		delegateCommand(args)
 	}
 }
 
-// sysCloseRange has the same number on all machines.
+// sysCloseRange is the number of the close_range system call, which is the same on all architectures.
 const sysCloseRange = 436
 
 // arguments returns the command line, or nil if it is too long.
@@ -33,7 +34,7 @@ func arguments() []string {
 	return os.Args
 }
 
-// mayBeCarriedExec reports whether this may be a filch exec --carry. The attendant knows better.
+// mayBeCarriedExec reports whether the arguments look like filch exec --carry. The attendant makes the exact check.
 func mayBeCarriedExec(args []string) bool {
 	if len(args) < 4 || args[1] != "exec" {
 		return false
@@ -46,14 +47,16 @@ func mayBeCarriedExec(args []string) bool {
 	return false
 }
 
-// isTerminal reports whether a descriptor is one of a terminal. No process in the background can read from it, as an attendant would.
+// isTerminal reports whether a descriptor refers to a terminal. An attendant runs in the background, so it could not
+// read from one.
 func isTerminal(fd int) bool {
 	var settings syscall.Termios
 	_, _, err := syscall.Syscall(syscall.SYS_IOCTL, uintptr(fd), syscall.TCGETS, uintptr(unsafe.Pointer(&settings)))
 	return err == 0
 }
 
-// isUnderBuildTool reports whether make or ninja has started this process, perhaps by way of a shell: no command of theirs reads from the terminal.
+// isUnderBuildTool reports whether make or ninja started this process, directly or through a shell. Their commands
+// never read from the terminal.
 func isUnderBuildTool() bool {
 	if _, ok := syscall.Getenv("MAKELEVEL"); ok {
 		return true
@@ -82,7 +85,7 @@ func isUnderBuildTool() bool {
 	return false
 }
 
-// readFilePrefix returns the beginning of a file, or "".
+// readFilePrefix returns the first 4 KiB of a file, or "" after an error.
 func readFilePrefix(path string) string {
 	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
@@ -94,6 +97,7 @@ func readFilePrefix(path string) string {
 	return string(text[:max(n, 0)])
 }
 
+// itoa formats a non-negative number. This package avoids importing strconv, so that it is initialised early.
 func itoa(n int) string {
 	if n < 10 {
 		return string(rune('0' + n))
@@ -101,11 +105,12 @@ func itoa(n int) string {
 	return itoa(n/10) + string(rune('0'+n%10))
 }
 
-// inheritedAttributes returns what a command gets from the process that starts it, beside its directory, environment and umask: ignored signals, rights, processors, groups,
-// limits, nice value, namespace of mounts and control group.
+// inheritedAttributes returns what a command inherits from its parent in addition to the directory, environment and
+// umask: ignored signals, capabilities, CPU affinity, groups, resource limits, nice value, mount namespace and control
+// group.
 func inheritedAttributes() []string {
 	status := readFilePrefix("/proc/self/status")
-	const first, behind = "\nSigIgn:", "\nvoluntary" // what is before and after changes while a process runs
+	const first, behind = "\nSigIgn:", "\nvoluntary" // the fields outside this range change while a process runs
 	from, to := indexOrLen(status, first), indexOrLen(status, behind)
 	if from > to {
 		from = to
@@ -121,7 +126,7 @@ func inheritedAttributes() []string {
 	return append(all, string(mounts[:max(n, 0)]))
 }
 
-// indexOrLen returns where a part of a text begins, or the length of the text.
+// indexOrLen returns the index of part in text, or len(text) if it is absent.
 func indexOrLen(text, part string) int {
 	for i := 0; i+len(part) <= len(text); i++ {
 		if text[i:i+len(part)] == part {
@@ -131,16 +136,17 @@ func indexOrLen(text, part string) int {
 	return len(text)
 }
 
-// socketAddress returns the socket of the attendant for commands that are started as this process was: program, user, directory, environment and what else they inherit.
+// socketAddress returns the abstract socket address of the attendant that suits this process. The address is a hash of
+// the program, user, directory, environment and everything else that a command inherits.
 func socketAddress() (*syscall.SockaddrUnix, bool) {
-	var program, folder syscall.Stat_t // a new folder may have the path of one that was deleted
+	var program, folder syscall.Stat_t // the inode matters, because a directory may have been deleted and recreated
 	dir, err := syscall.Getwd()
 	if err != nil || syscall.Stat("/proc/self/exe", &program) != nil || syscall.Stat(".", &folder) != nil {
 		return nil, false
 	}
 	umask := syscall.Umask(0o77)
 	syscall.Umask(umask)
-	sums := [2]uint64{14695981039346656037, 0x9e3779b97f4a7c15} // FNV-1a, from two beginnings
+	sums := [2]uint64{14695981039346656037, 0x9e3779b97f4a7c15} // FNV-1a with two different seeds
 	add := func(text string) {
 		for i := range sums {
 			for k := range len(text) {
@@ -164,7 +170,8 @@ func socketAddress() (*syscall.SockaddrUnix, bool) {
 	return &syscall.SockaddrUnix{Name: "@" + Name + "-" + itoa(syscall.Geteuid()) + "-" + itoa(int(sums[0]>>1)) + "-" + itoa(int(sums[1]>>1))}, true
 }
 
-// delegateCommand has the attendant run the command, and ends this process. It returns if there is none.
+// delegateCommand has the attendant run the command, and exits with its exit code. It returns only if no attendant
+// accepts the command.
 func delegateCommand(args []string) {
 	at, ok := socketAddress()
 	if !ok {
@@ -186,7 +193,7 @@ func delegateCommand(args []string) {
 		return
 	}
 	for _, sig := range []syscall.Signal{syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM} {
-		restoreDefault(sig) // the Go runtime prints its stacks, or does nothing
+		restoreDefault(sig) // the Go runtime would print its stacks or ignore the signal
 	}
 	caught := stopOnSignal(fd)
 	code, ok := readByte(fd)
@@ -201,10 +208,12 @@ func delegateCommand(args []string) {
 	syscall.Exit(int(code))
 }
 
-// stopOnSignal has the attendant stop the command when this process is interrupted or terminated. The process lives on until the attendant has
-// brought back the command's files and closed the connection, or until a second signal. The first signal is sent to the returned channel.
+// stopOnSignal makes the attendant stop the command when this process is interrupted or terminated. This process lives
+// on until the attendant has copied back the command's files and closed the connection, or until a second signal
+// arrives. The first signal is sent to the returned channel.
 //
-// Under make a signal ends this process at once, because no files are brought back there.
+// Under make, a signal ends this process at once, because the files of an interrupted command are not copied back in
+// that case.
 func stopOnSignal(fd int) <-chan syscall.Signal {
 	if level, _ := syscall.Getenv("MAKELEVEL"); level != "" {
 		return nil
@@ -215,7 +224,7 @@ func stopOnSignal(fd int) <-chan syscall.Signal {
 			signal.Notify(signals, sig)
 		}
 	}
-	go func() { // until the process exits
+	go func() { // runs until the process exits
 		caught <- (<-signals).(syscall.Signal)
 		signal.Stop(signals)
 		_ = syscall.Shutdown(fd, syscall.SHUT_WR)
@@ -247,7 +256,7 @@ func readByte(fd int) (byte, bool) {
 	}
 }
 
-// connect returns a connection to an attendant of this user, which it starts if there is none.
+// connect returns a connection to an attendant that belongs to this user, and starts an attendant if there is none.
 func connect(at *syscall.SockaddrUnix) (int, bool) {
 	for range 20 {
 		fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
@@ -268,7 +277,7 @@ func connect(at *syscall.SockaddrUnix) (int, bool) {
 	return 0, false
 }
 
-// startAttendant starts an attendant, unless another process is about to. It returns false if that fails.
+// startAttendant starts an attendant, unless another process is already doing so. It returns false if that fails.
 func startAttendant(at *syscall.SockaddrUnix) bool {
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -277,7 +286,7 @@ func startAttendant(at *syscall.SockaddrUnix) bool {
 	defer syscall.Close(fd)
 	if err := syscall.Bind(fd, at); err == syscall.EADDRINUSE {
 		moment := syscall.NsecToTimespec(1e6)
-		syscall.Nanosleep(&moment, nil) // it is bound, and listens in a moment
+		syscall.Nanosleep(&moment, nil) // another process has bound the address and is about to listen
 		return true
 	} else if err != nil || syscall.Listen(fd, syscall.SOMAXCONN) != nil {
 		return false

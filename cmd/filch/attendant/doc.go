@@ -1,30 +1,37 @@
-// Package attendant has a filch that is there already run the command of filch exec --carry. A build or a loop starts one for each of its files. The start of
-// this program, with all that a node needs, takes a quarter of the time of a compiler, and to compare with each file of the system what a peer knows of it takes as
-// long again. An attendant has done that, and hears of changes.
+// Package attendant speeds up filch exec --carry by handing the command to a filch process that is already running, the
+// attendant. A build or a loop starts one filch exec for each of its files. Starting this program, with everything that
+// a node needs, takes a quarter as long as running a compiler. Comparing each system file with a peer's cached version
+// takes as long again. An attendant has already done both, and is notified of changes.
 //
-// Its init function comes before nearly all others, as it imports nothing but syscall and os/signal (see package firstinit). It hands its arguments and standard streams to an
-// attendant: a filch in the background with the same user, program, directory, environment, limits and all else that a command inherits. It starts one if there is
-// none. Then it waits for the exit code. If standard input is a terminal, which only a process in the foreground can read (but not under make or ninja, whose
-// commands do not), and if anything fails before the attendant has accepted the command, this process goes on as if there were no such package.
+// This package's init function runs before nearly all others, because the package imports little more than syscall and
+// os/signal (see package firstinit). It passes the arguments and standard streams to an attendant: a background filch
+// with the same user, program, directory, environment, limits and everything else that a command inherits. It starts an
+// attendant if there is none, and then waits for the exit code.
 //
-// The attendant ends when it has had no command for PatienceSeconds. It finds out when a client is killed, and ends the command.
+// The process continues normally, without an attendant, if anything fails before the attendant has accepted the
+// command. It also does so if standard input is a terminal, which only a foreground process can read, except under make
+// or ninja, where commands do not read it.
 //
-//	client      arguments, each with a NUL byte behind it, and descriptors 0, 1 and 2
-//	attendant   Accepts; then one byte, the exit code. Without the first one the client runs the command itself
+// The attendant exits after PatienceSeconds without a command. It notices when a client is killed, and then stops the
+// command. The protocol is:
 //
-// Rejected: to have the node do it. It may belong to another user, and has another environment.
+//	client      the arguments, each terminated by a NUL byte, and descriptors 0, 1 and 2
+//	attendant   the byte Accepts, then one byte with the exit code; without Accepts, the client runs the command
+//
+// Letting the node act as the attendant was rejected, because it may belong to another user and has another
+// environment.
 package attendant
 
 const (
 	// Name is the only argument of an attendant. Its standard input is the socket on which it listens.
 	Name = "filch-attendant"
 
-	// PatienceSeconds is how long an attendant waits for the next command.
+	// PatienceSeconds is the idle timeout of an attendant, in seconds.
 	PatienceSeconds = 5
 
-	// Accepts is the first byte of an answer.
+	// Accepts is the byte with which an attendant confirms that it will run the command.
 	Accepts = 'A'
 
-	// MaxArguments is how long the arguments of a command may be, bytes: less than the system takes in one packet.
+	// MaxArguments limits the total length of a command's arguments, in bytes, so that they fit into one packet.
 	MaxArguments = 128 << 10
 )

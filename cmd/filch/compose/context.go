@@ -31,8 +31,8 @@ const dockerignore = generatedHeader + "*\n!root\n!Dockerfile\n"
 // Parts are the programs in the image, each a static executable file of Linux for the engine's architecture.
 type Parts struct {
 	Filch    string
-	Busybox  string   // "": the image has no shell
-	Programs []string // others, in /bin by their base names
+	Busybox  string   // if empty, the image has no shell
+	Programs []string // further programs, installed in /bin under their base names
 }
 
 // Write writes a testbed into a directory: the compose file, the image's build context, the configuration of
@@ -80,8 +80,8 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 	return parts.writeImageFiles(filepath.Join(dir, "root"))
 }
 
-// Caller returns the caller's UID:GID, the default owner of files that nodes write; nodes that run as root
-// would create files of root.
+// Caller returns the UID:GID of this process. It is the default user of the nodes, which would otherwise create files
+// that belong to root.
 func Caller() string { return fmt.Sprintf("%d:%d", max(os.Getuid(), 0), max(os.Getgid(), 0)) }
 
 // setOwner makes the user of the nodes the owner of the files that they read and write: without capabilities, even
@@ -102,7 +102,7 @@ func (p *Plan) setOwner(dir string) error {
 	return nil
 }
 
-// FileName is the name of the compose file: both versions of compose find it.
+// FileName is the name of the compose file. Both versions of compose look for this name.
 const FileName = "docker-compose.yml"
 
 // checkOverwritable returns an error if a directory must not be overwritten.
@@ -133,8 +133,8 @@ func writeFile(path, text string, mode fs.FileMode) error {
 	return os.WriteFile(path, []byte(text), mode)
 }
 
-// ensureSecrets creates the cluster's secret, and the token of the control API, unless they exist. The join string
-// names no member: nodes find each other on their networks, by mDNS. It is written last: if it exists, all
+// ensureSecrets creates the cluster's secret and the token of the control API, unless they exist. The join string names
+// no member, because the nodes find each other by mDNS. It is written last, so its existence proves that all of the
 // files exist.
 func ensureSecrets(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "join")); err == nil {
@@ -173,13 +173,14 @@ func (s *Parts) check(arch string) error {
 	return nil
 }
 
-// elfMachines maps Go's names of architectures to those of ELF, for all that engines run on.
+// elfMachines maps Go's architecture names to ELF machine types, for every architecture that Docker runs on.
 var elfMachines = map[string]elf.Machine{
 	"386": elf.EM_386, "amd64": elf.EM_X86_64, "arm": elf.EM_ARM, "arm64": elf.EM_AARCH64, "riscv64": elf.EM_RISCV,
 	"ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390,
 }
 
-// checkStatic returns why a file cannot run in an image without libraries.
+// checkStatic returns an error unless path is a static Linux executable for arch, which can run in an image without
+// libraries.
 func checkStatic(path, arch string) error {
 	f, err := elf.Open(path)
 	var format *elf.FormatError
@@ -201,8 +202,8 @@ func checkStatic(path, arch string) error {
 	return nil
 }
 
-// writeImageFiles makes the image's files. The nodes themselves make the data directory and scratch files, as the user that
-// they run as.
+// writeImageFiles creates the image's file system in root. The nodes create their data directory and scratch files
+// themselves, as the user that they run as.
 func (s *Parts) writeImageFiles(root string) error {
 	for _, dir := range []string{"bin", "tmp", filepath.Dir(dataDir), Shared, "etc"} {
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
@@ -222,7 +223,7 @@ func (s *Parts) writeImageFiles(root string) error {
 		put["busybox"] = s.Busybox
 		for _, a := range busyboxApplets {
 			if put[a] != "" {
-				continue // it is among the given programs
+				continue // one of the given programs has this name
 			}
 			if err := os.Symlink("busybox", filepath.Join(root, "bin", a)); err != nil && !errors.Is(err, fs.ErrExist) {
 				return err
@@ -265,9 +266,9 @@ var busyboxApplets = strings.Fields(`sh ash awk base64 basename bunzip2 bzip2 ca
 	rm sed seq sh sha1sum sha256sum sleep sort stat tac tail tar tee test timeout top touch tr true tty uname uniq wc wget
 	which xargs zcat`)
 
-// FindShell finds a busybox on this machine that can run in an image, for an engine's architecture; "" is not
-// checked. Many systems have a busybox that needs libraries, which cannot run there. The error is a
-// [MissingError] if there is none.
+// FindShell returns the path of a static busybox on this machine for the architecture arch, which is not checked if it
+// is empty. Many systems have a dynamically linked busybox, which cannot run in the image. The error is a
+// [MissingError] if there is no suitable busybox.
 func FindShell(arch string) (string, error) {
 	why := errors.New("busybox is not installed")
 	for _, name := range []string{"busybox", "busybox.static"} { // some systems have both

@@ -19,17 +19,17 @@ import (
 
 // An Engine is the Docker engine of this machine, used through its command line. It is safe for concurrent use.
 type Engine struct {
-	composeCommand []string // the words that start compose
+	composeCommand []string // "docker compose" or "docker-compose"
 	Arch           string   // architecture of the engine, in Go's terms
-	CPUs           int      // number of its CPUs
+	CPUs           int      // number of CPUs that the engine has
 }
 
-// A MissingError reports that a testbed lacks something on this machine, and what to do.
+// A MissingError reports that this machine lacks something that a testbed needs, and how to fix that.
 type MissingError struct{ What, Do string }
 
 func (e *MissingError) Error() string { return e.What + "; " + e.Do }
 
-// engineTimeout bounds the wait for the engine's version. An engine that hangs accepts connections and never answers.
+// engineTimeout limits the wait for the engine's version. An engine that hangs accepts connections but never answers.
 var engineTimeout = 30 * time.Second
 
 // Find finds the engine and compose. The error is a [MissingError] if one of them is missing or does not answer.
@@ -41,7 +41,7 @@ func Find(ctx context.Context) (*Engine, error) {
 	defer cancel()
 	out, err := commandOutput(patient, "docker", "version", "--format", "{{json .Server}}")
 	var cpus []byte
-	if err == nil { // an engine that hangs may answer the first question, and not the second
+	if err == nil { // the timeout covers this too, because a hanging engine may answer only the first query
 		cpus, err = commandOutput(patient, "docker", "info", "--format", "{{.NCPU}}")
 	}
 	if ctx.Err() != nil {
@@ -70,14 +70,14 @@ func Find(ctx context.Context) (*Engine, error) {
 	return nil, &MissingError{"neither docker compose nor docker-compose is installed", "install one of them"}
 }
 
-// Compose returns the words that start compose, in one line.
+// Compose returns the command that starts compose, as one string.
 func (e *Engine) Compose() string { return strings.Join(e.composeCommand, " ") }
 
-// killDelay is the time between asking a program to end and killing it.
+// killDelay is the time between interrupting a program and killing it.
 const killDelay = 20 * time.Second
 
-// interruptibleCommand returns a program that gets an interrupt when ctx ends: compose then undoes its unfinished work. It
-// runs in a process group of its own, so that an interrupt of the terminal reaches it through ctx only.
+// interruptibleCommand returns a command that is interrupted when ctx ends, so that compose can undo its unfinished
+// work. It runs in its own process group, so that an interrupt from the terminal reaches it only through ctx.
 func interruptibleCommand(ctx context.Context, args ...string) *exec.Cmd {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(os.Interrupt) }
@@ -97,7 +97,7 @@ func commandOutput(ctx context.Context, args ...string) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// commandError returns the error of a program that failed, with the end of its message if there was one.
+// commandError returns the error for a program that failed. It includes the program's message, if there was one.
 func commandError(ctx context.Context, args []string, said string, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -177,7 +177,8 @@ func (e *Engine) Down(ctx context.Context, dir string, w io.Writer) error {
 	return e.remove(ctx, "image", "{{.Repository}}:{{.Tag}}", "reference="+imageOf(name))
 }
 
-// remove removes the networks or images that match a filter, by name.
+// remove removes the networks or images that match a filter. what is "network" or "image", and name is the format
+// template that prints an object's name.
 func (e *Engine) remove(ctx context.Context, what, name, filter string) error {
 	left, err := e.Docker(ctx, what, "ls", "--filter", filter, "--format", name)
 	if err != nil || len(left) == 0 {
@@ -196,10 +197,11 @@ func (e *Engine) Members(ctx context.Context, container string) (all []control.M
 	return all, err
 }
 
-// pollInterval is the time between two requests to the nodes; there is no event for an agreement of several nodes.
+// pollInterval is the time between two queries in Assemble. It has to poll, because no event reports that several nodes
+// agree.
 const pollInterval = 200 * time.Millisecond
 
-// Assemble waits until all nodes of a plan see each other alive with their resources. If ctx ends before, the
+// Assemble waits until every node of a plan sees all the others as alive, with their resources. If ctx ends first, the
 // error names what is missing.
 func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
 	all := p.Nodes()
@@ -225,7 +227,7 @@ func (e *Engine) Assemble(ctx context.Context, p *Plan) error {
 	return nil
 }
 
-// missingPeers returns an error that names the nodes that a node does not see, or nil.
+// missingPeers returns an error if the member list sees, from the node name, lacks one of the nodes in all.
 func missingPeers(name string, sees []control.Member, all []Node) error {
 	alive := make(map[string]bool)
 	for _, m := range sees {
@@ -239,8 +241,8 @@ func missingPeers(name string, sees []control.Member, all []Node) error {
 	return nil
 }
 
-// Running returns the running containers of nodes in the testbed in dir: those with the image's entry point and
-// the name of a host.
+// Running returns the sorted names of the running node containers of the testbed in dir. It recognises them by the
+// project's label and image.
 func (e *Engine) Running(ctx context.Context, dir string) (containers []string, err error) {
 	name, err := ProjectIn(dir)
 	if err != nil {
@@ -255,8 +257,9 @@ func (e *Engine) Running(ctx context.Context, dir string) (containers []string, 
 	return containers, nil
 }
 
-// Compose identifies containers by the project's name only. A second testbed of the same name, in another
-// directory, would treat the first one's containers as its own, and replace or remove them.
+// composeLabel is the label with the project's name, which is all that compose identifies containers by. A second
+// testbed of the same name in another directory would treat the first one's containers as its own, and replace or
+// remove them.
 
 const composeLabel = "com.docker.compose.project"
 
@@ -266,8 +269,8 @@ func projectFilter(project string) string { return "label=" + composeLabel + "="
 // imageOf returns the name of a project's image. The tag distinguishes it from other images of that name.
 func imageOf(project string) string { return project + ":testbed" }
 
-// ProjectIn returns the name of the testbed in dir. It fails for other projects of compose, which have files of
-// the same names: the caller may be about to remove all containers of that name.
+// ProjectIn returns the name of the testbed in dir. It fails for other compose projects, although they have files with
+// the same names, because the caller may be about to remove all of the project's containers.
 func ProjectIn(dir string) (string, error) {
 	path := filepath.Join(dir, ".env")
 	text, err := os.ReadFile(path)
@@ -282,8 +285,8 @@ func ProjectIn(dir string) (string, error) {
 	return name, nil
 }
 
-// checkNameFree returns an error if a testbed in dir cannot have the name project: another testbed has it, or dir has a
-// testbed of another name, which would leave its containers behind for ever.
+// checkNameFree returns an error if a testbed in dir cannot be named project. Either another testbed has that name, or
+// dir has a testbed of another name, and its containers would be orphaned.
 func (e *Engine) checkNameFree(ctx context.Context, dir, project string) error {
 	_, elsewhere, err := e.projectDirs(ctx, dir, project)
 	if err != nil {
@@ -302,8 +305,8 @@ func (e *Engine) checkNameFree(ctx context.Context, dir, project string) error {
 	return fmt.Errorf("the testbed in %s is called %s: remove it first (filch testbed down), or choose another directory", dir, old)
 }
 
-// projectDirs returns where a project's containers were made: whether in dir, and otherwise in which directory. A
-// deleted directory does not count: its containers may be taken over.
+// projectDirs reports whether a project has containers that were created from dir, and returns any other directory that
+// has some. A deleted directory does not count, so its containers may be taken over.
 func (e *Engine) projectDirs(ctx context.Context, dir, project string) (here bool, elsewhere string, err error) {
 	ours, _ := os.Stat(dir) // may be missing
 	out, err := e.Docker(ctx, "ps", "--all", "--filter", projectFilter(project), "--format", `{{.Label "`+composeLabel+`.working_dir"}}`)

@@ -16,14 +16,15 @@ const Shared = "/files"
 // MetricsProfile is the profile with Prometheus and Grafana.
 const MetricsProfile = "metrics"
 
-// Images of the profile. Compose pulls them when the profile is started.
+// The images for MetricsProfile. Compose pulls them when the profile is started.
 const (
 	prometheusImage = "prom/prometheus:v2.53.2"
 	grafanaImage    = "grafana/grafana:11.1.4"
 )
 
-// nodeTemplate is the configuration of all nodes: no privilege that they do not need, and time to leave the cluster,
-// which takes ten seconds at most. %[5]s are the privileges, and %[6]s more volumes.
+// nodeTemplate is the format string for the configuration that all nodes share. It grants no unnecessary privileges,
+// and allows enough time to leave the cluster, which takes at most ten seconds. %[5]s adds privileges, and %[6]s adds
+// volumes.
 const nodeTemplate = `x-node: &node
   image: %[1]s
   user: "%[2]s"
@@ -51,8 +52,9 @@ const nodeTemplate = `x-node: &node
 
 `
 
-// With fuse commands of other nodes see their home's machine. Mounting files for them takes SYS_ADMIN, also in a namespace of users, and such a namespace for root
-// takes SETFCAP. What the commands change cannot be on the file system of a container.
+// The additions to nodeTemplate for Plan.Fuse, which lets carried commands see their home node's files. Mounting needs
+// SYS_ADMIN even in a user namespace, and creating such a namespace for root needs SETFCAP. The volume is needed
+// because an overlay's upper layer cannot be on a container's own file system.
 const (
 	fusePrivileges = `, "apparmor:unconfined"]
   cap_add: [SYS_ADMIN, SETFCAP]
@@ -94,22 +96,22 @@ func (p *Plan) File() []byte {
 func (p *Plan) writeService(b *strings.Builder, n *Node) {
 	fmt.Fprintf(b, "  %s:\n    <<: *node\n", n.Name)
 	if n.number == 1 {
-		b.WriteString("    build: .\n") // one build: all nodes share an image
+		b.WriteString("    build: .\n") // all nodes share one image, so only the first one builds it
 	}
 	fmt.Fprintf(b, "    container_name: %s\n    hostname: %s\n    cpus: %s\n", n.Container, n.Name, formatCores(n.CPUs))
 	fmt.Fprintf(b, "    command: [\"up\", \"--name\", %q, \"--listen\", \"0.0.0.0:%d\", \"--label\", \"host=%[1]s\", \"--label\", \"rack=%[3]s\", \"--label\", \"zone=%s\"]\n", n.Name, nodePort, n.RackName, n.Zone)
 	fmt.Fprintf(b, "    networks:\n      %s: {ipv4_address: %s}\n      %s: {ipv4_address: %s}\n\n", n.rackNetInFile, n.RackAddr, backbone, n.BackboneAddr)
 }
 
-// writeNetwork writes a network from which no packet leaves the machine: its addresses are not translated. An internal
-// network would be more explicit, but there the engine drops multicast, by which nodes find each other.
+// writeNetwork writes a network without address translation, so that no packet leaves the machine. An internal network
+// would be more explicit, but the engine drops multicast there, and the nodes need it to find each other.
 func (p *Plan) writeNetwork(b *strings.Builder, name string, third int) {
 	fmt.Fprintf(b, "  %s:\n    name: %[2]s_%[1]s\n    driver_opts: {com.docker.network.bridge.enable_ip_masquerade: \"false\"}\n    ipam: {config: [{subnet: %[3]s}]}\n", name, p.Project, p.network(third))
 }
 
-// writeMetricsServices writes the services of the metrics profile. Their ports are open to this machine only. Prometheus
-// runs as the same user as the nodes, to read the token, and so cannot write to its default directory in the
-// image.
+// writeMetricsServices writes the services of the metrics profile. Their ports are open to this machine only.
+// Prometheus runs as the same user as the nodes so that it can read the token, and therefore cannot write to its
+// default directory in the image.
 func (p *Plan) writeMetricsServices(b *strings.Builder) {
 	fmt.Fprintf(b, `  prometheus:
     image: %s
@@ -138,7 +140,8 @@ func (p *Plan) writeMetricsServices(b *strings.Builder) {
 `, prometheusImage, MetricsProfile, p.User, grafanaImage)
 }
 
-// Dashboard is filch's dashboard for Grafana, in JSON. It asks the default data source, which in a testbed is its Prometheus.
+// Dashboard is filch's dashboard for Grafana, in JSON. It queries the default data source, which in a testbed is its
+// Prometheus.
 //
 //go:embed metrics/dashboard.json
 var Dashboard []byte

@@ -16,12 +16,12 @@
 // the backbone is a partition. Each of these takes one command of the engine, and no privilege in the
 // containers. Addresses are not translated, so no packet leaves the machine.
 //
-// Rejected: a router per rack. It would be more realistic, with one line that a whole rack shares, but each
-// node would need a route, and with it the right to change its network, and a shell. testbed/wan has lines with
-// a delay, a rate and a router.
+// A router for each rack was rejected. It would be more realistic, because a whole rack would share one link, but each
+// node would need a route, the right to change its network, and a shell. testbed/wan has links with a delay, a rate and
+// a router.
 //
-// All containers run on one kernel, which nodes recognise by its boot ID. Here each container stands for a
-// machine of its own, so each has the label host beside rack and zone.
+// All containers run on one kernel, which nodes recognise by its boot ID. In a testbed, each container stands for a
+// separate machine, so each has a host label in addition to rack and zone.
 //
 // # The disk
 //
@@ -41,22 +41,23 @@ import (
 // A Plan describes a testbed. Methods other than [Plan.Check] need a plan that has passed it.
 type Plan struct {
 	Project  string  // compose's project: the name of the image, and the prefix of container names
-	Racks    int     // networks of nodes
-	PerRack  int     // nodes in each
-	CPUs     float64 // limit of each node, in cores
-	SlowCPUs float64 // limit of the one slow node, the last one; 0: there is none
+	Racks    int     // the number of racks, each with its own network
+	PerRack  int     // the number of nodes in each rack
+	CPUs     float64 // the CPU limit of each node, in cores
+	SlowCPUs float64 // the CPU limit of the last node, to make it slow; 0 means no slow node
 	Subnet   netip.Prefix
 	User     string // UID:GID that the nodes run as; it owns the shared directory
-	Fuse     bool   // nodes may mount files, so that commands with --carry see their home's machine
+	Fuse     bool   // nodes may mount file systems, so that commands with --carry see their home node's files
 }
 
-// Bounds of a plan. An address of the backbone has one byte for the node; clusters with more nodes need the simulator.
+// The limits of a plan. A backbone address has one byte for the node, so larger clusters need the simulator.
 const (
 	MaxRacks = 50
 	MaxNodes = 200
 )
 
-// RacksPerZone is the number of racks in one zone: with three racks there are nodes at every level.
+// RacksPerZone is the number of racks in one zone. With three racks, a node has peers in its rack, in its zone and in
+// another zone.
 const RacksPerZone = 2
 
 // Defaults of a plan.
@@ -75,7 +76,7 @@ const (
 	controlPort = 7414
 )
 
-// The limits of a node, in cores: the engine accepts no lower one, and no machine has more.
+// The bounds for a node's CPU limit, in cores. The engine accepts nothing lower, and no machine has more.
 const (
 	minCPUs = 0.01
 	maxCPUs = 4096
@@ -117,10 +118,10 @@ type Node struct {
 	RackAddr       netip.Addr
 	BackboneAddr   netip.Addr
 	CPUs           float64
-	RackNet, Spine string // the engine's names of its two networks
-	RackName, Zone string // labels
+	RackNet, Spine string // the engine's names for the node's rack network and for the backbone
+	RackName, Zone string // the values of the labels rack and zone
 	rackNetInFile  string
-	number         int // among all, counted from 1
+	number         int // the position among all nodes, counted from 1
 }
 
 // backbone is the compose file's name of the network that joins the racks.
@@ -146,8 +147,8 @@ func (p *Plan) Nodes() (all []Node) {
 	return all
 }
 
-// The third byte of an address is the rack, or backboneByte; the engine uses the lowest hosts for itself and
-// for containers without an address of their own.
+// The third byte of an address is the rack's number, or backboneByte. The fourth byte starts above firstHost, because
+// the engine uses the lowest addresses for itself and for containers without a fixed address.
 const (
 	backboneByte = 255
 	firstHost    = 10
@@ -162,5 +163,5 @@ func (p *Plan) addr(third, host int) netip.Addr {
 // network returns the subnet of a rack, or of the backbone.
 func (p *Plan) network(third int) netip.Prefix { return netip.PrefixFrom(p.addr(third, 0), 24) }
 
-// formatCores formats a limit.
+// formatCores formats a CPU limit for the compose file.
 func formatCores(c float64) string { return strconv.FormatFloat(c, 'f', -1, 64) }

@@ -1,17 +1,19 @@
-// Package firstinit does what needs no node before the packages of a node are initialised: it turns this process
-// into the supervisor of commands if that is what it was started for (see package proc), and runs the command of a plain filch exec.
+// Package firstinit does the work that needs no node before the packages of a node are initialised. It turns this
+// process into the supervisor of commands if it was started as one (see package proc), and it runs the command of a
+// plain filch exec.
 //
-// What libp2p, Serf and others set up in their init functions takes longer than a short command. Go initialises packages
-// in the order of their import paths, as far as their own imports let it. So this must be a package of its own, and it and what it
-// imports use nothing but the standard library and golang.org/x/sys; a house rule sees to that.
+// The init functions of libp2p, Serf and others take longer than a short command. Go initialises packages in the order
+// of their import paths, as far as their imports allow. This code must therefore be a package of its own, and neither
+// it nor its imports may use anything but the standard library and golang.org/x/sys. A house rule enforces that.
 //
-// In the filch that runs commands it starts that supervisor: both initialise at the same time. A single command may be over
-// before that has paid, so its supervisor starts with it (proc.ExpectOne).
+// In a filch that runs commands, the package starts the supervisor early, so that both processes initialise at the same
+// time. That does not pay off for a single command, so its supervisor starts together with the command
+// (proc.ExpectOne).
 //
-// Before all that, and before the Go runtime, it checks the limit on address space (space_linux_amd64.go).
+// Before any of this, and before the Go runtime starts, it checks the limit on address space (space_linux_amd64.go).
 //
-// It also has a crash of the Go runtime end filch by SIGABRT. The runtime's exit code for a panic and for whatever else it dies
-// of is 2, which of a run says that two commands failed, and of exec is the command's own.
+// It also makes a crash of the Go runtime end filch with SIGABRT. The runtime would otherwise exit with code 2, which
+// for filch run means that two commands failed, and for filch exec looks like the command's own exit code.
 package firstinit
 
 import (
@@ -27,7 +29,7 @@ import (
 func init() {
 	debug.SetTraceback("crash")
 	proc.Supervise()
-	proc.Interpret(proc.Interpreter{}) // package wasm is initialised after the command of a plain exec has run
+	proc.Interpret(proc.Interpreter{}) // package wasm is not initialised until after a plain exec
 	if GNUName(os.Args[0]) != "" {
 		proc.LeaveBehind()
 	}
@@ -43,11 +45,13 @@ func init() {
 	}
 }
 
-// HeldSlot in the environment has filch run its command at once, in a slot of a semaphore: it inherits the open file. No supervisor may inherit that, too.
-// Its value is the shell of the command, a word a line.
+// HeldSlot names the environment variable that makes filch run its command at once, in a semaphore slot that it has
+// inherited as an open file. No supervisor may inherit that file too. The value is the command's shell, with one word
+// on each line.
 const HeldSlot = "FILCH_HELD_SLOT"
 
-// GNUName returns parallel or sem if the binary is called so, and then has the command line of GNU parallel; else "".
+// GNUName returns "parallel" or "sem" if the binary was invoked under that name, in which case it takes GNU parallel's
+// command line. Otherwise it returns "".
 func GNUName(program string) string {
 	name := program[strings.LastIndexByte(program, '/')+1:]
 	if name == "parallel" || name == "sem" {
@@ -56,7 +60,7 @@ func GNUName(program string) string {
 	return ""
 }
 
-// runPlainExec runs the command and ends this process.
+// runPlainExec runs a command and exits with its exit code.
 func runPlainExec(words []string) {
 	proc.ExpectOne()
 	code, err := single.Run(single.Command(words))
@@ -64,8 +68,8 @@ func runPlainExec(words []string) {
 	os.Exit(code)
 }
 
-// runsCommands reports whether filch with these arguments needs a supervisor that may start now. With --nice it may
-// not: commands inherit the nice value from the supervisor.
+// runsCommands reports whether filch with these arguments needs a supervisor that can be started now. With --nice the
+// supervisor has to start later, because commands inherit their nice value from it.
 func runsCommands(args []string) bool {
 	if GNUName(args[0]) == "sem" && !slices.Contains(args, "--fg") { // another process runs the command
 		return false
@@ -75,8 +79,8 @@ func runsCommands(args []string) bool {
 	})
 }
 
-// runsSingleCommand reports whether these arguments are those of exec, or of a run of one value. If such a run has more inputs all the
-// same (--arg-file), it waits a moment for its second command.
+// runsSingleCommand reports whether the arguments are those of filch exec, or of a run with a single value. If such a
+// run turns out to have more inputs (--arg-file), its second command is briefly delayed.
 func runsSingleCommand(args []string) bool {
 	source := slices.IndexFunc(args, func(a string) bool { return strings.HasPrefix(a, ":::") })
 	return args[1] == "exec" && GNUName(args[0]) == "" || source == len(args)-2 && args[source] == ":::"

@@ -7,14 +7,15 @@ import (
 	"strings"
 )
 
-// A Refusal says why a machine is left as it is, and what to do.
+// A Refusal is an error that explains why a machine is left unchanged, and what the user can do about it.
 type Refusal string
 
 func (r Refusal) Error() string { return string(r) }
 
 func refuse(format string, args ...any) error { return Refusal(fmt.Sprintf(format, args...)) }
 
-// OtherCluster returns the error of a machine with a node of another cluster, or of one that it cannot name.
+// OtherCluster returns the Refusal for a machine that runs a node of another cluster, or of a cluster that cannot be
+// identified.
 func (f Facts) OtherCluster() error {
 	if f["added"] != "" {
 		return refuse("that machine already belongs to another cluster: run \"filch remove\" from that cluster first, so that the machine can join this cluster")
@@ -22,17 +23,18 @@ func (f Facts) OtherCluster() error {
 	return refuse("that machine is running a node of another cluster: run \"filch leave\" on it and delete the node's data directory first")
 }
 
-// diskReserve is how much of a disk stays free, beside the binary, for what the node writes at first.
+// diskReserve is the disk space, in bytes, that must remain free after the binary is copied, for the node's first
+// files.
 const diskReserve = 64 << 20
 
-// An Addition is what "filch add" does with a machine.
+// An Addition is the plan of "filch add" for a machine.
 type Addition struct {
-	Member bool // its node is in the cluster: nothing is to do
-	Ask    bool // whether its node is in the cluster has to be asked
-	Copy   bool // it needs a binary
+	Member bool // the machine's node is already a member, so there is nothing to do
+	Ask    bool // the caller has to ask whether the machine's node belongs to this cluster
+	Copy   bool // the binary has to be copied to the machine
 }
 
-// Suits returns why a machine cannot have a node; nil: it can.
+// Suits returns an error if the machine's operating system or processor cannot run a node.
 func (f Facts) Suits() error {
 	switch os := f["os"]; {
 	case os == "Darwin":
@@ -46,8 +48,8 @@ func (f Facts) Suits() error {
 	return err
 }
 
-// Addition decides what is to do so that the machine is a member and accepts commands. own is the release that it may get, and member reports whether
-// a node is one, by its ID.
+// Addition decides what has to be done to make the machine a member that accepts commands. own is the release that
+// would be installed, and member reports whether the node with an ID is a member of the cluster.
 func (f Facts) Addition(own Release, member func(id string) bool) (a Addition, err error) {
 	if err := f.Suits(); err != nil {
 		return a, err
@@ -74,11 +76,12 @@ func (f Facts) Addition(own Release, member func(id string) bool) (a Addition, e
 	}
 	has, works := f.Release()
 	order, known := has.Compare(own)
-	older := f["added"] == "" && !(known && order >= 0) // an added machine keeps its release until it is upgraded
+	older := f["added"] == "" && !(known && order >= 0) // an added machine retains its release until an upgrade
 	return Addition{Copy: !works || older}, nil
 }
 
-// Room returns an error if the disk has no room for a binary of so many bytes, and the one before it.
+// Room returns an error if the machine's disk has no room for a binary of size bytes, and for the previous binary if
+// there is one.
 func (f Facts) Room(size int64) error {
 	if _, have := f.Release(); have {
 		size *= 2
@@ -89,10 +92,11 @@ func (f Facts) Room(size int64) error {
 	return nil
 }
 
-// An Upgrade is what "filch upgrade" does with a machine.
-type Upgrade struct{ Current bool } // it has this release: nothing is to do
+// An Upgrade is the plan of "filch upgrade" for a machine.
+type Upgrade struct{ Current bool } // the machine already has this binary, so there is nothing to do
 
-// Upgrade decides whether the machine gets the release own, a binary with the given SHA-256. force replaces a newer release, too.
+// Upgrade decides whether to install the release own, a binary with the SHA-256 sum, on the machine. With force, it
+// replaces even a newer release.
 func (f Facts) Upgrade(own Release, sum string, force bool) (u Upgrade, err error) {
 	if err := f.Suits(); err != nil {
 		return u, err
@@ -114,13 +118,14 @@ func (f Facts) Upgrade(own Release, sum string, force bool) (u Upgrade, err erro
 	return u, nil
 }
 
-// A Removal is what "filch remove" does with a machine before it ends the node.
+// A Removal is the plan of "filch remove" for a machine, before it stops the node.
 type Removal struct {
-	Drain bool // commands that run there may finish
+	Drain bool // let the commands that are running on the node finish first
 }
 
-// Removal decides whether the machine can go. jobs are those of its node, as that lists them. force drops them; the node is still drained,
-// unless that would wait for a job that is dropped.
+// Removal decides whether the machine can be removed without losing jobs. jobs is the output of "filch jobs -o json" on
+// its node. With force, the jobs are discarded. The node is then still drained, unless the drain would wait for a
+// discarded job.
 func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	if f["added"] == "" {
 		return r, refuse("that machine was not added with \"filch add\": remove it the way it was installed")
@@ -143,7 +148,8 @@ func (f Facts) Removal(jobs string, force bool) (r Removal, err error) {
 	return Removal{Drain: true}, nil
 }
 
-// jobsAtRisk returns the short names of the jobs in the output of "filch jobs -o json" that no other node has taken over.
+// jobsAtRisk returns the short names of the unfinished and the finished jobs that no other node has taken over. jobs is
+// the output of "filch jobs -o json".
 func jobsAtRisk(jobs string) (open, ended []string, err error) {
 	var all []struct {
 		ID    string `json:"id"`

@@ -1,14 +1,16 @@
-// Package machines decides how "filch add", "filch upgrade" and "filch remove" treat another machine, and has the shell script that does
-// it there.
+// Package machines decides how "filch add", "filch upgrade" and "filch remove" treat another machine, and contains the
+// shell script that does the work on that machine.
 //
-// A verb logs in with the user's ssh, once for each machine, and runs the script in that one session. The script obeys orders: "probe"
-// answers with Facts, and the functions of this package decide from them whether the machine is refused, is a member already, or gets which
-// binary. They are pure; package main has the connections.
+// Each of these verbs logs in once to each machine with the user's ssh, and runs the script in that session. The script
+// reads orders from its standard input. It answers the order "probe" with Facts, from which this package decides
+// whether the machine is refused, is already a member, or needs a binary, and which one. The functions are pure; the
+// caller manages the connections.
 //
-// Three things were rejected. A second ssh session for each step asks for passwords again, or depends on settings for shared connections.
-// A script that is piped into "sh" does not work everywhere, since shells read ahead of the line that they execute, and then lose the
-// binary that follows: so the script is read by its length first (Command). A binary that a member offers is never installed, since a member is
-// trusted with commands as an ordinary user, and not with what root starts at each boot.
+// Three designs were rejected. A separate ssh session for each step would ask for passwords again, or depend on
+// connection sharing. Piping the script into "sh" does not work everywhere, because shells read ahead of the line that
+// they execute and would swallow the binary that follows. The script is therefore read by its length first (see
+// Command). Finally, a binary that a member offers is never installed, because members are trusted to run commands as
+// an ordinary user, but not to supply a program that root starts at each boot.
 package machines
 
 import (
@@ -17,15 +19,17 @@ import (
 	"strings"
 )
 
-// hostScript is what the other machine executes.
+// hostScript is the shell script that runs on the other machine.
 //
 //go:embed host.sh
 var hostScript string
 
-// Ready is the line that the script prints on both streams before its first answer. What comes before it is from the login, as a banner.
+// Ready is the line that the script prints on both output streams before its first answer. Anything before it comes
+// from the login, such as a banner.
 const Ready = "filch: ready for orders"
 
-// sshEpilogue is the end of the script for a machine that is reached by ssh: root's rights are used where they need no password.
+// sshEpilogue is appended to hostScript for a machine that is reached by ssh. It switches to root if sudo or doas needs
+// no password, and then waits for orders.
 const sshEpilogue = `
 if [ "$(id -u)" != 0 ] && [ -z "${1:-}" ]; then
 	for as in 'sudo -n' 'doas -n'; do
@@ -37,8 +41,9 @@ printf '\n%s\n' '` + Ready + `'
 obey "${1:-}"
 `
 
-// Command returns the command line for ssh, and what its standard input begins with. Every login shell reads that line alike; sh then reads as
-// many bytes as the script has, one by one, so that the orders behind it stay in the pipe.
+// Command returns the command line for ssh, and the text with which its standard input must begin. Every login shell
+// interprets that line in the same way. sh then reads exactly the length of the script, byte by byte, so that the
+// orders that follow it stay in the pipe.
 func Command() (line, input string) {
 	script := hostScript + sshEpilogue
 	return fmt.Sprintf(`exec sh -c 'script=$(dd bs=1 count=%d 2>/dev/null); eval "$script"' filch`, len(script)), script

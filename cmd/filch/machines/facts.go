@@ -9,16 +9,17 @@ import (
 	"strings"
 )
 
-// Facts are what a machine says about itself, by the word that begins the line.
+// Facts holds a machine's answers to the script's probe. Each key is the first word of a line, and its value is the
+// rest of the line.
 type Facts map[string]string
 
-// Add takes in one line of an answer.
+// Add stores one line of an answer.
 func (f Facts) Add(line string) {
 	word, value, _ := strings.Cut(line, " ")
 	f[word] = strings.TrimSpace(value)
 }
 
-// A Node is the node of a machine as it lists itself: a part of control.Member.
+// A Node describes a machine's node as it appears in its own member list. It is a subset of control.Member.
 type Node struct {
 	Name  string   `json:"name"`
 	ID    string   `json:"id"`
@@ -42,7 +43,8 @@ func (f Facts) Node() (n Node, ok bool) {
 	return members[i], true
 }
 
-// Name returns the name for the machine's node: that of the machine, with a number where it is taken, as pi-2.
+// Name returns the name for the machine's node. That is the host name, with a number appended if it is taken, as in
+// pi-2.
 func (f Facts) Name(taken []string) string {
 	host := strings.Map(func(r rune) rune {
 		if r < ' ' || strings.ContainsRune(`"\`, r) {
@@ -53,7 +55,7 @@ func (f Facts) Name(taken []string) string {
 	return FreeName(host, taken)
 }
 
-// FreeName returns a name with the least number behind it that makes it another one than those taken: pi, pi-2, pi-3.
+// FreeName returns the first of name, name-2, name-3 and so on that is not taken.
 func FreeName(name string, taken []string) string {
 	free := name
 	for n := 2; slices.Contains(taken, free); n++ {
@@ -62,22 +64,23 @@ func FreeName(name string, taken []string) string {
 	return free
 }
 
-// Release returns the release that is installed; ok is false if there is none that runs.
+// Release returns the installed release. ok is false if the machine has no working filch binary.
 func (f Facts) Release() (r Release, ok bool) {
 	err := json.Unmarshal([]byte(f["release"]), &r)
 	return r, err == nil
 }
 
-// Sum returns the SHA-256 of the installed binary, in hexadecimal digits; "" if it is unknown.
+// Sum returns the SHA-256 of the installed binary in hexadecimal, or "" if it is unknown.
 func (f Facts) Sum() string {
 	sum, _, _ := strings.Cut(f["sum"], " ")
 	return sum
 }
 
-// dfSizesPattern matches the sizes of a line of df -Pk: all, used and free KiB, and the percentage.
+// dfSizesPattern matches the total, used and free KiB and the percentage in a line of df -Pk, and captures the free
+// KiB.
 var dfSizesPattern = regexp.MustCompile(` \d+ +\d+ +(\d+) +\d+% `)
 
-// freeBytes returns how many bytes the disk has for the binary; -1 if that is unknown.
+// freeBytes returns the free space on the disk that will hold the binary, or -1 if it is unknown.
 func (f Facts) freeBytes() int64 {
 	found := dfSizesPattern.FindStringSubmatch(f["room"])
 	if found == nil {
@@ -90,13 +93,13 @@ func (f Facts) freeBytes() int64 {
 	return kib << 10
 }
 
-// An Arch is a processor as Go names it.
+// An Arch is a processor architecture, as Go names it.
 type Arch struct {
 	GOARCH string
-	GOARM  string // of arm: the least version that the binary needs
+	GOARM  string // for arm, the minimum version that the binary needs
 }
 
-// archByUname are the processors that filch is built for, by what uname -m says.
+// archByUname maps the output of uname -m to the architectures that filch is built for.
 var archByUname = map[string]Arch{
 	"x86_64": {GOARCH: "amd64"}, "amd64": {GOARCH: "amd64"},
 	"aarch64": {GOARCH: "arm64"}, "arm64": {GOARCH: "arm64"},
@@ -113,7 +116,8 @@ func (a Arch) File() string {
 	return "filch-linux-" + a.GOARCH
 }
 
-// Build returns the command that builds that binary in a clone, as FILE.
+// Build returns the shell command that builds the binary for this architecture in a clone of the repository, and writes
+// it to file.
 func (a Arch) Build(file string) string {
 	arm := ""
 	if a.GOARM != "" {
@@ -122,7 +126,7 @@ func (a Arch) Build(file string) string {
 	return fmt.Sprintf("CGO_ENABLED=0 GOOS=linux GOARCH=%s%s go build -o %s ./cmd/filch", a.GOARCH, arm, file)
 }
 
-// Arch returns the machine's processor, or why there is no filch for it.
+// Arch returns the machine's architecture, or an error if filch is not built for it.
 func (f Facts) Arch() (Arch, error) {
 	a, ok := archByUname[f["machine"]]
 	if !ok {

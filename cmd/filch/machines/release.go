@@ -14,8 +14,9 @@ type Release struct {
 	Time     string `json:"time"`
 }
 
-// Compare returns whether r is older than s (-1), newer (+1), or neither; known is false if the two do not say. Builds without a tag
-// have versions that contain the time of their revision, or only that time.
+// Compare returns -1 if r is older than s, +1 if it is newer, and otherwise 0. known is false if the two cannot be
+// compared. An untagged build is ordered by the time of its revision, which is either part of its version or only in
+// Time.
 func (r Release) Compare(s Release) (order int, known bool) {
 	if r == s && r.Revision != "" {
 		return 0, true
@@ -31,7 +32,7 @@ func (r Release) Compare(s Release) (order int, known bool) {
 	return mine.Compare(other), true
 }
 
-// String returns what tells the release from others.
+// String returns the version of the release or, if it has no valid version, its abbreviated revision.
 func (r Release) String() string {
 	if semver.IsValid(r.Version) || r.Revision == "" {
 		return cmp.Or(r.Version, "unknown")

@@ -12,17 +12,22 @@ import (
 )
 
 const (
-	cacheTTL        = 1500 * time.Millisecond // less than the time between two looks of a page, so that a single viewer never gets an old answer
-	maxCachedURLs   = 16                      // URLs with an answer; requests for further ones go to the node
-	maxResponseSize = 64 << 20                // bytes; 10,000 members have about 10 MB
-	ageHeader       = "Filch-Age"             // header: how old a shared answer is. The page asks again that much earlier, so all viewers ask together
+	// cacheTTL is shorter than the page's polling interval, so that a single viewer never gets a cached response.
+	cacheTTL = 1500 * time.Millisecond
+	// maxCachedURLs limits the cache. Requests for further URLs go straight to the node.
+	maxCachedURLs = 16
+	// maxResponseSize is in bytes. A list of 10,000 members takes about 10 MB.
+	maxResponseSize = 64 << 20
+	// ageHeader gives the age of a response in milliseconds. The page polls again that much earlier, so that all
+	// viewers poll at the same time.
+	ageHeader = "Filch-Age"
 )
 
-// cachedPaths are those that every open page asks for again and again.
+// cachedPaths lists the API paths that every open page polls.
 var cachedPaths = []string{"/v1/nodes", "/v1/work", "/v1/activity", "/v1/failures"}
 
-// A sharing is a way to a node that gives viewers the answer that another viewer has just received, so that many cost the node as much as one. All viewers have
-// the same rights. It may be used concurrently.
+// A cachingTransport forwards requests to a node and briefly caches the responses, so that many viewers cost the node
+// no more than one. Sharing is safe because all viewers have the same rights. It is safe for concurrent use.
 type cachingTransport struct {
 	node http.RoundTripper
 
@@ -30,15 +35,15 @@ type cachingTransport struct {
 	responses map[string]*cachedResponse // by URL; guarded by mu
 }
 
-// A cachedResponse is the latest successful one for a URL.
+// A cachedResponse is the latest successful response for a URL.
 type cachedResponse struct {
-	refCount  int           // requests that have the turn or wait for it; guarded by sharing.mu
+	refCount  int           // requests that hold lock or wait for it; guarded by cachingTransport.mu
 	lock      chan struct{} // holds a token while a request uses the fields below
 	fetchedAt time.Time
 	body      []byte
 }
 
-// RoundTrip implements http.RoundTripper. After an action all answers are asked for anew.
+// RoundTrip implements http.RoundTripper. A POST request invalidates the whole cache.
 func (s *cachingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodPost {
 		defer s.invalidate()
@@ -70,7 +75,8 @@ func (s *cachingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Header: header, ContentLength: int64(len(a.body)), Body: io.NopCloser(bytes.NewReader(a.body))}, nil
 }
 
-// acquire returns the entry for a request, and drops those that have expired; nil: the request shares nothing.
+// acquire returns the cache entry for a request, or nil if the request cannot be cached. It also drops expired entries.
+// The caller releases the entry.
 func (s *cachingTransport) acquire(r *http.Request) *cachedResponse {
 	if r.Method != http.MethodGet || !slices.Contains(cachedPaths, r.URL.Path) {
 		return nil
@@ -78,7 +84,7 @@ func (s *cachingTransport) acquire(r *http.Request) *cachedResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for url, a := range s.responses {
-		if a.refCount == 0 && time.Since(a.fetchedAt) > cacheTTL { // without users no request has the turn
+		if a.refCount == 0 && time.Since(a.fetchedAt) > cacheTTL { // no request holds a.lock if refCount is 0
 			delete(s.responses, url)
 		}
 	}

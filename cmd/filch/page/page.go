@@ -1,11 +1,14 @@
-// Package page serves the page of "filch web": files that are part of the binary, and the control API of a node for them.
+// Package page serves the web page of "filch web": static files that are embedded in the binary, and a proxy to a
+// node's control API.
 //
-// The page is plain JavaScript, without a build step and without requests to other sites. What users wrote becomes text there, never markup, and the
-// Content-Security-Policy allows no script but the page's own files. Requests for data pass a control.Browser; the node behind it decides again what the user of
-// "filch web" may do, as for every other verb.
+// The page is plain JavaScript, without a build step and without requests to other sites. Text from users is never
+// interpreted as markup, and the Content-Security-Policy allows no scripts except the page's own files. API requests
+// are checked by a control.Browser. The node then checks again what the user of "filch web" may do, as it does for
+// every other verb.
 //
-// Views are functions from what is known to elements. A view calls feed (ask.js) for each answer that it shows, and the page repeats just those requests. Only
-// the list of members decides whether the page is up to date (age.js): all other answers may wait for other nodes.
+// Each view of the page is a function from the fetched data to DOM elements. A view calls feed (ask.js) for each
+// response that it shows, and the page polls exactly those requests. Only the member list decides whether the page
+// counts as up to date (age.js), because all other responses may have to wait for other nodes.
 //
 // Five browser windows that watch a cluster of four nodes cost 0.5 % of two cores.
 package page
@@ -27,10 +30,10 @@ import (
 //go:embed static
 var staticFiles embed.FS
 
-// mediaTypes are those of the files, whatever the system's table has.
+// mediaTypes maps file extensions to content types, independently of the system's MIME table.
 var mediaTypes = map[string]string{".html": "text/html; charset=utf-8", ".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8"}
 
-// securityHeaders keep other sites from framing the page or reading it, and the page from loading or sending anything elsewhere.
+// securityHeaders keep other sites from framing or reading the page, and keep the page from contacting other sites.
 var securityHeaders = map[string]string{
 	"Content-Security-Policy":      "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 	"Cross-Origin-Opener-Policy":   "same-origin",
@@ -41,23 +44,23 @@ var securityHeaders = map[string]string{
 	"Cache-Control":                "no-store",
 }
 
-// New returns the handler of the page. node is the way to the node's control API, and guard decides what browsers may ask for. The handler may be used by any number
-// of goroutines.
+// New returns the HTTP handler for the page. node is the transport to the node's control API, and guard decides which
+// requests browsers may make. The handler is safe for concurrent use.
 func New(guard *control.Browser, node http.RoundTripper) http.Handler {
 	files, err := fs.Sub(staticFiles, "static")
 	if err != nil {
-		panic(err) // the folder is part of the binary
+		panic(err) // cannot happen, because the directory is embedded
 	}
 	api := &httputil.ReverseProxy{
 		Transport: &cachingTransport{node: node, responses: make(map[string]*cachedResponse)},
-		Rewrite: func(p *httputil.ProxyRequest) { // none of the browser's headers are for the node
+		Rewrite: func(p *httputil.ProxyRequest) { // forward none of the browser's headers to the node
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", "filch", "filch"
 			p.Out.Header = http.Header{}
 			p.Out.Body, p.Out.ContentLength = http.NoBody, 0
 		},
 		ModifyResponse: func(r *http.Response) error {
 			for name := range securityHeaders {
-				r.Header.Del(name) // set already
+				r.Header.Del(name) // the handler below has already set it
 			}
 			return nil
 		},

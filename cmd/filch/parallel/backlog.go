@@ -8,46 +8,45 @@ import (
 	"os"
 )
 
-// A backlog holds the output of commands that ended before their turn. In the worst case that is all output:
-// the first command hangs and ten million others end. So it uses one byte of memory per row, and holds only as
-// much output in memory as the limits below allow; the rest goes to disk, rendered, in the order of its
-// arrival. An index file has the position of each row's output; it is as sparse as the rows are and is read
+// A backlog buffers the output of commands that ended before their turn to print. In the worst case that is all output:
+// the first command hangs while ten million others end. The backlog therefore uses one byte of memory per row, and
+// buffers only as much output in memory as the limits below allow. The rest is rendered and written to disk in the
+// order of arrival. An index file has the position of each row's output. It is as sparse as the rows are and is read
 // once, in order, so it stays in the page cache while there is room.
 //
-// Rejected: a map or heap of all held output (100 bytes and more per row), and a limit on the held output that
-// stops new commands (then one slow command would stop all others, which users of a parallel run want to
-// avoid).
+// A map or heap of all buffered output was rejected, because it takes 100 bytes or more per row. So was a limit that
+// stops new commands from starting, because one slow command would then stall all the others.
 //
-// The owner's lock guards it.
+// Sequencer.mu guards the backlog.
 type backlog struct {
 	dir          string
-	firstRow     uint64 // the row of states[0]; rows before it are released
+	firstRow     uint64 // the row of states[0]; earlier rows have been released
 	states       []rowState
 	inMemory     map[uint64]Output
-	memoryBytes  int64      // of held, bytes
-	data         *blockFile // records: length of stdout, length of stderr, both
-	index        *blockFile // 8 bytes per row at row*8: offset of its record in data
-	dataEnd      int64      // of data
-	spilledCount int        // records in data that are not released
+	memoryBytes  int64      // estimated size of inMemory
+	data         *blockFile // one record per row: the lengths of stdout and stderr, then their contents
+	index        *blockFile // at offset row*8, the offset of the row's record in data
+	dataEnd      int64      // the offset in data for the next record
+	spilledCount int        // records in data that have not been released
 }
 
 type rowState byte
 
 const (
-	rowRunning  rowState = iota // not ended, as far as known
-	rowSilent                   // ended and printed nothing
-	rowInMemory                 // in held
-	rowOnDisk                   // on disk, in data
+	rowRunning  rowState = iota // the row's command is not known to have ended
+	rowSilent                   // the command ended without output
+	rowInMemory                 // the output is in backlog.inMemory
+	rowOnDisk                   // the output is in backlog.data
 )
 
 const (
-	// maxBufferedOutputs bounds the outputs held in memory in number, because each may have files open.
+	// maxBufferedOutputs limits the number of outputs in memory, because each may have files open.
 	maxBufferedOutputs = 256
-	// maxBufferedBytes bounds them in size.
+	// maxBufferedBytes limits the total size of the outputs in memory.
 	maxBufferedBytes = 16 << 20
-	// maxStreamMemory is the most that one held output counts: a longer one is already in a file, not in memory.
+	// maxStreamMemory is the most memory that one stream is assumed to use. A longer stream is already in a file.
 	maxStreamMemory = 1 << 20
-	// recordHeaderSize is the length of the two lengths before a record in data.
+	// recordHeaderSize is the size of the two lengths that begin a record in backlog.data.
 	recordHeaderSize = 16
 )
 
@@ -55,7 +54,7 @@ func newBacklog(dir string) backlog {
 	return backlog{dir: dir, firstRow: 1, inMemory: map[uint64]Output{}}
 }
 
-// add stores o, which has output to print, until its turn.
+// add stores the non-empty output o until its turn to print.
 func (b *backlog) add(o Output, s *Sequencer) error {
 	weight := o.memoryBytes()
 	if len(b.inMemory) < maxBufferedOutputs && b.memoryBytes+weight <= maxBufferedBytes {
@@ -72,7 +71,7 @@ func (b *backlog) add(o Output, s *Sequencer) error {
 	return nil
 }
 
-// release writes the output of row seq if the row has ended, through s.
+// release writes the output of row seq through s. It returns false if the row has not ended yet.
 func (b *backlog) release(seq uint64, s *Sequencer) (found bool, err error) {
 	state := b.takeState(seq)
 	switch state {
@@ -97,14 +96,15 @@ func (b *backlog) setState(seq uint64, state rowState) {
 	b.states[seq-b.firstRow] = state
 }
 
-// takeState returns the state of row seq, the lowest not yet released, and removes it unless the row is still running.
+// takeState returns the state of row seq, which must be the lowest unreleased row, and may discard the states of
+// earlier rows.
 func (b *backlog) takeState(seq uint64) rowState {
 	done := seq - b.firstRow
 	if done >= uint64(len(b.states)) {
 		b.firstRow, b.states = seq, b.states[:0]
 		return rowRunning
 	}
-	// Remove released rows when they are half of all: constant work per row.
+	// Discard released rows once they make up half of the slice, which costs amortised constant time per row.
 	if done > uint64(len(b.states))/2 {
 		b.states = b.states[:copy(b.states, b.states[done:])]
 		b.firstRow = seq
@@ -115,7 +115,7 @@ func (b *backlog) takeState(seq uint64) rowState {
 // lastRow returns the highest row with a known state.
 func (b *backlog) lastRow() uint64 { return b.firstRow + uint64(len(b.states)) - 1 }
 
-// spill appends o to data and its position to index.
+// spill renders o, appends it to the data file and records its position in the index.
 func (b *backlog) spill(o Output, s *Sequencer) error {
 	if err := b.openFiles(); err != nil {
 		return err
@@ -168,13 +168,13 @@ func (b *backlog) unspill(seq uint64, s *Sequencer) error {
 	return nil
 }
 
-// truncateFiles truncates the files when no row needs them.
+// truncateFiles empties both files. It is called when no row needs them any more.
 func (b *backlog) truncateFiles() error {
 	b.dataEnd = 0
 	return errors.Join(b.data.Truncate(0), b.index.Truncate(0))
 }
 
-// openFiles creates the two files, and removes their names at once.
+// openFiles creates the unlinked data and index files, unless they exist.
 func (b *backlog) openFiles() (err error) {
 	if b.data != nil {
 		return nil
@@ -197,7 +197,7 @@ func newBlockFile(dir string) (*blockFile, error) {
 	return &blockFile{File: f}, nil
 }
 
-// createUnlinkedFile makes a file that is gone when it is closed.
+// createUnlinkedFile creates a temporary file and removes its name, so that the file vanishes when it is closed.
 func createUnlinkedFile(dir string) (*os.File, error) {
 	f, err := os.CreateTemp(dir, "filch-order-")
 	if err != nil {
@@ -229,16 +229,17 @@ func (b *backlog) close() error {
 	return errors.Join(b.data.Close(), b.index.Close())
 }
 
-// memoryBytes estimates the memory that o holds.
+// memoryBytes estimates the memory that o uses.
 func (o *Output) memoryBytes() int64 {
 	n := int64(len(o.Tag) + len(o.Note))
 	return n + min(streamLength(o.Stdout), maxStreamMemory) + min(streamLength(o.Stderr), maxStreamMemory)
 }
 
-// An appender writes to a position in a file. It collects small writes, so that a short output costs one system call.
+// An offsetWriter writes sequentially from an offset in a file. It buffers small writes, so that a short output costs
+// one system call.
 type offsetWriter struct {
 	file   *blockFile
-	offset int64 // end of the written and collected data
+	offset int64 // the end of the data, including buf
 	buf    []byte
 }
 
@@ -259,9 +260,9 @@ func (a *offsetWriter) flush() error {
 	return err
 }
 
-// finish writes the collected data, and the header at start.
+// finish writes the buffered data, and writes header at the offset start.
 func (a *offsetWriter) finish(start int64, header []byte) error {
-	if a.offset-int64(len(a.buf)) == start+int64(len(header)) { // all of it is still in buf
+	if a.offset-int64(len(a.buf)) == start+int64(len(header)) { // the whole record is still in buf
 		_, err := a.file.WriteAt(append(header, a.buf...), start)
 		return err
 	}
@@ -272,19 +273,19 @@ func (a *offsetWriter) finish(start int64, header []byte) error {
 	return err
 }
 
-// A blockFile keeps one block of a file in memory. Rows end almost in their order, so that short outputs are
-// written and read some hundred at a time.
+// A blockFile caches one block of a file in memory. Rows end roughly in order, so about a hundred short outputs are
+// written or read with each system call.
 type blockFile struct {
 	*os.File
-	blockOffset int64  // of block in the file, a multiple of blockSize
+	blockOffset int64  // the offset of block in the file, a multiple of blockSize
 	block       []byte // nil before the first use
 	dirty       bool   // block is newer than the file
 }
 
-// blockSize is small enough for a change of blocks to cost no more than the system calls of one output.
+// blockSize is small enough that switching blocks costs no more than the system calls for one uncached output.
 const blockSize = 8 << 10
 
-// loadBlock loads the block of an offset into memory, and returns the offset within it.
+// loadBlock caches the block that contains the offset off, and returns the offset within that block.
 func (b *blockFile) loadBlock(off int64) (in int, err error) {
 	base := off &^ (blockSize - 1)
 	if in = int(off - base); b.block != nil && b.blockOffset == base {
@@ -342,7 +343,7 @@ func (b *blockFile) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// Truncate implements os.File's for size 0.
+// Truncate drops the cached block and truncates the file. It is correct only for size 0.
 func (b *blockFile) Truncate(size int64) error {
 	b.block, b.dirty = nil, false
 	return b.File.Truncate(size)

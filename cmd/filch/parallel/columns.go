@@ -9,30 +9,36 @@ import (
 	"strings"
 )
 
-// Columns configures how a record becomes the values of a row. The zero value makes one value of it, unchanged.
+// Columns configures how a record is split into the values of a row. The zero value leaves each record as a single,
+// unchanged value.
 type Columns struct {
-	Separator string // a regular expression; "" is none: the record is one value
-	Quotes    Quotes // in a record with a separator
+	Separator string // a regular expression; if empty, the record is a single value
+	Quotes    Quotes // applies only if there is a Separator
 	Trim      Trim
 	Header    bool   // the first record of each source has the names of its columns
-	End       string // a record that ends its source; "" is none
-	Continued bool   // a blank at the end of a record continues it with the next one
+	End       string // if not empty, a record with this text ends its source
+	Continued bool   // a record that ends in a blank continues in the next record
 }
 
-// Quotes are the meaning of double quotes around a column.
+// Quotes selects how double quotes around a column are interpreted.
 type Quotes uint8
 
-// The meanings. As CSV, a column in quotes may have separators in it, two quotes for one, and newlines. Where text follows the closing quote, the quotes belong to the value.
+// The ways to interpret quotes. As in CSV, a quoted column may contain separators, doubled quotes and newlines. If text
+// follows the closing quote, the quotes are part of the value.
 const (
 	QuotesAreText Quotes = iota
-	QuotesWithin         // as CSV within a record, if commas or semicolons separate or the header is in quotes; else only those that a spreadsheet needs. A quote that does not end there is an error
-	QuotesAcross         // as CSV: a column may have newlines in it
+	// QuotesWithin follows CSV within one record if the separator is a comma or a semicolon, or if the header is
+	// quoted. Otherwise it removes only the quotes that a spreadsheet would have needed. A quote that is not closed
+	// within the record is an error.
+	QuotesWithin
+	// QuotesAcross follows CSV, and a column may span lines.
+	QuotesAcross
 )
 
-// Trim removes white space from a value.
+// Trim selects the ends of a value from which white space is removed.
 type Trim uint8
 
-// What is trimmed; both ends is TrimLeft|TrimRight.
+// The ends to trim. Use TrimLeft|TrimRight for both.
 const (
 	TrimLeft Trim = 1 << iota
 	TrimRight
@@ -65,15 +71,16 @@ func (t Trim) apply(s string) string {
 	return s
 }
 
-// A splitter cuts records at a separator.
+// A columnSplitter splits records into columns.
 type columnSplitter struct {
 	separator string         // the separator, if it is plain text
-	pattern   *regexp.Regexp // else
+	pattern   *regexp.Regexp // the separator, if it is not plain text
 	quotes    Quotes
-	isCSV     bool // a column may be in quotes that it does not need
+	isCSV     bool // a column may be quoted even if it needs no quotes
 }
 
-// newColumnSplitter reads the separator, of which \t and the like are a part. One character without another meaning is plain text.
+// newColumnSplitter compiles the separator, which may contain escapes such as \t. A separator that matches only one
+// fixed string is treated as plain text.
 func newColumnSplitter(c Columns) (*columnSplitter, error) {
 	s := &columnSplitter{quotes: c.Quotes}
 	pattern, err := regexp.Compile("(?s)" + c.Separator)
@@ -87,15 +94,15 @@ func newColumnSplitter(c Columns) (*columnSplitter, error) {
 	}
 	s.pattern = pattern
 	if c.Quotes == QuotesWithin {
-		s.quotes = QuotesAreText // such as ' +': no table of a spreadsheet
+		s.quotes = QuotesAreText // a pattern such as ' +' does not describe a spreadsheet's output
 	}
 	return s, nil
 }
 
-// errUnclosedQuote reports a quote without an end.
+// errUnclosedQuote reports a quoted column without a closing quote.
 var errUnclosedQuote = errors.New("a column has an opening double quote but no closing one")
 
-// split splits a record. errUnclosedQuote: it may go on in the next one.
+// split splits a record into columns. It returns errUnclosedQuote if a quoted column may continue in the next record.
 func (s *columnSplitter) split(record string) ([]string, error) {
 	if s.quotes != QuotesAreText && s.separator != "" && strings.IndexByte(record, '"') >= 0 {
 		return s.splitQuoted(record)
@@ -106,7 +113,8 @@ func (s *columnSplitter) split(record string) ([]string, error) {
 	return s.pattern.Split(record, -1), nil
 }
 
-// splitQuoted follows RFC 4180: a column that begins with a quote ends at the next one that is not doubled, and there the separator or the end follows.
+// splitQuoted splits a record as RFC 4180 describes. A column that begins with a quote ends at the next quote that is
+// not doubled, which the separator or the end of the record must follow.
 func (s *columnSplitter) splitQuoted(record string) (columns []string, _ error) {
 	for rest, more := record, true; more; {
 		column, after, err := s.unquote(rest)
@@ -123,7 +131,8 @@ func (s *columnSplitter) splitQuoted(record string) (columns []string, _ error) 
 	return columns, nil
 }
 
-// unquote returns the column in quotes at the start of a record, and what follows it; nil: its quotes, if any, belong to the value.
+// unquote returns the quoted column at the start of a record, and the text after it. column is nil if the column is not
+// quoted, or if its quotes are part of the value.
 func (s *columnSplitter) unquote(record string) (column *string, after string, _ error) {
 	rest, quoted := strings.CutPrefix(record, `"`)
 	if !quoted {
@@ -142,7 +151,8 @@ func (s *columnSplitter) unquote(record string) (column *string, after string, _
 			continue
 		}
 		value := text.String()
-		written := s.isCSV || doubled || strings.Contains(value, s.separator) || strings.Contains(value, ",") // by a spreadsheet, which quotes nothing else
+		// A spreadsheet quotes only the values that need it. Other quotes are part of the value.
+		written := s.isCSV || doubled || strings.Contains(value, s.separator) || strings.Contains(value, ",")
 		if after = rest; !strings.HasPrefix(after, s.separator) {
 			after = strings.TrimLeft(after, " ")
 		}
@@ -153,15 +163,15 @@ func (s *columnSplitter) unquote(record string) (column *string, after string, _
 	}
 }
 
-// A table is an open source of which each record has become the values of its columns.
+// A columnReader reads the records of an input source and splits each of them into columns.
 type columnReader struct {
 	valueReader
 	Columns
-	splitter    *columnSplitter // nil: a record is one value
-	sourceName  string          // for errors
-	columnNames []string        // of the columns, from the header
+	splitter    *columnSplitter // nil if each record is a single value
+	sourceName  string          // for error messages
+	columnNames []string        // from the header
 	atEOF       bool            // next has returned io.EOF
-	skipsFirst  bool            // the first record is no input
+	skipsFirst  bool            // the first record is skipped
 }
 
 func newColumnReader(v valueReader, name string, c Columns) (*columnReader, error) {
@@ -185,7 +195,7 @@ func (t *columnReader) readHeader() error {
 		return err
 	}
 	if t.splitter != nil && t.splitter.quotes != QuotesAreText && !slices.ContainsFunc(names, func(name string) bool { return !isQuoted(name) }) {
-		t.splitter.isCSV = true // its writer puts all in quotes
+		t.splitter.isCSV = true // the program that wrote the file quotes every column
 		for i, name := range names {
 			names[i] = name[1 : len(name)-1]
 		}
@@ -196,7 +206,7 @@ func (t *columnReader) readHeader() error {
 
 func isQuoted(s string) bool { return len(s) > 1 && s[0] == '"' && s[len(s)-1] == '"' }
 
-// next returns the columns of the next record; io.EOF after the last.
+// next returns the columns of the next record, or io.EOF after the last record.
 func (t *columnReader) next() ([]string, error) {
 	if t.atEOF {
 		return nil, io.EOF
@@ -220,7 +230,8 @@ func (t *columnReader) next() ([]string, error) {
 	return columns, nil
 }
 
-// nextRecord is next before the columns.
+// nextRecord returns the next record before it is split into columns. It joins continued lines and stops at the End
+// record.
 func (t *columnReader) nextRecord() (string, error) {
 	record, err := t.valueReader.next()
 	for err == nil && t.Continued && record != strings.TrimRight(record, " \t") {
@@ -239,7 +250,7 @@ func (t *columnReader) nextRecord() (string, error) {
 	return record, err
 }
 
-// maxQuotedLines is how many lines a column in quotes may have: a quote too many would otherwise take the rest of the file.
+// maxQuotedLines limits the lines of a quoted column, so that a stray quote does not swallow the rest of the file.
 const maxQuotedLines = 10_000
 
 func (t *columnReader) splitRecord(record string) ([]string, error) {
@@ -258,7 +269,7 @@ func (t *columnReader) splitRecord(record string) ([]string, error) {
 	return columns, nil
 }
 
-// restart has next begin anew, after the header.
+// restart rewinds the source to its first record after the header.
 func (t *columnReader) restart() error {
 	t.atEOF = false
 	if err := t.valueReader.rewind(); err != nil {

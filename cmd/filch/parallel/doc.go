@@ -10,8 +10,8 @@
 //
 // # The same as parallel
 //
-// The tables in the tests are golden answers of GNU parallel 20221122; with FILCH_ASK_PARALLEL=1, where it is installed,
-// TestOracle compares them with the program. Some behaviour that may surprise is copied on purpose:
+// The tables in the tests are golden answers from GNU parallel 20221122. If that program is installed and
+// FILCH_ASK_PARALLEL=1 is set, TestOracle compares the tables with it. Some surprising behaviour is copied on purpose:
 //
 //   - Replacement strings are replaced before a shell sees the line, wherever
 //     they stand. Inside quotes, as in '"{}"', a value that needs quoting
@@ -21,31 +21,28 @@
 //   - {} with several sources is all of the columns, as separate words: x{}y
 //     becomes the two words "xa by".
 //   - An empty source beside others counts as one empty value.
-//   - Only the first source is streamed. The others are remembered, because
-//     each of their values is needed for every value of the first.
+//   - Only the first source is streamed. The others are stored in memory, because each of their values is needed for
+//     every value of the first.
 //
-// What differs: {/} is the text after the last slash even when the value contains a
-// newline (parallel's regular expression stops at line ends and returns a name
-// that is not the base name), and a directory given as a file of arguments is an
-// error, not an empty source.
+// There are two differences. {/} is the text after the last slash even if the value contains a newline, whereas
+// parallel's regular expression stops at the end of a line. A directory given as a file of arguments is an error, not
+// an empty source.
 //
 // # With or without a shell
 //
-// parallel starts a shell for every command. That is most of what a short task
-// costs, and for most templates the shell does nothing but split words.
-// So ParseTemplate decides once: if the text around the replacement strings has no meaning to a shell beyond
-// blanks and plain quotes, it splits the template into words there and then, and a row is substituted into them
-// without any quoting: each value is literally one argument or a part of one. Otherwise the values are quoted
-// and a shell gets the line. Both give the same words; words.go has the rules and uses the shell in doubt. This
-// package cannot decide whether the first word is a program or a shell's own command (cd, X=1): proc.Words has
-// the list.
+// GNU parallel starts a shell for every command. That is most of the cost of a short task, and for most templates the
+// shell does nothing but split words. ParseTemplate therefore decides once whether a shell is needed. If the text
+// around the replacement strings contains no shell syntax beyond blanks and plain quotes, it splits the template into
+// words at once. A row is then substituted into the words without any quoting, so each value is literally one argument
+// or a part of one. Otherwise the values are quoted and a shell gets the line. Both ways give the same words; words.go
+// has the rules, and chooses the shell when in doubt. This package cannot decide whether the first word is a program or
+// something that only a shell understands (cd, X=1). proc.Words has the list for that.
 //
-// Rejected: parsing the finished line of each row, which is only necessary if the values are commands
-// themselves (Template.Verbatim). It costs a scan per task, and worse, a value would decide how the command is
-// run.
+// Parsing the finished line of each row was rejected. It costs a scan per task and, worse, lets a value decide how the
+// command is run. It is necessary only if the values are commands themselves (Template.Verbatim).
 //
 // # Memory
 //
-// Nothing grows with the number of rows, except the output that a Sequencer holds back for the sake of order;
-// backlog.go bounds that.
+// Nothing grows with the number of rows, except the output that a Sequencer buffers to print it in order. backlog.go
+// limits that.
 package parallel

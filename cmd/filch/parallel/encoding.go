@@ -12,18 +12,19 @@ import (
 	"unicode/utf8"
 )
 
-// textMode says what a source of text loses that editors and spreadsheets add to it: a byte-order mark, the carriage returns of
-// lines that end in CRLF, and the encoding UTF-16. Values are then the same as of a clean file.
+// A textMode selects whether a source is cleaned of what editors and spreadsheets add to text: a byte-order mark, the
+// carriage returns of CRLF line endings, and UTF-16 encoding. The values are then the same as those of a plain file.
 type textMode uint8
 
 const (
-	rawText        textMode = iota // nothing: records are the bytes of the file
-	textUndetected                 // whether lines end in CRLF is not known before the first one
-	textLF                         // they end in LF
-	textCRLF                       // they end in CRLF
+	rawText        textMode = iota // no cleaning: records are the bytes of the file
+	textUndetected                 // the first line will show whether lines end in CRLF
+	textLF                         // lines end in LF
+	textCRLF                       // lines end in CRLF
 )
 
-// trimCR returns a record without the carriage return of its CRLF. Those of a file whose first line ends without one stay: they are part of the values.
+// trimCR removes the carriage return of a CRLF line ending from a record. If the file's first line does not end in
+// CRLF, carriage returns are part of the values and are retained.
 func (t *textMode) trimCR(s string, terminated bool, number int) string {
 	if *t == textUndetected {
 		*t = textLF
@@ -44,11 +45,12 @@ const (
 	maxBOMLength = len(bomUTF8)
 )
 
-// handleBOM skips a byte-order mark, and has text in UTF-16 be read as UTF-8. It waits for no more bytes than the mark may have, and in UTF-16 the first line.
+// handleBOM skips a byte-order mark, and switches to decoding UTF-16 if the mark calls for it. It waits for no more
+// input than the length of a mark or, in UTF-16, the first line.
 func (s *recordReader) handleBOM() error {
 	first, err := s.r.Peek(1)
 	if err != nil || first[0] != bomUTF8[0] && first[0] != bomUTF16LE[0] && first[0] != bomUTF16BE[0] {
-		return nil // the next read returns an error again
+		return nil // the next read will report any error
 	}
 	mark, _ := s.r.Peek(2)
 	switch {
@@ -64,7 +66,8 @@ func (s *recordReader) handleBOM() error {
 	return err
 }
 
-// firstLineUTF16 returns the byte order of a source in UTF-16, or nil if its first line, or a whole buffer of it, is not plainly text.
+// firstLineUTF16 returns the byte order of a UTF-16 source. It returns nil unless the first line, or a full buffer of
+// it, is printable text.
 func (s *recordReader) firstLineUTF16() binary.ByteOrder {
 	for size := 2 * len(bomUTF16LE); ; size = min(max(size+2, s.r.Buffered()), readBufferSize) {
 		b, err := s.r.Peek(size)
@@ -75,7 +78,8 @@ func (s *recordReader) firstLineUTF16() binary.ByteOrder {
 	}
 }
 
-// detectUTF16 returns the byte order of b if that is a byte-order mark and printable text in UTF-16, perhaps cut off, and whether it has the end of a line; else nil.
+// detectUTF16 returns the byte order of b if b is a byte-order mark followed by printable UTF-16 text, which may be
+// truncated. Otherwise it returns nil. line reports whether b contains a newline.
 func detectUTF16(b []byte) (order binary.ByteOrder, line bool) {
 	switch {
 	case bytes.HasPrefix(b, []byte(bomUTF16LE)):
@@ -100,10 +104,11 @@ func detectUTF16(b []byte) (order binary.ByteOrder, line bool) {
 	return order, line
 }
 
-// encodingSampleSize is how much of a stream of blocks shows whether it is text in UTF-16, in bytes.
+// encodingSampleSize is the number of bytes at the start of a stream that are examined for UTF-16.
 const encodingSampleSize = 4 << 10
 
-// warnOfUTF16 reports text in UTF-16 whose lines are to be found: blocks are cut at bytes, and never changed.
+// warnOfUTF16 warns if a stream that is to be split into lines starts with UTF-16 text. Blocks are cut by bytes and
+// never converted, so its lines would not be found.
 func warnOfUTF16(start []byte, name string, warn func(string)) {
 	if order, _ := detectUTF16(start); order != nil {
 		warn(name + " is encoded in UTF-16, so filch cannot split it into lines: convert it with \"iconv -f UTF-16 -t UTF-8\", or use --raw to read it unchanged")
@@ -111,15 +116,15 @@ func warnOfUTF16(start []byte, name string, warn func(string)) {
 }
 
 func utf16Reader(r *bufio.Reader, order binary.ByteOrder) *bufio.Reader {
-	r.Discard(len(bomUTF16LE)) // in the buffer: cannot fail
+	r.Discard(len(bomUTF16LE)) // cannot fail, because the mark is already buffered
 	return bufio.NewReaderSize(&utf16Decoder{r: r, order: order}, readBufferSize)
 }
 
-// A utf16Decoder reads UTF-16 as UTF-8.
+// A utf16Decoder converts a UTF-16 stream to UTF-8.
 type utf16Decoder struct {
 	r       *bufio.Reader
 	order   binary.ByteOrder
-	pending []byte // of a character that did not fit
+	pending []byte // the rest of a character that did not fit into the last Read
 }
 
 func (d *utf16Decoder) readCodeUnit() (uint16, error) {

@@ -8,20 +8,20 @@ import (
 	"strings"
 )
 
-// A HaltRule sets when a run ends before its inputs do: as soon as a number or a share of its tasks has failed,
-// succeeded or ended. The zero value never ends it.
+// A HaltRule makes a run stop early, as soon as a number or a percentage of its tasks has failed, succeeded or ended.
+// The zero value never stops a run.
 type HaltRule struct {
-	Now     bool // end the running tasks, too; otherwise only start no more
+	Now     bool // kill the running tasks too, instead of only starting no new ones
 	Why     Why
-	Count   int64   // tasks; 0: Percent decides
-	Percent float64 // of all tasks
-	AllWell int     // exit code when several tasks have ended (OnDone), and none has failed
+	Count   int64   // the number of tasks; if 0, Percent applies
+	Percent float64 // the percentage of all tasks
+	AllWell int     // the exit code if an OnDone rule halts after several tasks without any failure
 }
 
 // Why is the kind of task that a HaltRule counts.
 type Why uint8
 
-// The kinds of tasks.
+// The kinds of tasks that a HaltRule can count.
 const (
 	Never Why = iota
 	OnFail
@@ -31,7 +31,7 @@ const (
 
 var haltReasons = map[string]Why{"fail": OnFail, "success": OnSuccess, "done": OnDone}
 
-// legacyHaltForms are the forms of before 2015, which scripts still use.
+// legacyHaltForms maps the forms of --halt from before 2015, which scripts still use, to the current forms.
 var legacyHaltForms = map[string]string{"0": "never", "1": "soon,fail=1", "2": "now,fail=1", "-1": "soon,success=1", "-2": "now,success=1"}
 
 // ErrHalt explains the syntax of --halt.
@@ -115,8 +115,8 @@ func (h *Halter) checkRule(exit int) bool {
 	return h.halted
 }
 
-// exitCode returns the same as parallel: the exit code of the one task that mattered, or the percentage or
-// number of failures, or 0 if the rule counts successes.
+// exitCode returns the same exit code as GNU parallel: that of the single task that triggered the rule, or the
+// percentage or number of failures, or 0 if the rule counts successes.
 func (h *Halter) exitCode(exit int) int {
 	switch {
 	case h.rule.Why == OnSuccess:
@@ -134,8 +134,8 @@ func (h *Halter) exitCode(exit int) int {
 // percentOf returns n as a percentage of all, rounded up.
 func percentOf(n, all int64) int { return int(math.Ceil(float64(n) / float64(max(all, 1)) * 100)) }
 
-// AtEnd returns the exit code of a run that came to the end of its inputs without halting, with the given
-// number of failed tasks. As with parallel, a rule in percent makes it a percentage.
+// AtEnd returns the exit code of a run that finished all of its inputs without halting, given the number of failed
+// tasks. As in GNU parallel, the code is a percentage if the rule is.
 func (h *Halter) AtEnd(failed int64) int {
 	if h.rule.Percent > 0 {
 		return percentOf(failed, h.total)
@@ -150,7 +150,7 @@ func (h *Halter) Halted() (exit int, ok bool) { return h.exit, h.halted }
 const (
 	// MaxFailures is the largest number of failed tasks that an exit code can express; MaxFailures+1 means more.
 	MaxFailures = 100
-	// ExitError is any error that is not a task's.
+	// ExitError is the exit code for any error other than a failed task.
 	ExitError = 255
 )
 

@@ -15,7 +15,7 @@ import (
 // A Source is one input source: values from the command line, or a file of
 // records.
 type Source struct {
-	Values []string // nil: the source is File
+	Values []string // if nil, the values come from File
 	File   string   // "-" is standard input
 	Linked bool     // advances together with the source before it, instead of being crossed with it
 }
@@ -26,7 +26,7 @@ var Stdin = Source{File: "-"}
 // Separators are the words that begin sources on a command line. The zero value stands for ::: and ::::.
 type Separators struct{ Values, Files string }
 
-// classify tells whether arg begins a source, and which.
+// classify reports whether arg begins a source and, if so, whether it introduces files and whether it is linked.
 func (s Separators) classify(arg string) (files, linked, ok bool) {
 	arg, linked = strings.CutSuffix(arg, "+")
 	switch arg {
@@ -69,23 +69,23 @@ func (s Separators) Split(args []string) (command []string, sources []Source) {
 }
 
 const (
-	// maxRecordSize bounds one value. Linux allows at most 128 KiB for an argument, so a longer record is a
-	// mistake, such as a missing -0; the limit is far above that so that the affected task reports the mistake
-	// and other rows still run.
+	// maxRecordSize limits the length of one value. Linux allows at most 128 KiB for an argument, so a longer record is
+	// a mistake, such as a missing -0. The limit is far above that, so that the affected task reports the mistake and
+	// the other rows still run.
 	maxRecordSize = 64 << 20
 	// readBufferSize is the size of a single read.
 	readBufferSize = 64 << 10
 )
 
-// valueReader is an open source. next returns io.EOF after the last value.
+// A valueReader reads the values of an open input source. next returns io.EOF after the last value.
 type valueReader interface {
 	next() (string, error)
-	canRewind() bool // again can be called
-	rewind() error   // has next begin with the first value
+	canRewind() bool // reports whether rewind may be called
+	rewind() error   // makes next start again at the first value
 	io.Closer
 }
 
-// A list is a source of values from the command line.
+// A valueList is a source of values from the command line.
 type valueList struct {
 	values    []string
 	nextIndex int
@@ -103,15 +103,15 @@ func (l *valueList) canRewind() bool { return true }
 func (l *valueList) rewind() error   { l.nextIndex = 0; return nil }
 func (l *valueList) Close() error    { return nil }
 
-// recordReader is a source of separated values from a file. The last record needs no delimiter.
+// A recordReader reads delimited values from a file. The last record needs no delimiter.
 type recordReader struct {
 	name         string
 	r            *bufio.Reader
-	file         *os.File // nil: another owner closes it
+	file         *os.File // nil if the reader must not close or rewind its input
 	delimiter    string
-	textMode     textMode // what is removed beside the delimiter
-	recordNumber int      // of the current record, from 1, for errors
-	maxSize      int      // bytes in a record
+	textMode     textMode // what is removed from the text in addition to the delimiter
+	recordNumber int      // counts from 1, for error messages
+	maxSize      int      // the maximum length of a record, in bytes
 }
 
 func newRecordReader(name string, r io.Reader, file *os.File, delimiter string) *recordReader {
@@ -126,7 +126,7 @@ func (s *recordReader) next() (string, error) {
 	return record, err
 }
 
-// readRaw returns a record as it stands, and reports whether the delimiter was there.
+// readRaw returns the next record without trimming a carriage return, and reports whether the delimiter followed it.
 func (s *recordReader) readRaw() (record string, terminated bool, err error) {
 	if s.recordNumber == 0 && s.textMode != rawText {
 		if err := s.handleBOM(); err != nil {
@@ -142,7 +142,8 @@ func (s *recordReader) readRaw() (record string, terminated bool, err error) {
 	return s.readRemainder(chunk, err)
 }
 
-// readRemainder reads the rest of a record that starts with chunk: one longer than the buffer, the last one, or one whose delimiter has several bytes.
+// readRemainder reads the rest of a record that starts with chunk. It handles records that are longer than the buffer,
+// the last record, and delimiters of several bytes.
 func (s *recordReader) readRemainder(chunk []byte, err error) (record string, terminated bool, _ error) {
 	var long []byte
 	last := s.delimiter[len(s.delimiter)-1]
@@ -168,7 +169,7 @@ func (s *recordReader) readRemainder(chunk []byte, err error) (record string, te
 	return string(long), terminated, nil
 }
 
-// canRewind reports whether the source is a regular file. What comes through a pipe can be read only once.
+// canRewind reports whether the source is a regular file. A pipe can be read only once.
 func (s *recordReader) canRewind() bool {
 	if s.file == nil {
 		return false
@@ -181,7 +182,7 @@ func (s *recordReader) rewind() error {
 	if _, err := s.file.Seek(0, io.SeekStart); err != nil {
 		return fmt.Errorf("cannot read %s again: %w", s.name, err)
 	}
-	s.r = bufio.NewReaderSize(s.file, readBufferSize) // not that of UTF-16
+	s.r = bufio.NewReaderSize(s.file, readBufferSize) // replaces any UTF-16 decoder
 	s.recordNumber = 0
 	return nil
 }
@@ -206,7 +207,7 @@ func openRecordFile(path, delimiter string) (*recordReader, error) {
 	return newRecordReader(fmt.Sprintf("%q", path), f, f, delimiter), nil
 }
 
-// unwrapPathError removes the operation and path, which the error of os repeats.
+// unwrapPathError returns the cause inside an *os.PathError, for messages that already name the operation and the path.
 func unwrapPathError(err error) error {
 	var pe *os.PathError
 	if errors.As(err, &pe) {

@@ -23,8 +23,8 @@ type Entry struct {
 	Took     time.Duration
 	Sent     int64 // bytes of files that were sent to the host
 	Received int64 // bytes that the command wrote to its standard output
-	Exit     int   // -1 after a time-out
-	Signal   int   // 0: none
+	Exit     int   // -1 after a timeout
+	Signal   int   // 0 if the command was not killed by a signal
 	Command  string
 }
 
@@ -76,21 +76,23 @@ func ParseEntry(line string) (Entry, error) {
 	return e, bad
 }
 
-// maxEntrySize bounds a line: the largest command that a system starts, quoted.
+// maxEntrySize limits the length of a line in a job log. It allows for the largest command that a system can start, in
+// quoted form.
 const maxEntrySize = 64 << 20
 
 // Failed reports whether the task failed.
 func (e *Entry) Failed() bool { return e.Exit != 0 || e.Signal != 0 }
 
-// A JoblogEnd is what a reader of a job log knows of it at its end.
+// A JoblogEnd describes how a job log ends, so that a later run can append to it.
 type JoblogEnd struct {
-	Whole   int64  // length of the log in bytes, without a line that was cut off when its writer was killed
-	Newline string // after each line; an editor may have made it "\r\n"
-	Open    bool   // the last line has none. An editor has saved the log so, or the end of the command is missing
+	Whole   int64  // the log's length in bytes, without a last line that a killed writer left incomplete
+	Newline string // the line ending, which an editor may have changed to "\r\n"
+	Open    bool   // the last line has no newline: an editor saved it so, or its command is truncated
 }
 
-// ReadJoblog calls f with every entry of a job log, and the place of its line. An editor or a spreadsheet may have saved the log. A malformed line is an
-// error that quotes it: skipping the wrong tasks would be worse than skipping none.
+// ReadJoblog calls f with every entry of a job log and the offset of its line. The log may have been saved by an editor
+// or a spreadsheet. A malformed line causes an error that quotes it, because skipping the wrong tasks would be worse
+// than skipping none.
 func ReadJoblog(r io.Reader, f func(e Entry, at int64)) (end JoblogEnd, err error) {
 	s := newRecordReader("the job log", r, nil, "\n")
 	s.maxSize = maxEntrySize
@@ -127,17 +129,17 @@ func ReadJoblog(r io.Reader, f func(e Entry, at int64)) (end JoblogEnd, err erro
 
 func isJoblogHeader(line string) bool { return strings.TrimRight(line, " ")+"\n" == JoblogHeader }
 
-// cleanLine returns a line of the log as its writer wrote it, without the newline.
+// cleanLine removes the byte-order mark and the line ending from a line of the log.
 func (end *JoblogEnd) cleanLine(line string) string {
 	line = strings.TrimSuffix(strings.TrimPrefix(line, bomUTF8), "\n")
 	return strings.TrimSuffix(line, strings.TrimSuffix(end.Newline, "\n"))
 }
 
-// Entry reads a line of the log that was read before.
+// Entry parses a line of the log that ReadJoblog has read before.
 func (end *JoblogEnd) Entry(line string) (Entry, error) { return ParseEntry(end.cleanLine(line)) }
 
-// CheckJoblog returns an error for a file that is no job log by its first line. An empty file is one, and a file with a
-// single line that was cut off.
+// CheckJoblog returns an error if the first line of a file shows that it is not a job log. An empty file passes, and so
+// does a file that contains only a truncated header.
 func CheckJoblog(r io.Reader) error {
 	head, err := io.ReadAll(io.LimitReader(r, 4096))
 	if err != nil {
@@ -170,7 +172,7 @@ func abbreviated(line string) string {
 // number and command, because an added or removed input shifts all numbers. The zero value is empty. It is not
 // safe for concurrent use.
 //
-// A task takes 8 bytes where numbers are dense. For a log with absurdly large numbers each one takes a page at most.
+// Each task takes 8 bytes if the sequence numbers are dense, and at most one page if they are far apart.
 type Finished struct {
 	pages map[uint64]*finishedPage
 }
@@ -182,7 +184,7 @@ type finishedPage [tasksPerPage]uint64
 // Add stores an entry. A later one with the same number replaces it.
 func (f *Finished) Add(e Entry) { f.set(e.Seq, commandHash(e.Command)) }
 
-// Remove has task seq not have run.
+// Remove marks task seq as not having run.
 func (f *Finished) Remove(seq uint64) { f.set(seq, 0) }
 
 func (f *Finished) set(seq, hash uint64) {
@@ -209,14 +211,15 @@ func (f *Finished) Has(seq uint64, command string) bool {
 	return page != nil && page[seq%tasksPerPage] == commandHash(command)
 }
 
-// commandHash is never 0. Two different commands at the same number collide once in 2^63 times. Blanks at the end, which editors remove or add, do not count.
+// commandHash returns a non-zero hash of a command. Two different commands collide with a probability of one in 2^63.
+// Trailing blanks are ignored, because editors remove or add them.
 func commandHash(command string) uint64 {
 	command = strings.TrimRight(command, " \t")
 	h := fnv.New64a()
 	for i := range len(command) {
 		c := command[i]
 		if c == 0 {
-			c = '\n' // a log writes both the same way
+			c = '\n' // a job log writes both NUL and newline as NUL
 		}
 		h.Write([]byte{c})
 	}

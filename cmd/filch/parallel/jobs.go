@@ -33,16 +33,16 @@ func ParseJobs(s string, cpus int) (int, error) {
 	return int(n), nil
 }
 
-// Slots allocates {%}: numbers from 1 such that no two commands that run at the same time have the same, always
-// the lowest free one. The zero value is ready. It is safe for concurrent use.
+// Slots allocates the job slot numbers for {%}. They start at 1, and each command gets the lowest number that no
+// running command has. The zero value is ready to use. It is safe for concurrent use.
 type Slots struct {
 	mu   sync.Mutex
-	used []uint64 // bit set: taken
+	used []uint64 // a bit set of the slots in use
 }
 
-// Acquire returns the lowest free slot, or wanted if that is free. Commands that start together call it in any
-// order. If each of the first ones wants its own sequence number, it gets the slot that it would get if they
-// started one by one. wanted 0 means any slot.
+// Acquire returns the slot wanted if it is free, and otherwise the lowest free slot. A wanted of 0 means any slot.
+// Commands that start together call Acquire in any order. By asking for their own sequence numbers, the first commands
+// get the slots that they would get if they started one by one.
 func (s *Slots) Acquire(wanted int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

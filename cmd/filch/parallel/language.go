@@ -12,65 +12,65 @@ import (
 	"sync"
 )
 
-// A Language is the set of replacement strings that templates may have. Templates that are parsed with it may be used by
-// any number of goroutines; parsing is for one at a time.
+// A Language is the set of replacement strings that templates may contain. Only one goroutine at a time may parse with
+// it, but the resulting templates are safe for concurrent use.
 type Language struct {
-	tags                []replacementTag // those of the longest text first
-	exprOpen, exprClose string           // around an expression: {= and =}
+	tags                []replacementTag // the longest text first
+	exprOpen, exprClose string           // the delimiters of a Perl expression, by default {= and =}
 	columnNames         []string
-	expressions         []Expression // of all templates, in the order of Row.Computed
+	expressions         []Expression // from all parsed templates, in the order of Row.Computed
 	wrapsColumns        bool
 	strictNames         bool
-	isDefault           bool // it is shared, and has no expressions
+	isDefault           bool // this is the shared defaultLanguage, which allows no Perl expressions
 }
 
 // An Expression is a piece of Perl in a template.
 type Expression struct {
 	Code   string
-	Column int // from 1, negative from the end: the value that it is for; 0: each value of a row
+	Column int // the column that it applies to, from 1 or negative from the end; 0 means every column
 }
 
-// ErrPerl refuses an expression where there is no program to evaluate it.
+// ErrPerl is returned for a Perl expression in a context that cannot evaluate it.
 var ErrPerl = errors.New("a Perl expression ({= … =}) is not supported here: use the shell, for example $(printf %s {} | sed …)")
 
-// Expressions returns those of the templates that were parsed, in the order of Row.Computed.
+// Expressions returns the Perl expressions of all templates parsed so far, in the order of Row.Computed.
 func (l *Language) Expressions() []Expression { return l.expressions }
 
 // Replacements are the flags that change a Language.
 type Replacements struct {
-	Renamed map[string]string // the new text by the old one: {} {.} {/} {//} {/.} {#} {%}
-	Defined []string          // "TAG EXPRESSION", as --rpl has it
-	Plus    bool              // with those of --plus
-	Parens  string            // what is around an expression, both halves in one; "" is {==}
-	Names   []string          // of the columns, from a header
-	Wraps   bool              // {-3} of two columns is the last one, as in Perl; else there is none
-	Strict  bool              // {name} is an error if there are names of columns, and this is none
+	Renamed map[string]string // new spellings for {} {.} {/} {//} {/.} {#} {%}, by default spelling
+	Defined []string          // the arguments of --rpl, each in the form "TAG EXPRESSION"
+	Plus    bool              // adds the replacement strings of --plus
+	Parens  string            // both delimiters of an expression in one string; "" means {==}
+	Names   []string          // the column names, from a header
+	Wraps   bool              // negative columns wrap around once, so {-3} of two columns is the last one
+	Strict  bool              // {name} is an error if the columns have names and none of them matches
 }
 
-// A tag is the text of a replacement string, and its meaning.
+// A replacementTag defines a replacement string: its text, and the replacement that it stands for.
 type replacementTag struct {
-	text          string         // "{.}"; {2.} and {name.} follow from the first brace
-	pattern       *regexp.Regexp // the same with groups, such as {%(.+?)}; nil: text is all
+	text          string         // such as "{.}"; a column may follow the opening brace, as in {2.} or {name.}
+	pattern       *regexp.Regexp // text as a pattern if it has groups, such as {%(.+?)}; otherwise nil
 	toReplacement func(groups []string) (replacement, error)
 }
 
 // A replacement is what a replacement string inserts.
 type replacement struct {
 	kind       replacementKind
-	transform  func(string) string // for a value; nil: unchanged
-	code       string              // an expression in Perl, or the text
-	zeroPadded bool                // a number has zeros before it, as many as the largest one needs
-	skipsRow   func([]string) bool // a row with these columns is left out; nil: none is
+	transform  func(string) string // applied to each value; nil leaves it unchanged
+	code       string              // the Perl expression for kindPerl, or the text for kindShellText
+	zeroPadded bool                // pads a number with zeros to the width of the largest one
+	skipsRow   func([]string) bool // reports whether a row with these columns is skipped; may be nil
 }
 
 type replacementKind uint8
 
 const (
-	kindValue     replacementKind = iota // a value, or what of makes of it
-	kindPerl                             // what an expression makes of it
-	kindSeq                              // the number of the row
-	kindSlot                             // the number of its slot
-	kindTotal                            // the number of all rows
+	kindValue     replacementKind = iota // an input value, after transform
+	kindPerl                             // the result of a Perl expression
+	kindSeq                              // the row's sequence number
+	kindSlot                             // the row's job slot
+	kindTotal                            // the total number of rows
 	kindShellText                        // the text in code, which a shell expands
 )
 
@@ -89,11 +89,11 @@ func fixedTag(text string, r replacement) replacementTag {
 	return replacementTag{text: text, toReplacement: func([]string) (replacement, error) { return r, nil }}
 }
 
-// defaultLanguage is that of a run without flags for it.
+// defaultLanguage returns the Language of a run that has no flags for replacement strings.
 var defaultLanguage = sync.OnceValue(func() *Language {
 	l, err := NewLanguage(Replacements{})
 	if err != nil {
-		panic(err) // a bug: it defines nothing
+		panic(err) // cannot happen without any definitions
 	}
 	l.isDefault = true
 	return l
@@ -131,7 +131,8 @@ func NewLanguage(r Replacements) (*Language, error) {
 	return l, nil
 }
 
-// sortKey orders tags: the longest text comes first, groups included, and of equal ones that without groups.
+// sortKey ranks tags for matching, the highest first. Longer texts rank higher, counting their groups, and a tag
+// without groups beats one of equal length with groups.
 func (t *replacementTag) sortKey() int {
 	if t.pattern != nil {
 		return 2 * len(t.text)
@@ -139,10 +140,10 @@ func (t *replacementTag) sortKey() int {
 	return 2*len(t.text) + 1
 }
 
-// perlQuoteEscaper protects what stands between single quotes in Perl.
+// perlQuoteEscaper escapes text for use between single quotes in Perl.
 var perlQuoteEscaper = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// parseRplTag reads the argument of --rpl.
+// parseRplTag parses the argument of --rpl.
 func parseRplTag(s string) (replacementTag, error) {
 	text, code, ok := strings.Cut(s, " ")
 	if !ok || text == "" {
@@ -155,7 +156,7 @@ func parseRplTag(s string) (replacementTag, error) {
 	}
 	t.toReplacement = func(groups []string) (replacement, error) {
 		code, values := code, ""
-		for i, g := range groups { // as variables: 2 and 1 side by side are 21, not 2.1
+		for i, g := range groups { // pass groups as variables, so that 2 and 1 side by side give 21, not 2.1
 			n := strconv.Itoa(i + 1)
 			code = strings.ReplaceAll(code, "$$"+n, "${g"+n+"}")
 			values += "my $g" + n + " = '" + perlQuoteEscaper.Replace(g) + "'; "
@@ -165,12 +166,12 @@ func parseRplTag(s string) (replacementTag, error) {
 	return t.compilePattern()
 }
 
-// compilePattern compiles the pattern of a tag whose text has groups.
+// compilePattern returns t with its pattern compiled from a text that contains groups.
 func (t replacementTag) compilePattern() (replacementTag, error) {
 	var b strings.Builder
 	b.WriteString("^")
 	rest := t.text
-	if strings.HasPrefix(rest, "{") { // a column may follow
+	if strings.HasPrefix(rest, "{") { // a column may follow the brace
 		b.WriteString(`\{`)
 		rest = rest[1:]
 	}
@@ -191,7 +192,8 @@ func (t replacementTag) compilePattern() (replacementTag, error) {
 	return t, err
 }
 
-// nativeExpressions are expressions that need no Perl: GNU parallel's manual defines its replacement strings by them, and scripts copy that.
+// nativeExpressions returns Go implementations of common Perl expressions, which therefore need no Perl. GNU parallel's
+// manual defines its replacement strings by these expressions, and scripts copy them.
 var nativeExpressions = sync.OnceValue(func() map[string]func(string) string {
 	return map[string]func(string) string{
 		"":                          nil,
@@ -211,15 +213,15 @@ func expressionReplacement(code string) replacement {
 	return replacement{kind: kindPerl, code: code}
 }
 
-// A field is a replacement string at its place in a template.
+// A placeholder is one occurrence of a replacement string in a template.
 type placeholder struct {
 	replacement
 	column          int // from 1; negative from the end; 0 is all columns
 	wrapsColumns    bool
-	expressionIndex int // of its expression among those of the language
+	expressionIndex int // index into Language.expressions
 }
 
-// parseField reads the replacement string at the start of s, and returns its length; 0: there is none.
+// parseField parses the replacement string at the start of s and returns its length, which is 0 if there is none.
 func (l *Language) parseField(s string) (f placeholder, length int, err error) {
 	if l.exprOpen != "" && strings.HasPrefix(s, l.exprOpen) {
 		if end := strings.Index(s[len(l.exprOpen):], l.exprClose); end >= 0 {
@@ -243,7 +245,8 @@ func (l *Language) parseField(s string) (f placeholder, length int, err error) {
 	return placeholder{}, 0, nil
 }
 
-// matchLength returns the length of the tag at the start of s, and the column that stands after its first brace; 0: it is not there.
+// matchLength returns the length of the tag at the start of s, or 0 if s does not start with it. It sets column to the
+// column that follows the opening brace, if any.
 func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
 	*column = 0
 	if strings.HasPrefix(s, t.text) {
@@ -260,7 +263,8 @@ func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
 	return len(s) - len(rest) + len(t.text) - 1
 }
 
-// matchPatternTag is the same for a tag with groups.
+// matchPatternTag matches a tag with groups at the start of s. It returns the placeholder and the length of the match,
+// which is 0 if there is none.
 func (l *Language) matchPatternTag(t *replacementTag, s string) (f placeholder, length int, err error) {
 	if s[0] != t.text[0] {
 		return f, 0, nil
@@ -279,7 +283,8 @@ func (l *Language) matchPatternTag(t *replacementTag, s string) (f placeholder, 
 	return f, length + len(found[0]), err
 }
 
-// parseColumn reads the number or the name of a column off the front of s; 0 is all columns, as without any.
+// parseColumn parses a column number or name at the start of s. It returns 0, which stands for all columns, if there is
+// none.
 func (l *Language) parseColumn(s string) (column int, rest string) {
 	longest := ""
 	for i, name := range l.columnNames {
@@ -305,13 +310,14 @@ func (l *Language) parseColumn(s string) (column int, rest string) {
 	return column, digits[n:]
 }
 
-// A part of a template is text, or a replacement string if field is not nil.
+// A templatePart is either literal text or, if placeholder is not nil, a replacement string.
 type templatePart struct {
 	text        string
 	placeholder *placeholder
 }
 
-// parse cuts line at its replacement strings. The name of a column that no input has is an error.
+// parse splits line into text and replacement strings, and reports whether it found any replacement string. It returns
+// an error for an unknown column name.
 func (l *Language) parse(line string) (parts []templatePart, found bool, err error) {
 	parts, found, err = l.splitParts(line)
 	if err == nil {
@@ -320,7 +326,7 @@ func (l *Language) parse(line string) (parts []templatePart, found bool, err err
 	return parts, found, err
 }
 
-// splitParts is parse for any text.
+// splitParts is like parse, but treats unknown column names as text.
 func (l *Language) splitParts(line string) (parts []templatePart, found bool, err error) {
 	text := 0 // start of the text not yet in parts
 	for i := 0; i < len(line); {
@@ -358,13 +364,15 @@ func (l *Language) splitParts(line string) (parts []templatePart, found bool, er
 	return parts, found, nil
 }
 
-// columnNamePattern finds what looks like the name of a column: {first name.}. With one of the signs before it, it has a meaning to a shell or another program, as in ${x}.
+// columnNamePattern matches text that looks like a reference to a named column, such as {first name.}. It skips braces
+// after characters that give them a meaning to a shell or another program, as in ${x}.
 var columnNamePattern = regexp.MustCompile(`(?:^|[^$%@#\\{])\{([\pL_][\pL\pN_-]*(?: [\pL\pN_-]+)*)(?:/?\.|//?)?\}`)
 
-// awkKeywords begin a block of awk.
+// awkKeywords lists words that may begin an awk block, which must not be mistaken for a column name.
 var awkKeywords = strings.Fields("print printf next nextfile exit return break continue getline delete if for while do")
 
-// checkColumnNames returns an error for the name of a column that no input has: the command would get the name.
+// checkColumnNames returns an error if the text refers to a column name that no input has. Otherwise the command would
+// silently get the name in place of a value.
 func (l *Language) checkColumnNames(parts []templatePart) error {
 	if !l.strictNames || len(l.columnNames) == 0 {
 		return nil

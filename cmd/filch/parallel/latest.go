@@ -10,14 +10,15 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// A Latest gives each command one line of a terminal, which shows the latest line that the command printed and stays when it ends. It is safe for concurrent use.
+// A Latest gives each command one line of a terminal. That line shows the latest line that the command printed, and
+// remains when the command ends. A Latest is safe for concurrent use.
 type Latest struct {
 	terminal     io.Writer
 	terminalSize func() (width, height int)
 
 	mu          sync.Mutex // guards the fields below, and the order of writes
 	lineCount   int        // lines drawn so far
-	frozenLines int        // lines before this one are no longer drawn over: other text came after them
+	frozenLines int        // earlier lines are never redrawn, because other text has followed them
 }
 
 // NewLatest returns a Latest that draws on terminal, whose cursor is at the start of an empty line.
@@ -25,7 +26,8 @@ func NewLatest(terminal io.Writer, size func() (width, height int)) *Latest {
 	return &Latest{terminal: terminal, terminalSize: size}
 }
 
-// Beside returns a writer to w, which is the same terminal. Text that is written there stays, and commands that run get new lines below it.
+// Beside wraps w, another writer to the same terminal. Text written through it is never overwritten, and running
+// commands get new lines below it.
 func (l *Latest) Beside(w io.Writer) io.Writer {
 	return writerFunc(func(p []byte) (int, error) {
 		l.mu.Lock()
@@ -35,24 +37,26 @@ func (l *Latest) Beside(w io.Writer) io.Writer {
 	})
 }
 
-// Command returns a writer for what a command prints, and draws its line. style is put before the line, such as a colour; "" for none. end draws a last line that has no newline.
+// Command draws a command's line and returns the writer for the command's output. style is an optional prefix for the
+// line, such as a colour. end draws any last line that lacks a newline.
 func (l *Latest) Command(style, tag string) (w io.Writer, end func() error) {
 	c := &latestLine{display: l, style: style, tag: tag, terminalRow: -1}
 	c.draw(nil)
 	return c, c.end
 }
 
-// maxLatestLineSize is how much of a line is kept, in bytes: more than a terminal shows.
+// maxLatestLineSize is the number of bytes of a line that are retained. It is more than a terminal can show.
 const maxLatestLineSize = 8 << 10
 
+// A latestLine is the writer that updates one command's line of a Latest.
 type latestLine struct {
 	display    *Latest
 	style, tag string
 
 	mu          sync.Mutex // guards the fields below
-	terminalRow int        // its line on the terminal, as counted by Latest.rows
+	terminalRow int        // the line on the terminal, as counted by Latest.lineCount
 	partialLine []byte     // the start of an unfinished line
-	afterCR     bool       // the last byte was a carriage return: a newline right after it ends the same line
+	afterCR     bool       // the last byte was a carriage return, so a newline now ends the same line
 }
 
 func (c *latestLine) Write(p []byte) (int, error) {
@@ -94,7 +98,8 @@ func (c *latestLine) end() error {
 	return c.draw(c.partialLine)
 }
 
-// draw shows line in place of the one before; on a new line of the terminal if that one is out of reach.
+// draw replaces the command's line on the terminal. If that line is frozen or has scrolled off the screen, it starts a
+// new one.
 func (c *latestLine) draw(line []byte) error {
 	c.display.mu.Lock()
 	defer c.display.mu.Unlock()
@@ -114,10 +119,11 @@ func (c *latestLine) draw(line []byte) error {
 	return err
 }
 
-// tabWidth is the distance of the tab stops of terminals.
+// tabWidth is the distance between a terminal's tab stops.
 const tabWidth = 8
 
-// printable returns line without what would move the cursor: tabs are spaces, and other control characters are left out.
+// printable removes everything from line that would move the cursor. It expands tabs, and drops escape sequences and
+// other control characters.
 func printable(line string) string {
 	var b strings.Builder
 	for i, part := range strings.Split(ansi.Strip(line), "\t") {

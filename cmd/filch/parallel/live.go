@@ -7,16 +7,19 @@ import (
 	"os"
 )
 
-// maxLiveLine bounds the memory for an unfinished line. A longer one is written in pieces, which may then mix
-// with other lines; otherwise `yes | tr -d '\n'` would use unlimited memory.
+// maxLiveLine limits the memory for an unfinished line. A longer line is written in pieces, which may interleave with
+// other lines. Without the limit, `yes | tr -d '\n'` would use unlimited memory.
 const maxLiveLine = 1 << 20
 
-// A live is the output of a command that appears while it runs.
+// A liveOutput holds the writers of a command that prints its output while it runs.
 type liveOutput struct{ out, err *liveWriter }
 
-// Live returns writers for the output of a row's command that appears while it runs, whole lines at a time unless Arrange.Pieces is set. finish
-// writes the rest when the command has ended; Put has to follow. With KeepOrder only the first command that runs appears at once: what later ones print waits for
-// their turn. Row 0 is none, and has no turn. Each writer is for one goroutine; different ones may be used at once. Errors are final, like those of Put.
+// Live returns writers that print the output of a row's command while it runs. They print whole lines unless
+// Arrange.Pieces is set. When the command has ended, call finish to write the rest, and then Put.
+//
+// With KeepOrder, only the earliest unfinished row prints at once, and the output of later rows is buffered until their
+// turn. A seq of 0 stands for no row and is never buffered. Each writer is for one goroutine, but different writers may
+// be used concurrently. Errors are final, like those of Put.
 func (s *Sequencer) Live(seq uint64, tag string) (out, err io.Writer, finish func() error) {
 	if s.config.Tag {
 		tag += "\t"
@@ -35,7 +38,7 @@ func (s *Sequencer) Live(seq uint64, tag string) (out, err io.Writer, finish fun
 	}
 }
 
-// flushBuffered writes what waited for the command's turn, which has come. The caller has the lock.
+// flushBuffered writes the output that was buffered before the command's turn to print. The caller holds Sequencer.mu.
 func (l *liveOutput) flushBuffered() error {
 	for _, w := range []*liveWriter{l.out, l.err} {
 		if w.buffered == nil {
@@ -59,9 +62,9 @@ type liveWriter struct {
 	seq         uint64
 	tag         string
 	isStderr    bool
-	midLine     bool         // the last piece that was written did not end its line
-	partialLine []byte       // an unfinished line
-	buffered    *spillBuffer // output before the command's turn. The Sequencer's lock guards it
+	midLine     bool         // the last write did not end with a newline
+	partialLine []byte       // the start of an unfinished line
+	buffered    *spillBuffer // output from before the command's turn to print; guarded by Sequencer.mu
 }
 
 func (l *liveWriter) Write(p []byte) (int, error) {
@@ -76,7 +79,7 @@ func (l *liveWriter) Write(p []byte) (int, error) {
 	return len(p), l.emit(n)
 }
 
-// emit writes the first n held bytes, or parks them.
+// emit writes the first n bytes of partialLine, or buffers them if it is not yet the command's turn to print.
 func (l *liveWriter) emit(n int) error {
 	if n == 0 {
 		return nil
@@ -98,7 +101,7 @@ func (l *liveWriter) emit(n int) error {
 	return l.sequencer.firstErr
 }
 
-// write writes p with its tags. The caller has the lock.
+// write writes p, with a tag before each line if tags are enabled. The caller holds Sequencer.mu.
 func (l *liveWriter) write(p []byte) (int, error) {
 	to := l.sequencer.out
 	if l.isStderr {
@@ -114,7 +117,7 @@ func (l *liveWriter) write(p []byte) (int, error) {
 	return n, flush(to, err)
 }
 
-// spillBuffer is output that waits for its turn: in memory, and in a file without a name beyond maxStreamMemory.
+// A spillBuffer is a Stream that buffers output in memory, and in an unlinked file beyond maxStreamMemory.
 type spillBuffer struct {
 	dir  string
 	text []byte
@@ -159,7 +162,8 @@ func (p *spillBuffer) Close() error {
 	return p.file.Close()
 }
 
-// preferBuffered returns the stream that has output: a command that printed while it ran has no other.
+// preferBuffered returns p and closes s if p is not nil, and otherwise returns s. A command that used Live has no
+// output in s.
 func preferBuffered(p *spillBuffer, s Stream) Stream {
 	if p == nil {
 		return s

@@ -12,11 +12,11 @@ import (
 // A Stream is the output of a command on standard output or standard error. A nil Stream is empty.
 type Stream interface {
 	Len() int64
-	io.WriterTo // writes everything, from the start, at every call
-	io.Closer   // frees it
+	io.WriterTo // writes the whole stream, from its start, at every call
+	io.Closer   // frees the stream
 }
 
-// Headed is a stream with a text before it.
+// Headed is a Stream with the text Head in front of it.
 type Headed struct {
 	Head string
 	Stream
@@ -35,13 +35,13 @@ func (h Headed) WriteTo(w io.Writer) (int64, error) {
 	return int64(n) + m, err
 }
 
-// Output is the result of one row's command. The Sequencer that gets it owns it from then on and closes the streams.
+// Output is the output of one row's command. A Sequencer takes ownership of it and closes the streams.
 type Output struct {
-	Seq            uint64 // the row's
+	Seq            uint64 // the row's sequence number
 	Tag            string // put before each line, with a TAB, if Arrange.Tag is set
-	Color          string // put before each line and its tag; the end of the line ends it. "" for none
+	Color          string // an optional escape sequence before each line and its tag, reset at the line's end
 	Stdout, Stderr Stream
-	Note           string // a message from filch for standard error, after the command's; "" for none
+	Note           string // an optional message from filch, printed after the command's standard error
 }
 
 // A WriteError reports that output could not be written.
@@ -53,7 +53,8 @@ type WriteError struct {
 func (e *WriteError) Error() string { return fmt.Sprintf("cannot write to %s: %v", e.Stream, e.Err) }
 func (e *WriteError) Unwrap() error { return e.Err }
 
-// A sink marks the errors of a writer, to distinguish them from errors of the source that is copied to it.
+// A namedWriter wraps the errors of a writer in a WriteError, to distinguish them from errors of the stream that is
+// being copied.
 type namedWriter struct {
 	name string
 	w    io.Writer
@@ -71,26 +72,26 @@ func (s namedWriter) Write(p []byte) (int, error) {
 type Arrange struct {
 	KeepOrder  bool
 	Tag        bool
-	TagReturns bool   // the tag stands after each carriage return, too
-	Pieces     bool   // Live writes what it gets at once, and does not wait for the end of a line
-	SpillDir   string // directory for output held back; "" is the default directory for temporary files
+	TagReturns bool   // repeat the tag after each carriage return
+	Pieces     bool   // Live writes output at once, without waiting for the end of a line
+	SpillDir   string // the directory for buffered output; "" means the default temporary directory
 }
 
-// A Sequencer writes the output of commands that end in any order, each command's as a whole: its standard
-// output, then its standard error. It is safe for concurrent use. Put blocks while the reader of filch's output
-// does; that keeps commands from producing output that is not read.
+// A Sequencer writes the output of commands that end in any order. It writes each command's output in one piece: first
+// standard output, then standard error. It is safe for concurrent use. Put blocks while the reader of filch's output is
+// not reading, which keeps commands from piling up unread output.
 type Sequencer struct {
 	config   Arrange
 	out, err *bufio.Writer
 
 	mu        sync.Mutex // guards the fields below, and the order of writes
-	nextRow   uint64     // the first row not yet written, in order
+	nextRow   uint64     // the first row that has not been written, with KeepOrder
 	backlog   backlog
-	liveByRow map[uint64]*liveOutput // by row, with KeepOrder: commands that run
-	firstErr  error                  // the first failure; nothing is written after it
+	liveByRow map[uint64]*liveOutput // the running commands that use Live, with KeepOrder
+	firstErr  error                  // nothing is written after the first error
 }
 
-// outputBufferSize collects the small writes of tagged lines.
+// outputBufferSize is the size of the buffers that collect the small writes of tagged lines.
 const outputBufferSize = 32 << 10
 
 // NewSequencer makes a Sequencer that writes to out and err.
@@ -104,8 +105,8 @@ func NewSequencer(out, err io.Writer, a Arrange) *Sequencer {
 	}
 }
 
-// Put passes on the output of one row. Its error is final: the output could not be written or held back, and
-// all later calls fail, too.
+// Put writes the output of one row, or buffers it until the row's turn. An error means that the output could be neither
+// written nor buffered, and all later calls fail, too.
 func (s *Sequencer) Put(o Output) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +114,7 @@ func (s *Sequencer) Put(o Output) error {
 		o.close()
 		return s.firstErr
 	}
-	if l := s.liveByRow[o.Seq]; l != nil { // it has printed before its turn
+	if l := s.liveByRow[o.Seq]; l != nil { // the command may have printed before its turn
 		delete(s.liveByRow, o.Seq)
 		o.Stdout, o.Stderr = preferBuffered(l.out.buffered, o.Stdout), preferBuffered(l.err.buffered, o.Stderr)
 	}
@@ -137,7 +138,8 @@ func (s *Sequencer) Put(o Output) error {
 	return s.firstErr
 }
 
-// Drain writes the output that is held back, in order, and skips missing rows: for the end of a run that was cut short.
+// Drain writes all buffered output in order, skipping the missing rows. It is meant for the end of a run that stopped
+// early.
 func (s *Sequencer) Drain() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,14 +149,14 @@ func (s *Sequencer) Drain() error {
 	return s.firstErr
 }
 
-// Close drops the output that is still held back.
+// Close discards any output that is still buffered.
 func (s *Sequencer) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.backlog.close()
 }
 
-// postpone stores o until its turn.
+// postpone adds o to the backlog until its turn to print.
 func (s *Sequencer) postpone(o Output) error {
 	if o.isEmpty() {
 		o.close()
@@ -180,7 +182,7 @@ func (s *Sequencer) write(o Output) error {
 	return nil
 }
 
-// writeRendered writes output that is rendered already.
+// writeRendered writes output that has already been rendered, with its tags and colours.
 func (s *Sequencer) writeRendered(out, errs *io.SectionReader) error {
 	_, err := io.Copy(s.out, out)
 	if err := flush(s.out, err); err != nil {
@@ -190,7 +192,7 @@ func (s *Sequencer) writeRendered(out, errs *io.SectionReader) error {
 	return flush(s.err, err)
 }
 
-// flush flushes w, unless writing to it has failed already.
+// flush returns err if it is not nil, and otherwise flushes w.
 func flush(w *bufio.Writer, err error) error {
 	if err != nil {
 		return err
@@ -205,7 +207,7 @@ func streamLength(s Stream) int64 {
 	return s.Len()
 }
 
-// render writes a stream and a note to w in their final form.
+// render writes a stream and a note to w, with the tag and colour of o on each line.
 func (s *Sequencer) render(w io.Writer, stream Stream, note string, o *Output) (err error) {
 	if s.config.Tag || o.Color != "" {
 		t := &tagWriter{w: w, tag: o.Color, tagsAfterCR: s.config.TagReturns}
@@ -234,7 +236,7 @@ func (o *Output) isEmpty() bool {
 	return o.Note == "" && streamLength(o.Stdout) == 0 && streamLength(o.Stderr) == 0
 }
 
-// close frees the streams, which were read already, or are not needed.
+// close frees the streams of o.
 func (o *Output) close() {
 	if o.Stdout != nil {
 		o.Stdout.Close()
@@ -244,24 +246,25 @@ func (o *Output) close() {
 	}
 }
 
-// A tagger puts a tag before each line that passes through.
+// A tagWriter puts a tag before each line that passes through it.
 type tagWriter struct {
 	w           io.Writer
 	tag         string
-	lineSuffix  string // put before the end of each line
-	tagsAfterCR bool   // a line ends at a carriage return, too
+	lineSuffix  string // written before each newline
+	tagsAfterCR bool   // a carriage return also ends a line
 	midLine     bool
 }
 
-// Tagged returns a writer that puts a tag and a TAB before each line, and after each carriage return, as GNU parallel does.
+// Tagged returns a writer that puts a tag and a TAB before each line, and after each carriage return, as GNU parallel
+// does.
 func Tagged(w io.Writer, tag string) io.Writer {
 	return &tagWriter{w: w, tag: tag + "\t", tagsAfterCR: true}
 }
 
-// colorReset returns to the colours of the terminal.
+// colorReset is the escape sequence that restores the terminal's default colours.
 const colorReset = "\x1b[m"
 
-// finish ends a line that has no newline.
+// finish writes lineSuffix if the last line has no newline.
 func (t *tagWriter) finish() error {
 	if !t.midLine {
 		return nil

@@ -5,30 +5,32 @@ import (
 	"slices"
 )
 
-// A Packing puts the inputs of several rows into one command. The zero value gives each its own.
+// A Packing configures how the inputs of several rows are combined into one command. The zero value gives each input
+// its own command.
 type Packing struct {
-	Most   int  // inputs in one command, at most; 0 means 1
-	None   bool // the command gets no input: only their number counts. With Most each is empty
-	Chars  int  // the longest command line, in bytes; 0 is DefaultChars
-	Share  int  // when the inputs end, those that are left are shared evenly among so many commands; 0 means 1
-	Strict bool // an input that does not fit within Chars is an error; else its command fails
+	Most   int  // the maximum number of inputs in one command; 0 means 1
+	None   bool // inputs are only counted and not passed on; if Most > 1, each becomes an empty value
+	Chars  int  // the maximum length of a command line, in bytes; 0 means DefaultChars
+	Share  int  // the last inputs are spread evenly over this many commands; 0 means 1
+	Strict bool // an input that exceeds Chars is an error, instead of making its command fail
 }
 
-// DefaultChars bounds command lines that have several inputs, as in xargs and parallel, so that "-n
-// 100000" means: as many as fit. Linux allows 128 KiB in one argument, which is how a shell gets the line.
+// DefaultChars limits the length of command lines with several inputs, as in xargs and GNU parallel, so that "-n
+// 100000" means as many as fit. Linux allows 128 KiB in one argument, and a shell gets the whole line as one argument.
 const DefaultChars = 96 << 10
 
-// A Packer is a Feed of rows that have the inputs of several rows of another one.
+// A Packer is a Feed that combines several input rows into each of its rows.
 type Packer struct {
 	source    *Rows
 	template  *Template
 	limits    Packing
 	seq       uint64
-	readAhead []Row // read already, for the next commands
-	sourceErr error // what from has returned at its end
+	readAhead []Row // rows that have been read but not yet packed
+	sourceErr error // the error that ended source, usually io.EOF
 }
 
-// Pack returns rows whose lines, made by t, are as long as p allows. It closes from.
+// Pack returns a Feed that combines the rows of from, as far as p allows for the command lines that t makes. Closing
+// the Feed closes from.
 func Pack(from *Rows, t *Template, p Packing) Feed {
 	if p.Most <= 1 && p.Chars == 0 && !p.None {
 		return from
@@ -59,7 +61,7 @@ func (k *Packer) Next() (Row, error) {
 	}
 	row := Row{Seq: k.seq, Columns: rows[0].Columns, Sources: rows[0].Sources}
 	if len(rows) > 1 {
-		row.Columns = slices.Clip(row.Columns) // a source's own slice stays unchanged
+		row.Columns = slices.Clip(row.Columns) // so that append does not modify the source's slice
 		for _, r := range rows[1:] {
 			row.Columns = append(row.Columns, r.Columns...)
 		}
@@ -87,7 +89,7 @@ func (k *Packer) nextBatch() ([]Row, error) {
 	if len(k.readAhead) == 0 {
 		return nil, k.sourceErr
 	}
-	if k.limits.Share > 1 && n == len(k.readAhead) && !k.readMore() { // the inputs end here
+	if k.limits.Share > 1 && n == len(k.readAhead) && !k.readMore() { // these are the last inputs
 		n = (n + k.limits.Share - 1) / k.limits.Share
 		k.limits.Most, k.limits.Share = n, 1
 	}
@@ -96,7 +98,7 @@ func (k *Packer) nextBatch() ([]Row, error) {
 	return rows, nil
 }
 
-// readMore reads one more row ahead; false: there is none.
+// readMore appends one more row to readAhead. It returns false if the source has ended.
 func (k *Packer) readMore() bool {
 	if k.sourceErr != nil {
 		return false
@@ -109,7 +111,7 @@ func (k *Packer) readMore() bool {
 	return true
 }
 
-// rowSize is how much of a command line a row takes.
+// rowSize returns the number of bytes that a row adds to a command line.
 func (k *Packer) rowSize(row Row, first bool) int {
 	switch {
 	case k.limits.None:

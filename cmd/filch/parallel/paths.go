@@ -8,8 +8,8 @@ func baseName(v string) string { return v[strings.LastIndexByte(v, '/')+1:] }
 // stem returns the base name without its extension.
 func stem(v string) string { return withoutExtension(baseName(v)) }
 
-// withoutExtension cuts v at its last dot, if no slash follows that. A
-// leading dot counts: nothing is left of ".bashrc".
+// withoutExtension cuts v at its last dot, unless a slash follows that dot. A leading dot counts too, so ".bashrc"
+// becomes empty.
 func withoutExtension(v string) string {
 	if i := strings.LastIndexAny(v, "./"); i >= 0 && v[i] == '.' {
 		return v[:i]
@@ -17,8 +17,8 @@ func withoutExtension(v string) string {
 	return v
 }
 
-// dirName returns the same as dirname in Perl's File::Basename: trailing slashes do not count as a name
-// ("a/b/" is in "a"), and a root of several slashes stays one.
+// dirName returns the same result as dirname in Perl's File::Basename. Trailing slashes are ignored ("a/b/" is in "a"),
+// and a root of several slashes becomes a single slash.
 func dirName(v string) string {
 	dir, base := splitPath(v)
 	if base == "" {

@@ -14,25 +14,26 @@ import (
 	"time"
 )
 
-// DefaultBlock is the size of a block, in bytes.
+// DefaultBlock is the default size of a block, in bytes.
 const DefaultBlock = 1 << 20
 
-// Blocks says how a stream is divided among commands, each of which reads a block on its standard input.
+// Blocks configures how a stream is divided among commands, each of which reads one block on its standard input.
 type Blocks struct {
-	Marks          // between records
-	Size    int    // bytes in a block, at most, unless a record is longer; 0 is DefaultBlock
-	Records int    // in a block; 0: as many as fit
-	Lines   int    // marks in a record; 0 means 1
-	Remove  bool   // blocks have no marks
-	Text    bool   // lines are expected: Warn tells of text in UTF-16, in which none are found
-	Header  string // an expression for the start of the stream, which each block begins with; "" is none
-	Jobs    int    // blocks that are read at a time
+	Marks          // the separators between records
+	Size    int    // the maximum bytes in a block, unless a record is longer; 0 means DefaultBlock
+	Records int    // the number of records in a block; 0 means as many as fit
+	Lines   int    // the number of separators in a record; 0 means 1
+	Remove  bool   // remove the separators from the blocks
+	Text    bool   // the input should consist of lines, so call Warn if it is UTF-16
+	Header  string // an optional regular expression for a header that is repeated in each block
+	Jobs    int    // the number of blocks that commands read concurrently
 	Warn    func(string)
 
-	Patience time.Duration // after which a block that is not full is passed on; 0: it waits
+	Patience time.Duration // how long to wait for input before passing on a partial block; 0 means forever
 }
 
-// ParseHeader returns the expression of --header: a number of lines, : for one, or itself.
+// ParseHeader converts the argument of --header to a regular expression. The argument is a number of lines, ":" for one
+// line, or already a regular expression.
 func ParseHeader(s string) string {
 	if s == ":" {
 		s = "1"
@@ -46,24 +47,25 @@ func ParseHeader(s string) string {
 	return s
 }
 
-// Pipe is a Feed of rows that have the blocks of a stream on their standard inputs. Next waits while enough blocks are in memory.
+// Pipe is a Feed that gives each row one block of a stream as its standard input. Next blocks while too many blocks are
+// in memory.
 type Pipe struct {
 	cutter            *blockCutter
 	removesSeparators bool
-	headerPattern     *regexp.Regexp // of the header; nil: it has been read
+	headerPattern     *regexp.Regexp // nil if there is no header, or once it has been read
 	header            []byte
 	jobs              int
 	seq               uint64
-	checksEncoding    bool // the start of the stream is looked at for UTF-16
+	checksEncoding    bool // the first block has yet to be checked for UTF-16
 
-	mu          sync.Mutex // guards what follows
-	hasRoom     sync.Cond  // a block was freed
-	blocksInUse int        // blocks
-	bytesInUse  int        // in them
+	mu          sync.Mutex // guards the fields below
+	hasRoom     sync.Cond  // signalled when a block is freed
+	blocksInUse int        // blocks that have not been freed
+	bytesInUse  int        // the total size of those blocks
 	closed      bool
 }
 
-// OpenPipe returns the rows of a stream, which the caller closes.
+// OpenPipe returns a Pipe that reads from r. The caller closes it.
 func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
 	m, err := newRecordSeparator(b.Marks)
 	if err != nil {
@@ -83,13 +85,13 @@ func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
 	return p, nil
 }
 
-// What may be in memory beyond the blocks that commands read.
+// The limits on reading ahead. Next blocks only when both are reached.
 const (
 	spareBlocks = 2
-	spareBytes  = 1 << 20 // of small blocks
+	spareBytes  = 1 << 20 // allows more blocks if they are small
 )
 
-// waitForRoom waits for room; false: the pipe was closed.
+// waitForRoom blocks until another block may be read. It returns false if the Pipe has been closed.
 func (p *Pipe) waitForRoom() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -122,7 +124,7 @@ func (p *Pipe) nextBlock() (*block, error) {
 		p.header, p.headerPattern = header, nil
 	}
 	var b *block
-	for b == nil || len(b.data) == 0 { // a block of marks alone is none
+	for b == nil || len(b.data) == 0 { // skip blocks that consist only of separators
 		data, err := p.cutter.next()
 		if err != nil {
 			return nil, err
@@ -143,7 +145,7 @@ func (p *Pipe) nextBlock() (*block, error) {
 	return b, nil
 }
 
-// Close has a Next that waits for room return. The blocks stay until their rows free them.
+// Close unblocks a Next that is waiting for room. Blocks stay in memory until their rows free them.
 func (p *Pipe) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,7 +154,7 @@ func (p *Pipe) Close() error {
 	return nil
 }
 
-// A block is a part of a stream, in memory.
+// A block is the part of a stream that one command reads, stored in memory.
 type block struct {
 	pipe         *Pipe
 	memory       []byte
@@ -170,7 +172,7 @@ func (b *block) write(w io.Writer) error {
 	return err
 }
 
-// free makes room for another block.
+// free releases the block's memory and lets the Pipe read another block.
 func (b *block) free() {
 	p := b.pipe
 	p.cutter.recycle(b.memory)
@@ -181,15 +183,15 @@ func (b *block) free() {
 	p.hasRoom.Broadcast()
 }
 
-// WithoutBlank returns a stream without the lines that are white space alone.
+// WithoutBlank returns a reader that drops the lines of r that consist only of white space.
 func WithoutBlank(r io.Reader) io.Reader {
 	return &blankLineFilter{r: bufio.NewReaderSize(r, readBufferSize)}
 }
 
 type blankLineFilter struct {
 	r       *bufio.Reader
-	pending []byte // of what was read last
-	midLine bool   // which goes on with the same line
+	pending []byte // the unread part of the current line
+	midLine bool   // the line continues beyond pending
 }
 
 func (u *blankLineFilter) Read(p []byte) (int, error) {

@@ -9,26 +9,27 @@ import (
 	"slices"
 )
 
-// maxBlockSize bounds a block, in bytes, since it is in memory: a stream without a single mark would otherwise fill that.
+// maxBlockSize limits the size of a block, in bytes. Without it, a stream with no separator would fill all memory.
 const maxBlockSize = min(2<<30, math.MaxInt/4)
 
-// A cutter cuts a stream into blocks that end where a record does. The blocks together are the stream. One goroutine uses it at a time.
+// A blockCutter cuts a stream into blocks that end at record boundaries. Concatenating the blocks gives the stream
+// again. It is not safe for concurrent use.
 type blockCutter struct {
 	r               io.Reader
 	separator       *recordSeparator
-	blockSize       int // bytes of a block, at most, unless a record is longer
-	recordsPerBlock int // in each block; 0: as many as fit
-	linesPerRecord  int // a record has so many marks
+	blockSize       int // the maximum bytes in a block; it grows if a record is longer
+	recordsPerBlock int // 0 means as many as fit
+	linesPerRecord  int // the number of separators in a record
 	warn            func(string)
 
-	buf             []byte          // read, and not yet returned
-	search          separatorSearch // in buf
-	checkedPreamble bool            // the start of the stream was searched for what is before the first record
-	readErr         error           // what r has returned at its end
+	buf             []byte          // data that has been read but not yet returned
+	search          separatorSearch // the progress of the search in buf
+	checkedPreamble bool            // the stream has been checked for text before its first record
+	readErr         error           // the error that ended r, usually io.EOF
 	freeBuffers     chan []byte
 }
 
-// next returns the next block, which the caller owns; io.EOF after the last.
+// next returns the next block, which the caller then owns, or io.EOF after the last block.
 func (c *blockCutter) next() ([]byte, error) {
 	for {
 		if n := c.nextBoundary(); n > 0 {
@@ -53,13 +54,15 @@ func (c *blockCutter) next() ([]byte, error) {
 	}
 }
 
-// nextBoundary is where the next block ends; 0: that is not known yet, or the stream has no further mark.
+// nextBoundary returns the offset in buf at which the next block ends. It returns 0 if more input is needed, or if the
+// stream has no further separator.
 func (c *blockCutter) nextBoundary() int {
 	whole := len(c.buf) >= c.blockSize || c.readErr == io.EOF
-	block := c.buf[:min(len(c.buf), c.blockSize)] // behind a long header more may have been read
+	block := c.buf[:min(len(c.buf), c.blockSize)] // after a long header, buf may hold more than a block
 	switch {
 	case c.recordsPerBlock > 0 && whole && c.separator.pattern != nil && !c.checkedPreamble:
-		if c.checkedPreamble = true; !c.separator.startPattern.Match(c.buf) { // a block of its own, as in parallel
+		// As in GNU parallel, text before the first record forms a block of its own.
+		if c.checkedPreamble = true; !c.separator.startPattern.Match(c.buf) {
 			if n := c.separator.boundaryAfter(c.buf, 1, &c.search); n > 0 {
 				return n
 			}
@@ -77,7 +80,8 @@ func (c *blockCutter) nextBoundary() int {
 	return c.separator.lastBoundary(block)
 }
 
-// take removes n bytes from the buffer. A large block is the buffer itself, and the rest moves.
+// take removes the first n bytes from the buffer and returns them. A large block takes over the buffer's memory, and
+// the remaining bytes are copied to a new buffer.
 func (c *blockCutter) take(n int) []byte {
 	c.search = separatorSearch{}
 	if n < cap(c.buf)/2 {
@@ -90,7 +94,7 @@ func (c *blockCutter) take(n int) []byte {
 	return block
 }
 
-// newBuffer returns a buffer of the size of a block.
+// newBuffer returns an empty buffer with room for a block, and reuses a recycled buffer if it can.
 func (c *blockCutter) newBuffer() []byte {
 	select {
 	case b := <-c.freeBuffers:
@@ -102,7 +106,7 @@ func (c *blockCutter) newBuffer() []byte {
 	return make([]byte, 0, c.blockSize)
 }
 
-// recycle takes back the memory of a block. Any goroutine may call it.
+// recycle makes the memory of a freed block available for reuse. Any goroutine may call it.
 func (c *blockCutter) recycle(b []byte) {
 	if cap(b) < readBufferSize {
 		return
@@ -113,7 +117,8 @@ func (c *blockCutter) recycle(b []byte) {
 	}
 }
 
-// fill reads once. A buffer that is full without a border grows.
+// fill reads from the stream once. If the buffer is full without containing a boundary, it first increases the block
+// size.
 func (c *blockCutter) fill() error {
 	if len(c.buf) >= c.blockSize {
 		before := c.blockSize
@@ -135,10 +140,11 @@ func (c *blockCutter) fill() error {
 	return nil
 }
 
-// maxHeaderSize bounds the search for a header that is a regular expression, in bytes.
+// maxHeaderSize limits how many bytes are searched for the header.
 const maxHeaderSize = 1 << 20
 
-// readHeader removes what the expression matches at the start of the stream, and returns it; nil: it matches nothing.
+// readHeader removes the match of pattern from the start of the stream and returns it. It returns nil if pattern does
+// not match.
 func (c *blockCutter) readHeader(pattern *regexp.Regexp) ([]byte, error) {
 	size := c.blockSize
 	defer func() { c.blockSize = size }()

@@ -12,17 +12,18 @@ import (
 	"time"
 )
 
-// A stream is the standard input of a command, which reads it through a pipe.
+// A pipeInput is an Input that feeds a command's standard input through a pipe.
 type pipeInput struct {
-	size  int64
-	write func(io.Writer) error // from the start; an error of the writer is no failure: the command has read as much as it wanted
+	size int64
+	// write writes the whole input. An error from the writer only means that the command has stopped reading.
+	write func(io.Writer) error
 	free  func()
 
 	writers   sync.WaitGroup
-	writeEnds []*os.File // of the pipes that are written to
+	writeEnds []*os.File // one for each call of Open that started a writer
 }
 
-// minPipeCapacity is how many bytes a pipe takes at least before anything reads it.
+// minPipeCapacity is the number of bytes that any pipe accepts without a reader.
 const minPipeCapacity = 4 << 10
 
 // Open implements Input.
@@ -31,7 +32,7 @@ func (s *pipeInput) Open() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Fd() // has reads wait, as commands expect it
+	r.Fd() // puts the pipe into blocking mode, which commands expect
 	if s.size <= minPipeCapacity {
 		return r, errors.Join(s.write(w), w.Close())
 	}
@@ -46,7 +47,7 @@ func (s *pipeInput) Open() (*os.File, error) {
 // Close implements Input.
 func (s *pipeInput) Close() error {
 	for _, w := range s.writeEnds {
-		w.Close() // a write that waits for a reader returns
+		w.Close() // unblocks a write that is waiting for a reader
 	}
 	s.writers.Wait()
 	if s.free != nil {
@@ -58,14 +59,16 @@ func (s *pipeInput) Close() error {
 // Len implements Input.
 func (s *pipeInput) Len() int64 { return s.size }
 
-// Named is a Feed whose commands find their input in a file, of which the name is their value, and read nothing on standard input.
+// Named is a Feed that passes each row's input in a file instead of on standard input. The file's name is the row's
+// only value.
 type Named struct {
 	Feed
 	dir    string
-	mkfifo func(path string) error // nil: files are regular
+	mkfifo func(path string) error // nil for regular files
 }
 
-// Name has the commands of a feed read files in a new directory, which Close removes. With mkfifo, these are named pipes.
+// Name wraps a Feed so that its commands read their input from files in a new temporary directory, which Close removes.
+// If mkfifo is not nil, the files are named pipes.
 func Name(from Feed, mkfifo func(path string) error) (*Named, error) {
 	dir, err := os.MkdirTemp("", "filch-pipe-")
 	if err != nil {
@@ -89,7 +92,7 @@ func (n *Named) Next() (Row, error) {
 // Close implements Feed.
 func (n *Named) Close() error { return errors.Join(n.Feed.Close(), os.RemoveAll(n.dir)) }
 
-// A namedInput is the file of a command.
+// A namedInput is an Input that a command reads from a named file.
 type namedInput struct {
 	Input
 	name    string
@@ -97,13 +100,13 @@ type namedInput struct {
 	writers sync.WaitGroup
 }
 
-// Open makes the file, and returns one that is empty.
+// Open creates the named file, and returns the null device as the command's standard input.
 func (n *namedInput) Open() (*os.File, error) {
 	in, err := n.Input.Open()
 	if err != nil {
 		return nil, err
 	}
-	if err := n.remove(); err != nil { // that of an earlier attempt
+	if err := n.remove(); err != nil { // an earlier attempt may have left the file
 		in.Close()
 		return nil, err
 	}
@@ -112,7 +115,7 @@ func (n *namedInput) Open() (*os.File, error) {
 			in.Close()
 			return nil, fmt.Errorf("--fifo: %w", err)
 		}
-		n.writers.Go(func() { _ = copyTo(n.name, in) }) // an error is the command's: it has not read all
+		n.writers.Go(func() { _ = copyTo(n.name, in) }) // an error only means that the command stopped reading
 		return os.Open(os.DevNull)
 	}
 	if err := copyTo(n.name, in); err != nil {
@@ -131,7 +134,7 @@ func copyTo(name string, in *os.File) error {
 	return errors.Join(err, f.Close())
 }
 
-// remove removes the file, after what writes to it has ended.
+// remove stops any writer and then removes the file.
 func (n *namedInput) remove() error {
 	if n.mkfifo != nil {
 		n.stopWriter()
@@ -142,7 +145,8 @@ func (n *namedInput) remove() error {
 	return nil
 }
 
-// stopWriter opens the pipe and closes it until its writer has ended. The writer may be about to open it, which waits for a reader, or to write, which fails without one.
+// stopWriter opens and closes the named pipe repeatedly until its writer has ended. The writer may be about to open the
+// pipe, which blocks without a reader, or about to write, which fails without a reader.
 func (n *namedInput) stopWriter() {
 	ended := make(chan struct{})
 	go func() {

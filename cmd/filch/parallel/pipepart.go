@@ -8,21 +8,23 @@ import (
 	"regexp"
 )
 
-// Parts is a Feed of rows that have the parts of files on their standard inputs. No part is in memory: its command reads the file, through a pipe.
+// Parts is a Feed that gives each row one part of a file as its standard input. The parts are not loaded into memory:
+// each is copied from the file to its command through a pipe.
 type Parts struct {
 	separator     *recordSeparator
-	headerPattern *regexp.Regexp // of the header; nil: there is none
+	headerPattern *regexp.Regexp // nil if there is no header
 	files         []*os.File
 	sizes         []int64
 	config        Blocks
 	seq           uint64
 
-	fileIndex int   // the file that is divided
-	offset    int64 // in it
+	fileIndex int   // the file that is being divided
+	offset    int64 // where the next part begins in that file
 	header    []byte
 }
 
-// OpenParts returns the rows of files. With divides, the parts have such a size that all files together give about so many.
+// OpenParts returns a Feed of the parts of the named files. If divides is positive, the block size is chosen so that
+// all files together yield about that many parts.
 func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 	p := &Parts{config: b}
 	if p.separator, err = newRecordSeparator(b.Marks); err != nil {
@@ -45,7 +47,7 @@ func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 		}
 		if b.Text {
 			start := make([]byte, min(size, encodingSampleSize))
-			n, _ := f.ReadAt(start, 0) // the command that reads the file reports an error
+			n, _ := f.ReadAt(start, 0) // a read error will surface when a command reads the file
 			warnOfUTF16(start[:n], name, b.Warn)
 		}
 		p.sizes = append(p.sizes, size)
@@ -60,7 +62,8 @@ func OpenParts(names []string, b Blocks, divides int) (_ *Parts, err error) {
 	return p, nil
 }
 
-// Concatenate returns the contents of files, one after the other. They stay open as long as the process.
+// Concatenate returns a reader for the contents of the named files, one after the other. The files stay open until the
+// process exits.
 func Concatenate(names []string) (io.Reader, error) {
 	readers := make([]io.Reader, len(names))
 	for i, name := range names {
@@ -73,7 +76,8 @@ func Concatenate(names []string) (io.Reader, error) {
 	return io.MultiReader(readers...), nil
 }
 
-// WholeFiles returns a row for each file, which its command has on standard input. The files may be removed at once.
+// WholeFiles returns a Feed with one row for each named file, which becomes the command's standard input. It opens all
+// files at once, so the caller may remove them afterwards.
 func WholeFiles(names []string) (Feed, error) {
 	w := new(wholeFiles)
 	for _, name := range names {
@@ -130,7 +134,7 @@ func (p *Parts) Next() (Row, error) {
 	return row, nil
 }
 
-// nextFile goes to the first part of the next file that has any, behind its header; io.EOF: there is none.
+// nextFile advances to the next file that has data after its header. It returns io.EOF if there is none.
 func (p *Parts) nextFile() error {
 	if p.offset > 0 {
 		p.fileIndex++
@@ -154,7 +158,7 @@ func (p *Parts) nextFile() error {
 	return io.EOF
 }
 
-// fileSection is a part of a file as the standard input of a command, behind a header.
+// fileSection returns an Input that consists of header followed by the bytes of f in the range [from, to).
 func fileSection(f *os.File, from, to int64, header []byte) Input {
 	return &pipeInput{size: int64(len(header)) + to - from, write: func(w io.Writer) error {
 		if len(header) > 0 {
@@ -168,13 +172,14 @@ func fileSection(f *os.File, from, to int64, header []byte) Input {
 	}}
 }
 
-// copyBufferSize is the size of a read from a file on its way to a command.
+// copyBufferSize is the size of the reads with which a file is copied to a command.
 const copyBufferSize = 256 << 10
 
-// patternSearchSize is how far an expression is searched for at first, in bytes. The last match counts, so this decides where GNU parallel cuts.
+// patternSearchSize is the number of bytes that are first searched for a separator that is a regular expression. The
+// last match counts, so this size determines the cuts, as it does in GNU parallel.
 const patternSearchSize = 128 << 10
 
-// boundaryFrom returns a border at or behind at, or the size of the file.
+// boundaryFrom returns a record boundary at or after the offset at, or the size of the file if there is none.
 func (p *Parts) boundaryFrom(f *os.File, at, size int64) (int64, error) {
 	if len(p.separator.text) == 0 {
 		return min(at, size), nil

@@ -9,26 +9,28 @@ import (
 	"time"
 )
 
-// A Robin is a Feed of as many rows as run at a time. Their commands get the blocks of a stream while they run: each block goes to one that has read what
-// it had.
+// A Robin is the Feed for --round-robin. It has one row for each job slot, and distributes the blocks of a stream among
+// their running commands. Each block goes to a command that has read its previous input.
 type Robin struct {
 	source        *Pipe
 	jobs          int
-	strictOrder   bool // commands get all blocks in turn, so that the same stream is always divided in the same way
-	startTimedOut bool // a command has not started when its turn came: none waits for another one any more
+	strictOrder   bool // commands get blocks strictly in turn, so that a stream is always divided the same way
+	startTimedOut bool // a command did not start in time, so dispatch no longer waits for a particular command
 
 	inputs       []*robinInput
-	sharedBlocks chan *block // for whichever command is first
+	sharedBlocks chan *block // blocks for the first command that is ready
 	closed       chan struct{}
 	closeOnce    sync.Once
 }
 
-// RoundRobin returns the rows. It closes from.
+// RoundRobin returns a Robin that distributes the blocks of from among jobs commands, strictly in turn if turn is set.
+// Closing the Robin closes from.
 func RoundRobin(from *Pipe, jobs int, turn bool) *Robin {
 	return &Robin{source: from, jobs: jobs, strictOrder: turn, sharedBlocks: make(chan *block), closed: make(chan struct{})}
 }
 
-// Next returns a row for each of the first blocks, and io.EOF when the commands have taken the others.
+// Next returns a new row for each of the first blocks. It then distributes the remaining blocks among those rows'
+// commands, and returns io.EOF.
 func (r *Robin) Next() (Row, error) {
 	for len(r.inputs) == r.jobs {
 		b, err := r.source.nextBlock()
@@ -54,11 +56,13 @@ func (r *Robin) Next() (Row, error) {
 // robinStartTimeout is how long a command may take to start before the others get blocks out of turn.
 const robinStartTimeout = 5 * time.Second
 
-// linuxPipeCapacity is how many bytes a command can have got before it reads: as many as Linux keeps in a pipe.
+// linuxPipeCapacity is the number of bytes that Linux buffers in a pipe, which a command can be given before it reads
+// any.
 const linuxPipeCapacity = 64 << 10
 
-// dispatch waits for a command that takes a block; io.EOF: all have ended. The next command gets the block if its pipe holds all that it has got, since then it
-// need not have read it; so a short stream is divided evenly.
+// dispatch waits until a command takes the block b. It returns io.EOF if all commands have ended. As long as everything
+// assigned to the next command fits into its pipe, the block goes to that command, which cannot cause a wait for it to
+// read. A short stream is thus divided evenly.
 func (r *Robin) dispatch(b *block) error {
 	for range r.inputs {
 		m := r.inputs[0]
@@ -77,7 +81,8 @@ func (r *Robin) dispatch(b *block) error {
 			m.bytesAssigned += len(b.data)
 			return nil
 		case <-late:
-			r.startTimedOut = true // it may start only when the others have ended, which wait for their input
+			// The command may be unable to start until the others have ended, and they are waiting for input.
+			r.startTimedOut = true
 			return r.dispatch(b)
 		case any <- b:
 			return nil
@@ -98,14 +103,14 @@ func (r *Robin) Close() error {
 	return r.source.Close()
 }
 
-// A member is the standard input of a command of a Robin.
+// A robinInput is the standard input of one of a Robin's commands.
 type robinInput struct {
 	robin         *Robin
 	firstBlock    *block
-	bytesAssigned int // bytes that it was given in its turn; for the Robin
+	bytesAssigned int // bytes that the command was given in its own turns; only the Robin uses it
 	ownBlocks     chan *block
-	done          chan struct{} // closed when the command takes no more
-	isOpen        atomic.Bool   // the command has its input
+	done          chan struct{} // closed when the command takes no more blocks
+	isOpen        atomic.Bool   // Open has been called
 
 	writers  sync.WaitGroup
 	writeEnd *os.File
@@ -120,7 +125,7 @@ func (m *robinInput) Open() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.Fd() // has reads wait, as commands expect it
+	r.Fd() // puts the pipe into blocking mode, which commands expect
 	m.writeEnd = w
 	m.isOpen.Store(true)
 	m.writers.Go(m.write)
@@ -137,12 +142,12 @@ func (m *robinInput) write() {
 		err := b.write(m.writeEnd)
 		b.free()
 		if err != nil {
-			return // the command has read as much as it wanted
+			return // the command has stopped reading
 		}
 	}
 }
 
-// nextBlock waits for another block; nil: there is none.
+// nextBlock waits for another block. It returns nil when there are no more.
 func (m *robinInput) nextBlock() *block {
 	select {
 	case b := <-m.ownBlocks:
@@ -161,10 +166,10 @@ func (m *robinInput) Close() error {
 		m.firstBlock.free()
 		return nil
 	}
-	m.writeEnd.Close() // a write that waits for a reader returns
+	m.writeEnd.Close() // unblocks a write that is waiting for a reader
 	m.writers.Wait()
 	return nil
 }
 
-// Len implements Input: what it will be is not known when the command starts.
+// Len implements Input. It returns the size of the first block, because the total is not known when the command starts.
 func (m *robinInput) Len() int64 { return int64(len(m.firstBlock.header) + len(m.firstBlock.data)) }

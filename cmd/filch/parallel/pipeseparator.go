@@ -7,20 +7,21 @@ import (
 	"regexp"
 )
 
-// Marks say where one record of a stream ends and the next one starts: after End, if Start follows. Without either, each byte is a record.
+// Marks defines the separator between the records of a stream. A record ends after End if Start follows it. If both are
+// empty, each byte is a record.
 type Marks struct {
 	Start, End string
 	Regexp     bool // both are regular expressions; ^ and $ match at each line
 }
 
-// recordSeparator find the borders between records.
+// A recordSeparator finds the boundaries between records. It is the compiled form of Marks.
 type recordSeparator struct {
-	text           []byte // End and Start
-	boundaryOffset int    // the length of End
+	text           []byte // End followed by Start
+	boundaryOffset int    // the offset of the boundary in text, which is the length of End
 	start, end     []byte
 
-	pattern                  *regexp.Regexp // of both; its first group is empty, and at the border. nil: text counts
-	startPattern, endPattern *regexp.Regexp // of a block
+	pattern                  *regexp.Regexp // End, an empty group and Start; nil for plain text
+	startPattern, endPattern *regexp.Regexp // Start and End, anchored to the ends of a block
 }
 
 func newRecordSeparator(m Marks) (*recordSeparator, error) {
@@ -43,17 +44,18 @@ func newRecordSeparator(m Marks) (*recordSeparator, error) {
 	return k, nil
 }
 
-// A search is how far a buffer has been searched for the border after its n-th record.
+// A separatorSearch records the progress of boundaryAfter in a buffer, so that the search can resume when more data has
+// arrived.
 type separatorSearch struct {
 	recordsSeen int
-	nextOffset  int // where the next mark may begin
+	nextOffset  int // the earliest offset at which the next separator may begin
 }
 
-// boundaryAfter continues a search, and returns the border after n records; 0: the buffer ends before. The first record has at least one byte before
-// its mark.
+// boundaryAfter resumes the search c and returns the boundary after n records, or 0 if the buffer ends before it. The
+// first record has at least one byte before its separator.
 func (m *recordSeparator) boundaryAfter(b []byte, n int, c *separatorSearch) int {
 	if m.pattern != nil {
-		found := m.pattern.FindAllSubmatchIndex(b, n+1) // the first one may be at the start
+		found := m.pattern.FindAllSubmatchIndex(b, n+1) // the first match may be at offset 0
 		if len(found) > 0 && found[0][2] == 0 {
 			found = found[1:]
 		}
@@ -82,7 +84,8 @@ func (m *recordSeparator) boundaryAfter(b []byte, n int, c *separatorSearch) int
 	return 0
 }
 
-// findBoundary returns a border in a buffer that begins behind the start of a record; -1: there is none. It is the first one, or of an expression the last.
+// findBoundary returns a boundary in a buffer that starts in the middle of a record, or -1 if there is none. It returns
+// the first boundary for plain text, and the last one for a regular expression.
 func (m *recordSeparator) findBoundary(b []byte) int {
 	if m.pattern != nil {
 		if found := m.pattern.FindAllSubmatchIndex(b, -1); len(found) > 0 {
@@ -96,7 +99,7 @@ func (m *recordSeparator) findBoundary(b []byte) int {
 	return -1
 }
 
-// lastBoundary returns the last border in a buffer; 0: there is none.
+// lastBoundary returns the last boundary in a buffer, or 0 if there is none.
 func (m *recordSeparator) lastBoundary(b []byte) int {
 	switch {
 	case m.pattern != nil:
@@ -110,7 +113,8 @@ func (m *recordSeparator) lastBoundary(b []byte) int {
 	return 0
 }
 
-// lastMatch searches the end of the buffer first, since expressions are slow.
+// lastMatch is lastBoundary for a regular expression. It searches the end of the buffer first, because matching is
+// slow.
 func (m *recordSeparator) lastMatch(b []byte) int {
 	for size := 4 << 10; ; size *= 8 {
 		from := max(0, len(b)-size)
@@ -124,7 +128,8 @@ func (m *recordSeparator) lastMatch(b []byte) int {
 	}
 }
 
-// lastGroupBoundary returns the last border in a buffer that has a multiple of n marks before it; 0: there is none.
+// lastGroupBoundary returns the last boundary in a buffer that completes a multiple of n separators, or 0 if there is
+// none.
 func (m *recordSeparator) lastGroupBoundary(b []byte, n int) (border int) {
 	if m.pattern != nil {
 		found := m.pattern.FindAllSubmatchIndex(b, -1)
@@ -147,7 +152,8 @@ func (m *recordSeparator) lastGroupBoundary(b []byte, n int) (border int) {
 	}
 }
 
-// remove moves the records of a block together, over the marks between them, and returns them without what marks the start of the first and the end of the last.
+// remove deletes the separators from a block in place and returns the result. It also deletes Start from the first
+// record and End from the last.
 func (m *recordSeparator) remove(b []byte) []byte {
 	if len(m.text) == 0 {
 		return b
@@ -170,7 +176,8 @@ func (m *recordSeparator) remove(b []byte) []byte {
 	return records
 }
 
-// matches returns where the marks of a buffer begin, and how long they are. Once one has been returned, the bytes before its end may change.
+// matches yields the offset and length of each separator in a buffer. Once a separator has been yielded, the caller may
+// modify the bytes before its end.
 func (m *recordSeparator) matches(b []byte) iter.Seq2[int, int] {
 	return func(yield func(at, length int) bool) {
 		if m.pattern != nil {

@@ -8,14 +8,16 @@ import (
 	"os"
 )
 
-// A teed feed has all of a stream on the standard input of each row. The stream waits in a file, so that any number of commands reads it, in their time.
+// A teeFeed gives every row the whole of a stream as its standard input. The stream is stored in a file, so that any
+// number of commands can read it at their own pace.
 type teeFeed struct {
 	Feed
 	file *os.File
 	size int64
 }
 
-// Tee reads a stream to its end, and returns the rows of a feed with it. It closes from.
+// Tee reads r to its end, and returns a Feed of the rows of from with that data as their standard input. Closing the
+// Feed closes from.
 func Tee(r io.Reader, from Feed) (Feed, error) {
 	f, err := createUnlinkedFile("")
 	if err != nil {

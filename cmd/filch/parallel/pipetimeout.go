@@ -6,19 +6,21 @@ import (
 	"time"
 )
 
-// errReadTimeout is returned by a hasty reader when nothing has come for a while.
+// errReadTimeout is returned by a timeoutReader when no data has arrived in time.
 var errReadTimeout = errors.New("no more input has arrived yet")
 
-// A hasty reader waits for no more than its patience, and then returns errReadTimeout. What comes later is returned by a later Read.
+// A timeoutReader returns errReadTimeout if no data arrives within its timeout. A later Read returns the data that
+// arrives afterwards.
 //
-// It reads ahead in a goroutine of its own, which ends with the stream. A read of standard input cannot be interrupted, so one that waits lives as long as the process.
+// It reads ahead in its own goroutine, which ends with the stream. A read from standard input cannot be interrupted, so
+// a blocked goroutine lives as long as the process.
 type timeoutReader struct {
 	timeout time.Duration
 	results chan readResult
 	pending readResult
 }
 
-// A piece is what one read has returned.
+// A readResult is the result of one Read of the underlying stream.
 type readResult struct {
 	data []byte
 	err  error

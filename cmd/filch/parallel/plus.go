@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// plusTags are the replacement strings of --plus. GNU parallel's manual defines them by expressions in Perl; these functions do
-// the same without it.
+// plusTags returns the replacement strings of --plus. GNU parallel's manual defines them as Perl expressions, and these
+// functions give the same results without Perl.
 func plusTags() []replacementTag {
 	return slices.Concat([]replacementTag{
 		fixedTag("{+/}", replacement{transform: groupExtractor(`^(.*)/[^/]*$`)}),
@@ -40,7 +40,8 @@ const (
 	threeExtensions = `\.[^/.]+\.[^/.]+\.[^/.]+$`
 )
 
-// groupExtractor returns a function that returns the first group of a pattern in a value; "" if the value does not match.
+// groupExtractor returns a function that returns the first group of pattern in a value, or "" if the value does not
+// match.
 func groupExtractor(pattern string) func(string) string {
 	re := regexp.MustCompile(pattern)
 	return func(v string) string {
@@ -68,7 +69,8 @@ func hasDuplicates(columns []string) bool {
 	return len(slices.Compact(sorted)) < len(columns)
 }
 
-// isNotAscending reports whether columns are not in order, as those of each choice are that is counted once.
+// isNotAscending reports whether the columns are not in strictly ascending order. {choose_k} skips such rows, so that
+// each combination runs only once.
 func isNotAscending(columns []string) bool {
 	for i := 1; i < len(columns); i++ {
 		if columns[i-1] >= columns[i] {
@@ -78,7 +80,7 @@ func isNotAscending(columns []string) bool {
 	return false
 }
 
-// bashExpansionTags are those of --plus that follow bash's parameter expansion.
+// bashExpansionTags returns the replacement strings of --plus that imitate bash's parameter expansion.
 func bashExpansionTags() (tags []replacementTag) {
 	add := func(text string, meaning func(groups []string) (func(string) string, error)) {
 		t, err := replacementTag{text: text, toReplacement: func(groups []string) (replacement, error) {
@@ -89,13 +91,13 @@ func bashExpansionTags() (tags []replacementTag) {
 			return replacement{transform: of}, err
 		}}.compilePattern()
 		if err != nil {
-			panic(err) // a bug: the patterns are below
+			panic(err) // cannot happen, because the patterns below are constant
 		}
 		tags = append(tags, t)
 	}
 	add(`{:-([^}]+?)}`, func(g []string) (func(string) string, error) {
 		return func(v string) string {
-			if v == "" || v == "0" { // false in Perl
+			if v == "" || v == "0" { // Perl treats both as false
 				return g[0]
 			}
 			return v
@@ -148,7 +150,7 @@ func bashExpansionTags() (tags []replacementTag) {
 	return tags
 }
 
-// replaceFirst replaces the first match of a pattern; with may have ${1} for its first group.
+// replaceFirst replaces the first match of re in v. The replacement with may refer to the first group as ${1}.
 func replaceFirst(re *regexp.Regexp, v, with string) string {
 	m := re.FindStringSubmatchIndex(v)
 	if m == nil {

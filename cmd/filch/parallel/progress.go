@@ -13,14 +13,14 @@ type Progress struct {
 	Failed  int64
 	Running int64
 	Elapsed time.Duration
-	// Least and Most are how long the run may still take, for Line; Most is 0 without an estimate.
+	// Least and Most are the bounds of the estimated remaining time that Line shows. Most is 0 if there is no estimate.
 	Least, Most time.Duration
 }
 
-// minBarWidth is the width below which a bar shows less than the percentage.
+// minBarWidth is the width of the narrowest bar that says more than the percentage alone.
 const minBarWidth = 10
 
-// Line renders p in at most width columns; with a bar if there is room for one.
+// Line renders p in at most width columns. It includes a bar if bar is set and there is room.
 func (p Progress) Line(width int, bar bool) string {
 	text := p.text()
 	if p.Total > 0 && bar {
@@ -32,13 +32,14 @@ func (p Progress) Line(width int, bar bool) string {
 	return text[:max(0, min(len(text), width))]
 }
 
-// Zenity renders p as GNU parallel writes its bar to a file: "zenity --progress" reads a text after #, and a percentage.
+// Zenity renders p as GNU parallel writes its bar to a file. "zenity --progress" reads the text after # and the
+// percentage.
 func (p Progress) Zenity() string {
 	left, _ := p.Left()
 	return fmt.Sprintf("\r# %d sec\r%d\r%d%% %d:%d=%ds ", int(left.Seconds()), p.Done*100/max(p.Total, 1), p.Done*100/max(p.Total, 1), p.Done, max(0, p.Total-p.Done), int(left.Seconds()))
 }
 
-// Local renders p as GNU parallel writes its progress to a file, with the time that is left if asked.
+// Local renders p as GNU parallel writes its progress to a file. If eta is set, it includes the remaining time.
 func (p Progress) Local(eta bool) string {
 	average := p.Elapsed.Seconds() / float64(max(p.Done, 1))
 	text := fmt.Sprintf("local:%d/%d/100%%/%.1fs ", p.Running, p.Done, average)
@@ -48,7 +49,7 @@ func (p Progress) Local(eta bool) string {
 	return "\r" + text
 }
 
-// roughETAThreshold is the estimate beyond which seconds are left out.
+// roughETAThreshold is the remaining time above which the estimate is shown in whole minutes.
 const roughETAThreshold = 10 * time.Minute
 
 func (p Progress) text() string {
@@ -72,7 +73,8 @@ func (p Progress) text() string {
 	return b.String()
 }
 
-// Left estimates the time until the end from the mean pace so far, for the formats of GNU parallel, which have one figure. ok is false without any data.
+// Left estimates the remaining time from the mean rate so far. It serves GNU parallel's formats, which show a single
+// figure. ok is false if there is no basis for an estimate.
 func (p Progress) Left() (left time.Duration, ok bool) {
 	if p.Total == 0 || p.Done == 0 || p.Done >= p.Total {
 		return 0, false
@@ -81,7 +83,7 @@ func (p Progress) Left() (left time.Duration, ok bool) {
 	return time.Duration(min(each*float64(p.Total-p.Done), float64(maxDuration))), true
 }
 
-// formatDuration renders d in seconds, without trailing units that are zero.
+// formatDuration formats d rounded to seconds, without trailing units that are zero.
 func formatDuration(d time.Duration) string {
 	s := d.Round(time.Second).String()
 	if strings.HasSuffix(s, "m0s") {

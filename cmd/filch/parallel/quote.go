@@ -36,7 +36,7 @@ func (x Syntax) AppendQuoted(dst []byte, s string) []byte {
 	}
 }
 
-// quotedLength is the length of what AppendQuoted appends, or a little more.
+// quotedLength returns the length of what AppendQuoted appends for s, or slightly more.
 func (x Syntax) quotedLength(s string) int {
 	if s != "" && isShellSafe(s) {
 		return len(s)
@@ -44,8 +44,8 @@ func (x Syntax) quotedLength(s string) int {
 	return len(x.AppendQuoted(nil, s))
 }
 
-// appendEscaped puts a backslash before every byte that may be special to csh. A newline needs double quotes
-// around both.
+// appendEscaped appends s with a backslash before every byte that may be special to csh. A newline and its backslash
+// also need double quotes around them.
 func appendEscaped(dst []byte, s string) []byte {
 	for i := range len(s) {
 		switch c := s[i]; {
@@ -113,12 +113,12 @@ func byteSet(s string) (set [256]bool) {
 // unknown shell.
 type Syntax uint8
 
-// The families.
+// The families of shells.
 const (
 	Bourne Syntax = iota
-	Fish          // a backslash escapes in single quotes, too
-	Csh           // "!" has a meaning in every kind of quotes
-	Rc            // two single quotes are one
+	Fish          // a backslash is an escape even within single quotes
+	Csh           // "!" is special within every kind of quotes
+	Rc            // a single quote is escaped by doubling it
 )
 
 // SyntaxOf returns the syntax of a shell by its path, or by its name in GNU parallel.
@@ -143,12 +143,12 @@ var shellNames = func() map[string]bool {
 	return names
 }()
 
-// ShellOf returns the shell that a process is, by the words that started it: its name, for busybox with the
-// name of the applet after it; nil if it is no shell. login reports that the name may stand for another shell:
-// login(1) and csh start several shells as "-sh".
+// ShellOf identifies a shell from the arguments of its process. It returns the shell's name, followed by the applet's
+// name for busybox, or nil if the process is not a shell. login reports that the name may stand for another shell,
+// because login(1) and csh start several shells as "-sh".
 //
-// The first word may be a path, start with "-", be in brackets, or hold the whole command line, as of a process
-// that changed its title.
+// The first argument may be a path, start with "-", be in brackets, or contain the whole command line if the process
+// has changed its title.
 func ShellOf(args []string) (shell []string, login bool) {
 	if len(args) == 0 {
 		return nil, false

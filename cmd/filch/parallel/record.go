@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// A Record is a task in --output json, without its output.
+// A Record describes a task for --output json. It does not include the task's output.
 type Record struct {
 	Seq      uint64   `json:"seq"`
 	Inputs   []string `json:"inputs"`
@@ -28,12 +28,12 @@ type Record struct {
 	System   float64  `json:"system_seconds"`
 	Memory   int64    `json:"max_memory_bytes,omitempty"`
 
-	// The exact bytes of texts that are not UTF-8; RecordStream sets them.
+	// These fields hold the exact bytes of texts that are not valid UTF-8. RecordStream sets them.
 	RawInputs  [][]byte `json:"inputs_base64,omitempty"`
 	RawCommand []byte   `json:"command_base64,omitempty"`
 }
 
-// JSONTime is a time in milliseconds, UTC.
+// JSONTime is a time that is encoded in UTC with millisecond precision.
 type JSONTime time.Time
 
 // MarshalJSON implements json.Marshaler.
@@ -53,7 +53,7 @@ func RecordStream(r Record, stdout, stderr Stream) (Stream, error) {
 	return &recordStream{head: head[:len(head)-1], out: stdout, err: stderr}, nil
 }
 
-// setRawFields adds inputs and command in base64 where JSON cannot express them.
+// setRawFields sets RawCommand and RawInputs if the texts are not valid UTF-8, which JSON cannot express.
 func (r *Record) setRawFields() {
 	if !utf8.ValidString(r.Command) {
 		r.RawCommand = []byte(r.Command)
@@ -67,11 +67,11 @@ func (r *Record) setRawFields() {
 }
 
 type recordStream struct {
-	head     []byte // without the closing brace
+	head     []byte // the encoded Record without its closing brace
 	out, err Stream
 }
 
-// Len is an estimate, never 0.
+// Len returns an estimate, which is never 0.
 func (r *recordStream) Len() int64 {
 	return int64(len(r.head)) + streamLength(r.out) + streamLength(r.err) + 1
 }
@@ -89,7 +89,7 @@ func (r *recordStream) WriteTo(w io.Writer) (int64, error) {
 		}
 	}
 	io.WriteString(c, "}\n")
-	return c.n, b.Flush() // the writer returns any earlier error
+	return c.n, b.Flush() // Flush returns any earlier write error
 }
 
 func (r *recordStream) Close() error {
@@ -98,7 +98,8 @@ func (r *recordStream) Close() error {
 	return nil
 }
 
-// writeJSONMember writes ,"name":"…".
+// writeJSONMember writes a comma and the JSON member name with the contents of s. If these are not valid UTF-8, it
+// writes name_base64 instead.
 func writeJSONMember(w io.Writer, name string, s Stream) error {
 	text := &utf8Checker{}
 	if streamLength(s) > 0 {
@@ -139,9 +140,9 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// A utf8Checker detects whether data written to it, in pieces, is UTF-8.
+// A utf8Checker checks whether the data that is written to it, in any pieces, is valid UTF-8.
 type utf8Checker struct {
-	partialRune []byte // the start of a character
+	partialRune []byte // the bytes of an incomplete character
 	isInvalid   bool
 }
 

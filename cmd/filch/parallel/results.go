@@ -12,19 +12,19 @@ import (
 	"strings"
 )
 
-// Results is where --results saves the output of tasks.
+// Results describes where --results saves the output of tasks.
 type Results struct {
-	Table string // "csv", "tsv" or "json": a record for each task goes into File, and nothing is saved elsewhere
-	File  string // of the table; "-" is standard output
+	Table string // if "csv", "tsv" or "json", each task is saved only as a record in File
+	File  string // the file for Table; "-" means standard output
 
-	dir           string    // with a directory for each row; or
-	nameTemplate  *Template // the name of a row's file, or of its directory if it ends with a slash
-	columnNames   []string  // of columns
+	dir           string    // contains a directory for each row, unless nameTemplate is set
+	nameTemplate  *Template // names a row's file or, if it ends with a slash, its directory
+	columnNames   []string
 	gnuCompatible bool
 }
 
-// ParseResults reads the argument of --results. exact names directories as GNU parallel does, also where values have the same
-// one or none of their own.
+// ParseResults parses the argument of --results. If exact is set, directories are named exactly as in GNU parallel,
+// even if different values then share a directory or get none.
 func ParseResults(s string, l *Language, exact bool) (*Results, error) {
 	if s == "" {
 		return nil, errors.New("give the name of a directory")
@@ -50,7 +50,8 @@ func ParseResults(s string, l *Language, exact bool) (*Results, error) {
 	return r, nil
 }
 
-// Dir returns the directory below which the results are; "" if rows have names of their own.
+// Dir returns the directory that contains all results. It returns "" if a template names the files, or if the results
+// go into a table.
 func (r *Results) Dir() string {
 	if r.nameTemplate != nil || r.Table != "" {
 		return ""
@@ -72,7 +73,7 @@ func (r *Results) Files(row Row) (stdout, stderr, seq string, err error) {
 	return filepath.Join(dir, "stdout"), filepath.Join(dir, "stderr"), filepath.Join(dir, "seq"), err
 }
 
-// checkContained refuses values that lead out of the directory that the user has named.
+// checkContained returns an error if a value would lead out of the directory that the user has named.
 func (r *Results) checkContained(row Row) error {
 	for _, v := range row.Columns {
 		if !filepath.IsLocal(strings.TrimLeft(v, "/")) && slices.Contains(strings.Split(v, "/"), "..") {
@@ -82,15 +83,14 @@ func (r *Results) checkContained(row Row) error {
 	return nil
 }
 
-// dirOf returns the directory of a row. As in parallel it
-// is 1/value of the first source/2/value of the second …, and the same again for each further input of a row
-// that has several. Columns with names have these in place of numbers, in the order of the names.
+// dirOf returns the directory of a row. As in GNU parallel, it has the form 1/FIRST-VALUE/2/SECOND-VALUE, repeated for
+// each further input of a row that has several. Named columns use their names in place of the numbers, sorted by name.
 func (r *Results) dirOf(row Row) string {
 	if row.Void {
 		return ""
 	}
 	if !r.gnuCompatible && (len(row.Columns) == 0 || row.Blank) {
-		return strconv.FormatUint(row.Seq, 10) // no input tells it from others
+		return strconv.FormatUint(row.Seq, 10) // no input distinguishes the row from others
 	}
 	sources := max(row.Sources, 1)
 	if row.Sources == 0 {
@@ -104,7 +104,7 @@ func (r *Results) dirOf(row Row) string {
 	for i, v := range row.Columns {
 		name := strconv.Itoa(i%sources + 1)
 		column := i
-		if r.gnuCompatible { // each input of a command has the same names
+		if r.gnuCompatible { // the column names repeat for each input of a command
 			column %= sources
 		}
 		if column < len(r.columnNames) {
@@ -134,7 +134,7 @@ func (r *Results) dirOf(row Row) string {
 	return path
 }
 
-// Record returns the header and the record of a task in a table. The output of the task is in memory then.
+// Record returns the table's header line and the line for one task. It needs the task's whole output in memory.
 func (r *Results) Record(e Entry, row Row, stdout, stderr string) (header, record string) {
 	columns := row.Columns
 	if row.Void {
@@ -163,7 +163,7 @@ func (r *Results) Record(e Entry, row Row, stdout, stderr string) (header, recor
 	return r.formatLine(titles), r.formatLine(fields)
 }
 
-// formatLine joins fields, in quotes if they have a meaning otherwise.
+// formatLine joins fields into a CSV or TSV line, and quotes the fields that contain special characters.
 func (r *Results) formatLine(fields []string) string {
 	separator := ","
 	if r.Table == "tsv" {
@@ -192,12 +192,12 @@ func jsonResult(e Entry, columns []string, stdout, stderr string) string {
 		e.Seq, e.Host, float64(e.Start.UnixMilli()) / 1000, e.Took.Seconds(), e.Sent, e.Received, e.Exit, e.Signal, e.Command, columns, stdout, stderr,
 	})
 	if err != nil {
-		panic(err) // a bug: these types always have a form in JSON
+		panic(err) // cannot happen, because all of these types can be encoded
 	}
 	return string(line) + "\n"
 }
 
-// gnuJSONResult is the same with the blanks and escapes of GNU parallel, which scripts may search for.
+// gnuJSONResult is like jsonResult, but uses the spacing and escapes of GNU parallel, which scripts may search for.
 func gnuJSONResult(e Entry, columns []string, stdout, stderr string) string {
 	quoted := func(s string) string {
 		var b strings.Builder
@@ -226,14 +226,14 @@ func gnuJSONResult(e Entry, columns []string, stdout, stderr string) string {
 const (
 	// maxFileNameLength is the longest file name that file systems allow, in bytes.
 	maxFileNameLength = 255
-	// hashedNamePrefixLength is how much of a longer name stays, before the hash that makes it unique.
+	// hashedNamePrefixLength is how many bytes of an overlong name are retained before the hash that makes it unique.
 	hashedNamePrefixLength = 200
 )
 
-// ResultsName returns the name of the directory for a value. As in parallel a slash becomes \_, a backslash is
-// doubled, a tab is \t. Some values parallel leaves unchanged, and then writes elsewhere or not at all. They
-// get names of their own here: \e is the empty value, \. and \.. are the two names that every directory
-// contains, and a name too long for the file system ends in a hash.
+// ResultsName returns the directory name for a value. As in GNU parallel, a slash becomes \_, a backslash is doubled,
+// and a tab becomes \t. GNU parallel leaves some other values unchanged, and then writes to the wrong place or not at
+// all. ResultsName escapes those too: the empty value becomes \e, "." and ".." become \. and \.., and a name that is
+// too long for the file system ends in a hash.
 func ResultsName(v string) string {
 	switch v {
 	case "":

@@ -9,23 +9,24 @@ import (
 	"strings"
 )
 
-// maxStoredInputBytes bounds the values of all sources but the first, which the cross product has to store, in bytes
-// with their overhead: a clear error is better than the kernel's out-of-memory killer.
+// maxStoredInputBytes limits the memory, including overhead, for the values of all sources but the first, which the
+// cross product has to store. A clear error is better than the kernel's out-of-memory killer.
 const maxStoredInputBytes = 4 << 30
 
 // stringOverhead is the memory for a stored value beyond its bytes.
 const stringOverhead = 16
 
-// Rows combines sources: linked ones advance together and end with the shortest; the resulting groups are
-// crossed, the last varying fastest. It is used by one goroutine at a time.
+// Rows combines input sources into rows. Linked sources form a group, which advances together and ends with its
+// shortest source. The rows are the cross product of the groups, with the last group varying fastest. Rows is not safe
+// for concurrent use.
 type Rows struct {
-	firstGroup     *sourceGroup   // streamed
-	otherGroups    []*sourceGroup // streamed once into kept
-	storedRows     [][][]string   // rows of each of rest
-	maxStoredBytes int64          // bytes in kept
+	firstGroup     *sourceGroup   // streamed as rows are requested
+	otherGroups    []*sourceGroup // read completely into storedRows
+	storedRows     [][][]string   // the rows of each of otherGroups
+	maxStoredBytes int64          // the limit for storedRows
 
-	currentFirst []string // the current row of first
-	odometer     []int    // the current row of each of rest; nil before the first
+	currentFirst []string // the current row of firstGroup
+	odometer     []int    // the index of the current row of each of otherGroups; nil before the first row
 	seq          uint64
 	readers      []*columnReader
 	skipsBlank   bool
@@ -35,12 +36,12 @@ type Rows struct {
 // Options configure how sources are read.
 type Options struct {
 	Stdin       io.Reader
-	Delimiter   string // between records; "" is a newline
-	Tidy        bool   // remove what editors add to text: a byte-order mark, CR before a newline, UTF-16
-	SplitValues bool   // values of the command line are cut at the delimiter, too
-	SkipBlank   bool   // leave out rows that consist of white space
-	SkipFirst   bool   // the first record of the first source is no input
-	Link        bool   // all sources advance together, and shorter ones begin again until the longest has ended
+	Delimiter   string // separates records; "" means a newline
+	Tidy        bool   // undo what editors add to text: a byte-order mark, CR before a newline, UTF-16
+	SplitValues bool   // split values from the command line at the delimiter, too
+	SkipBlank   bool   // skip rows that consist only of white space
+	SkipFirst   bool   // skip the first record of the first source
+	Link        bool   // all sources advance together, and shorter ones repeat until the longest has ended
 	Columns
 }
 
@@ -86,7 +87,8 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 	return r, nil
 }
 
-// open opens a source. stdin is the one that is standard input, if there has been one.
+// open opens a source and returns its reader and its name for error messages. All sources that read standard input
+// share the reader *stdin, which open creates on first use.
 func (o *Options) open(s Source, stdin **recordReader) (valueReader, string, error) {
 	delimiter := cmp.Or(o.Delimiter, "\n")
 	if s.Values != nil {
@@ -119,7 +121,7 @@ func (o *Options) textModeFor(delimiter string) textMode {
 	return rawText
 }
 
-// Names returns the names of the columns of a row, in order; nil without Header.
+// Names returns the names of a row's columns in order, or nil if Header is not set.
 func (r *Rows) Names() (names []string) {
 	for _, t := range r.readers {
 		names = append(names, t.columnNames...)
@@ -136,8 +138,8 @@ func (r *Rows) Close() error {
 	return errors.Join(errs...)
 }
 
-// Next returns the next row, with its sequence number; io.EOF after the last.
-// Any other error is final. It blocks while a source does.
+// Next returns the next row with its sequence number, or io.EOF after the last row. Any other error is final. Next
+// blocks while it waits for a source.
 func (r *Rows) Next() (Row, error) {
 	columns, err := r.nextUnskipped()
 	if err != nil {
@@ -147,7 +149,7 @@ func (r *Rows) Next() (Row, error) {
 	return Row{Seq: r.seq, Columns: columns, Sources: len(columns)}, nil
 }
 
-// nextUnskipped is next without the rows that are skipped.
+// nextUnskipped returns the columns of the next row that SkipBlank does not skip.
 func (r *Rows) nextUnskipped() ([]string, error) {
 	for r.finalErr == nil {
 		var columns []string
@@ -190,7 +192,8 @@ func (r *Rows) next() ([]string, error) {
 	return columns, nil
 }
 
-// advanceOdometer advances the odometer; it returns false when all digits are back at zero.
+// advanceOdometer moves to the next combination of storedRows. It returns false when all indexes have wrapped around to
+// zero.
 func (r *Rows) advanceOdometer() bool {
 	for i := len(r.odometer) - 1; i >= 0; i-- {
 		r.odometer[i]++
@@ -240,17 +243,17 @@ func (r *Rows) start() error {
 	return nil
 }
 
-// A group is a set of sources that advance together.
+// A sourceGroup is a set of linked sources, which advance together.
 type sourceGroup struct {
 	sources        []*columnReader
 	hasStarted     bool
-	hasValue       bool         // any source has had a value
-	loops          []sourceLoop // by source: with --link the longest one determines the end; nil: the shortest one
-	bytesAvailable *int64       // bytes that may be kept
+	hasValue       bool         // at least one source has produced a value
+	loops          []sourceLoop // one for each source with --link; if nil, the shortest source ends the group
+	bytesAvailable *int64       // how many more bytes may be stored
 }
 
-// next returns the next columns of each source, until one has no more. A source that is empty
-// from the start counts as one empty value.
+// next returns the next columns of all sources, until one of them ends. A source that is empty from the start counts as
+// one empty value.
 func (g *sourceGroup) next() ([]string, error) {
 	var row []string
 	for i, s := range g.sources {
@@ -277,14 +280,15 @@ func (g *sourceGroup) next() ([]string, error) {
 	return row, nil
 }
 
-// A loop is a source that begins again at its end.
+// A sourceLoop is the state of a source that starts again when it ends, for --link.
 type sourceLoop struct {
-	reachedEnd bool       // it has come to its end
-	storedRows [][]string // the rows of a source that cannot be read again
-	nextIndex  int        // the next one of kept
+	reachedEnd bool       // the source has ended at least once
+	storedRows [][]string // the rows of a source that cannot be rewound
+	nextIndex  int        // counts the rows that were replayed from storedRows
 }
 
-// nextLooping returns the next columns of a source that begins again at its end, until each source has come to its end.
+// nextLooping returns the next columns of a source, and restarts the source when it ends. It returns io.EOF once every
+// source of the group has ended at least once.
 func (g *sourceGroup) nextLooping(s *columnReader, l *sourceLoop) ([]string, error) {
 	if l.reachedEnd && l.storedRows != nil {
 		l.nextIndex++
@@ -313,7 +317,7 @@ func (g *sourceGroup) nextLooping(s *columnReader, l *sourceLoop) ([]string, err
 	if err := s.restart(); err != nil {
 		return nil, err
 	}
-	if columns, err = s.next(); err == io.EOF { // it has never had a value
+	if columns, err = s.next(); err == io.EOF { // the source is empty
 		return []string{""}, nil
 	}
 	return columns, err

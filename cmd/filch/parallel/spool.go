@@ -10,20 +10,21 @@ import (
 	"os"
 )
 
-// A spool is a Feed of rows that were all read before the first one is returned, since their number or another order is
-// wanted. They wait in a file without a name, and in memory is one number for each.
+// A spool is a Feed that reads all rows before it returns the first one, because their total or a different order is
+// needed. It stores the rows in an unlinked file, with one offset for each row in memory.
 type spool struct {
 	source     Feed
 	file       *os.File
-	rowOffsets []int64 // of the rows in file, in the order in which they are returned
+	rowOffsets []int64 // offsets in file, in the order in which the rows are returned
 	nextIndex  int
 
 	shuffled bool
-	r        *bufio.Reader // of file
+	r        *bufio.Reader // reads file
 }
 
-// Gather reads all rows of a feed and returns them with their total, in the order of shuffle if it is not nil. It closes from.
-// dir is for the file: "" is the default directory for temporary files.
+// Gather reads all rows of from, and returns a Feed of the same rows with Row.Total set. If shuffle is not nil, it
+// randomises their order. dir is the directory for the temporary file, or "" for the default. Closing the Feed closes
+// from.
 func Gather(from Feed, shuffle *rand.Rand, dir string) (Feed, error) {
 	s := &spool{source: from}
 	err := s.fill(dir)

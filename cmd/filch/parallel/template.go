@@ -11,33 +11,33 @@ import (
 type Row struct {
 	Seq      uint64    // {#}, from 1
 	Slot     int       // {%}, from 1
-	Columns  []string  // one value per source, for each input of the row; not changed after the row was made
-	Sources  int       // number of columns of an input; 0: there is one input
-	Total    uint64    // rows of the run; 0: not known, since no template needs it
-	Computed [][]Value // by expression of the language: what it makes of each value
-	Skipped  bool      // an expression leaves the row out
-	Blank    bool      // the values only count: nothing stands for them, not even quotes
-	Void     bool      // the one value is empty and comes from no source: results have no name or column for it
-	Stdin    Input     // what the command reads on standard input; nil: nothing
-	Part     bool      // and that is a part of a file
+	Columns  []string  // one value per source, for each input of the row; never modified
+	Sources  int       // the number of columns in one input; 0 means that the row has a single input
+	Total    uint64    // the number of rows in the run, or 0 if no template needs it
+	Computed [][]Value // for each expression of the Language, its result for each value
+	Skipped  bool      // an expression has asked to skip the row
+	Blank    bool      // the values are only counted, and are replaced by nothing, not even quotes
+	Void     bool      // the only value is empty and has no source, so results have no name or column for it
+	Stdin    Input     // the command's standard input; may be nil
+	Part     bool      // Stdin is a part of a file
 }
 
-// Free frees the standard input of a row that has its outcome, or needs none.
+// Free releases the row's standard input. Call it when the row has its outcome or will not run.
 func (r *Row) Free() {
 	if r.Stdin != nil {
-		_ = r.Stdin.Close() // there is nothing left to lose
+		_ = r.Stdin.Close() // the input is no longer needed, so an error does not matter
 	}
 }
 
-// hasUnquotedValue reports whether an expression made a value that the shell is to read.
+// hasUnquotedValue reports whether an expression produced a value that the shell has to interpret.
 func (r *Row) hasUnquotedValue() bool {
 	return slices.ContainsFunc(r.Computed, func(values []Value) bool { return slices.ContainsFunc(values, func(v Value) bool { return v.Bare }) })
 }
 
 // An Input is the standard input of a command.
 type Input interface {
-	Open() (*os.File, error) // from its start, for each attempt. The caller closes the file
-	Close() error            // frees it, when the row has its outcome
+	Open() (*os.File, error) // opens the input from its start, once for each attempt; the caller closes the file
+	Close() error            // frees the input once the row has its outcome
 	Len() int64              // in bytes
 }
 
@@ -50,34 +50,34 @@ type Feed interface {
 // A Value is the result of an expression.
 type Value struct {
 	Text string
-	Bare bool // not to be quoted
+	Bare bool // the text is inserted without quoting
 }
 
 // A Template is a command with replacement strings. It is immutable, so any
 // number of goroutines may use it at once.
 type Template struct {
 	parts    []templatePart // the whole line, for a shell
-	chunks   []chunk        // the same between blanks, if each is repeated for each value
+	chunks   []chunk        // parts split at blanks, if words are repeated for each value
 	words    []word         // the line split into words; nil if that needs a shell
 	verbatim bool           // values are inserted without quoting
-	quoted   bool           // the words are the user's own, and are quoted for a shell
-	syntax   Syntax         // of the shell that Line is for
-	jobs     int            // as many as run at a time
+	quoted   bool           // words holds the user's arguments as given, and Line quotes them
+	syntax   Syntax         // the syntax of the shell that runs Line
+	jobs     int            // the number of commands that run at once
 }
 
 // A Style sets how the words of a command are interpreted.
 type Style struct {
 	Quote    bool      // each word is one word of the command, whatever it contains
 	Literal  bool      // there are no replacement strings: every row has this command
-	Syntax   Syntax    // of the shell that runs lines
-	Language *Language // nil: the replacement strings that need no flag
+	Syntax   Syntax    // the syntax of the shell that runs command lines
+	Language *Language // nil means the default replacement strings
 	Repeat   bool      // a word with {} is repeated for each value of a row: a{} becomes "a1 a2", not "a1 2"
-	NoInput  bool      // without any replacement string no {} is added
-	Jobs     int       // at a time, for {0%}
+	NoInput  bool      // do not add {} to a command that has no replacement string
+	Jobs     int       // the number of commands that run at once, for {0%}
 }
 
-// ParseTemplate makes a template of the words of a command, joined by single spaces, as parallel does. Without
-// any replacement string it adds " {}". Without any word, each row is a command line of its own.
+// ParseTemplate makes a template from the words of a command, joined by single spaces as in GNU parallel. If they
+// contain no replacement string, it adds " {}". If there are no words, each row is a command line by itself.
 func ParseTemplate(command []string, s Style) (*Template, error) {
 	if len(command) == 0 {
 		command = []string{"{}"}
@@ -120,25 +120,26 @@ func ParseTemplate(command []string, s Style) (*Template, error) {
 	return t, nil
 }
 
-// ParseName makes a template of the name of a file, into which values are inserted as they are. found: it has replacement strings.
+// ParseName makes a template for a file name, into which values are inserted without quoting. found reports whether
+// name contains a replacement string.
 func ParseName(name string) (t *Template, found bool) {
-	t, found, _ = defaultLanguage().ParseName(name) // there are no patterns in it
+	t, found, _ = defaultLanguage().ParseName(name) // the default language has no patterns that could fail
 	return t, found
 }
 
-// ParseName does the same with other replacement strings.
+// ParseName is like the function ParseName, but uses the replacement strings of l.
 func (l *Language) ParseName(name string) (t *Template, found bool, err error) {
 	parts, found, err := l.parse(name)
 	return &Template{parts: parts, verbatim: true}, found, err
 }
 
-// ParseText makes a template of the contents of a file, in which {name} may be text.
+// ParseText makes a template from the contents of a file. An unknown {name} is left as text.
 func (l *Language) ParseText(text string) (*Template, error) {
 	parts, _, err := l.splitParts(text)
 	return &Template{parts: parts, verbatim: true}, err
 }
 
-// Repeated returns the same template, in which a word with {} is repeated for each value of a row.
+// Repeated returns a copy of t in which a word with {} is repeated for each value of a row.
 func (t *Template) Repeated() *Template {
 	r := *t
 	r.chunks = splitChunks(r.parts)
@@ -155,7 +156,7 @@ func literalTemplate(command []string, x Syntax) *Template {
 	return t
 }
 
-// parseQuoted makes a template of unchanged words.
+// parseQuoted parses a command for Style.Quote, where each of the user's arguments stays one word.
 func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
 	t.quoted = true
 	var all []templatePart
@@ -182,7 +183,8 @@ func (t *Template) parseQuoted(l *Language, command []string, s Style) error {
 	return nil
 }
 
-// valueNamesCommand reports whether the first word of parts has a value in it: then the values are commands.
+// valueNamesCommand reports whether the first word of parts contains a replacement string, in which case the values are
+// commands.
 func valueNamesCommand(parts []templatePart) bool {
 	if len(parts) > 0 && parts[0].placeholder != nil {
 		return true
@@ -207,31 +209,33 @@ func (t *Template) UsesSlot() bool {
 	return t.uses(kindSlot, "slot") || slices.ContainsFunc(t.parts, func(p templatePart) bool { return strings.Contains(p.text, "PARALLEL_JOBSLOT") })
 }
 
-// UsesVariables reports whether it contains variables that GNU parallel sets: PARALLEL_SEQ, PARALLEL_JOBSLOT and others.
+// UsesVariables reports whether the template mentions variables that GNU parallel sets, such as PARALLEL_SEQ and
+// PARALLEL_JOBSLOT.
 func (t *Template) UsesVariables() bool {
 	return slices.ContainsFunc(t.parts, func(p templatePart) bool { return strings.Contains(p.text, "PARALLEL_") })
 }
 
-// UsesTotal reports whether it contains the number of all rows.
+// UsesTotal reports whether the template needs the total number of rows.
 func (t *Template) UsesTotal() bool {
 	return t.uses(kindTotal, "total_jobs") || slices.ContainsFunc(t.parts, func(p templatePart) bool {
 		return p.placeholder != nil && p.placeholder.kind == kindSeq && p.placeholder.zeroPadded
 	})
 }
 
-// uses reports whether the template has a replacement string of this kind, or an expression with word.
+// uses reports whether the template has a replacement string of kind k, or a Perl expression that contains word.
 func (t *Template) uses(k replacementKind, word string) bool {
 	return slices.ContainsFunc(t.parts, func(p templatePart) bool {
 		return p.placeholder != nil && (p.placeholder.kind == k || p.placeholder.kind == kindPerl && strings.Contains(p.placeholder.code, word))
 	})
 }
 
-// Chooses reports whether the command of a row has some of its values by their numbers, and no {} that stands for all.
+// Chooses reports whether the template picks individual columns, as with {2}, and has no {} that stands for all of
+// them.
 func (t *Template) Chooses() bool {
 	return !hasAllValuesPlaceholder(t.parts) && slices.ContainsFunc(t.parts, func(p templatePart) bool { return p.placeholder != nil && p.placeholder.column != 0 })
 }
 
-// Skips reports whether a replacement string leaves the row out.
+// Skips reports whether a replacement string asks to skip the row.
 func (t *Template) Skips(r Row) bool {
 	return r.Skipped || slices.ContainsFunc(t.parts, func(p templatePart) bool {
 		return p.placeholder != nil && p.placeholder.skipsRow != nil && p.placeholder.skipsRow(r.Columns)
@@ -295,7 +299,8 @@ func (t *Template) AppendValues(dst []string, r Row) []string {
 	return dst
 }
 
-// appendParts appends parts with the values of a row. only is the index of the one value that {} stands for, or allValues.
+// appendParts appends parts with the values of a row substituted. only is the index of the single value that {} stands
+// for, or allValues.
 func (t *Template) appendParts(dst []byte, parts []templatePart, r *Row, only int) []byte {
 	for _, p := range parts {
 		if p.placeholder == nil {
@@ -318,7 +323,7 @@ func (t *Template) appendParts(dst []byte, parts []templatePart, r *Row, only in
 	return dst
 }
 
-// lengthAddedBy is how much longer the line of a row becomes by one more value.
+// lengthAddedBy returns the number of bytes that one more value v adds to a command line.
 func (t *Template) lengthAddedBy(v string) (n int) {
 	r := Row{Columns: []string{v}}
 	measure := func(parts []templatePart) {
@@ -338,7 +343,7 @@ func (t *Template) lengthAddedBy(v string) (n int) {
 		measure(t.parts)
 		for _, p := range t.parts {
 			if p.placeholder != nil && p.placeholder.usesAllValues() {
-				n++ // the blank
+				n++ // the blank between values
 			}
 		}
 		return n
@@ -356,11 +361,11 @@ func (t *Template) lengthAddedBy(v string) (n int) {
 	return n
 }
 
-// A chunk is a part of a line between blanks.
+// A chunk is a part of a command line between blanks.
 type chunk struct {
-	leadingSpace string // before it
+	leadingSpace string // the white space before the chunk
 	parts        []templatePart
-	repeats      bool // for each value of a row, since there is a {} in it
+	repeats      bool // the chunk contains {}, so it is repeated for each value of a row
 }
 
 // splitChunks cuts parts at white space.
@@ -397,7 +402,7 @@ func splitChunks(parts []templatePart) (chunks []chunk) {
 	return chunks
 }
 
-// hasAllValuesPlaceholder reports whether parts have a {}, in any of its forms, that stands for each value of a row.
+// hasAllValuesPlaceholder reports whether parts contain {}, in any of its forms that stand for every value of a row.
 func hasAllValuesPlaceholder(parts []templatePart) bool {
 	return slices.ContainsFunc(parts, func(p templatePart) bool { return p.placeholder != nil && p.placeholder.usesAllValues() })
 }
@@ -407,10 +412,11 @@ func (f *placeholder) usesAllValues() bool {
 	return f.column == 0 && (f.kind == kindValue || f.kind == kindPerl)
 }
 
-// allValues has {} stand for all values of a row.
+// allValues is the value index that makes {} stand for all values of a row.
 const allValues = -1
 
-// valueRange returns which values f stands for, by index: none if the row has no such column. An expression needs no value: of a row without any it makes one.
+// valueRange returns the range of value indexes that f stands for, which is empty if the row lacks the column. A Perl
+// expression produces one value even for a row without any.
 func (f *placeholder) valueRange(r *Row, only int) (from, to int) {
 	columns := len(r.Columns)
 	if f.kind == kindPerl {
@@ -430,7 +436,8 @@ func (f *placeholder) valueRange(r *Row, only int) (from, to int) {
 	return 0, 0
 }
 
-// value returns what f makes of value i of a row, and whether that stays unquoted. jobs are as many as run at a time.
+// value returns the text that f inserts for value i of a row, and whether it stays unquoted. jobs is the number of
+// commands that run at once.
 func (f *placeholder) value(r *Row, i, jobs int) (s string, bare bool) {
 	switch f.kind {
 	case kindSeq:
@@ -441,7 +448,7 @@ func (f *placeholder) value(r *Row, i, jobs int) (s string, bare bool) {
 		return strconv.FormatUint(r.Total, 10), true
 	case kindPerl:
 		if f.expressionIndex >= len(r.Computed) {
-			return "", false // before its time: the caller wants to know how long the line is
+			return "", false // not evaluated yet: the caller is only measuring the line
 		}
 		values := r.Computed[f.expressionIndex]
 		if f.column != 0 {
@@ -458,7 +465,7 @@ func (f *placeholder) value(r *Row, i, jobs int) (s string, bare bool) {
 	return f.transform(r.Columns[i]), false
 }
 
-// formatNumber writes n, with zeros before it if f is padded to the length of the largest one.
+// formatNumber formats n. If f.zeroPadded is set, it pads n with zeros to the width of largest.
 func (f *placeholder) formatNumber(n, largest uint64) string {
 	s := strconv.FormatUint(n, 10)
 	if f.zeroPadded {
@@ -467,8 +474,8 @@ func (f *placeholder) formatNumber(n, largest uint64) string {
 	return s
 }
 
-// columnIndex returns which of n columns f names, or -1 if there is no such column.
-// f must not name all of them.
+// columnIndex returns the index of the column that f names among n columns, or -1 if there is no such column. f must
+// not stand for all columns.
 func (f *placeholder) columnIndex(n int) int {
 	i := f.column - 1
 	if f.column < 0 {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A Timeout limits the run time of a command: a fixed time, or a percentage of the median of those that have
-// ended. The zero value sets no limit.
+// A Timeout limits the run time of a command, either to a fixed time or to a percentage of the median run time of
+// finished commands. The zero value sets no limit.
 type Timeout struct {
 	Fixed   time.Duration
 	Percent float64
@@ -32,10 +32,10 @@ func ParseTimeout(s string) (Timeout, error) {
 	return Timeout{Percent: n}, nil
 }
 
-// minMedianSamples is the number of commands that must have ended before their median is used. parallel has the same.
+// minMedianSamples is the number of commands that must have ended before their median is used, as in GNU parallel.
 const minMedianSamples = 3
 
-// Limit returns the longest run time of a command, given the times of others; 0 is without limit, for now.
+// Limit returns the maximum run time of a command, given the run times in m. It returns 0 if there is no limit yet.
 func (t Timeout) Limit(m *Median) time.Duration {
 	if t.Percent == 0 {
 		return t.Fixed
@@ -47,29 +47,29 @@ func (t Timeout) Limit(m *Median) time.Duration {
 	return max(minRunTime, time.Duration(min(limit, float64(maxDuration))))
 }
 
-// A Median estimates the median of any number of times in constant memory: it counts them in buckets that are
-// 2% wide, so it is right within 1%. The zero value is ready. It is not safe for concurrent use.
+// A Median estimates the median of any number of durations in constant memory. It counts them in buckets that are 2%
+// wide, so the result is accurate to 1%. The zero value is ready to use. It is not safe for concurrent use.
 type Median struct {
 	counts [bucketCount]uint32
 	total  uint64
 }
 
 const (
-	minRunTime     = 100 * time.Microsecond // shorter times count as this; no process starts and ends faster
+	minRunTime     = 100 * time.Microsecond // shorter times are rounded up; no process is faster
 	logBucketWidth = 0.0198026272961797     // math.Log(1.02)
-	bucketCount    = 1550                   // log(maxDuration / shortest) / logBucketWidth, rounded up
+	bucketCount    = 1550                   // log(maxDuration / minRunTime) / logBucketWidth, rounded up
 )
 
-// Add counts a time.
+// Add records a duration.
 func (m *Median) Add(d time.Duration) {
 	m.counts[bucketOf(d)]++
 	m.total++
 }
 
-// Count returns how many times were added.
+// Count returns the number of durations that were added.
 func (m *Median) Count() uint64 { return m.total }
 
-// Value returns the median, 0 if there is none.
+// Value returns the median, or 0 if no duration was added.
 func (m *Median) Value() time.Duration {
 	var seen uint64
 	for i, n := range m.counts {
@@ -88,10 +88,11 @@ func bucketOf(d time.Duration) int {
 	return min(i, bucketCount-1)
 }
 
-// maxDuration bounds a duration: a hundred years, practically for ever and far below the overflow of time.Duration.
+// maxDuration is the longest accepted duration. A hundred years is practically forever, and far from overflowing
+// time.Duration.
 const maxDuration = 100 * 365 * 24 * time.Hour
 
-// durationUnits are the units of a number.
+// durationUnits maps the suffixes that ParseDuration accepts to their lengths.
 var durationUnits = map[string]time.Duration{
 	"": time.Second, "ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour,
 }

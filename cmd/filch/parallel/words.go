@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// A word of a template that needs no shell.
+// A word is one argument of a template that needs no shell.
 type word struct {
 	parts []templatePart
-	// presentIfEmpty reports that the word exists even if it becomes empty: it has text, or empty quotes. A word that is
-	// only {7} is absent in rows of six columns.
+	// presentIfEmpty reports that the word is passed even if its values are empty, because it has text or empty quotes.
+	// In contrast, a word that is only {7} is omitted for rows with six columns.
 	presentIfEmpty bool
-	repeats        bool           // for each value of a row, since there is a {} in it
-	repeatedParts  []templatePart // what is repeated, if not all: with -q, what follows the last blank
+	repeats        bool           // the word contains {}, so it is repeated for each value of a row
+	repeatedParts  []templatePart // if not nil, only these parts repeat: with -q, the text after the last blank
 }
 
 // splitWords splits a template like a shell, or returns nil if that needs a shell. It does not interpret the
@@ -34,14 +34,14 @@ func splitWords(parts []templatePart, x Syntax, repeat bool) []word {
 	return s.words
 }
 
-// A wordSplitter collects words.
+// A wordSplitter splits the parts of a template into words.
 type wordSplitter struct {
 	words         []word
 	cur           word
-	buf           []byte // text of cur that is not a part yet
+	buf           []byte // text of cur that has not been added as a part yet
 	rejectsQuotes bool   // quotes and backslashes are left to the shell
 
-	repeat bool // a {} repeats its word; that is what is between blanks, also if these are in quotes
+	repeat bool // a word with {} is repeated; blanks delimit such a word even inside quotes
 }
 
 func (s *wordSplitter) addPlaceholder(f *placeholder) {
@@ -66,8 +66,8 @@ func (s *wordSplitter) endWord() {
 	s.cur = word{}
 }
 
-// addText takes text between two replacement strings; it returns false if that needs a shell. Quotes must open and
-// close within it.
+// addText adds the text between two replacement strings. It returns false if the text needs a shell. Quotes must open
+// and close within the text.
 func (s *wordSplitter) addText(t string) bool {
 	for i := 0; i < len(t); i++ {
 		switch c := t[i]; {
@@ -161,9 +161,9 @@ func (w *word) appendTo(argv []string, r *Row, only, jobs int) []string {
 	return argv
 }
 
-// SplitAgain detects a command that another shell would split in a different way: it returns the first word
-// that the caller's shell kept whole and that falls apart when the words are joined, so that the program gets
-// other arguments: "exit 1" in sh -c "exit 1". It returns "" if there is none, or if that looks intended:
+// SplitAgain detects a command that changes its meaning when its words are joined and split again by a shell. It
+// returns the first word that the caller's shell passed as one argument and that would become several, such as "exit 1"
+// in sh -c "exit 1". It returns "" if there is no such word, or if the splitting looks intended:
 //
 //   - The command is one string, or its first word has blanks: it is written as a line.
 //   - The word begins with an operator ("| sort -n", "> {}.log") or an option ("-crf 20").

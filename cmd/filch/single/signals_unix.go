@@ -9,19 +9,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forwardedSignals are the signals that a command gets from us. Not among them: what cannot be
-// caught, what means ourselves (CHLD, URG of the Go runtime), and what stops and
-// continues a job, which the terminal sends to the command as well.
+// forwardedSignals lists the signals that filch forwards to the command. It omits signals that cannot be caught,
+// signals meant for filch itself (SIGCHLD, and the Go runtime's SIGURG), and the job control signals, which the
+// terminal sends to the command as well.
 var forwardedSignals = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 	syscall.SIGALRM, syscall.SIGPIPE, syscall.SIGWINCH,
 }
 
-// terminalSignals are those that a terminal sends to its whole foreground group, and so to
-// the command itself.
+// terminalSignals holds the signals that a terminal sends to its whole foreground process group, which includes the
+// command.
 var terminalSignals = map[os.Signal]bool{syscall.SIGINT: true, syscall.SIGQUIT: true, syscall.SIGWINCH: true}
 
-// forwardSignals passes on those signals that the command has not got already.
+// forwardSignals copies signals to the channel to, except for those that the command has already received from the
+// terminal.
 func forwardSignals(signals <-chan os.Signal, to chan<- os.Signal) {
 	for s := range signals {
 		if terminalSignals[s] && inForeground() {
@@ -31,7 +32,7 @@ func forwardSignals(signals <-chan os.Signal, to chan<- os.Signal) {
 	}
 }
 
-// inForeground reports whether our process group has the terminal.
+// inForeground reports whether this process is in the terminal's foreground process group.
 func inForeground() bool {
 	tty, err := os.Open("/dev/tty")
 	if err != nil {

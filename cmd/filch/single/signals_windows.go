@@ -4,7 +4,7 @@ import "os"
 
 var forwardedSignals = []os.Signal{os.Interrupt}
 
-// forwardSignals drops signals: the console has sent them to the command, too.
+// forwardSignals drops all signals, because the console has already sent them to the command.
 func forwardSignals(signals <-chan os.Signal, _ chan<- os.Signal) {
 	for range signals {
 	}

@@ -1,5 +1,5 @@
-// Package single runs one command as if it had been started without filch. It is what filch exec does once its flags are
-// read, and imports little: firstinit calls it before the packages that only a node needs are initialised.
+// Package single runs one command as if it had been started without filch. It implements filch exec once the flags are
+// parsed. It imports little, because firstinit calls it before the packages that only a node needs are initialised.
 package single
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// Command returns the command of these words, with the standard streams of filch.
+// Command returns a command with these arguments that uses the standard streams of filch.
 func Command(words []string) proc.Command {
 	return proc.Command{
 		Argv: words, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Foreground: true,
@@ -23,8 +23,8 @@ func Command(words []string) proc.Command {
 	}
 }
 
-// IsPlain reports whether the arguments of filch exec are a program and its arguments for sure: no flag comes first, and a
-// single word means nothing to a shell.
+// IsPlain reports whether the arguments of filch exec are certainly just a program and its arguments. That requires
+// that the first argument is not a flag, and that a lone argument contains no shell syntax.
 func IsPlain(args []string) bool {
 	if len(args) == 0 || args[0] == "" || args[0][0] == '-' {
 		return false
@@ -33,8 +33,8 @@ func IsPlain(args []string) bool {
 	return len(args) > 1 || err == nil && len(c.Argv) == 1 && c.Argv[0] == args[0]
 }
 
-// Run runs c, passes the signals of filch on to it, and ends what it left behind. It returns the exit code of filch, and what there is
-// to say.
+// Run runs c, forwards signals to it, and ends the processes that it leaves behind. It returns the exit code for filch,
+// and an error to print, if any.
 func Run(c proc.Command) (int, error) {
 	signals, end := catchSignals()
 	defer end()
@@ -47,27 +47,28 @@ func Run(c proc.Command) (int, error) {
 	return code, errors.Join(err, runner.Close())
 }
 
-// Report prints what Run had to say.
+// Report prints an error from Run to standard error. It does nothing if err is nil.
 func Report(err error) {
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "filch: %s\n", strings.TrimPrefix(err.Error(), "filch: ")) // package proc's errors are whole lines
+		// Errors from package proc already begin with "filch: ".
+		fmt.Fprintf(os.Stderr, "filch: %s\n", strings.TrimPrefix(err.Error(), "filch: "))
 	}
 }
 
-// catchSignals returns those signals that are for the command. It comes before the start: none may
-// get lost in between.
+// catchSignals returns a channel of the signals to forward to the command, and a function that stops catching them.
+// Call it before the command starts, so that no signal is lost.
 func catchSignals() (forIt <-chan os.Signal, end func()) {
 	caught, passed := make(chan os.Signal, 16), make(chan os.Signal)
 	for _, s := range forwardedSignals {
-		if !signal.Ignored(s) { // what we were started to ignore the command ignores, too
+		if !signal.Ignored(s) { // the command inherits signals that were ignored when filch started
 			signal.Notify(caught, s)
 		}
 	}
-	go forwardSignals(caught, passed) // until we end
+	go forwardSignals(caught, passed) // runs until the process exits
 	return passed, func() { signal.Stop(caught) }
 }
 
-// exitCodeOf returns the exit code for what the command ended in, and what there is to say about that.
+// exitCodeOf returns the exit code of filch for a command's result, and an error to print, if any.
 func exitCodeOf(res proc.Result) (int, error) {
 	var ran *proc.ExitError
 	var late *proc.TimeoutError

@@ -17,20 +17,22 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A caller waits for an answer.
+// A caller is the thread that waits for the reply to a FUSE request.
 type caller struct {
-	pid    uint32          // the thread; 0 if it is not one of this PID namespace
-	cancel <-chan struct{} // closed at the first signal. Without pid: the caller has given up
+	pid    uint32          // the thread ID, or 0 if the thread is outside this PID namespace
+	cancel <-chan struct{} // closed at the thread's first signal or, if pid is 0, when the caller gives up
 }
 
 func callerOf(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
 
 var errKilled = errors.New("a process of the command was killed while it waited for a file from another node")
 
-// killPollInterval is how often a thread that has got a signal is looked at: the kernel reports only the first one.
+// killPollInterval is how often a signalled thread is checked for SIGKILL. Polling is needed because the kernel reports
+// only the first signal.
 const killPollInterval = 20 * time.Millisecond
 
-// wait returns nil when done is closed, or errKilled. Other signals do not end a request: programs do not expect EINTR or EIO from files.
+// wait returns nil once done is closed, or errKilled if the thread is killed first. Other signals do not interrupt a
+// request, because programs do not expect EINTR or EIO from files.
 func (c caller) wait(done <-chan struct{}) error {
 	select {
 	case <-done:
@@ -51,7 +53,7 @@ func (c caller) wait(done <-chan struct{}) error {
 	}
 }
 
-// isKilled reports whether SIGKILL is pending. The kernel turns each fatal signal into one.
+// isKilled reports whether SIGKILL is pending for the thread. The kernel turns every fatal signal into SIGKILL.
 func (c caller) isKilled() bool {
 	if c.pid == 0 {
 		return true
@@ -66,7 +68,8 @@ func (c caller) isKilled() bool {
 	return set&(1<<(syscall.SIGKILL-1)) != 0
 }
 
-// A question to the home is shared by all that wait for the answer, and ends when none does.
+// A homeRequest is a request to the home node. All callers that need the answer share it, and it is cancelled when the
+// last of them stops waiting.
 type homeRequest struct {
 	done    chan struct{}
 	err     error
@@ -74,7 +77,8 @@ type homeRequest struct {
 	cancel  context.CancelFunc
 }
 
-// singleFlight runs f, unless another caller has f run by the same name. It returns the error of f, or errKilled.
+// singleFlight runs f and returns its error, or errKilled if the caller is killed first. If a call with the same name
+// is already in progress, it waits for that call instead.
 func (s *Server) singleFlight(c caller, name string, f func(context.Context) error) error {
 	s.mu.Lock()
 	q := s.pendingRequests[name]
@@ -114,7 +118,7 @@ func (s *Server) singleFlight(c caller, name string, f func(context.Context) err
 	return q.err
 }
 
-// resolve calls try, with the Tree locked, until there is no question left. It passes questions on to the home.
+// resolve calls try with s.mu held. As long as try returns a question, resolve asks the home node and calls try again.
 func (s *Server) resolve(c caller, try func() *tree.Question) error {
 	for {
 		s.mu.Lock()
@@ -129,7 +133,7 @@ func (s *Server) resolve(c caller, try func() *tree.Question) error {
 	}
 }
 
-// A failure is an error about a path.
+// A pathError is an error together with the path that caused it.
 type pathError struct {
 	path string
 	error
@@ -137,6 +141,7 @@ type pathError struct {
 
 func (f *pathError) Unwrap() error { return f.error }
 
+// askHome sends a question to the home node and gives the answer to the tree.
 func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 	if !q.Name {
 		l, err := s.home.List(ctx, q.Path)
@@ -160,7 +165,8 @@ func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 	return err
 }
 
-// reportFailure reports what a process waits for in vain, and returns the status for its request.
+// reportFailure handles a request that cannot be served, and returns its FUSE status. Unless the thread was killed, the
+// server is closing or the error is an ordinary lack of permission, it first calls s.onNeed.
 func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 	var at *pathError
 	switch {
@@ -182,11 +188,11 @@ func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 	return fuse.EIO
 }
 
-// sleepWaitTimeout is how long call waits for a thread that has made a request to go to sleep. It takes that long only if the
-// kernel is reading ahead for a thread that does not wait for it.
+// sleepWaitTimeout is how long currentSyscall waits for the thread that made a request to go to sleep. It takes that
+// long only if the kernel is reading ahead for a thread that is not waiting for the data.
 const sleepWaitTimeout = 2 * time.Second
 
-// currentSyscall returns the system call that the thread is in; false: it cannot be seen.
+// currentSyscall returns the system call that the thread is in. ok is false if that cannot be determined.
 func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	var buf [256]byte
 	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.pid))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
@@ -211,7 +217,7 @@ func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	return number, args, err == nil
 }
 
-// readPath returns a path in the memory of the thread, or "" if it cannot be read.
+// readPath returns the path at an address in the thread's memory, or "" if it cannot be read.
 func (c caller) readPath(at uint64) string {
 	mem, err := os.Open("/proc/" + strconv.Itoa(int(c.pid)) + "/mem")
 	if err != nil {
@@ -219,12 +225,13 @@ func (c caller) readPath(at uint64) string {
 	}
 	defer mem.Close()
 	buf := make([]byte, unix.PathMax)
-	n, _ := mem.ReadAt(buf, int64(at)) // the memory may end before the buffer does
+	n, _ := mem.ReadAt(buf, int64(at)) // the mapping may end before the buffer is full
 	text, _, _ := strings.Cut(string(buf[:n]), "\x00")
 	return text
 }
 
-// isCopyingUp reports whether the thread is in a call for which an overlay copies a file, and which at home does not need the right to read it.
+// isCopyingUp reports whether the thread is in a system call that makes the overlay read a file, although the same call
+// would not need read permission on the home node.
 func (c caller) isCopyingUp() bool {
 	number, args, ok := c.currentSyscall()
 	if !ok {
@@ -236,19 +243,20 @@ func (c caller) isCopyingUp() bool {
 	case unix.SYS_FCHMODAT, unix.SYS_FCHMODAT2, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_TRUNCATE, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_LINKAT, unix.SYS_EXECVE, unix.SYS_EXECVEAT:
 		return true
 	}
-	const open, rename, link, chmod, lchown = 2, 82, 86, 90, 94 // where they exist
+	const open, rename, link, chmod, lchown = 2, 82, 86, 90, 94 // system call numbers on amd64
 	return runtime.GOARCH == "amd64" && (number == open && args[1]&unix.O_ACCMODE == unix.O_WRONLY || number == rename || number == link || number >= chmod && number <= lchown)
 }
 
-// isOpening reports whether the thread is in a call that opens a file, or connects to a socket. The kernel does that without a request, after it has
-// looked up the name. It is true if the thread cannot be seen.
+// isOpening reports whether the thread is opening a file or connecting to a socket. For special files, the kernel does
+// that right after the lookup, without another request. isOpening returns true if the thread's system call cannot be
+// determined.
 func (c caller) isOpening() bool {
 	number, args, ok := c.currentSyscall()
 	if !ok {
 		return true
 	}
 	switch number {
-	case 2: // open, where it exists
+	case 2: // open(2) on amd64
 		return runtime.GOARCH == "amd64" && args[1]&unix.O_PATH == 0
 	case unix.SYS_OPENAT:
 		return args[2]&unix.O_PATH == 0

@@ -11,31 +11,34 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// maxOpen is how many local files stay open for further reads, beyond those being read.
+// maxOpen is the number of files that stay open for later reads, in addition to files that are being read.
 const maxOpen = 256
 
-// openFiles are the contents that were read last, by node.
+// openFiles is an LRU cache of open file contents, by node ID.
 type openFiles struct {
 	mu       sync.Mutex
 	byNode   map[uint64]*openFile
-	useCount uint64 // how many there were
+	useCount uint64 // counts all uses, and serves as the clock for lastUse
 }
 
 type openFile struct {
 	Contents
-	lastUse   uint64 // the number of its last use
+	lastUse   uint64 // the value of openFiles.useCount at the latest use
 	readers   int
-	isEvicted bool // closed after the last read
+	isEvicted bool // the last reader closes the file
 }
 
-// acquireContents returns those of a file, to be released with done.
+// acquireContents returns the contents of a file, and fetches them from the home node if they are not cached. The
+// caller releases them with openFiles.release.
 func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 	for {
 		if f := s.openFiles.acquire(n.ID); f != nil {
 			return f, nil
 		}
 		if s.owner.mayWrite(n.Entry) {
-			s.reportOpen(c, n.Path) // a copy-up reads the contents first, and the home serves a log differently
+			// A copy-up reads the contents first, and the home node serves a file differently if it is only appended
+			// to.
+			s.reportOpen(c, n.Path)
 		}
 		err := s.singleFlight(c, fmt.Sprint("contents ", n.ID), func(ctx context.Context) error {
 			f, err := s.home.Open(ctx, n.Path, n.Entry)
@@ -83,7 +86,7 @@ func (o *openFiles) add(id uint64, file Contents) {
 	o.byNode[id] = &openFile{Contents: file, lastUse: o.useCount}
 }
 
-// remove has a file closed as soon as no request reads it. The caller holds the lock.
+// remove evicts a file, which is closed as soon as no request is reading it. The caller holds o.mu.
 func (o *openFiles) remove(id uint64) {
 	if f := o.byNode[id]; f != nil {
 		delete(o.byNode, id)
@@ -109,7 +112,7 @@ func (o *openFiles) closeAll() {
 	}
 }
 
-// A part of a file goes to the kernel without a copy in this process.
+// A splicedRead is a read result that reaches the kernel by splice(2), without being copied through this process.
 type splicedRead struct {
 	fuse.ReadResult
 	cache  *openFiles
@@ -123,12 +126,13 @@ func (p *splicedRead) Seekable() (fd uintptr, off int64, sz int) { return p.fd, 
 
 func (p *splicedRead) Done() { p.cache.release(p.file) }
 
-// Offer gives the kernel the contents that a file has since the home described it as e, before a process reads them. It does nothing if no process has looked up the file.
+// Offer stores the contents of version e of a file in the kernel's page cache, before a process reads them. It does
+// nothing if no process has looked the file up.
 func (s *Server) Offer(path string, e *tree.Entry, contents []byte) {
 	s.mu.Lock()
 	id, ok := s.tree.File(path, e)
 	s.mu.Unlock()
 	if ok {
-		_ = s.fuseServer.InodeNotifyStoreCache(id, 0, contents) // after an error the process asks
+		_ = s.fuseServer.InodeNotifyStoreCache(id, 0, contents) // after an error, the kernel sends a read request
 	}
 }

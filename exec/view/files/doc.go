@@ -1,41 +1,52 @@
-// Package files shows the files of another machine, the home, as a file system that cannot be written (FUSE). Package tree decides what is in it.
+// Package files serves the files of another machine, the home node, as a read-only FUSE file system. Package tree
+// decides what the file system contains.
 //
-//	caller   mounts /dev/fuse, and gives it to Serve
-//	Begin    asks the home what has changed, and returns a Moment for one command
-//	Layers   are folders of the mount. The caller makes an overlay of them, with a layer on top for what the command writes
-//	Offer    gives the kernel contents that a command will read, so that it does not ask for them
-//	Find     tells what a path was, to compare that layer with
-//	End      after the command has ended and its overlay is unmounted
+//	Serve    takes the /dev/fuse descriptor that the caller has mounted
+//	Begin    asks the home node what has changed, and returns a Moment (a snapshot) for one command
+//	Layers   names the directories in the mount that the caller stacks into an overlay, below a writable layer
+//	Offer    gives the kernel contents that a command will read, so that it does not have to ask for them
+//	Find     returns the original entry at a path, for comparison with the writable layer
+//	End      releases the Moment after the command has ended and its overlay is unmounted
 //
 // # What a command sees
 //
-// It sees what the home had when it began. That holds for each folder that any command had looked into by then: others are as they were at the first
-// look. The time of a folder is exact if it was looked into.
+// A command sees the home node's files as they were when it started. This holds for every directory that any command
+// had accessed by then. Other directories appear as they were at their first access. The modification time of a
+// directory is exact only if the directory has been accessed.
 //
-// Contents come at the first read, and large ones while they are read. If the file has changed at home by then, they cannot come any more. This and all else that a command waits for in
-// vain goes to Needs, before the program gets an error: so a command is ended and runs elsewhere, and does not take a lost home for a missing file.
-// To look at a pipe, a socket or a withheld file is no need, to open it is one.
+// Contents are fetched at the first read, and large files arrive while they are being read. If the file has changed on
+// the home node by then, the fetch fails. Every such failure is reported to Needs before the program gets an error. The
+// command can thus be aborted and run elsewhere, and never mistakes an unreachable home node for a missing file.
+// Looking up a pipe, a socket or a withheld file is allowed, but opening it is reported to Needs.
 //
-// Times are those that the Home returns. If its clock differs from the node's, the Home has to convert them: make compares them with those of files
-// that the command writes.
+// Times are passed on as the Home returns them. If the clocks of the two machines differ, the Home has to convert the
+// times, because make compares them with the times of files that the command writes.
 //
-// Extended attributes, access control lists and capabilities of files are not shown. Locks hold on this node only.
+// Extended attributes, access control lists and file capabilities are not shown. Locks apply on this node only.
 //
-// # The kernel
+// # Kernel behaviour
 //
-//   - It keeps names, attributes, lists and contents until it is told otherwise. A second command makes hardly any request.
-//   - The overlay asks before it creates or copies up a file, which shows how a command opens that file (writes_linux.go).
-//   - It opens pipes, sockets and devices without a request. So it may not keep their names, and each look-up sees in /proc/PID/syscall whether the thread opens them.
-//     Programs for 32-bit processors have other numbers for their calls: with these an open is not seen, and waits.
-//   - It reports only the first signal of a thread that waits. From then on the Server looks for SIGKILL. All other signals wait, as with a local disk.
-//     It reports none while it reads ahead: so a file that began to come goes on to, though its reader was killed.
-//   - If a process that an ended command left has a folder open, the kernel keeps the names in it, though it was told to forget the folder. It uses them again if a look-up
-//     returns the same number. So a folder that takes the place of another one has a new number. Else deleted files come back: with READDIRPLUS also those that no program looked up.
-//   - If a folder's list that it keeps is empty, it does not notice that the list was dropped. So each list has "." and "..".
-//   - A mount lives on in copies of its namespace. So Close does not wait for the end of the mount.
+//   - The kernel caches names, attributes, listings and contents until they are invalidated. A second command makes
+//     hardly any requests.
+//   - The overlay sends a request before it creates or copies up a file, which reveals how a command opens that file
+//     (writes_linux.go).
+//   - The kernel opens pipes, sockets and devices without a request. Their names are therefore not cached, and each
+//     lookup checks in /proc/PID/syscall whether the thread is opening them. 32-bit programs use other system call
+//     numbers, so their opens are not detected and block.
+//   - The kernel reports only the first signal of a waiting thread. From then on, the Server polls for SIGKILL. All
+//     other signals wait, as they do with a local disk. No signal is reported during readahead, so a transfer continues
+//     even if its reader has been killed.
+//   - If a leftover process of a finished command has a directory open, the kernel retains the names in it even after
+//     the directory is invalidated. It reuses them if a lookup returns the same node ID. A directory that replaces
+//     another one therefore gets a new ID. Otherwise deleted files would reappear, and with READDIRPLUS that includes
+//     files that no program has looked up.
+//   - The kernel does not notice that a cached listing was invalidated if the listing is empty. Every listing therefore
+//     contains "." and "..".
+//   - A mount lives on in copies of its namespace, so Close does not wait for the unmount.
 //
 // # Rejected
 //
-//   - Package fs of go-fuse: it has a tree of its own, in which a folder that was deleted and made again with the same inode number keeps its number.
-//   - Holes for files that do not travel: programs read zeros.
+//   - Package fs of go-fuse. It has its own tree, in which a directory that is deleted and recreated with the same
+//     inode number retains its node ID.
+//   - Showing withheld files as sparse files, because programs would read zeros.
 package files

@@ -8,25 +8,27 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// foreignNodes lists the nodes that are shown with their true mode and an owner that the user namespace lacks, so that their
-// copies get the same permissions as at home. Other entries of other users seem to be the user's own: see Owner.seen.
+// foreignNodes tracks the nodes that are shown with their true mode and an owner that the user namespace lacks, so that
+// copies of them get the same permissions as on the home node. All other entries of other users appear to belong to the
+// user (see Owner.shownOwnership).
 //
-// An overlay can neither copy up nor remove an entry with such an owner. So only entries in directories that the user
-// may not change are foreign, and a directory stops being foreign when a writable entry is found below it.
+// An overlay can neither copy up nor remove an entry with such an owner. Entries are therefore foreign only in
+// directories that the user may not change, and a directory stops being foreign when a writable entry is found below
+// it.
 type foreignNodes struct {
 	mu          sync.Mutex
 	pathByNode  map[uint64]string          // the paths of foreign nodes
-	nodesByDir  map[string]map[uint64]bool // the nodes of foreign directories, one for each layer
+	nodesByDir  map[string]map[uint64]bool // the node IDs of each foreign directory, one for each layer
 	hasWritable map[string]bool            // directories with a writable entry somewhere below them
 }
 
-// isSystemPath reports whether a path is below a directory of the system. Other directories are never foreign, because
-// most of those that commands pass lead to the user's files.
+// isSystemPath reports whether a path is below /usr, /etc or /opt. Other directories are never foreign, because most
+// directories that commands traverse lead to the user's files.
 func isSystemPath(path string) bool {
 	return strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/etc/") || strings.HasPrefix(path, "/opt/")
 }
 
-// classifyOwner decides how a node in a directory is shown, before the kernel learns of it.
+// classifyOwner decides whether the node n in the directory dir is foreign. It runs before the kernel learns of n.
 func (s *Server) classifyOwner(dir, n *tree.Node) {
 	if s.owner.All || s.owner.UID == 0 || n.Path == "" || dir.Entry == nil {
 		return
@@ -43,7 +45,8 @@ func (s *Server) classifyOwner(dir, n *tree.Node) {
 			f.hasWritable[up] = true
 			for id := range f.nodesByDir[up] {
 				delete(f.pathByNode, id)
-				_ = s.fuseServer.InodeNotify(id, -1, 0) // only the attributes, for which the kernel takes no lock that a request holds
+				// Invalidate only the attributes. For that, the kernel needs no lock that a request holds.
+				_ = s.fuseServer.InodeNotify(id, -1, 0)
 			}
 			delete(f.nodesByDir, up)
 		}

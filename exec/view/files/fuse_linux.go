@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// maxRead is the most that the kernel asks for at once, in bytes. Linux has the same limit.
+	// maxRead is the size of the largest read request, in bytes. Linux has the same limit.
 	maxRead = 1 << 20
-	// minSplice is the size from which on it is cheaper to hand over a descriptor than bytes.
+	// minSplice is the read size, in bytes, from which splicing from a descriptor is cheaper than copying.
 	minSplice = 1 << 16
-	// cacheTTL is how long the kernel may keep what it was told: until it is told otherwise.
+	// cacheTTL is how long the kernel may cache names and attributes: in effect, until they are invalidated.
 	cacheTTL = 10 * 365 * 24 * time.Hour
 )
 
-// fuseHandler answers requests. What it does not implement, the kernel reports to programs as an error.
+// fuseHandler answers the kernel's FUSE requests. Programs get an error for operations that it does not implement.
 type fuseHandler struct {
 	fuse.RawFileSystem
 	*Server
@@ -41,7 +41,7 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 		return k.reportFailure(c, "", err)
 	}
 	dir, _ := k.node(in.NodeId)
-	if n == nil { // node 0 is a name that is not there, for the kernel to keep
+	if n == nil { // a reply with node ID 0 lets the kernel cache that the name does not exist
 		if created := k.reportCreation(c, &dir, name); !k.reportMissing(&dir, name) && !created {
 			out.SetEntryTimeout(cacheTTL)
 		}
@@ -58,28 +58,30 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 	return fuse.OK
 }
 
-// reportMissing reports whether the kernel has to ask for a name again that is not there.
+// reportMissing tells a Noticer that a name does not exist. It returns true if the Noticer wants to hear of later
+// lookups, in which case the kernel must not cache the result.
 func (k *fuseHandler) reportMissing(dir *tree.Node, name string) bool {
 	h, ok := k.home.(Noticer)
 	return ok && dir.Entry != nil && h.Missed(path.Join(dir.Path, name))
 }
 
-// isWhiteout reports whether a node hides a name of the layer below.
+// isWhiteout reports whether a node is a whiteout, which hides a name in the layer below.
 func isWhiteout(n *tree.Node) bool { return n.Path == "" && n.Entry.Type() == tree.TypeDevice }
 
-// isSpecial reports whether a node is a pipe, a socket or a device of the home.
+// isSpecial reports whether a node is a pipe, a socket or a device on the home node.
 func isSpecial(n *tree.Node) bool {
 	switch n.Entry.Type() {
 	case tree.TypeFolder, tree.TypeFile, tree.TypeLink:
 		return false
 	}
-	return n.Path != "" // else it hides a name of the layer below
+	return n.Path != "" // a node without a path is a whiteout
 }
 
 func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
 	k.classifyOwner(dir, n)
 	out.NodeId = n.ID
-	if !isSpecial(n) && !isWhiteout(n) { // the kernel opens those without a request, so it has to look them up each time
+	// The kernel opens special files without a request, so it must not cache their names, nor those of whiteouts.
+	if !isSpecial(n) && !isWhiteout(n) {
 		out.SetEntryTimeout(cacheTTL)
 	}
 	out.SetAttrTimeout(cacheTTL)
@@ -97,11 +99,12 @@ func (k *fuseHandler) fillAttributes(n *tree.Node, out *fuse.Attr) {
 	out.SetTimes(&modified, &modified, &changed)
 	out.Rdev = uint32(e.Rdev)
 	if isSpecial(n) && out.Rdev == 0 {
-		out.Rdev = 1 // an overlay takes a device without a number for a name that is not there
+		out.Rdev = 1 // an overlay would treat device number 0 as a whiteout
 	}
 }
 
-// inodeNumber returns a number that only names of the same file share, though here all are on one device. Git keeps the lower half.
+// inodeNumber combines the inode and device of an entry, so that only hard links to the same file share a number
+// although all files appear on one device. The device goes into the high bits, because Git stores only the lower half.
 func inodeNumber(e *tree.Entry) uint64 { return e.Ino ^ e.Dev<<48 }
 
 func (k *fuseHandler) Forget(id, count uint64) { k.forget(id, count) }
@@ -143,7 +146,8 @@ func (k *fuseHandler) Readlink(_ <-chan struct{}, in *fuse.InHeader) ([]byte, fu
 	return []byte(n.Entry.Link), fuse.OK
 }
 
-// dotEntries are in each folder. Besides, the kernel goes on with an empty list of a folder when it is told to forget that: it looks only for lost pages.
+// dotEntries are added to every listing. This also ensures that no listing is empty: the kernel detects an invalidated
+// listing only by its dropped pages, so it would keep using an empty one.
 var dotEntries = [2]tree.Entry{{Name: ".", Mode: tree.TypeFolder}, {Name: "..", Mode: tree.TypeFolder}}
 
 func (k *fuseHandler) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
@@ -152,7 +156,7 @@ func (k *fuseHandler) ReadDir(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse
 	})
 }
 
-// ReadDirPlus saves the kernel a look-up for each name.
+// ReadDirPlus lists a directory with attributes, which saves the kernel a lookup for each name.
 func (k *fuseHandler) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	dir, _ := k.node(in.NodeId)
 	return k.listDir(callerOf(cancel, &in.InHeader), in, func(e *tree.Entry) bool {
@@ -169,7 +173,7 @@ func (k *fuseHandler) ReadDirPlus(cancel <-chan struct{}, in *fuse.ReadIn, out *
 	})
 }
 
-// listDir adds the names in a folder until there is no more room.
+// listDir calls add for the entries of a directory, starting at the requested offset, until the reply is full.
 func (k *fuseHandler) listDir(c caller, in *fuse.ReadIn, add func(*tree.Entry) bool) fuse.Status {
 	var all []tree.Entry
 	var partial bool
@@ -216,10 +220,10 @@ func (k *fuseHandler) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	if err != nil {
 		return nil, k.reportFailure(c, n.Path, err)
 	}
-	return fuse.ReadResultVector([][]byte{buf[:size]}), fuse.OK // go-fuse takes other results by way of a pipe
+	return fuse.ReadResultVector([][]byte{buf[:size]}), fuse.OK // go-fuse would send other results through a pipe
 }
 
-// openForRead returns the contents of a node, to be released.
+// openForRead returns the contents of a node. The caller releases them with openFiles.release.
 func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fuse.Status) {
 	n, ok := k.node(id)
 	if !ok {
@@ -235,7 +239,7 @@ func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fu
 	return f, n, fuse.OK
 }
 
-// Lseek finds the holes of a file, so that a copy has them, too.
+// Lseek finds the holes in a file, so that a copy of a sparse file is sparse, too.
 func (k *fuseHandler) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
 	f, _, status := k.openForRead(callerOf(cancel, &in.InHeader), in.NodeId)
 	if status != fuse.OK {
@@ -247,21 +251,21 @@ func (k *fuseHandler) Lseek(cancel <-chan struct{}, in *fuse.LseekIn, out *fuse.
 	return fuse.ToStatus(err)
 }
 
-// StatFs describes a file system without room, which it is for its writers.
+// StatFs reports no free space, because the file system is read-only.
 func (k *fuseHandler) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	out.Bsize, out.NameLen = 4096, 255
 	return fuse.OK
 }
 
-// Open says that there is no such request. From then on the kernel opens files by itself, and keeps what it has read.
+// Open returns ENOSYS. From then on, the kernel opens files without a request and retains their cached contents.
 func (k *fuseHandler) Open(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status {
 	return fuse.ENOSYS
 }
 
-// OpenDir says the same about folders.
+// OpenDir returns ENOSYS, so that the kernel opens directories without a request.
 func (k *fuseHandler) OpenDir(<-chan struct{}, *fuse.OpenIn, *fuse.OpenOut) fuse.Status {
 	return fuse.ENOSYS
 }
 
-// Flush says that there is no such request: else each close is one.
+// Flush returns ENOSYS, so that the kernel stops sending a request for every close.
 func (k *fuseHandler) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.ENOSYS }

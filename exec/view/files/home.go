@@ -9,23 +9,28 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A Home answers for the machine whose files are shown. Paths are absolute and clean. The Server calls it from many goroutines at once.
+// A Home provides the files of the home node. Paths are absolute and clean. The Server calls it from many goroutines at
+// once.
 //
-// An error means that the home could not answer. It never means that a path does not exist: the Server reports it through Needs.
+// An error means that the home node could not answer, and the Server reports it through Needs. Except as described for
+// Look, an error never means that a path does not exist.
 type Home interface {
-	// List returns what is in a folder. From then on Changed reports each change in it.
+	// List returns the entries of a directory. From then on, Changed reports every change in that directory.
 	List(ctx context.Context, dir string) (tree.Folder, error)
-	// Look returns one name of a Partial folder. The error wraps fs.ErrNotExist if the home has no such path.
+	// Look returns one entry of a Partial directory. The error wraps fs.ErrNotExist if the path does not exist.
 	Look(ctx context.Context, path string) (tree.Entry, error)
-	// Open returns exactly the contents that the path had when the home described it as e. The Server closes them, maybe much later.
+	// Open returns exactly the contents that the path had when the home node described it as e. The Server closes them,
+	// possibly much later.
 	Open(ctx context.Context, path string, e *tree.Entry) (Contents, error)
-	// Changed returns the folders that have another list than the home has last returned, by path. One that is gone is Missing. Folders below one
-	// that was moved or replaced need not be reported. Names of a Partial folder that are not in its new list are looked up again. After an error the
-	// next call returns the same changes, and later ones.
+	// Changed returns, by path, the directories that have changed since their listing was last returned. A deleted
+	// directory is Missing. Directories below a moved or replaced directory need not be reported. Names in a Partial
+	// directory that its new listing lacks are looked up again. After an error, the next call returns the same changes
+	// along with any later ones.
 	Changed(ctx context.Context) (map[string]tree.Folder, error)
 }
 
-// Contents are those of a file. Their methods may be called concurrently, but for Close. An *os.File to which nothing writes any more is the fastest.
+// Contents gives access to the data of a file. All methods except Close may be called concurrently. The fastest
+// implementation is an *os.File that is no longer being written.
 type Contents interface {
 	io.ReaderAt
 	// Seek finds data and holes (SeekData, SeekHole), and the size (0, io.SeekEnd).
@@ -33,20 +38,22 @@ type Contents interface {
 	io.Closer
 }
 
-// What a Seeker looks for, as Linux numbers it.
+// The whence values with which Seek finds data and holes, as Linux numbers them.
 const (
 	SeekData = 3
 	SeekHole = 4
 )
 
-// An Arriving is a file that commands read while it comes.
+// An Arriving is a file that commands may read while it is still being transferred.
 type Arriving interface {
 	Contents
-	// Lacks returns nil if ReadAt has these bytes, else a function that waits for them. ReadAt returns an error that wraps fs.ErrNotExist if it lacks them again.
+	// Lacks returns nil if the given range can be read, and otherwise a function that waits for it. If the range has
+	// become unavailable again, ReadAt returns an error that wraps fs.ErrNotExist.
 	Lacks(at, size int64) (wait func(context.Context) error)
 }
 
-// Read reads a part of a file, and waits for it. wait is called with what Lacks has returned.
+// Read fills b from the offset at. If c is Arriving and lacks the range, Read first calls wait with the function that
+// Lacks returned.
 func Read(c Contents, b []byte, at int64, wait func(func(context.Context) error) error) error {
 	if len(b) == 0 {
 		return nil
@@ -66,31 +73,36 @@ func Read(c Contents, b []byte, at int64, wait func(func(context.Context) error)
 	}
 }
 
-// An Appender is a Home that is told of a file before a command opens it only to append to it.
+// An Appender is a Home that wants to be notified before a command opens a file only to append to it.
 type Appender interface{ Appends(path string) }
 
-// A Noticer is a Home that is told of each look at a name that is not there. wanted: it is to be told again.
+// A Noticer is a Home that wants to be notified when a command looks up a name that does not exist. If Missed returns
+// true, later lookups of the name are reported, too.
 type Noticer interface {
 	Missed(path string) (wanted bool)
 }
 
-// ErrUnreadable is in the error of Home.Open for a file that the home's user may not read either: the command gets the same error, and goes on. One that changes the
-// file without reading it has to run at home.
+// ErrUnreadable is wrapped by the error of Home.Open for a file that the user may not read on the home node either. The
+// command gets a permission error and continues. A command that changes such a file without reading it has to run on
+// the home node.
 var ErrUnreadable = errors.New("the user has no permission to read the file on the job's home node")
 
-// An Owner is the home's user, by the numbers that the home has.
+// An Owner is the job's user on the home node, with the IDs that it has on that machine.
 type Owner struct {
 	UID, GID uint32
 	Groups   []uint32
-	All      bool // the node can show files of every owner. Else files of others seem to be the user's, with the rights that the user has
+	// All reports that this node can show every file with its true owner. Otherwise, the files of other users appear to
+	// belong to this user, with the permissions that the user has on the home node.
+	All bool
 }
 
-// Needs is called when a process waits for what cannot come: a file that does not travel, a pipe or socket of the home, or an answer of a home that
-// is lost. pid is the thread that waits, as the process that mounted the file system numbers it. path is absolute at home, and why says what
-// happened. The thread's request fails with EIO once Needs returns, or ends earlier if the thread is killed. Calls are concurrent.
+// Needs is called when a process waits for something that cannot be provided: a withheld file, a pipe or socket on the
+// home node, or an answer from an unreachable home node. pid is the waiting thread, in the PID namespace of the process
+// that mounted the file system. path is the absolute path on the home node, and why is the reason. The thread's request
+// fails with EIO once Needs returns, or ends earlier if the thread is killed. Calls may be concurrent.
 type Needs func(pid uint32, path string, why error)
 
-// Reasons that Needs is called with, besides errors of the Home.
+// The reasons with which Needs is called, in addition to errors from the Home.
 var (
 	ErrWithheld = errors.New("the job's home node does not allow other nodes to read this file")
 	ErrUnlisted = errors.New("the job's home node does not allow other nodes to list this directory")

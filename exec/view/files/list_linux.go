@@ -9,7 +9,8 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// List returns what the command saw in a folder of the home, sorted by name. Of a folder that is not listed it is what was looked up.
+// List returns the entries of a directory as the command saw them, sorted by name. For a directory that the home node
+// does not list, it returns the entries that were looked up.
 func (m *Moment) List(ctx context.Context, dir string) ([]tree.Entry, error) {
 	var names []string
 	err := m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {

@@ -6,10 +6,11 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// setIDBits are setuid and setgid.
+// setIDBits are the setuid and setgid bits of a mode.
 const setIDBits = 0o6000
 
-// permissions returns what the home's user may do with a path: read 4, write 2, execute 1.
+// permissions returns the permission bits that apply to the user for an entry: 4 for read, 2 for write and 1 for
+// execute.
 func (o *Owner) permissions(e *tree.Entry) uint32 {
 	switch {
 	case o.UID == 0:
@@ -22,8 +23,9 @@ func (o *Owner) permissions(e *tree.Entry) uint32 {
 	return e.Mode & 7
 }
 
-// shownOwnership returns mode and owner as the node can show them. An owner that the node lacks is the user, because an overlay copies folders up with their owners.
-// The user keeps the rights that it has at home.
+// shownOwnership returns the mode and owner with which this node shows an entry. An owner that the user namespace lacks
+// is replaced by the user, because an overlay copies directories up together with their owners. The mode is adjusted so
+// that the user has the same permissions as on the home node.
 func (o *Owner) shownOwnership(e *tree.Entry) (mode, uid, gid uint32) {
 	if o.All || e.UID == o.UID && e.GID == o.GID {
 		return e.Mode, e.UID, e.GID
@@ -35,14 +37,15 @@ func (o *Owner) shownOwnership(e *tree.Entry) (mode, uid, gid uint32) {
 	return mode, o.UID, o.GID
 }
 
-// mayWrite reports whether the home's user may write to a file or directory.
+// mayWrite reports whether the user may write to a file or directory on the home node.
 func (o *Owner) mayWrite(e *tree.Entry) bool { return o.permissions(e)&2 != 0 }
 
-// mayShowOwner reports whether seen changes the mode of an entry only to keep the user from writing, and whether the
-// user would have the same rights if the entry were shown with an owner that the node lacks.
+// mayShowOwner reports whether an entry could be shown with its true owner. That requires that shownOwnership changes
+// its mode only to keep the user from writing, and that the user would have the same permissions if the owner were
+// unmapped.
 func (o *Owner) mayShowOwner(e *tree.Entry) bool {
 	if o.All || e.UID == o.UID || o.mayWrite(e) || e.Mode&setIDBits != 0 || e.Type() != tree.TypeFile && e.Type() != tree.TypeFolder {
 		return false
 	}
-	return e.GID == o.GID || o.permissions(e) == e.Mode&7 // the node lacks the user's other groups
+	return e.GID == o.GID || o.permissions(e) == e.Mode&7 // the namespace lacks the user's other groups
 }

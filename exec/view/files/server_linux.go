@@ -27,35 +27,36 @@ type Server struct {
 	owner      Owner
 	onNeed     Needs
 	fuseServer *fuse.Server
-	fuseFD     int           // of /dev/fuse
-	serveDone  chan struct{} // closed when no request is read any more
+	fuseFD     int           // a descriptor of /dev/fuse
+	serveDone  chan struct{} // closed when go-fuse has stopped reading requests
 
-	ctx        context.Context // of questions to the home
+	ctx        context.Context // for requests to the home node
 	cancel     context.CancelFunc
-	goroutines sync.WaitGroup // questions, and calls of needs
+	goroutines sync.WaitGroup // requests to the home node, and calls of onNeed
 
-	beginMu         sync.Mutex // held by the one Begin that asks the home
+	beginMu         sync.Mutex // held by Begin while it asks the home node for changes
 	mu              sync.Mutex
 	tree            *tree.Tree
-	pendingRequests map[string]*homeRequest // under way
-	waitsByThread   map[uint32]int          // how many answers threads wait for
+	pendingRequests map[string]*homeRequest // requests in progress, by name
+	waitsByThread   map[uint32]int          // the number of answers that each thread is waiting for
 	openFiles       openFiles
 
 	watcher atomic.Pointer[Watcher]
 	foreign foreignNodes
 }
 
-// Serve answers requests from fd, an open /dev/fuse that is mounted, until Close. The process that mounted it shares the caller's PID namespace.
-// It works with copies of fd: the caller closes that, or else the kernel does not learn when this process has ended.
+// Serve answers the requests on fd, a mounted /dev/fuse descriptor, until Close. The process that mounted it must share
+// the caller's PID namespace. Serve works with duplicates of fd. The caller has to close the original, or the kernel
+// will not notice when this process ends.
 //
-// Mount it read-only, with allow_other and without default_permissions. A Go program must not open files below its own mount before a thread has
-// called poll(2) on one there.
+// Mount the file system read-only, with allow_other and without default_permissions. A Go program must not open files
+// below its own mount until some thread has called poll(2) on a file there.
 func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
-	var copies [2]int // for go-fuse, and for Close
+	var copies [2]int // one for go-fuse and one for Close
 	for i := range copies {
 		one, err := unix.FcntlInt(fd.Fd(), unix.F_DUPFD_CLOEXEC, 3)
 		if err == nil {
-			err = unix.SetNonblock(one, false) // this is of all copies
+			err = unix.SetNonblock(one, false) // all duplicates share this flag
 		}
 		if err != nil {
 			if i > 0 {
@@ -74,8 +75,9 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 		MaxBackground:            64,
 		EnableSymlinkCaching:     true,
 		ExplicitDataCacheControl: true,
-		Logger:                   log.New(io.Discard, "", 0), // each request of a killed process would be a line
-		PanicHandler:             func(why any) fuse.Status { panic(why) },
+		// go-fuse would log every request of a killed process.
+		Logger:       log.New(io.Discard, "", 0),
+		PanicHandler: func(why any) fuse.Status { panic(why) },
 	})
 	if err != nil {
 		s.cancel()
@@ -89,7 +91,8 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 	return s, nil
 }
 
-// Close ends all questions to the home and all requests. What is still mounted then fails with ENOTCONN. Close is called once.
+// Close cancels all requests to the home node and stops serving. Accesses to a remaining mount then fail with ENOTCONN.
+// Call Close only once.
 func (s *Server) Close() error {
 	s.cancel()
 	s.stopReading()
@@ -98,8 +101,9 @@ func (s *Server) Close() error {
 	return unix.Close(s.fuseFD)
 }
 
-// stopReading ends the threads that wait for requests. They do not end by themselves as long as any namespace of the machine has a copy of the mount.
-// A signal has them call read(2) again, which no longer waits. SIGURG is the one that the Go runtime interrupts threads with, too.
+// stopReading stops the threads that are blocked reading requests. They do not stop by themselves while any namespace
+// on the machine has a copy of the mount. A signal makes them retry read(2), which is non-blocking by then. SIGURG is
+// harmless, because the Go runtime already uses it to preempt threads.
 func (s *Server) stopReading() {
 	_ = unix.SetNonblock(s.fuseFD, true)
 	again := time.NewTicker(time.Millisecond)
@@ -119,13 +123,14 @@ func (s *Server) stopReading() {
 	}
 }
 
-// A Moment is what the home had when a command began. Folders that no command had looked into by then are as they were at the first look.
+// A Moment is a snapshot of the home node's files, taken when a command started. Directories that no command had
+// accessed by then appear as they were at their first access.
 type Moment struct {
 	server     *Server
 	treeMoment *tree.Moment
 }
 
-// Begin asks the home for changes, and returns the moment for a command that starts after this call.
+// Begin asks the home node for changes, and returns the Moment for a command that starts after this call.
 func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	s.beginMu.Lock()
 	defer s.beginMu.Unlock()
@@ -140,10 +145,11 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	return &Moment{s, m}, nil
 }
 
-// invalidate makes the kernel forget. It takes locks of the kernel that other requests hold, so the caller holds none.
+// invalidate removes stale names and nodes from the kernel's cache. That takes kernel locks which pending requests may
+// hold, so the caller must not hold s.mu.
 func (s *Server) invalidate(all []tree.Stale) {
 	for _, stale := range all {
-		if stale.Name != "" { // an error means that the kernel does not have it
+		if stale.Name != "" { // an error only means that the kernel has not cached the entry
 			_ = s.fuseServer.EntryNotify(stale.Node, stale.Name)
 		} else {
 			_ = s.fuseServer.InodeNotify(stale.Node, 0, 0)
@@ -151,10 +157,12 @@ func (s *Server) invalidate(all []tree.Stale) {
 	}
 }
 
-// Layers returns the folders in the root of the mount that show the moment together, as lower layers of an overlay, the uppermost first.
+// Layers returns the directories in the root of the mount that make up the Moment, as lower layers for an overlay. The
+// uppermost comes first.
 func (m *Moment) Layers() []string { return m.treeMoment.Layers() }
 
-// Find returns what the command saw at an absolute path of the home, nil if nothing was there. Links in the path are not followed.
+// Find returns the entry that the command saw at an absolute path, or nil if the path did not exist. It does not follow
+// symbolic links.
 func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err error) {
 	err = m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
 		e, q = m.server.tree.Find(m.treeMoment, path)
@@ -169,19 +177,20 @@ func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err erro
 	return e, nil
 }
 
-// Waiting returns the threads that wait for the home.
+// Waiting returns the threads that are waiting for the home node.
 func (m *Moment) Waiting() []uint32 {
 	m.server.mu.Lock()
 	defer m.server.mu.Unlock()
 	return slices.Collect(maps.Keys(m.server.waitsByThread))
 }
 
-// Owner returns type, permissions and owner of an entry as the file system shows them.
+// Owner returns the mode and owner of an entry as the file system shows them.
 func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
 	return m.server.owner.shownOwnership(e)
 }
 
-// End releases the layers. Before, the caller has ended the processes that use them, and unmounted the overlay. It is called once.
+// End releases the layers. The caller must first end the processes that use them and unmount the overlay. Call End only
+// once.
 func (m *Moment) End() {
 	m.server.mu.Lock()
 	stale := m.server.tree.End(m.treeMoment)

@@ -10,15 +10,16 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file tells how commands begin to write files, although the writes go to the overlay above this file system.
-// Before the overlay creates a file it looks up the name, and before it copies a file up it lists the extended
-// attributes. During both requests the thread waits in its system call, whose arguments are in /proc. Unlike a seccomp
-// notification, such a request never makes the call fail with EINTR.
+// This file detects how commands open files for writing, although the writes themselves go to the overlay above this
+// file system. The overlay looks up a name before it creates a file, and lists the extended attributes before it copies
+// a file up. During both requests, the thread waits in its system call, and the arguments can be read from /proc.
+// Unlike a seccomp notification, such a request never makes the call fail with EINTR.
 //
-// The overlay asks once for each name. So the open of a missing file is not seen if the command has looked for that
-// file before, or has created its directory.
+// The overlay asks only once for each name. The creation of a file therefore goes unnoticed if the command has looked
+// for that file before, or has created its directory.
 
-// A Watcher is told what threads are about to do. They wait until its methods return, which may be called concurrently.
+// A Watcher is notified of what threads are about to do. A thread waits until the method returns. The methods may be
+// called concurrently.
 type Watcher interface {
 	// Appends reports that a thread opens a file with O_APPEND, and that its command has not written the file before.
 	// writeOnly is false if the thread can read the file, too.
@@ -30,14 +31,15 @@ type Watcher interface {
 	MovesDeep(thread uint32, path string)
 }
 
-// MaxRedirect is the length of the longest path from which overlayfs moves a directory, by default. It returns EXDEV
-// for longer ones.
+// MaxRedirect is the length of the longest path from which overlayfs can move a directory, by default. It returns EXDEV
+// for longer paths.
 const MaxRedirect = 256
 
 // Watch sets the Watcher of the Server.
 func (s *Server) Watch(w Watcher) { s.watcher.Store(&w) }
 
-// reportOpen tells the Watcher if a thread opens a path to append to it, and reports whether the call may create the file.
+// reportOpen notifies the Watcher if a thread is opening a path to append to it. It reports whether the call may create
+// the file.
 func (s *Server) reportOpen(c caller, path string) (creates bool) {
 	w := s.watcher.Load()
 	if w == nil {
@@ -50,13 +52,15 @@ func (s *Server) reportOpen(c caller, path string) (creates bool) {
 	return flags&unix.O_CREAT != 0
 }
 
-// reportCreation reports whether a thread is about to create a name that is missing from a directory. Then the kernel must
-// not remember that it is missing, or the next command would create it unseen.
+// reportCreation calls reportOpen for a name that is missing from a directory, and reports whether the thread is about
+// to create it. In that case the kernel must not cache the name as missing, or the next command could create it
+// unnoticed.
 func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool {
 	return dir.Path != "" && (dir.Path == "/" || k.owner.mayWrite(dir.Entry)) && k.reportOpen(c, path.Join(dir.Path, name))
 }
 
-// ListXAttr says that files have no extended attributes. ENOSYS would keep the kernel from asking again.
+// ListXAttr answers that extended attributes are not supported, and uses the request to notify the Watcher of a
+// copy-up. It avoids ENOSYS, which would stop the kernel from asking again.
 func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) (uint32, fuse.Status) {
 	n, ok := k.node(in.NodeId)
 	switch c, w := callerOf(cancel, in), k.watcher.Load(); {
@@ -76,7 +80,7 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 
 // openFlags returns the flags with which the thread opens a file, or 0 if it is in another call.
 func (c caller) openFlags() uint64 {
-	const open, open32, openat32 = 2, 5, 295 // on amd64, and in its 32-bit programs
+	const open, open32, openat32 = 2, 5, 295 // system call numbers on amd64 and i386
 	switch number, args, ok := c.currentSyscall(); {
 	case !ok:
 	case number == unix.SYS_OPENAT, runtime.GOARCH == "amd64" && number == openat32:
@@ -87,7 +91,7 @@ func (c caller) openFlags() uint64 {
 	return 0
 }
 
-// isMovingOut reports whether the thread renames something with this name into another directory.
+// isMovingOut reports whether the thread is renaming an entry with this name into another directory.
 func (c caller) isMovingOut(name string) bool {
 	const rename = 82 // on amd64
 	number, args, ok := c.currentSyscall()

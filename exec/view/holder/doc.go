@@ -1,14 +1,17 @@
-// Package holder has a process that mounts files for commands: a view of another machine, and for each command an overlay over it that takes what the command
-// changes.
+// Package holder runs a helper process, the mount holder, that mounts files for commands. It mounts a view of another
+// machine and, for each command, an overlay that receives the command's changes. It has nothing to do with the holder
+// of a lease.
 //
-// The process lives in a namespace of mounts of its own, and for an ordinary user in one of users, where that may mount. It mounts the view once. For each
-// command a thread of it makes another namespace of mounts, with the overlay as its root, and passes a descriptor of it. Package proc has the command enter
-// that between fork and exec. So nothing is ever mounted on the machine itself, and all of it vanishes with the last process that has it.
+// The process lives in its own mount namespace. For an ordinary user it also has its own user namespace, in which it is
+// allowed to mount. It mounts the view once. For each command, one of its threads creates another mount namespace with
+// the overlay as its root, and returns a descriptor of it. Package proc makes the command enter that namespace between
+// fork and exec. Nothing is ever mounted in the machine's own namespace, and all mounts vanish with the last process
+// that uses them.
 //
-// The process is this program once more: whatever imports the package can hold views.
+// The process is a second instance of the running program, so any program that imports this package can hold views.
 package holder
 
 import "errors"
 
-// ErrGone is the error of a Holder without its process, which has ended or was killed.
+// ErrGone is returned by a Holder after its process has exited or been killed.
 var ErrGone = errors.New("the process that mounts files for commands has exited")

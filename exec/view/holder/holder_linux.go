@@ -16,30 +16,31 @@ import (
 )
 
 const (
-	// selfExecutable is this program. Its path may be that of another version by now.
+	// selfExecutable is the running program. Its ordinary path may refer to a newer version by now.
 	selfExecutable = "/proc/self/exe"
 
-	// holderName is the first argument of a holder; behind it stands what plan.args makes.
+	// holderName is the first argument of a holder process. The arguments from Plan.args follow it.
 	holderName = "filch-holder"
 )
 
-// A process that was started as a holder gets no further than here. Go initialises packages in the order of their import paths, as far as their own imports
-// let it, so what takes long in a node comes later.
+// init runs the holder and exits if this process was started as one. Go initialises packages in the order of their
+// import paths, as far as their imports allow, so this runs before the slow initialisation of a node.
 func init() {
 	if len(os.Args) == 2+planArgCount && os.Args[0] == selfExecutable && os.Args[1] == holderName {
 		os.Exit(runHolder(os.Args[2:]))
 	}
 }
 
-// A Plan says what a holder mounts, and for which user.
+// A Plan describes what a holder mounts, and for which user.
 type Plan struct {
-	Dir string // a folder of its own, for upper layers and mount points. It has the folder View. Absolute
+	Dir string // absolute path of the directory for upper layers and mount points; it contains View
 
-	// Lower is a folder with the lower layers; "": the holder mounts a FUSE file system, which the caller serves (Holder.Fuse).
+	// Lower is the directory with the lower layers. If it is empty, the holder mounts a FUSE file system, which the
+	// caller serves (see Holder.Fuse).
 	Lower string
 
-	// Own has the commands run in a namespace of users, which has one: UID and GID there are the user Runs here. Without Own commands may be any user's, and
-	// the caller is root.
+	// Own makes the commands run in a user namespace with a single user, which maps UID and GID to the local user Runs.
+	// Without Own, the caller must be root, and commands may run as any user.
 	Own      bool
 	UID, GID uint32
 	Runs     proc.User
@@ -58,21 +59,21 @@ func (p *Plan) args() []string {
 	return []string{p.Dir, p.Lower, own, user}
 }
 
-// A Holder is a process that has the mounts of a view, in namespaces of its own. It ends with this process, whatever ends that. Its methods may be called
-// concurrently.
+// A Holder is a helper process that has the mounts of a view in its own namespaces. It exits when this process ends,
+// however that happens. Its methods may be called concurrently.
 type Holder struct {
-	Fuse     *os.File // the FUSE device of the mount, which the caller takes to serve it; nil: there is none
-	PID      int      // of the process
-	MaxFiles uint64   // how many files a program may open that this one starts
+	Fuse     *os.File // the FUSE device of the mount, which the caller takes over and serves; may be nil
+	PID      int      // process ID of the holder
+	MaxFiles uint64   // the limit on open files for programs that this process starts
 
-	userNamespace *os.File // the namespace of users; nil: that of this process
+	userNamespace *os.File // nil if the holder shares this process's user namespace
 	socket        *os.File
-	exited        chan struct{} // closed when the process has ended
+	exited        chan struct{} // closed when the holder process has exited
 	closeOnce     sync.Once
 }
 
-// Start starts a holder. If there is a Fuse, the caller serves it and then calls Ready. An error that wraps errors.ErrUnsupported says that this machine makes
-// no views.
+// Start starts a holder. If Holder.Fuse is set, the caller serves it and then calls Ready. The error wraps
+// errors.ErrUnsupported if this machine does not support views.
 func Start(p *Plan) (*Holder, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -102,7 +103,7 @@ func Start(p *Plan) (*Holder, error) {
 	return h, nil
 }
 
-// environment has what Hides looks at.
+// environment returns the holder's environment, which includes the variables that Hides reads.
 func environment() []string {
 	env := []string{"GOMAXPROCS=2"}
 	for _, name := range []string{"HOME", "PATH", "TMPDIR"} {
@@ -113,7 +114,7 @@ func environment() []string {
 	return env
 }
 
-// runsAsOtherUser reports whether commands run as another user than this process.
+// runsAsOtherUser reports whether commands run as a different user from this process.
 func (p *Plan) runsAsOtherUser() bool { return int(p.Runs.UID) != os.Geteuid() }
 
 func (p *Plan) sysProcAttr() *syscall.SysProcAttr {
@@ -131,7 +132,8 @@ func (p *Plan) sysProcAttr() *syscall.SysProcAttr {
 	return a
 }
 
-// receiveHandshake takes what the holder sends first.
+// receiveHandshake reads the holder's first message, which has the limit on open files and the descriptors of the user
+// namespace and the FUSE device.
 func (h *Holder) receiveHandshake(p *Plan) error {
 	text, files, err := receive(int(h.socket.Fd()))
 	if err != nil {
@@ -151,26 +153,29 @@ func (h *Holder) receiveHandshake(p *Plan) error {
 	return nil
 }
 
-// Ready says that Fuse is served, and returns when files can be opened there.
+// Ready tells the holder that Fuse is being served, and returns once files in the mount can be opened.
 func (h *Holder) Ready() error {
 	_, err := h.request("ready")
 	return err
 }
 
-// Bring has all later roots show a file of this machine at a path that is there. What this machine does not have is left out.
+// Bring makes all later roots show the local file from at the existing path to. A file that does not exist on this
+// machine is skipped.
 func (h *Holder) Bring(from, to string) error {
 	_, err := h.request("bring " + from + "\x00" + to)
 	return err
 }
 
-// Root makes what a command has as its root: layers, the uppermost first, under a new one. They are folders in Dir, such as those in View. n names another
-// one, where the caller has made upper, work and root. The namespaces are entered in this order, and the caller closes the last one.
+// Root creates the root file system of a command: an overlay of layers, the uppermost first, below a new writable
+// layer. The layers are directories relative to Plan.Dir, such as those in View. n names another such directory, in
+// which the caller has created upper, work and root. The command enters the returned namespaces in order, and the
+// caller closes the last one.
 func (h *Holder) Root(layers []string, n string) (namespaces []*os.File, err error) {
 	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":"))
 }
 
-// Among is Root for layers that are no whole machine: the command has this machine's root, and finds the layers at the path at. dir is its working directory
-// there. Without n the one layer is shown as it is.
+// Among is like Root, but the command retains this machine's root and finds the layers at the path at. dir is its
+// working directory below that path. If n is empty, the single layer is mounted directly, without an overlay.
 func (h *Holder) Among(layers []string, n, at, dir string) (namespaces []*os.File, err error) {
 	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":") + "\x00" + at + "\x00" + dir)
 }
@@ -186,7 +191,7 @@ func (h *Holder) requestNamespaces(question string) (namespaces []*os.File, err 
 	return append(namespaces, files...), nil
 }
 
-// request sends a question, with a socket for the answer.
+// request sends a request to the holder, along with a socket for the reply, and returns the descriptors in the reply.
 func (h *Holder) request(question string) ([]*os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -210,7 +215,7 @@ func (h *Holder) request(question string) ([]*os.File, error) {
 	return files, nil
 }
 
-// Close ends the process. Commands that still run keep their files, but for those of Fuse.
+// Close ends the holder process. Commands that are still running retain their files, except for those that Fuse serves.
 func (h *Holder) Close() {
 	h.closeOnce.Do(func() {
 		h.socket.Close()
@@ -231,10 +236,10 @@ func unsupportedError(why string, err error) error {
 	return fmt.Errorf("%s (%w)", why, errors.ErrUnsupported)
 }
 
-// replyDone is the answer to a question that was carried out.
+// replyDone is the reply to a request that succeeded.
 const replyDone = "done"
 
-// send passes a text and descriptors.
+// send sends a message with file descriptors over a socket.
 func send(socket int, text string, fds ...int) error {
 	for {
 		_, err := unix.SendmsgN(socket, []byte(text), unix.UnixRights(fds...), nil, unix.MSG_NOSIGNAL)
@@ -245,11 +250,11 @@ func send(socket int, text string, fds ...int) error {
 }
 
 const (
-	maxMessageSize = 16 << 10 // bytes
-	maxPassedFDs   = 4        // descriptors with a message
+	maxMessageSize = 16 << 10 // in bytes
+	maxPassedFDs   = 4        // for one message
 )
 
-// receive takes a message and what came with it. At the end the text is empty.
+// receive reads a message and its file descriptors. The text is empty once the other end has been closed.
 func receive(socket int) (text string, files []*os.File, err error) {
 	buf, rights := make([]byte, maxMessageSize), make([]byte, unix.CmsgSpace(4*maxPassedFDs))
 	n, rn, _, _, err := unix.Recvmsg(socket, buf, rights, unix.MSG_CMSG_CLOEXEC)

@@ -14,10 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file runs in the holder. It shows a folder of another machine among the files of this one, at the path that it has there.
+// This file runs in the holder process. It mounts a directory of another machine into this machine's file system, at
+// the path that it has on the other machine.
 
-// mountIntoHostRoot has the thread's namespace show a folder of another machine at the path at, with the working directory dir in it. Without room for it there, since
-// programs need what is at that path, only parts of it are shown.
+// mountIntoHostRoot mounts the layers at the path at in the thread's namespace. dir is the command's working directory
+// below that path. If the mount would hide files that programs need, only parts of the layers are mounted.
 func (m *mounter) mountIntoHostRoot(n string, layers []string, at, dir string) error {
 	box, err := layers[0], error(nil)
 	if n != "" {
@@ -35,7 +36,7 @@ func (m *mounter) mountIntoHostRoot(n string, layers []string, at, dir string) e
 	return wrapError("mount the files at "+at, mountParts(box, at, parts))
 }
 
-// Hides returns what a program cannot do without and would not find if a folder stood at that path; "": nothing.
+// Hides returns a path that programs need and that a mount at the path at would hide, or "" if there is none.
 func Hides(at string) string {
 	home, _ := os.UserHomeDir()
 	for _, needed := range append(filepath.SplitList(os.Getenv("PATH")), "/bin", "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/tmp", "/usr", "/var/tmp", filepath.Clean(os.TempDir()), home) {
@@ -46,8 +47,9 @@ func Hides(at string) string {
 	return ""
 }
 
-// mountableParts returns what of the folder box can stand at the path at beside the files of this machine: the working directory dir, and each outermost folder that has
-// files, or is empty. Of a folder that programs need it is the files.
+// mountableParts returns the parts of the directory box that can be mounted below the path at without hiding files that
+// programs need. These are the working directory dir and each outermost directory that contains files or is empty. In a
+// directory that programs need, the files are mounted one by one.
 func mountableParts(box, at, dir string) (parts []string, err error) {
 	if at == dir {
 		return []string{at}, nil
@@ -71,17 +73,17 @@ func mountableParts(box, at, dir string) (parts []string, err error) {
 	return parts, nil
 }
 
-// A missing part has a path of which only the beginning exists on this machine.
+// A missingMount is a bind mount for which the mount point does not exist on this machine.
 type missingMount struct {
-	missingPath string // what follows
-	sourceFD    int    // the part, an open file
+	missingPath string // the rest of the path, below the deepest ancestor that exists
+	sourceFD    int    // the file or directory to mount
 	isDir       bool
 }
 
-// mountParts mounts parts of the folder box, which stands for the path at, at their paths. If there is no such path, the deepest folder of it that exists gets a copy with a
-// place for the part: an empty file system in memory, on which everything that is in the folder is mounted.
+// mountParts bind-mounts parts of the directory box, which corresponds to the path at, at their paths. If a mount point
+// is missing, its deepest existing ancestor is replaced by a tmpfs that has room for it (see extendDir).
 func mountParts(box, at string, parts []string) error {
-	extended := make(map[string][]missingMount) // by the folder that exists
+	extended := make(map[string][]missingMount) // by deepest existing ancestor
 	for _, path := range parts {
 		within, err := filepath.Rel(at, path)
 		if err != nil {
@@ -94,7 +96,8 @@ func mountParts(box, at string, parts []string) error {
 		defer unix.Close(part)
 		exists, m, err := findExistingPrefix(path, part)
 		if err == nil && m.missingPath != "" && isTempDir(exists) {
-			// Files that appear here later have to be seen. Empty ones do no harm.
+			// Create a real mount point, because commands must see files that appear in this directory later. An empty
+			// file or directory does no harm there.
 			err = m.createMountPoint(exists)
 			m.missingPath = ""
 		}
@@ -108,7 +111,8 @@ func mountParts(box, at string, parts []string) error {
 			extended[exists] = append(extended[exists], m)
 		}
 	}
-	for _, exists := range slices.Backward(slices.Sorted(maps.Keys(extended))) { // a copy has what is mounted below by then
+	// Extend the deepest directories first, so that the mirror of a parent includes their mounts.
+	for _, exists := range slices.Backward(slices.Sorted(maps.Keys(extended))) {
 		if err := extendDir(exists, extended[exists]); err != nil {
 			return err
 		}
@@ -116,7 +120,7 @@ func mountParts(box, at string, parts []string) error {
 	return nil
 }
 
-// findExistingPrefix finds out how much of the path exists at which a part has to be.
+// findExistingPrefix splits the mount point at for the open file part into the prefix that exists and the missing rest.
 func findExistingPrefix(at string, part int) (exists string, m missingMount, err error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(part, &st); err != nil {
@@ -126,16 +130,18 @@ func findExistingPrefix(at string, part int) (exists string, m missingMount, err
 	for exists = at; ; exists, m.missingPath = filepath.Dir(exists), filepath.Join(filepath.Base(exists), m.missingPath) {
 		info, err := os.Stat(exists)
 		if m.missingPath == "" && !m.isDir {
-			info, err = os.Lstat(exists) // a link is covered itself
+			info, err = os.Lstat(exists) // mount on a symbolic link itself, not on its target
 		}
-		isOther := err == nil && info.IsDir() != (m.isDir || m.missingPath != "") // a file in place of a folder, say: a copy of the folder around it has the part instead
+		// An entry of the wrong type, such as a file in place of a directory, counts as missing. The mirror of its
+		// parent then replaces it.
+		isOther := err == nil && info.IsDir() != (m.isDir || m.missingPath != "")
 		if !isOther && (err == nil || !errors.Is(err, fs.ErrNotExist)) {
 			return exists, m, err
 		}
 	}
 }
 
-// createMountPoint makes what a part is mounted on.
+// createMountPoint creates the empty file or directory for the mount below root.
 func (m *missingMount) createMountPoint(root string) error {
 	at := filepath.Join(root, m.missingPath)
 	if m.isDir {
@@ -147,7 +153,7 @@ func (m *missingMount) createMountPoint(root string) error {
 	return os.WriteFile(at, nil, 0o600)
 }
 
-// bindMount mounts the folder, or a name in it, at another place.
+// bindMount mounts the open file folder, or the entry name in it, at the path at.
 func bindMount(folder int, name, at string) error {
 	from, to := filepath.Join("/proc/self/fd", strconv.Itoa(folder), name), at
 	if info, err := os.Lstat(at); err == nil && info.Mode().Type() == fs.ModeSymlink {
@@ -166,16 +172,17 @@ func bindMount(folder int, name, at string) error {
 	return nil
 }
 
-// isTempDir reports whether all users make files in a folder, as in /tmp.
+// isTempDir reports whether dir is the temporary directory, or is sticky and world-writable like /tmp.
 func isTempDir(dir string) bool {
 	info, err := os.Stat(dir)
 	return err == nil && info.Mode()&(fs.ModeSticky|0o002) == fs.ModeSticky|0o002 || dir == filepath.Clean(os.TempDir())
 }
 
-// maxMirroredEntries is how many files a folder may have that gets a copy. Each is a mount.
+// maxMirroredEntries limits the entries of a directory that extendDir mirrors, because each of them needs a mount.
 const maxMirroredEntries = 1000
 
-// extendDir mounts a copy of dir on dir, in which there is also what was missing.
+// extendDir adds missing mount points to dir without changing it on disk. It mounts a tmpfs on dir, and bind-mounts
+// both the original entries and parts into it.
 func extendDir(dir string, parts []missingMount) error {
 	beside, err := os.ReadDir(dir)
 	if err != nil {
@@ -211,11 +218,11 @@ func extendDir(dir string, parts []missingMount) error {
 			return err
 		}
 	}
-	// What a command makes here would be lost.
+	// Make the tmpfs read-only, because files that a command created in it would be lost.
 	return unix.MountSetattr(memory, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 }
 
-// mountTmpfs mounts an empty file system on dir and returns its root.
+// mountTmpfs mounts an empty tmpfs on dir and returns a descriptor of its root.
 func mountTmpfs(dir string) (root int, err error) {
 	kind, err := unix.Fsopen("tmpfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -239,7 +246,7 @@ func mountTmpfs(dir string) (root int, err error) {
 	return root, nil
 }
 
-// mirrorEntry makes at show what d is in the folder old.
+// mirrorEntry makes the entry d of the open directory old appear at the path at.
 func mirrorEntry(old int, d fs.DirEntry, at string) error {
 	target, err := os.Readlink(filepath.Join("/proc/self/fd", strconv.Itoa(old), d.Name()))
 	switch {
@@ -254,7 +261,7 @@ func mirrorEntry(old int, d fs.DirEntry, at string) error {
 		return err
 	}
 	if err = bindMount(old, d.Name(), at); errors.Is(err, fs.ErrNotExist) {
-		err = nil // it has just gone
+		err = nil // the entry has just been deleted
 	}
 	return err
 }

@@ -17,32 +17,33 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// This file runs in the holder.
+// This file runs in the holder process.
 
-// View is where the lower layers are, in the folder of the plan.
+// View is the subdirectory of Plan.Dir where the lower layers are mounted.
 const View = "view"
 
-// Plain is an ordinary folder beside it, which the caller may make.
+// Plain is the name of an ordinary subdirectory of Plan.Dir, which the caller may create.
 const Plain = "plain"
 
-// A mounter makes roots for commands.
+// A mounter creates the mount namespaces for commands.
 type mounter struct {
-	inUserNamespace bool // in a namespace of users
+	inUserNamespace bool
 
 	mu         sync.Mutex
 	hostMounts []hostMount
 }
 
-// A node's path is shown to commands, at one of theirs. The rest is their home's.
+// A hostMount makes the local path from visible to commands at the path to. All other paths show the home node's files.
 type hostMount struct{ from, to string }
 
-// defaultHostMounts lists what each command has of the machine on which it runs.
+// defaultHostMounts lists the paths that every command sees from the machine on which it runs.
 var defaultHostMounts = []hostMount{
 	{"/proc", "/proc"}, {"/sys", "/sys"}, {"/dev", "/dev"},
 	{"/etc/hosts", "/etc/hosts"}, {"/etc/resolv.conf", "/etc/resolv.conf"}, {"/etc/hostname", "/etc/hostname"},
 }
 
-// runHolder is the life of a holder. It ends when the other end of its socket is closed.
+// runHolder is the main function of the holder process, and returns its exit code. It serves requests until the other
+// end of its socket is closed.
 func runHolder(args []string) int {
 	const socket = 0
 	if kind, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_TYPE); err != nil || kind != unix.SOCK_SEQPACKET {
@@ -82,8 +83,8 @@ func runHolder(args []string) int {
 	}
 }
 
-// fileLimit is how many files a program may open that the caller of the holder starts. The Go runtime raises the limit, and only an exec, even one that
-// fails, gives the old one back.
+// fileLimit returns the limit on open files for programs that the holder's parent starts. The Go runtime raises the
+// limit at startup, and only an exec, even a failed one, restores the original value.
 func fileLimit() uint64 {
 	_ = syscall.Exec("", nil, nil)
 	var limit unix.Rlimit
@@ -93,10 +94,10 @@ func fileLimit() uint64 {
 	return limit.Cur
 }
 
-// mountLower mounts the lower layers in the folder view of dir, and returns what the caller of the holder needs: the namespace of users, if there is one, and the
-// FUSE device.
+// mountLower mounts the lower layers on the subdirectory View of dir. It returns the descriptors that the holder's
+// parent needs: the user namespace and the FUSE device, if they are used.
 func (m *mounter) mountLower(dir, lower, user string) (passed []int, err error) {
-	// What is mounted on the machine from now on appears here, too, but not the other way round.
+	// Let the machine's future mounts propagate into this namespace, but not the other way round.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return nil, fmt.Errorf("this machine does not allow unprivileged mounts: %w", err)
 	}
@@ -127,7 +128,8 @@ func (m *mounter) mountLower(dir, lower, user string) (passed []int, err error) 
 	return append(passed, device), wrapError("mount a FUSE file system", unix.Mount("filch", View, "fuse", unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options))
 }
 
-// switchUser makes this process one of the user that commands run as: "UID GID". Until then it has the rights of root, and enters dir. "" changes nothing.
+// switchUser switches this process to the user that commands run as, given as "UID GID". It does nothing if user is
+// empty. The switch comes late because the holder needs root's rights to enter its directory.
 func switchUser(user string) error {
 	if user == "" {
 		return nil
@@ -153,7 +155,7 @@ func wrapError(what string, err error) error {
 	return nil
 }
 
-// handleRequest does what a question asks for.
+// handleRequest carries out a request from the holder's parent, and appends the descriptors for the reply to made.
 func (m *mounter) handleRequest(question string, made *[]int) error {
 	what, rest, _ := strings.Cut(question, " ")
 	switch what {
@@ -163,7 +165,8 @@ func (m *mounter) handleRequest(question string, made *[]int) error {
 		from, to, _ := strings.Cut(rest, "\x00")
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.hostMounts = append(slices.Clip(m.hostMounts), hostMount{from, to}) // a root that is being made has the former ones
+		// Copy the slice, because a concurrent mountAsRoot may still be reading it.
+		m.hostMounts = append(slices.Clip(m.hostMounts), hostMount{from, to})
 		return nil
 	case "root":
 		n, layers, _ := strings.Cut(rest, " ")
@@ -177,23 +180,26 @@ func (m *mounter) handleRequest(question string, made *[]int) error {
 	return fmt.Errorf("%q: %w", question, errors.ErrUnsupported)
 }
 
-// disableFusePoll has the kernel learn that files of the mount cannot be polled. Else a Go program that opens one, and serves the mount itself, may wait for itself.
+// disableFusePoll makes the kernel learn that files in the mount cannot be polled. Otherwise, a Go program that serves
+// the mount and also opens a file in it may deadlock.
 func disableFusePoll() error {
 	fd, err := unix.Open(View+"/.go-fuse-epoll-hack", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil // it is not served by go-fuse
+		return nil // the mount is not served by go-fuse
 	}
 	defer unix.Close(fd)
 	_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 	return err
 }
 
-// newMountNamespace returns a namespace of mounts with an overlay as its root, or among the files of this machine: at a path, with a working directory. It works on a thread of its own, which ends with it.
+// newMountNamespace returns a descriptor of a new mount namespace. If among is empty, the overlay is its root.
+// Otherwise, among holds a mount point and a working directory, separated by NUL, for mountIntoHostRoot. The work is
+// done on a dedicated thread, which exits afterwards.
 func (m *mounter) newMountNamespace(n string, layers []string, among string) (namespace int, err error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		runtime.LockOSThread() // for ever: no other goroutine gets into the namespace
+		runtime.LockOSThread() // never unlocked, so that no other goroutine runs in the namespace
 		if err = wrapError("create a mount namespace", unix.Unshare(unix.CLONE_NEWNS)); err != nil {
 			return
 		}
@@ -213,10 +219,11 @@ func (m *mounter) newMountNamespace(n string, layers []string, among string) (na
 	return namespace, err
 }
 
-// overlayOptions returns the options for an overlay with its upper layer in the folder n. own is set in a user namespace.
+// overlayOptions returns the mount options for an overlay with its upper layer in the directory n. own is set in a user
+// namespace.
 func overlayOptions(n string, layers []string, own bool) string {
-	// A kernel may enable these features by default. With metacopy, chmod or rename leaves a file without its contents in
-	// the upper layer. With index, that layer lacks changes that were made through another hard link.
+	// A kernel may enable these features by default. With metacopy, chmod or rename leaves a file without its contents
+	// in the upper layer. With index, that layer lacks changes that were made through another hard link.
 	const pinned = "metacopy=off,index=off,nfs_export=off,xino=off"
 	options := fmt.Sprintf("volatile,%s,lowerdir=%s,upperdir=%s/upper,workdir=%[3]s/work", pinned, strings.Join(layers, ":"), n)
 	if own {
@@ -225,14 +232,14 @@ func overlayOptions(n string, layers []string, own bool) string {
 	return options + ",redirect_dir=on"
 }
 
-// mountOverlay mounts layers under a new one, and returns where.
+// mountOverlay mounts an overlay of layers below a new writable layer, and returns its mount point.
 func (m *mounter) mountOverlay(n string, layers []string) (root string, err error) {
 	options := overlayOptions(n, layers, m.inUserNamespace)
 	root = n + "/root"
 	return root, wrapError("mount an overlay ("+options+")", unix.Mount("overlay", root, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options))
 }
 
-// mountAsRoot makes the root of the thread's namespace.
+// mountAsRoot mounts an overlay, adds the host mounts, and makes it the root of the thread's namespace.
 func (m *mounter) mountAsRoot(n string, layers []string) error {
 	root, err := m.mountOverlay(n, layers)
 	if err != nil {
@@ -251,16 +258,18 @@ func (m *mounter) mountAsRoot(n string, layers []string) error {
 			return err
 		}
 	}
-	// A process that enters the namespace gets what is uppermost at / as its root. To unmount the former one would take longer than all of the above.
+	// A process that enters the namespace gets the topmost mount at / as its root. The old root stays mounted, because
+	// unmounting it would take longer than all of the above.
 	return wrapError("change the root directory", unix.Mount(root, "/", "", unix.MS_MOVE, ""))
 }
 
-// mountHostPath mounts a path of this machine under top. What either of them does not have is left out. A link, such as many an /etc/resolv.conf, is covered itself: it
-// may lead to what is not shown.
+// mountHostPath bind-mounts a local path below the open directory top. It does nothing if the source or the target is
+// missing. If the target is a symbolic link, as /etc/resolv.conf often is, the link itself is covered, because it may
+// point to a path that the command cannot see.
 func mountHostPath(one hostMount, top int) error {
 	how := unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT}
 	at, err := unix.Openat2(top, one.to, &how)
-	for err == unix.EAGAIN || err == unix.EINTR { // something was renamed meanwhile
+	for err == unix.EAGAIN || err == unix.EINTR { // a concurrent rename disturbed the lookup
 		at, err = unix.Openat2(top, one.to, &how)
 	}
 	if err == unix.ENOENT {

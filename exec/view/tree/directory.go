@@ -7,23 +7,24 @@ import (
 	"strings"
 )
 
-// A folder is one version of a folder of the home. Versions share the folders in them that are the same. So two versions of a tree differ only
-// where their pointers do, and a list that is filled in is filled in for all versions that have the folder.
+// A dirVersion is one version of a directory on the home node. Versions share their unchanged subdirectories. Two
+// versions of a tree thus differ only where their pointers do, and a listing that arrives later applies to all versions
+// that share the directory.
 type dirVersion struct {
-	id          uint64 // the same in all versions, until another folder takes the path
+	id          uint64 // the same in all versions, until another directory replaces this one
 	ino, dev    uint64
-	generation  int  // the Begin that made this version. Only that one changes it
-	ownsEntries bool // no other version has the same array of entries
+	generation  int  // the Tree.generation that created this version; only that Begin may modify it
+	ownsEntries bool // no other version shares the array of entries
 
-	isListed  bool // the rest is known, and does not change any more, but for names that are looked up
-	isMissing bool // it was missing when the list was asked for
+	isListed  bool // the fields below are set, and only lookups of further names change them
+	isMissing bool // the directory did not exist when it was listed
 	isPartial bool
 	entries   []Entry                // sorted by name
-	lookedUp  map[string]*Entry      // of a partial folder, names that are not in entries; nil: there is none
-	subdirs   map[string]*dirVersion // the folders in it
+	lookedUp  map[string]*Entry      // results of lookups in a partial directory; nil for a missing name
+	subdirs   map[string]*dirVersion // by name
 }
 
-// get returns the entry of a name, nil if there is none. known is false if only the home can tell.
+// get returns the entry with a name, or nil if there is none. known is false if the home node has to be asked.
 func (f *dirVersion) get(name string) (e *Entry, known bool) {
 	if i, ok := Find(f.entries, name); ok {
 		return &f.entries[i], true
@@ -35,7 +36,7 @@ func (f *dirVersion) get(name string) (e *Entry, known bool) {
 	return nil, true
 }
 
-// names yields the names that are known to be there, or were looked up, in order.
+// names returns the names that were listed or looked up, in sorted order.
 func (f *dirVersion) names() []string {
 	all := make([]string, 0, len(f.entries)+len(f.lookedUp))
 	for i := range f.entries {
@@ -48,7 +49,7 @@ func (f *dirVersion) names() []string {
 	return all
 }
 
-// descendant returns the folder at a path below this one, nil if none is known. The path begins with a slash.
+// descendant returns the directory at a path below f, or nil if it is not known. The path begins with a slash.
 func (f *dirVersion) descendant(path string) *dirVersion {
 	for path = strings.Trim(path, "/"); f != nil && path != ""; {
 		var name string
@@ -58,25 +59,26 @@ func (f *dirVersion) descendant(path string) *dirVersion {
 	return f
 }
 
-// newDir returns a folder that nothing is known of but its entry.
+// newDir returns a new, unlisted directory for an entry.
 func (t *Tree) newDir(e *Entry) *dirVersion {
 	t.lastDirID++
 	return &dirVersion{id: t.lastDirID, ino: e.Ino, dev: e.Dev}
 }
 
-// fillListing gives a folder the list that the home returned. was is the former version, or nil.
+// fillListing stores a listing from the home node in f. was is the previous version of the directory, or nil.
 func (t *Tree) fillListing(f *dirVersion, l Folder, was *dirVersion) {
 	f.isListed, f.isMissing, f.isPartial, f.entries, f.ownsEntries = true, l.Missing, l.Partial, normalizeEntries(l.Entries), true
 	f.lookedUp, f.subdirs = nil, make(map[string]*dirVersion)
 	if was != nil && l.Partial {
-		maps.Copy(f.subdirs, was.subdirs) // whether they are still there is asked by name
+		maps.Copy(f.subdirs, was.subdirs) // later lookups will check whether they still exist
 	}
 	for i := range f.entries {
 		t.linkSubdir(f, &f.entries[i], was)
 	}
 }
 
-// linkSubdir makes the folder that an entry of f names: the one that was there, if it still is.
+// linkSubdir updates f.subdirs for the entry e. It reuses the subdirectory from the previous version was, if e still
+// refers to the same directory.
 func (t *Tree) linkSubdir(f *dirVersion, e *Entry, was *dirVersion) {
 	var old *dirVersion
 	if was != nil {
@@ -89,13 +91,13 @@ func (t *Tree) linkSubdir(f *dirVersion, e *Entry, was *dirVersion) {
 	switch {
 	case old == nil || old.isMissing || old.isListed && (old.ino != e.Ino || old.dev != e.Dev):
 		old = t.newDir(e)
-	case !old.isListed: // no command has seen what is in it
+	case !old.isListed: // no command has seen its contents
 		old.ino, old.dev = e.Ino, e.Dev
 	}
 	f.subdirs[e.Name] = old
 }
 
-// normalizeEntries returns entries sorted and without names that no folder can have.
+// normalizeEntries returns the entries sorted by name, without duplicates and invalid names.
 func normalizeEntries(all []Entry) []Entry {
 	order := func(a, b Entry) int { return cmp.Compare(a.Name, b.Name) }
 	valid := func(e Entry) bool {

@@ -1,26 +1,31 @@
-// Package tree is what a node knows of the files of another machine, the home, and how that changes while commands use it. It is pure: a Tree returns
-// questions for the home, and takes the answers.
+// Package tree caches what a node knows about the files of another machine, the home node, and tracks how they change
+// while commands use them. It is pure: a Tree returns questions for the home node, and the caller supplies the answers.
 //
 // # Layers
 //
-// A command sees the home as an overlay. An overlay fails if the files under it change, and the kernel keeps each name that it was told. So there are layers:
+// A command sees the home node's files through an overlay. An overlay misbehaves if its lower layers change, and the
+// kernel caches every name that it has looked up. The files are therefore served in layers that do not change while
+// they are in use:
 //
-//	base1  what the home had when no command ran. All commands share it, and what the kernel keeps of it
-//	g2     what the home had otherwise when a later command began: changed files, devices that hide names, and the folders on the way to these
+//	base1  the files as of a time when no command ran; all commands share it, along with the kernel's cache of it
+//	g2     a delta: the files that differed when a later command started, whiteouts, and their parent directories
 //
-// When no command runs, the base follows the home, and the kernel is told which names are stale. If commands run all the time, a new base replaces
-// one that differs too much.
+// While no command is running, the base is updated to match the home node, and the kernel is told which names are
+// stale. If commands run without a pause, a new base replaces the old one once that differs too much.
 //
 // # Versions
 //
-// Each folder has versions, which share the folders in them that are the same. So two moments differ only where their pointers do, and a layer
-// between them needs no list of changes. A folder is listed when a command looks into it. The list holds for all versions of the tree that have this
-// folder: no command has seen another one. A folder that was deleted before the first look is empty.
+// Each directory has versions, which share their unchanged subdirectories. Two moments (snapshots) thus differ only
+// where their pointers do, and a delta layer needs no list of changes. A directory is listed when a command first
+// accesses it. That listing is valid for all versions of the tree that share the directory, because no command has seen
+// a different one. A directory that was deleted before its first access is empty.
 //
-// A folder that takes the path of another one, by its device and inode, is new, and all in it is unknown. The home need not report it.
+// A directory with a different device or inode than its predecessor at the same path is new, and its contents are
+// unknown. The home node need not report them.
 //
 // # Rejected
 //
-//   - A tree of names for each command: the kernel would look up some 600 names for a start of Python each time.
-//   - Changes as lists of paths that are searched for what lies below a folder: each rename took a look at all known folders.
+//   - A separate tree of names for each command. The kernel would look up some 600 names for every start of Python.
+//   - Storing changes as lists of paths and searching them by prefix. Each rename then had to examine all known
+//     directories.
 package tree

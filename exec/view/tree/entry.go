@@ -5,21 +5,21 @@ import (
 	"strings"
 )
 
-// An Entry is a path as the home's user sees it.
+// An Entry describes a file as the job's user sees it on the home node.
 type Entry struct {
-	Name         string // within its folder
-	Mode         uint32 // type, permissions and special bits, as stat(2) has them
+	Name         string // base name
+	Mode         uint32 // type, permissions and special bits, as in stat(2)
 	UID, GID     uint32
 	Nlink        uint32
-	Size, Blocks int64 // bytes; blocks of 512 bytes
-	MTime, CTime int64 // nanoseconds since 1970, by the home's clock
+	Size, Blocks int64 // in bytes, and in blocks of 512 bytes
+	MTime, CTime int64 // nanoseconds since 1970, by the home node's clock
 	Ino, Dev     uint64
-	Rdev         uint64 // of a device: its number
-	Link         string // of a symbolic link
-	Withheld     bool   // the path exists, and its contents do not travel: a command that needs them runs at home
+	Rdev         uint64 // device number, for a device file
+	Link         string // target of a symbolic link
+	Withheld     bool   // the contents are not shared, so a command that needs them runs on the home node
 }
 
-// Types of files, as Mode has them.
+// The file types in Entry.Mode.
 const (
 	TypeMask   = 0o170000
 	TypeFolder = 0o040000
@@ -31,19 +31,20 @@ const (
 // Type returns the type of the file: Mode without permissions.
 func (e *Entry) Type() uint32 { return e.Mode & TypeMask }
 
-// Version returns a number that differs after any change to a file, even one that keeps its size and mtime. It is linear
-// in the ctime, so the difference between two clocks can be added to it. It is 0 if inode and ctime are.
+// Version returns a number that differs after any change to a file, even one that preserves its size and mtime. It is
+// linear in the ctime, so the difference between two clocks can be added to it. It is 0 if both inode and ctime are 0.
 func Version(inode uint64, ctime int64) uint64 { return inode*0x9e3779b97f4a7c15 + uint64(ctime) }
 
-// Find returns where a name is among entries, which are sorted by name, or where it would be.
+// Find searches entries that are sorted by name. It returns the index at which name is or would be inserted, and
+// whether it is present.
 func Find(all []Entry, name string) (at int, ok bool) {
 	return slices.BinarySearchFunc(all, name, func(e Entry, name string) int { return strings.Compare(e.Name, name) })
 }
 
-// A Folder is the answer to a question about a path of the home.
+// A Folder is the listing of a directory on the home node.
 type Folder struct {
 	Entries []Entry // sorted by Name
-	Own     Entry   // the folder itself; its Ino is 0 where the home does not tell
-	Partial bool    // there are other names, which can be looked up and not listed
-	Missing bool    // there is no such folder
+	Own     Entry   // the directory's own entry; Ino is 0 if the home node does not report it
+	Partial bool    // the directory has further names, which can be looked up but not listed
+	Missing bool    // the directory does not exist
 }

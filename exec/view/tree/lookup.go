@@ -5,22 +5,22 @@ import (
 	"slices"
 )
 
-// A Question is what only the home can answer.
+// A Question asks the home node for a directory listing or for a single entry.
 type Question struct {
 	Path   string
-	Name   bool // whether the path is there. Else: what is in this folder
+	Name   bool // true for a lookup of Path, false for a listing of it
 	folder *dirVersion
 }
 
-// Listed takes the answer to a question about a folder.
+// Listed stores the answer to a question about a directory listing.
 func (t *Tree) Listed(q *Question, l Folder) {
-	if !q.folder.isListed { // else the home has told of a change meanwhile
+	if !q.folder.isListed { // a reported change may have supplied the listing in the meantime
 		t.fillListing(q.folder, l, nil)
 		t.pendingDirAttrs[q.Path] = l.Own
 	}
 }
 
-// Looked takes the answer to a question about a name: nil if there is no such path.
+// Looked stores the answer to a question about a single entry. e is nil if the path does not exist.
 func (t *Tree) Looked(q *Question, e *Entry) {
 	name := path.Base(q.Path)
 	if _, known := q.folder.get(name); known {
@@ -37,7 +37,7 @@ func (t *Tree) Looked(q *Question, e *Entry) {
 	q.folder.recordLookup(name, e, q.folder.subdirs[name])
 }
 
-// recordLookup adds the answer about a name to a partial folder.
+// recordLookup stores the result of a lookup in a partial directory.
 func (f *dirVersion) recordLookup(name string, e *Entry, sub *dirVersion) {
 	if f.lookedUp == nil {
 		f.lookedUp = make(map[string]*Entry)
@@ -50,7 +50,7 @@ func (f *dirVersion) recordLookup(name string, e *Entry, sub *dirVersion) {
 	}
 }
 
-// listQuestion returns the question for a folder without a list.
+// listQuestion returns the question that asks for the listing of f, or nil if f is already listed.
 func listQuestion(f *dirVersion, dir string) *Question {
 	if f.isListed {
 		return nil
@@ -58,8 +58,8 @@ func listQuestion(f *dirVersion, dir string) *Question {
 	return &Question{Path: dir, folder: f}
 }
 
-// findEntry returns the entry of a name in a folder that has its list, nil if there is none. What was looked up in the newest version holds for the
-// others, too: so they have the same folders below.
+// findEntry returns the entry with a name in the listed directory f, or nil if there is none. A lookup in the newest
+// version of the directory applies to the older versions too, so that they share the same subdirectories.
 func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 	e, known := f.get(name)
 	if known {
@@ -76,7 +76,8 @@ func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 	return e, nil
 }
 
-// layerEntry returns what a layer has of a name in a folder, nil if nothing.
+// layerEntry returns the entry that the layer l shows for a name in the directory f, or nil. A delta layer shows only
+// entries that differ from its base, and a whiteout for each deleted entry.
 func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*Entry, *Question) {
 	e, q := t.findEntry(f, dir, name)
 	if l.under == nil || q != nil {
@@ -100,7 +101,8 @@ func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*En
 	return e, nil
 }
 
-// openDir returns a folder of the kernel's with its list, and with that of the folder under it.
+// openDir returns the directory with a node ID, along with its layer and path. It returns a question if this directory,
+// or its counterpart in the base layer, is not listed yet.
 func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Question) {
 	l, dir, f = t.dirOfNode(id)
 	if f == nil {
@@ -114,7 +116,8 @@ func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Quest
 	return l, dir, f, q
 }
 
-// Lookup returns what a folder of the kernel's has by a name, nil if nothing. The kernel knows the node from then on.
+// Lookup returns the node for a name in the directory parent, or nil if there is none. It counts one kernel reference
+// to the node, which Forget releases.
 func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	if parent == RootNode {
 		if l := t.layers[name]; l != nil {
@@ -142,7 +145,8 @@ func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	return t.referenceNode(k, e), nil
 }
 
-// List returns what is in a folder of the kernel's, sorted by name. It is partial if the home does not tell all names.
+// List returns the entries of the directory with a node ID, sorted by name. partial is true if the home node does not
+// list all names.
 func (t *Tree) List(id uint64) (all []Entry, partial bool, q *Question) {
 	l, dir, f, q := t.openDir(id)
 	if f == nil || q != nil {
@@ -176,14 +180,14 @@ func (t *Tree) List(id uint64) (all []Entry, partial bool, q *Question) {
 	return all, partial || f.isPartial, nil
 }
 
-// Find returns what a command saw at a path, nil if nothing.
+// Find returns the entry that a command saw at a path, or nil if the path did not exist.
 func (t *Tree) Find(m *Moment, p string) (*Entry, *Question) {
 	e, _, q := t.walk(m, path.Clean(p))
 	return e, q
 }
 
-// Names returns the names that a command may have seen in a folder, sorted: those that the home lists, and those that were looked up. Find tells
-// which of them were there.
+// Names returns the sorted names that a command may have seen in a directory: the listed names and the names that were
+// looked up. Use Find to learn which of them existed.
 func (t *Tree) Names(m *Moment, p string) ([]string, *Question) {
 	p = path.Clean(p)
 	_, f, q := t.walk(m, p)
@@ -196,7 +200,7 @@ func (t *Tree) Names(m *Moment, p string) ([]string, *Question) {
 	return f.names(), nil
 }
 
-// walk returns what is at a path, and the folder if it is one.
+// walk returns the entry at a path and, if it is a directory, its version in the moment m.
 func (t *Tree) walk(m *Moment, p string) (*Entry, *dirVersion, *Question) {
 	if p == "/" {
 		return rootEntry, m.root(), nil

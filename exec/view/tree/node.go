@@ -2,10 +2,10 @@ package tree
 
 import "path"
 
-// RootNode is the number of the folder that has the layers.
+// RootNode is the node ID of the mount's root directory, which contains the layers.
 const RootNode = 1
 
-// whiteoutNode is all devices that hide a name of the layer below.
+// whiteoutNode is the node ID that all whiteouts share. A whiteout is a device that hides a name in the layer below.
 const whiteoutNode = 2
 
 var (
@@ -13,29 +13,30 @@ var (
 	whiteout  = Entry{Mode: TypeDevice, Nlink: 1, Ino: whiteoutNode}
 )
 
-// A Node is what the kernel knows by a number.
+// A Node is a file or directory that the kernel knows by a FUSE node ID.
 type Node struct {
 	ID    uint64
-	Path  string // at home
-	Entry *Entry // not to be changed
+	Path  string // on the home node
+	Entry *Entry // must not be modified
 }
 
 type kernelNode struct {
 	nodeKey
 	entry       *Entry
-	lookupCount uint64 // how often the kernel was told of it
+	lookupCount uint64 // how often a lookup has returned the node, less what the kernel has forgotten
 }
 
-// A key tells nodes apart. Folders belong to a layer. Of a file each version is a node, in whichever layers it is: so the kernel reads it once.
+// A nodeKey identifies a node. A directory node belongs to one layer. Each version of a file is a single node in all
+// layers, so that the kernel reads its contents only once.
 type nodeKey struct {
 	layer       *layer
 	path        string
-	dirID       uint64 // of a folder
+	dirID       uint64 // dirVersion.id, for a directory
 	ino, dev    uint64
 	ctime, size int64
 }
 
-// referenceNode returns the node with this key, and counts that the kernel is told of it.
+// referenceNode returns the node with the key k, creating it if needed, and increments its lookup count.
 func (t *Tree) referenceNode(k nodeKey, e *Entry) *Node {
 	id, ok := t.nodeIDs[k]
 	if !ok {
@@ -49,13 +50,13 @@ func (t *Tree) referenceNode(k nodeKey, e *Entry) *Node {
 	return &Node{id, k.path, e}
 }
 
-// File returns the number by which the kernel knows a version of a file, and false if it does not.
+// File returns the node ID of a version of a file, or false if the kernel does not know that version.
 func (t *Tree) File(path string, e *Entry) (id uint64, ok bool) {
 	id, ok = t.nodeIDs[nodeKey{path: path, ino: e.Ino, dev: e.Dev, ctime: e.CTime, size: e.Size}]
 	return id, ok
 }
 
-// Forget takes back that the kernel was told of a node so many times.
+// Forget subtracts count from a node's lookup count, and drops the node when that reaches zero.
 func (t *Tree) Forget(id, count uint64) {
 	n := t.nodes[id]
 	if n == nil {
@@ -68,7 +69,7 @@ func (t *Tree) Forget(id, count uint64) {
 	}
 }
 
-// Node returns what a number stands for, and false if the kernel should not know it any more.
+// Node returns the node with an ID, or false if the kernel has forgotten it.
 func (t *Tree) Node(id uint64) (Node, bool) {
 	switch id {
 	case RootNode:
@@ -80,7 +81,7 @@ func (t *Tree) Node(id uint64) (Node, bool) {
 	if n == nil {
 		return Node{}, false
 	}
-	if n.layer != nil && n.path != "/" { // its attributes follow those of the layer
+	if n.layer != nil && n.path != "/" { // a directory's attributes change when its layer is updated
 		if around := n.layer.root.descendant(path.Dir(n.path)); around != nil {
 			name := path.Base(n.path)
 			if e, _ := around.get(name); e != nil && around.subdirs[name] != nil && around.subdirs[name].id == n.dirID {
@@ -91,7 +92,8 @@ func (t *Tree) Node(id uint64) (Node, bool) {
 	return Node{id, n.path, n.entry}, true
 }
 
-// folder returns the folder that a node is, and its layer; nil if it is none, or another one by now.
+// dirOfNode returns the layer, path and version of a directory node. It returns nil if the node is not a directory, or
+// if the directory has been replaced.
 func (t *Tree) dirOfNode(id uint64) (*layer, string, *dirVersion) {
 	n := t.nodes[id]
 	if n == nil || n.layer == nil {

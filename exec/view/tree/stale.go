@@ -2,13 +2,15 @@ package tree
 
 import "path"
 
-// A Stale is what the kernel must not use any more: a name in a folder, or what it keeps of a node itself if Name is empty.
+// A Stale names something that the kernel must drop from its cache: the entry Name in the directory Node or, if Name is
+// empty, the cached data of Node itself.
 type Stale struct {
 	Node uint64
 	Name string
 }
 
-// updateBase makes the base follow the home. No command may use it. The kernel keeps what it knows of all that is the same.
+// updateBase brings the base layer up to date with the home node, and returns what the kernel must invalidate.
+// Everything unchanged stays cached. No command may be using the base.
 func (t *Tree) updateBase() []Stale {
 	f := staleCollector{tree: t}
 	f.compareDirs("/", t.base.root, t.currentRoot)
@@ -16,14 +18,16 @@ func (t *Tree) updateBase() []Stale {
 	return f.stale
 }
 
+// A staleCollector compares two versions of the tree and collects what the kernel must invalidate.
 type staleCollector struct {
 	tree  *Tree
 	stale []Stale
 }
 
-// compareDirs notes what the kernel may know of a folder and is not so now. What is deeper comes first, because the kernel drops a folder with all that is in it.
+// compareDirs records the cached entries of a directory that are out of date. Deeper entries come first, because the
+// kernel drops a directory together with all of its contents.
 func (f *staleCollector) compareDirs(dir string, was, now *dirVersion) {
-	if was == now || !was.isListed { // nothing was answered from a folder without a list
+	if was == now || !was.isListed { // the kernel has cached nothing from an unlisted directory
 		return
 	}
 	var names []string
@@ -49,8 +53,8 @@ func (f *staleCollector) compareDirs(dir string, was, now *dirVersion) {
 	f.stale = append(f.stale, Stale{Node: at})
 }
 
-// entryDiffers reports whether the kernel has to look a name up again. It compares a folder that is still the same, because the kernel may go on with what
-// it knows of that.
+// entryDiffers reports whether the kernel has to look a name up again. If the name still refers to the same directory,
+// it compares the two versions recursively, so that the kernel can retain the unchanged parts.
 func (f *staleCollector) entryDiffers(path string, a, b *Entry, was, now *dirVersion) bool {
 	same := was != nil && now != nil && was.id == now.id
 	if same {
@@ -63,7 +67,7 @@ func (f *staleCollector) entryDiffers(path string, a, b *Entry, was, now *dirVer
 		return *a != *b || was != now
 	}
 	if a.Mode != b.Mode || a.UID != b.UID || a.GID != b.GID || a.Ino != b.Ino || a.Dev != b.Dev {
-		return true // an overlay reads these without asking whether they are current
+		return true // an overlay reads these fields without revalidating them
 	}
 	if n, known := f.tree.nodeIDs[nodeKey{layer: f.tree.base, path: path, dirID: was.id}]; known && *a != *b {
 		f.stale = append(f.stale, Stale{Node: n})

@@ -7,44 +7,47 @@ import (
 	"slices"
 )
 
-// A Tree holds what a node knows of a home, and what it has told the kernel of that. The caller answers the kernel from it. Where the Tree returns a
-// Question, the caller asks the home, passes on the answer and calls again. A Tree may not be used concurrently.
+// A Tree holds what this node knows about the home node's files, and which of them the kernel has looked up. The caller
+// answers FUSE requests from it. When a method returns a Question, the caller asks the home node, passes on the answer
+// and calls the method again. A Tree is not safe for concurrent use.
 type Tree struct {
-	currentRoot     *dirVersion      // the root, as the home had it at the last Begin, and what was listed since
-	pendingDirAttrs map[string]Entry // by path: folders whose lists came with attributes of their own, for the next Begin
+	currentRoot     *dirVersion      // the root as of the last Begin, plus later listings
+	pendingDirAttrs map[string]Entry // directories' own entries from listings, by path, for the next Begin
 	generation      int
 
-	base               *layer // the newest
-	delta              *layer // the newest over base; nil if base has all that now has
+	base               *layer // the newest base layer
+	delta              *layer // the newest delta over base; nil if base is up to date
 	layers             map[string]*layer
-	layerCount         int // layers that have got a name
-	changedListings    int // how many lists differ between now and the base, at most
+	layerCount         int // numbers the names of new layers
+	changedListings    int // upper bound on the listings that differ between currentRoot and base
 	maxChangedListings int
 
 	nodes      map[uint64]*kernelNode
 	nodeIDs    map[nodeKey]uint64
-	lastNodeID uint64 // node
-	lastDirID  uint64 // how many there were
+	lastNodeID uint64
+	lastDirID  uint64
 }
 
-// maxChangedListings is how many lists may differ between a base and now. Beyond that there is a new base, in which the kernel looks up all names anew. It matters only
-// where some command runs at any time: else the base follows the home.
+// maxChangedListings is the number of listings that may differ between the base and the current tree. Beyond that, a
+// new base is created, in which the kernel has to look up all names again. The limit matters only if commands run
+// without a pause, because otherwise the base is updated in place.
 const maxChangedListings = 1000
 
-// A layer is a folder in the root of the mount. A command sees the home as an overlay of one or two.
+// A layer is a directory in the root of the mount. A command sees an overlay of a base layer and at most one delta
+// layer.
 type layer struct {
 	name     string
 	root     *dirVersion
-	under    *layer // nil for a base. Else the layer shows only what root has otherwise than the one under it
-	refCount int    // moments
+	under    *layer // nil for a base; a delta shows only how root differs from this layer
+	refCount int    // the number of moments that use the layer
 }
 
-// A Moment is what the home had when a command began.
+// A Moment is a snapshot of the home node's files, taken when a command started.
 type Moment struct {
 	base, delta *layer // delta may be nil
 }
 
-// Layers returns the names in the root of the mount that show the moment together, the uppermost first.
+// Layers returns the directories in the root of the mount that make up the Moment, the uppermost first.
 func (m *Moment) Layers() []string {
 	if m.delta != nil {
 		return []string{m.delta.name, m.base.name}
@@ -52,7 +55,7 @@ func (m *Moment) Layers() []string {
 	return []string{m.base.name}
 }
 
-// New returns a Tree that knows nothing.
+// New returns an empty Tree.
 func New() *Tree {
 	t := &Tree{pendingDirAttrs: make(map[string]Entry), layers: make(map[string]*layer), maxChangedListings: maxChangedListings}
 	t.nodes, t.nodeIDs, t.lastNodeID = make(map[uint64]*kernelNode), make(map[nodeKey]uint64), whiteoutNode
@@ -72,8 +75,8 @@ func (t *Tree) addLayer(kind string, under *layer) *layer {
 	return l
 }
 
-// Begin takes what the home has changed, by path, and returns the moment for a command that begins now. The caller tells the kernel of what is stale
-// before the command starts.
+// Begin applies the listings that have changed on the home node, given by path, and returns the Moment for a command
+// that starts now. The caller invalidates the stale entries in the kernel before the command starts.
 func (t *Tree) Begin(changed map[string]Folder) (*Moment, []Stale) {
 	t.generation++
 	for _, dir := range slices.Sorted(maps.Keys(changed)) { // parents first
@@ -98,7 +101,7 @@ func (t *Tree) Begin(changed map[string]Folder) (*Moment, []Stale) {
 	return m, append(stale, t.dropUnusedLayers()...)
 }
 
-// End releases the layers of a moment. What the kernel knows of them is stale.
+// End releases the layers of a Moment, and returns the entries that the kernel must invalidate.
 func (t *Tree) End(m *Moment) []Stale {
 	m.base.refCount--
 	if m.delta != nil {
@@ -107,7 +110,7 @@ func (t *Tree) End(m *Moment) []Stale {
 	return t.dropUnusedLayers()
 }
 
-// dropUnusedLayers removes the layers that no command has or will get.
+// dropUnusedLayers removes the layers that no current or future command uses.
 func (t *Tree) dropUnusedLayers() (stale []Stale) {
 	for _, name := range slices.Sorted(maps.Keys(t.layers)) {
 		if l := t.layers[name]; l.refCount == 0 && l != t.base && l != t.delta {
@@ -118,13 +121,13 @@ func (t *Tree) dropUnusedLayers() (stale []Stale) {
 	return stale
 }
 
-// applyListing gives a folder another list.
+// applyListing replaces the listing of a directory in the current tree.
 func (t *Tree) applyListing(dir string, l Folder) {
 	f := t.currentRoot.descendant(dir)
 	switch {
-	case f == nil: // the folder around it is another one, and is asked for when a command looks there
+	case f == nil: // the parent has been replaced, and will be listed when a command accesses it
 		return
-	case l.Missing: // the folder around it tells whether there is one again
+	case l.Missing: // the parent's listing tells whether the directory has been recreated
 		t.replaceDir(dir, t.newDir(&Entry{Ino: f.ino, Dev: f.dev}))
 		return
 	case !f.isListed:
@@ -138,7 +141,7 @@ func (t *Tree) applyListing(dir string, l Folder) {
 	t.pendingDirAttrs[dir] = l.Own
 }
 
-// replaceDir makes another folder, or another version of it, that at a path.
+// replaceDir puts another directory, or another version of the directory, at a path in the current tree.
 func (t *Tree) replaceDir(dir string, one *dirVersion) {
 	if dir == "/" {
 		t.currentRoot = one
@@ -147,7 +150,7 @@ func (t *Tree) replaceDir(dir string, one *dirVersion) {
 	}
 }
 
-// writableDir returns the version of a folder that this Begin makes.
+// writableDir returns the version of a directory that the current Begin may modify, and copies the directory if needed.
 func (t *Tree) writableDir(dir string) *dirVersion {
 	f := t.currentRoot.descendant(dir)
 	if f.generation != t.generation {
@@ -160,7 +163,8 @@ func (t *Tree) writableDir(dir string) *dirVersion {
 	return f
 }
 
-// applyDirAttrs gives the entries of folders the attributes that came with their lists: a folder's list tells of new names in it, and the one around it does not.
+// applyDirAttrs copies the attributes that came with each directory's listing into its entry in the parent. This is
+// needed because a change inside a directory is reported for that directory only, and not for its parent.
 func (t *Tree) applyDirAttrs() {
 	for _, dir := range slices.Sorted(maps.Keys(t.pendingDirAttrs)) {
 		own := t.pendingDirAttrs[dir]
