@@ -14,42 +14,42 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A running command is known by the namespace of mounts that its processes are in.
-type running struct {
-	inode  uint64
-	cancel context.CancelCauseFunc
+// A runningCommand is a command in progress. The mount namespace of its processes identifies it.
+type runningCommand struct {
+	mountNamespace uint64
+	cancel         context.CancelCauseFunc
 
-	appends *appends
+	appends *appendTracker
 
-	mu     sync.Mutex
-	needs  []Need
-	linked []string // see Result
+	mu              sync.Mutex
+	needs           []Need
+	copiedHardLinks []string // see Result.copiedHardLinks
 }
 
-// errNeeds is why a command was ended that has to run at home.
-var errNeeds = errors.New("the command must run on the job's home node, because it needs files that are not available to other nodes")
+// errMustRunAtHome is the cancellation cause of a command that has to run on the home node.
+var errMustRunAtHome = errors.New("the command must run on the job's home node, because it needs files that are not available to other nodes")
 
-// execute runs c, which finds the home's files below at, and ends what it leaves behind. a gets the files that c has only appended to. Without a moment these are in an
-// ordinary folder.
-func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m moment, a *appends, at string, res *Result) error {
+// execute runs c and then ends the processes that it leaves behind. The home node's files are mounted at the path at,
+// and a records the files that c has only appended to. m is nil if the files are in an ordinary directory.
+func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m moment, a *appendTracker, at string, res *Result) error {
 	inode, err := inodeOf(c.Watch.Namespaces[len(c.Watch.Namespaces)-1])
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	one := &running{inode: inode, cancel: cancel, appends: a}
+	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a}
 	var renames func(string)
-	if v.xattrs == userXattrs && m != nil {
+	if v.xattrPrefix == userXattrPrefix && m != nil {
 		c.Watch.Filter = renameFilter()
 		renames = func(path string) {
-			if v.keeps(ctx, m, a.upper, path) {
-				one.end(path, ErrRename)
+			if v.isUnrenamableDir(ctx, m, a.upperDir, path) {
+				one.abort(path, ErrRename)
 			}
 		}
 	}
-	locks := make(map[Lock]bool) // only the server uses it until it has ended
-	s, socket, err := newServer(a, at, renames, func(l Lock) {
+	locks := make(map[Lock]bool) // only the seccomp server uses it until its shutdown
+	s, socket, err := newSeccompServer(a, at, renames, func(l Lock) {
 		if !locks[l] {
 			locks[l] = true
 			v.checkLock(ctx, m, one, l)
@@ -67,102 +67,104 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	if res.State == task.Cancelled {
 		cancel(nil)
 	}
-	behind := &rest{inode: inode, ctx: ctx}
+	behind := &leftoverReaper{mountNamespace: inode, ctx: ctx}
 	if m != nil {
-		behind.waiting = m.Waiting
+		behind.waitingThreads = m.Waiting
 	}
-	err = s.end(behind)
+	err = s.shutdown(behind)
 	res.Locks = slices.Collect(maps.Keys(locks))
 	v.mu.Lock()
 	delete(v.running, inode)
 	v.mu.Unlock()
 	one.mu.Lock()
 	defer one.mu.Unlock()
-	res.linked = one.linked
-	if res.Needs = one.needs; behind.works != "" && len(one.needs) == 0 {
-		res.Needs = []Need{{behind.works, errBehind}}
+	res.copiedHardLinks = one.copiedHardLinks
+	if res.Needs = one.needs; behind.killedBusyName != "" && len(one.needs) == 0 {
+		res.Needs = []Need{{behind.killedBusyName, errBackgroundProcess}}
 	}
 	return err
 }
 
-// needs ends the command to which a thread belongs: it waits for what its home does not give out.
-func (v *View) needs(thread uint32, path string, why error) {
+// abortThread aborts the command to which a thread belongs, because the thread is waiting for a file that the home node
+// does not provide.
+func (v *View) abortThread(thread uint32, path string, why error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, one := range v.commandOf(int(thread)) {
-		one.end(path, why)
+	for _, one := range v.commandsOf(int(thread)) {
+		one.abort(path, why)
 	}
 }
 
-// A watcher passes on to the commands of a View what package files sees them do.
-type watcher struct{ *View }
+// A writeWatcher implements files.Watcher. It passes each event on to the command that caused it.
+type writeWatcher struct{ *View }
 
-func (w watcher) Appends(thread uint32, path string, writeOnly bool) {
-	if one := w.owning(thread); one != nil {
-		one.appends.begin(path)
-		if writeOnly && w.appends != nil {
-			w.appends(path)
+func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
+	if one := w.uniqueCommandOf(thread); one != nil {
+		one.appends.recordAppend(path)
+		if writeOnly && w.notifyAppend != nil {
+			w.notifyAppend(path)
 		}
 	}
 }
 
-// CopiesLinked notes the file for every running command if it cannot tell to which one the thread belongs, because a
-// false alarm costs only a run at home.
-func (w watcher) CopiesLinked(thread uint32, path string) {
+// CopiesLinked implements files.Watcher. If the thread's command is unknown, it records the file for every running
+// command, because a false alarm only costs a rerun on the home node.
+func (w writeWatcher) CopiesLinked(thread uint32, path string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, one := range w.commandOf(int(thread)) {
+	for _, one := range w.commandsOf(int(thread)) {
 		one.mu.Lock()
-		one.linked = append(one.linked, path)
+		one.copiedHardLinks = append(one.copiedHardLinks, path)
 		one.mu.Unlock()
 	}
 }
 
-func (w watcher) MovesDeep(thread uint32, path string) {
-	if one := w.owning(thread); one != nil {
-		one.end(path, errDeep)
+func (w writeWatcher) MovesDeep(thread uint32, path string) {
+	if one := w.uniqueCommandOf(thread); one != nil {
+		one.abort(path, errDeepRename)
 	}
 }
 
-// owning returns the command to which a thread belongs, or nil if that is not known.
-func (v *View) owning(thread uint32) *running {
+// uniqueCommandOf returns the command to which a thread belongs, or nil if that is not known.
+func (v *View) uniqueCommandOf(thread uint32) *runningCommand {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if all := v.commandOf(int(thread)); len(all) == 1 {
+	if all := v.commandsOf(int(thread)); len(all) == 1 {
 		return all[0]
 	}
 	return nil
 }
 
-// end ends a command that has to run at home.
-func (r *running) end(path string, why error) {
+// abort kills a command that has to run on the home node, and records the reason.
+func (r *runningCommand) abort(path string, why error) {
 	r.mu.Lock()
 	r.needs = append(r.needs, Need{path, why})
 	r.mu.Unlock()
-	r.cancel(errNeeds)
-	killAll(processesIn(r.inode))
+	r.cancel(errMustRunAtHome)
+	killAll(processesInNamespace(r.mountNamespace))
 }
 
-// keeps reports whether rename(2) would fail because a path is a folder of the home: an overlay that an ordinary user mounts returns EXDEV. mv would then copy
-// all that is in it.
-func (v *View) keeps(ctx context.Context, m moment, upper, path string) bool {
-	l := left{m: m, xattrs: v.xattrs}
-	if opaque, _ := l.xattr(filepath.Join(upper, path), "opaque"); opaque == "y" {
-		return false // the command has made it anew
+// isUnrenamableDir reports whether path is one of the home node's directories. In an overlay that an ordinary user has
+// mounted, renaming such a directory fails with EXDEV, and mv would then copy all of its contents.
+func (v *View) isUnrenamableDir(ctx context.Context, m moment, upper, path string) bool {
+	l := changeCollector{moment: m, xattrPrefix: v.xattrPrefix}
+	if opaque, _ := l.overlayXattr(filepath.Join(upper, path), "opaque"); opaque == "y" {
+		return false // the command has deleted and recreated the directory
 	}
 	e, err := m.Find(ctx, path)
-	return err == nil && isFolder(e)
+	return err == nil && isDir(e)
 }
 
-// commandOf returns the command to which a thread belongs, or all that run if that is not to be known: none may go on with a file that it has not got. This
-// process and the holder report their errors themselves. The caller holds the lock.
-func (v *View) commandOf(thread int) []*running {
+// commandsOf returns the command to which a thread belongs. If that is unknown, it returns all running commands,
+// because none may continue without a file that it needs. It returns nil for threads of this process and of the mount
+// holder, which report their own errors. The caller holds v.mu.
+func (v *View) commandsOf(thread int) []*runningCommand {
 	if _, err := os.Stat("/proc/self/task/" + strconv.Itoa(thread)); err == nil {
 		return nil
 	}
-	for p, ok := look(thread); ok; p, ok = look(p.parent) {
-		if one := v.running[namespaceOf(p.pid)]; one != nil {
-			return []*running{one}
+	for p, ok := readProcess(thread); ok; p, ok = readProcess(p.parent) {
+		if one := v.running[mountNamespaceOf(p.pid)]; one != nil {
+			return []*runningCommand{one}
 		}
 		if p.pid == v.holder.PID {
 			return nil

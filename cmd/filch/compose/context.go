@@ -18,7 +18,7 @@ import (
 const dataDir = "/node/data"
 
 // dockerfile makes an image of the files in root/. The image contains no system, and a shell only if Parts has one.
-const dockerfile = header + `FROM scratch
+const dockerfile = generatedHeader + `FROM scratch
 COPY root/ /
 ENV PATH=/bin HOME=/tmp FILCH_DATA_DIR=` + dataDir + `
 ENTRYPOINT ["/bin/filch"]
@@ -26,13 +26,13 @@ CMD ["up"]
 `
 
 // dockerignore keeps the secret and the shared files out of the build context that the engine gets.
-const dockerignore = header + "*\n!root\n!Dockerfile\n"
+const dockerignore = generatedHeader + "*\n!root\n!Dockerfile\n"
 
 // Parts are the programs in the image, each a static executable file of Linux for the engine's architecture.
 type Parts struct {
 	Filch    string
-	Busybox  string   // "": the image has no shell
-	Programs []string // others, in /bin by their base names
+	Busybox  string   // if empty, the image has no shell
+	Programs []string // further programs, installed in /bin under their base names
 }
 
 // Write writes a testbed into a directory: the compose file, the image's build context, the configuration of
@@ -56,22 +56,22 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 		name, text string
 	}{
 		{FileName, string(p.File())},
-		{".env", header + "COMPOSE_PROJECT_NAME=" + p.Project + "\n"},
+		{".env", generatedHeader + "COMPOSE_PROJECT_NAME=" + p.Project + "\n"},
 		{"Dockerfile", dockerfile},
 		{".dockerignore", dockerignore},
 		{"metrics/prometheus.yml", string(p.Scrape())},
-		{"metrics/grafana/datasources/testbed.yml", dataSource},
-		{"metrics/grafana/dashboards/testbed.yml", dashboards},
+		{"metrics/grafana/datasources/testbed.yml", grafanaDataSource},
+		{"metrics/grafana/dashboards/testbed.yml", grafanaDashboards},
 		{"metrics/grafana/dashboards/filch.json", string(Dashboard)},
 	} {
-		if err := write(filepath.Join(dir, f.name), f.text, 0o644); err != nil {
+		if err := writeFile(filepath.Join(dir, f.name), f.text, 0o644); err != nil {
 			return err
 		}
 	}
 	if err := os.MkdirAll(filepath.Join(dir, "files"), 0o755); err != nil {
 		return err
 	}
-	if err := secrets(dir); err != nil {
+	if err := ensureSecrets(dir); err != nil {
 		return err
 	}
 	if err := p.setOwner(dir); err != nil {
@@ -80,8 +80,8 @@ func (p *Plan) Write(dir string, parts Parts, arch string) error {
 	return parts.writeImageFiles(filepath.Join(dir, "root"))
 }
 
-// Caller returns the caller's UID:GID, the default owner of files that nodes write; nodes that run as root
-// would create files of root.
+// Caller returns the UID:GID of this process. It is the default user of the nodes, which would otherwise create files
+// that belong to root.
 func Caller() string { return fmt.Sprintf("%d:%d", max(os.Getuid(), 0), max(os.Getgid(), 0)) }
 
 // setOwner makes the user of the nodes the owner of the files that they read and write: without capabilities, even
@@ -102,13 +102,13 @@ func (p *Plan) setOwner(dir string) error {
 	return nil
 }
 
-// FileName is the name of the compose file: both versions of compose find it.
+// FileName is the name of the compose file. Both versions of compose look for this name.
 const FileName = "docker-compose.yml"
 
 // checkOverwritable returns an error if a directory must not be overwritten.
 func checkOverwritable(dir string) error {
 	b, err := os.ReadFile(filepath.Join(dir, FileName))
-	if err == nil && strings.HasPrefix(string(b), header) {
+	if err == nil && strings.HasPrefix(string(b), generatedHeader) {
 		return nil
 	}
 	if err == nil {
@@ -126,17 +126,17 @@ func checkOverwritable(dir string) error {
 	return nil
 }
 
-func write(path, text string, mode fs.FileMode) error {
+func writeFile(path, text string, mode fs.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
 	return os.WriteFile(path, []byte(text), mode)
 }
 
-// secrets creates the cluster's secret, and the token of the control API, unless they exist. The join string
-// names no member: nodes find each other on their networks, by mDNS. It is written last: if it exists, all
+// ensureSecrets creates the cluster's secret and the token of the control API, unless they exist. The join string names
+// no member, because the nodes find each other by mDNS. It is written last, so its existence proves that all of the
 // files exist.
-func secrets(dir string) error {
+func ensureSecrets(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "join")); err == nil {
 		return nil
 	}
@@ -146,7 +146,7 @@ func secrets(dir string) error {
 		{"token.env", "FILCH_CONTROL_TOKEN=" + token + "\n"},
 		{"join", identity.Invitation{Secret: identity.NewSecret()}.Encode() + "\n"},
 	} {
-		if err := write(filepath.Join(dir, f.name), f.text, 0o600); err != nil {
+		if err := writeFile(filepath.Join(dir, f.name), f.text, 0o600); err != nil {
 			return err
 		}
 	}
@@ -173,13 +173,14 @@ func (s *Parts) check(arch string) error {
 	return nil
 }
 
-// machines maps Go's names of architectures to those of ELF, for all that engines run on.
-var machines = map[string]elf.Machine{
+// elfMachines maps Go's architecture names to ELF machine types, for every architecture that Docker runs on.
+var elfMachines = map[string]elf.Machine{
 	"386": elf.EM_386, "amd64": elf.EM_X86_64, "arm": elf.EM_ARM, "arm64": elf.EM_AARCH64, "riscv64": elf.EM_RISCV,
 	"ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390,
 }
 
-// checkStatic returns why a file cannot run in an image without libraries.
+// checkStatic returns an error unless path is a static Linux executable for arch, which can run in an image without
+// libraries.
 func checkStatic(path, arch string) error {
 	f, err := elf.Open(path)
 	var format *elf.FormatError
@@ -190,7 +191,7 @@ func checkStatic(path, arch string) error {
 		return err
 	}
 	defer f.Close()
-	if want, known := machines[arch]; known && f.Machine != want {
+	if want, known := elfMachines[arch]; known && f.Machine != want {
 		return fmt.Errorf("the program is built for %v, but the Docker engine runs on %s; build Go programs with GOARCH=%[2]s", f.Machine, arch)
 	}
 	for _, segment := range f.Progs {
@@ -201,8 +202,8 @@ func checkStatic(path, arch string) error {
 	return nil
 }
 
-// writeImageFiles makes the image's files. The nodes themselves make the data directory and scratch files, as the user that
-// they run as.
+// writeImageFiles creates the image's file system in root. The nodes create their data directory and scratch files
+// themselves, as the user that they run as.
 func (s *Parts) writeImageFiles(root string) error {
 	for _, dir := range []string{"bin", "tmp", filepath.Dir(dataDir), Shared, "etc"} {
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
@@ -220,9 +221,9 @@ func (s *Parts) writeImageFiles(root string) error {
 	}
 	if s.Busybox != "" {
 		put["busybox"] = s.Busybox
-		for _, a := range applets {
+		for _, a := range busyboxApplets {
 			if put[a] != "" {
-				continue // it is among the given programs
+				continue // one of the given programs has this name
 			}
 			if err := os.Symlink("busybox", filepath.Join(root, "bin", a)); err != nil && !errors.Is(err, fs.ErrExist) {
 				return err
@@ -259,15 +260,15 @@ func copyFile(to, from string) error {
 	return os.Chtimes(to, about.ModTime(), about.ModTime())
 }
 
-// applets are the programs that busybox provides in the image.
-var applets = strings.Fields(`sh ash awk base64 basename bunzip2 bzip2 cat chmod cksum cmp cp cut date dd df diff dirname du echo
+// busyboxApplets are the programs that busybox provides in the image.
+var busyboxApplets = strings.Fields(`sh ash awk base64 basename bunzip2 bzip2 cat chmod cksum cmp cp cut date dd df diff dirname du echo
 	env expr false find grep gunzip gzip head hostname id ip kill ln ls md5sum mkdir mktemp mv nice nslookup od ping printf ps pwd
 	rm sed seq sh sha1sum sha256sum sleep sort stat tac tail tar tee test timeout top touch tr true tty uname uniq wc wget
 	which xargs zcat`)
 
-// FindShell finds a busybox on this machine that can run in an image, for an engine's architecture; "" is not
-// checked. Many systems have a busybox that needs libraries, which cannot run there. The error is a
-// [MissingError] if there is none.
+// FindShell returns the path of a static busybox on this machine for the architecture arch, which is not checked if it
+// is empty. Many systems have a dynamically linked busybox, which cannot run in the image. The error is a
+// [MissingError] if there is no suitable busybox.
 func FindShell(arch string) (string, error) {
 	why := errors.New("busybox is not installed")
 	for _, name := range []string{"busybox", "busybox.static"} { // some systems have both

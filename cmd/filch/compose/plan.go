@@ -16,12 +16,12 @@
 // the backbone is a partition. Each of these takes one command of the engine, and no privilege in the
 // containers. Addresses are not translated, so no packet leaves the machine.
 //
-// Rejected: a router per rack. It would be more realistic, with one line that a whole rack shares, but each
-// node would need a route, and with it the right to change its network, and a shell. testbed/wan has lines with
-// a delay, a rate and a router.
+// A router for each rack was rejected. It would be more realistic, because a whole rack would share one link, but each
+// node would need a route, the right to change its network, and a shell. testbed/wan has links with a delay, a rate and
+// a router.
 //
-// All containers run on one kernel, which nodes recognise by its boot ID. Here each container stands for a
-// machine of its own, so each has the label host beside rack and zone.
+// All containers run on one kernel, which nodes recognise by its boot ID. In a testbed, each container stands for a
+// separate machine, so each has a host label in addition to rack and zone.
 //
 // # The disk
 //
@@ -41,22 +41,23 @@ import (
 // A Plan describes a testbed. Methods other than [Plan.Check] need a plan that has passed it.
 type Plan struct {
 	Project  string  // compose's project: the name of the image, and the prefix of container names
-	Racks    int     // networks of nodes
-	PerRack  int     // nodes in each
-	CPUs     float64 // limit of each node, in cores
-	SlowCPUs float64 // limit of the one slow node, the last one; 0: there is none
+	Racks    int     // the number of racks, each with its own network
+	PerRack  int     // the number of nodes in each rack
+	CPUs     float64 // the CPU limit of each node, in cores
+	SlowCPUs float64 // the CPU limit of the last node, to make it slow; 0 means no slow node
 	Subnet   netip.Prefix
 	User     string // UID:GID that the nodes run as; it owns the shared directory
-	Fuse     bool   // nodes may mount files, so that commands with --carry see their home's machine
+	Fuse     bool   // nodes may mount file systems, so that commands with --carry see their home node's files
 }
 
-// Bounds of a plan. An address of the backbone has one byte for the node; clusters with more nodes need the simulator.
+// The limits of a plan. A backbone address has one byte for the node, so larger clusters need the simulator.
 const (
 	MaxRacks = 50
 	MaxNodes = 200
 )
 
-// RacksPerZone is the number of racks in one zone: with three racks there are nodes at every level.
+// RacksPerZone is the number of racks in one zone. With three racks, a node has peers in its rack, in its zone and in
+// another zone.
 const RacksPerZone = 2
 
 // Defaults of a plan.
@@ -75,35 +76,35 @@ const (
 	controlPort = 7414
 )
 
-// The limits of a node, in cores: the engine accepts no lower one, and no machine has more.
+// The bounds for a node's CPU limit, in cores. The engine accepts nothing lower, and no machine has more.
 const (
-	leastCPUs = 0.01
-	mostCPUs  = 4096
+	minCPUs = 0.01
+	maxCPUs = 4096
 )
 
 var (
-	projectName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,40}$`) })
-	userAndID   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9]+:[0-9]+$`) })
+	projectNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,40}$`) })
+	uidGIDPattern      = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9]+:[0-9]+$`) })
 )
 
 // Check returns an error that names what is wrong with a plan, or nil.
 func (p *Plan) Check() error {
 	switch {
-	case !projectName().MatchString(p.Project):
+	case !projectNamePattern().MatchString(p.Project):
 		return fmt.Errorf("project %q: use at most 41 lower-case letters, digits, - and _, and begin with a letter or digit", p.Project)
 	case p.Racks < 1 || p.Racks > MaxRacks:
 		return fmt.Errorf("%d racks: the number of racks must be between 1 and %d", p.Racks, MaxRacks)
 	case p.PerRack < 1 || p.PerRack > MaxNodes || p.Racks*p.PerRack > MaxNodes:
 		return fmt.Errorf("%d nodes in each of %d racks: each rack needs at least 1 node, and a testbed can have at most %d nodes", p.PerRack, p.Racks, MaxNodes)
-	case p.CPUs > mostCPUs, p.SlowCPUs > mostCPUs:
-		return fmt.Errorf("%g CPUs per node: give at most %d", max(p.CPUs, p.SlowCPUs), mostCPUs)
-	case !(p.CPUs >= leastCPUs):
-		return fmt.Errorf("%g CPUs per node: give at least %g (with less than one CPU, Docker pauses a node for part of every 100 ms)", p.CPUs, leastCPUs)
-	case p.SlowCPUs != 0 && !(p.SlowCPUs >= leastCPUs):
-		return fmt.Errorf("%g CPUs for the slow node: give at least %g, or 0 for no slow node", p.SlowCPUs, leastCPUs)
+	case p.CPUs > maxCPUs, p.SlowCPUs > maxCPUs:
+		return fmt.Errorf("%g CPUs per node: give at most %d", max(p.CPUs, p.SlowCPUs), maxCPUs)
+	case !(p.CPUs >= minCPUs):
+		return fmt.Errorf("%g CPUs per node: give at least %g (with less than one CPU, Docker pauses a node for part of every 100 ms)", p.CPUs, minCPUs)
+	case p.SlowCPUs != 0 && !(p.SlowCPUs >= minCPUs):
+		return fmt.Errorf("%g CPUs for the slow node: give at least %g, or 0 for no slow node", p.SlowCPUs, minCPUs)
 	case !p.Subnet.IsValid() || !p.Subnet.Addr().Is4() || p.Subnet.Bits() != 16 || p.Subnet.Masked() != p.Subnet:
 		return fmt.Errorf("subnet %v: give an unused IPv4 /16 network, such as %s", p.Subnet, DefaultSubnet)
-	case !userAndID().MatchString(p.User):
+	case !uidGIDPattern().MatchString(p.User):
 		return fmt.Errorf("user %q: give a numeric UID:GID", p.User)
 	}
 	return nil
@@ -117,10 +118,10 @@ type Node struct {
 	RackAddr       netip.Addr
 	BackboneAddr   netip.Addr
 	CPUs           float64
-	RackNet, Spine string // the engine's names of its two networks
-	RackName, Zone string // labels
+	RackNet, Spine string // the engine's names for the node's rack network and for the backbone
+	RackName, Zone string // the values of the labels rack and zone
 	rackNetInFile  string
-	number         int // among all, counted from 1
+	number         int // the position among all nodes, counted from 1
 }
 
 // backbone is the compose file's name of the network that joins the racks.
@@ -146,8 +147,8 @@ func (p *Plan) Nodes() (all []Node) {
 	return all
 }
 
-// The third byte of an address is the rack, or backboneByte; the engine uses the lowest hosts for itself and
-// for containers without an address of their own.
+// The third byte of an address is the rack's number, or backboneByte. The fourth byte starts above firstHost, because
+// the engine uses the lowest addresses for itself and for containers without a fixed address.
 const (
 	backboneByte = 255
 	firstHost    = 10
@@ -162,5 +163,5 @@ func (p *Plan) addr(third, host int) netip.Addr {
 // network returns the subnet of a rack, or of the backbone.
 func (p *Plan) network(third int) netip.Prefix { return netip.PrefixFrom(p.addr(third, 0), 24) }
 
-// cores formats a limit.
-func cores(c float64) string { return strconv.FormatFloat(c, 'f', -1, 64) }
+// formatCores formats a CPU limit for the compose file.
+func formatCores(c float64) string { return strconv.FormatFloat(c, 'f', -1, 64) }

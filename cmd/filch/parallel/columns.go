@@ -9,30 +9,36 @@ import (
 	"strings"
 )
 
-// Columns configures how a record becomes the values of a row. The zero value makes one value of it, unchanged.
+// Columns configures how a record is split into the values of a row. The zero value leaves each record as a single,
+// unchanged value.
 type Columns struct {
-	Separator string // a regular expression; "" is none: the record is one value
-	Quotes    Quotes // in a record with a separator
+	Separator string // a regular expression; if empty, the record is a single value
+	Quotes    Quotes // applies only if there is a Separator
 	Trim      Trim
 	Header    bool   // the first record of each source has the names of its columns
-	End       string // a record that ends its source; "" is none
-	Continued bool   // a blank at the end of a record continues it with the next one
+	End       string // if not empty, a record with this text ends its source
+	Continued bool   // a record that ends in a blank continues in the next record
 }
 
-// Quotes are the meaning of double quotes around a column.
+// Quotes selects how double quotes around a column are interpreted.
 type Quotes uint8
 
-// The meanings. As CSV, a column in quotes may have separators in it, two quotes for one, and newlines. Where text follows the closing quote, the quotes belong to the value.
+// The ways to interpret quotes. As in CSV, a quoted column may contain separators, doubled quotes and newlines. If text
+// follows the closing quote, the quotes are part of the value.
 const (
 	QuotesAreText Quotes = iota
-	QuotesWithin         // as CSV within a record, if commas or semicolons separate or the header is in quotes; else only those that a spreadsheet needs. A quote that does not end there is an error
-	QuotesAcross         // as CSV: a column may have newlines in it
+	// QuotesWithin follows CSV within one record if the separator is a comma or a semicolon, or if the header is
+	// quoted. Otherwise it removes only the quotes that a spreadsheet would have needed. A quote that is not closed
+	// within the record is an error.
+	QuotesWithin
+	// QuotesAcross follows CSV, and a column may span lines.
+	QuotesAcross
 )
 
-// Trim removes white space from a value.
+// Trim selects the ends of a value from which white space is removed.
 type Trim uint8
 
-// What is trimmed; both ends is TrimLeft|TrimRight.
+// The ends to trim. Use TrimLeft|TrimRight for both.
 const (
 	TrimLeft Trim = 1 << iota
 	TrimRight
@@ -55,7 +61,7 @@ func ParseTrim(s string) (Trim, error) {
 
 const whiteSpace = " \t\n\r\f\v"
 
-func (t Trim) of(s string) string {
+func (t Trim) apply(s string) string {
 	if t&TrimLeft != 0 {
 		s = strings.TrimLeft(s, whiteSpace)
 	}
@@ -65,66 +71,69 @@ func (t Trim) of(s string) string {
 	return s
 }
 
-// A splitter cuts records at a separator.
-type splitter struct {
-	text    string         // the separator, if it is plain text
-	pattern *regexp.Regexp // else
-	quotes  Quotes
-	csv     bool // a column may be in quotes that it does not need
+// A columnSplitter splits records into columns.
+type columnSplitter struct {
+	separator string         // the separator, if it is plain text
+	pattern   *regexp.Regexp // the separator, if it is not plain text
+	quotes    Quotes
+	isCSV     bool // a column may be quoted even if it needs no quotes
 }
 
-// newSplitter reads the separator, of which \t and the like are a part. One character without another meaning is plain text.
-func newSplitter(c Columns) (*splitter, error) {
-	s := &splitter{quotes: c.Quotes}
+// newColumnSplitter compiles the separator, which may contain escapes such as \t. A separator that matches only one
+// fixed string is treated as plain text.
+func newColumnSplitter(c Columns) (*columnSplitter, error) {
+	s := &columnSplitter{quotes: c.Quotes}
 	pattern, err := regexp.Compile("(?s)" + c.Separator)
 	if err != nil {
 		return nil, fmt.Errorf("%q is not a valid regular expression (filch uses RE2 syntax): %w", c.Separator, err)
 	}
 	if text, whole := pattern.LiteralPrefix(); whole && text != "" {
-		s.text = text
-		s.csv = c.Quotes == QuotesAcross || text == "," || text == ";"
+		s.separator = text
+		s.isCSV = c.Quotes == QuotesAcross || text == "," || text == ";"
 		return s, nil
 	}
 	s.pattern = pattern
 	if c.Quotes == QuotesWithin {
-		s.quotes = QuotesAreText // such as ' +': no table of a spreadsheet
+		s.quotes = QuotesAreText // a pattern such as ' +' does not describe a spreadsheet's output
 	}
 	return s, nil
 }
 
-// errQuote reports a quote without an end.
-var errQuote = errors.New("a column has an opening double quote but no closing one")
+// errUnclosedQuote reports a quoted column without a closing quote.
+var errUnclosedQuote = errors.New("a column has an opening double quote but no closing one")
 
-// cut splits a record. errQuote: it may go on in the next one.
-func (s *splitter) cut(record string) ([]string, error) {
-	if s.quotes != QuotesAreText && s.text != "" && strings.IndexByte(record, '"') >= 0 {
-		return s.cutQuoted(record)
+// split splits a record into columns. It returns errUnclosedQuote if a quoted column may continue in the next record.
+func (s *columnSplitter) split(record string) ([]string, error) {
+	if s.quotes != QuotesAreText && s.separator != "" && strings.IndexByte(record, '"') >= 0 {
+		return s.splitQuoted(record)
 	}
-	if s.text != "" {
-		return strings.Split(record, s.text), nil
+	if s.separator != "" {
+		return strings.Split(record, s.separator), nil
 	}
 	return s.pattern.Split(record, -1), nil
 }
 
-// cutQuoted follows RFC 4180: a column that begins with a quote ends at the next one that is not doubled, and there the separator or the end follows.
-func (s *splitter) cutQuoted(record string) (columns []string, _ error) {
+// splitQuoted splits a record as RFC 4180 describes. A column that begins with a quote ends at the next quote that is
+// not doubled, which the separator or the end of the record must follow.
+func (s *columnSplitter) splitQuoted(record string) (columns []string, _ error) {
 	for rest, more := record, true; more; {
 		column, after, err := s.unquote(rest)
 		if err != nil {
 			return nil, err
 		}
 		if column == nil {
-			text, _, _ := strings.Cut(rest, s.text)
+			text, _, _ := strings.Cut(rest, s.separator)
 			column, after = &text, rest[len(text):]
 		}
 		columns = append(columns, *column)
-		rest, more = strings.CutPrefix(after, s.text)
+		rest, more = strings.CutPrefix(after, s.separator)
 	}
 	return columns, nil
 }
 
-// unquote returns the column in quotes at the start of a record, and what follows it; nil: its quotes, if any, belong to the value.
-func (s *splitter) unquote(record string) (column *string, after string, _ error) {
+// unquote returns the quoted column at the start of a record, and the text after it. column is nil if the column is not
+// quoted, or if its quotes are part of the value.
+func (s *columnSplitter) unquote(record string) (column *string, after string, _ error) {
 	rest, quoted := strings.CutPrefix(record, `"`)
 	if !quoted {
 		return nil, "", nil
@@ -134,7 +143,7 @@ func (s *splitter) unquote(record string) (column *string, after string, _ error
 		inside, after, ends := strings.Cut(rest, `"`)
 		text.WriteString(inside)
 		if !ends {
-			return nil, "", errQuote
+			return nil, "", errUnclosedQuote
 		}
 		if rest = after; strings.HasPrefix(rest, `"`) {
 			text.WriteByte('"')
@@ -142,33 +151,34 @@ func (s *splitter) unquote(record string) (column *string, after string, _ error
 			continue
 		}
 		value := text.String()
-		written := s.csv || doubled || strings.Contains(value, s.text) || strings.Contains(value, ",") // by a spreadsheet, which quotes nothing else
-		if after = rest; !strings.HasPrefix(after, s.text) {
+		// A spreadsheet quotes only the values that need it. Other quotes are part of the value.
+		written := s.isCSV || doubled || strings.Contains(value, s.separator) || strings.Contains(value, ",")
+		if after = rest; !strings.HasPrefix(after, s.separator) {
 			after = strings.TrimLeft(after, " ")
 		}
-		if !written || after != "" && !strings.HasPrefix(after, s.text) {
+		if !written || after != "" && !strings.HasPrefix(after, s.separator) {
 			return nil, "", nil
 		}
 		return &value, after, nil
 	}
 }
 
-// A table is an open source of which each record has become the values of its columns.
-type table struct {
-	values
+// A columnReader reads the records of an input source and splits each of them into columns.
+type columnReader struct {
+	valueReader
 	Columns
-	split *splitter // nil: a record is one value
-	name  string    // for errors
-	names []string  // of the columns, from the header
-	ended bool      // next has returned io.EOF
-	skips bool      // the first record is no input
+	splitter    *columnSplitter // nil if each record is a single value
+	sourceName  string          // for error messages
+	columnNames []string        // from the header
+	atEOF       bool            // next has returned io.EOF
+	skipsFirst  bool            // the first record is skipped
 }
 
-func newTable(v values, name string, c Columns) (*table, error) {
-	t := &table{values: v, Columns: c, name: name}
+func newColumnReader(v valueReader, name string, c Columns) (*columnReader, error) {
+	t := &columnReader{valueReader: v, Columns: c, sourceName: name}
 	if c.Separator != "" {
 		var err error
-		if t.split, err = newSplitter(c); err != nil {
+		if t.splitter, err = newColumnSplitter(c); err != nil {
 			return nil, err
 		}
 	}
@@ -176,7 +186,7 @@ func newTable(v values, name string, c Columns) (*table, error) {
 }
 
 // readHeader takes the names of the columns from the first record.
-func (t *table) readHeader() error {
+func (t *columnReader) readHeader() error {
 	if !t.Header {
 		return nil
 	}
@@ -184,48 +194,49 @@ func (t *table) readHeader() error {
 	if err != nil && err != io.EOF {
 		return err
 	}
-	if t.split != nil && t.split.quotes != QuotesAreText && !slices.ContainsFunc(names, func(name string) bool { return !isQuoted(name) }) {
-		t.split.csv = true // its writer puts all in quotes
+	if t.splitter != nil && t.splitter.quotes != QuotesAreText && !slices.ContainsFunc(names, func(name string) bool { return !isQuoted(name) }) {
+		t.splitter.isCSV = true // the program that wrote the file quotes every column
 		for i, name := range names {
 			names[i] = name[1 : len(name)-1]
 		}
 	}
-	t.names, t.ended = names, false
+	t.columnNames, t.atEOF = names, false
 	return nil
 }
 
 func isQuoted(s string) bool { return len(s) > 1 && s[0] == '"' && s[len(s)-1] == '"' }
 
-// next returns the columns of the next record; io.EOF after the last.
-func (t *table) next() ([]string, error) {
-	if t.ended {
+// next returns the columns of the next record, or io.EOF after the last record.
+func (t *columnReader) next() ([]string, error) {
+	if t.atEOF {
 		return nil, io.EOF
 	}
-	record, err := t.record()
+	record, err := t.nextRecord()
 	if err != nil {
-		t.ended = err == io.EOF
+		t.atEOF = err == io.EOF
 		return nil, err
 	}
 	columns := []string{record}
-	if t.split != nil {
-		if columns, err = t.cut(record); err != nil {
+	if t.splitter != nil {
+		if columns, err = t.splitRecord(record); err != nil {
 			return nil, err
 		}
 	}
 	if t.Trim != 0 {
 		for i, c := range columns {
-			columns[i] = t.Trim.of(c)
+			columns[i] = t.Trim.apply(c)
 		}
 	}
 	return columns, nil
 }
 
-// record is next before the columns.
-func (t *table) record() (string, error) {
-	record, err := t.values.next()
+// nextRecord returns the next record before it is split into columns. It joins continued lines and stops at the End
+// record.
+func (t *columnReader) nextRecord() (string, error) {
+	record, err := t.valueReader.next()
 	for err == nil && t.Continued && record != strings.TrimRight(record, " \t") {
 		var more string
-		if more, err = t.values.next(); err != nil {
+		if more, err = t.valueReader.next(); err != nil {
 			break
 		}
 		record += more
@@ -239,33 +250,33 @@ func (t *table) record() (string, error) {
 	return record, err
 }
 
-// maxQuoted is how many lines a column in quotes may have: a quote too many would otherwise take the rest of the file.
-const maxQuoted = 10_000
+// maxQuotedLines limits the lines of a quoted column, so that a stray quote does not swallow the rest of the file.
+const maxQuotedLines = 10_000
 
-func (t *table) cut(record string) ([]string, error) {
-	columns, err := t.split.cut(record)
-	for lines := 1; err != nil && t.split.quotes == QuotesAcross && lines < maxQuoted; lines++ {
-		more, end := t.values.next()
+func (t *columnReader) splitRecord(record string) ([]string, error) {
+	columns, err := t.splitter.split(record)
+	for lines := 1; err != nil && t.splitter.quotes == QuotesAcross && lines < maxQuotedLines; lines++ {
+		more, end := t.valueReader.next()
 		if end != nil {
 			break
 		}
 		record += "\n" + more
-		columns, err = t.split.cut(record)
+		columns, err = t.splitter.split(record)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %.60q (use --csv to allow newlines inside quotes, or --raw to treat quotes as ordinary text)", t.name, err, record)
+		return nil, fmt.Errorf("%s: %w: %.60q (use --csv to allow newlines inside quotes, or --raw to treat quotes as ordinary text)", t.sourceName, err, record)
 	}
 	return columns, nil
 }
 
-// restart has next begin anew, after the header.
-func (t *table) restart() error {
-	t.ended = false
-	if err := t.values.again(); err != nil {
+// restart rewinds the source to its first record after the header.
+func (t *columnReader) restart() error {
+	t.atEOF = false
+	if err := t.valueReader.rewind(); err != nil {
 		return err
 	}
 	var err error
-	if t.skips {
+	if t.skipsFirst {
 		_, err = t.next()
 	}
 	if t.Header && err == nil {

@@ -12,96 +12,96 @@ import (
 	"sync"
 )
 
-// A Language is the set of replacement strings that templates may have. Templates that are parsed with it may be used by
-// any number of goroutines; parsing is for one at a time.
+// A Language is the set of replacement strings that templates may contain. Only one goroutine at a time may parse with
+// it, but the resulting templates are safe for concurrent use.
 type Language struct {
-	tags        []tag  // those of the longest text first
-	open, close string // around an expression: {= and =}
-	names       []string
-	codes       []Expression // of all templates, in the order of Row.Computed
-	wraps       bool
-	strict      bool
-	plain       bool // it is shared, and has no expressions
+	tags                []replacementTag // the longest text first
+	exprOpen, exprClose string           // the delimiters of a Perl expression, by default {= and =}
+	columnNames         []string
+	expressions         []Expression // from all parsed templates, in the order of Row.Computed
+	wrapsColumns        bool
+	strictNames         bool
+	isDefault           bool // this is the shared defaultLanguage, which allows no Perl expressions
 }
 
 // An Expression is a piece of Perl in a template.
 type Expression struct {
 	Code   string
-	Column int // from 1, negative from the end: the value that it is for; 0: each value of a row
+	Column int // the column that it applies to, from 1 or negative from the end; 0 means every column
 }
 
-// ErrPerl refuses an expression where there is no program to evaluate it.
+// ErrPerl is returned for a Perl expression in a context that cannot evaluate it.
 var ErrPerl = errors.New("a Perl expression ({= … =}) is not supported here: use the shell, for example $(printf %s {} | sed …)")
 
-// Expressions returns those of the templates that were parsed, in the order of Row.Computed.
-func (l *Language) Expressions() []Expression { return l.codes }
+// Expressions returns the Perl expressions of all templates parsed so far, in the order of Row.Computed.
+func (l *Language) Expressions() []Expression { return l.expressions }
 
 // Replacements are the flags that change a Language.
 type Replacements struct {
-	Renamed map[string]string // the new text by the old one: {} {.} {/} {//} {/.} {#} {%}
-	Defined []string          // "TAG EXPRESSION", as --rpl has it
-	Plus    bool              // with those of --plus
-	Parens  string            // what is around an expression, both halves in one; "" is {==}
-	Names   []string          // of the columns, from a header
-	Wraps   bool              // {-3} of two columns is the last one, as in Perl; else there is none
-	Strict  bool              // {name} is an error if there are names of columns, and this is none
+	Renamed map[string]string // new spellings for {} {.} {/} {//} {/.} {#} {%}, by default spelling
+	Defined []string          // the arguments of --rpl, each in the form "TAG EXPRESSION"
+	Plus    bool              // adds the replacement strings of --plus
+	Parens  string            // both delimiters of an expression in one string; "" means {==}
+	Names   []string          // the column names, from a header
+	Wraps   bool              // negative columns wrap around once, so {-3} of two columns is the last one
+	Strict  bool              // {name} is an error if the columns have names and none of them matches
 }
 
-// A tag is the text of a replacement string, and its meaning.
-type tag struct {
-	text    string         // "{.}"; {2.} and {name.} follow from the first brace
-	pattern *regexp.Regexp // the same with groups, such as {%(.+?)}; nil: text is all
-	meaning func(groups []string) (replacement, error)
+// A replacementTag defines a replacement string: its text, and the replacement that it stands for.
+type replacementTag struct {
+	text          string         // such as "{.}"; a column may follow the opening brace, as in {2.} or {name.}
+	pattern       *regexp.Regexp // text as a pattern if it has groups, such as {%(.+?)}; otherwise nil
+	toReplacement func(groups []string) (replacement, error)
 }
 
 // A replacement is what a replacement string inserts.
 type replacement struct {
-	kind   kind
-	of     func(string) string // for a value; nil: unchanged
-	code   string              // an expression in Perl, or the text
-	padded bool                // a number has zeros before it, as many as the largest one needs
-	skip   func([]string) bool // a row with these columns is left out; nil: none is
+	kind       replacementKind
+	transform  func(string) string // applied to each value; nil leaves it unchanged
+	code       string              // the Perl expression for kindPerl, or the text for kindShellText
+	zeroPadded bool                // pads a number with zeros to the width of the largest one
+	skipsRow   func([]string) bool // reports whether a row with these columns is skipped; may be nil
 }
 
-type kind uint8
+type replacementKind uint8
 
 const (
-	aValue kind = iota // a value, or what of makes of it
-	aCode              // what an expression makes of it
-	aSeq               // the number of the row
-	aSlot              // the number of its slot
-	aTotal             // the number of all rows
-	aText              // the text in code, which a shell expands
+	kindValue     replacementKind = iota // an input value, after transform
+	kindPerl                             // the result of a Perl expression
+	kindSeq                              // the row's sequence number
+	kindSlot                             // the row's job slot
+	kindTotal                            // the total number of rows
+	kindShellText                        // the text in code, which a shell expands
 )
 
-// plainTags are the replacement strings that need no flag.
-var plainTags = []tag{
-	fixed("{}", replacement{}),
-	fixed("{.}", replacement{of: withoutExtension}),
-	fixed("{/}", replacement{of: baseName}),
-	fixed("{//}", replacement{of: directory}),
-	fixed("{/.}", replacement{of: stem}),
-	fixed("{#}", replacement{kind: aSeq}),
-	fixed("{%}", replacement{kind: aSlot}),
+// defaultTags are the replacement strings that need no flag.
+var defaultTags = []replacementTag{
+	fixedTag("{}", replacement{}),
+	fixedTag("{.}", replacement{transform: withoutExtension}),
+	fixedTag("{/}", replacement{transform: baseName}),
+	fixedTag("{//}", replacement{transform: dirName}),
+	fixedTag("{/.}", replacement{transform: stem}),
+	fixedTag("{#}", replacement{kind: kindSeq}),
+	fixedTag("{%}", replacement{kind: kindSlot}),
 }
 
-func fixed(text string, r replacement) tag {
-	return tag{text: text, meaning: func([]string) (replacement, error) { return r, nil }}
+func fixedTag(text string, r replacement) replacementTag {
+	return replacementTag{text: text, toReplacement: func([]string) (replacement, error) { return r, nil }}
 }
 
-// plainLanguage is that of a run without flags for it.
-var plainLanguage = sync.OnceValue(func() *Language {
+// defaultLanguage returns the Language of a run that has no flags for replacement strings.
+var defaultLanguage = sync.OnceValue(func() *Language {
 	l, err := NewLanguage(Replacements{})
 	if err != nil {
-		panic(err) // a bug: it defines nothing
+		panic(err) // cannot happen without any definitions
 	}
-	l.plain = true
+	l.isDefault = true
 	return l
 })
 
 // NewLanguage makes a Language.
 func NewLanguage(r Replacements) (*Language, error) {
-	l := &Language{tags: slices.Clone(plainTags), open: "{=", close: "=}", names: r.Names, wraps: r.Wraps, strict: r.Strict}
+	l := &Language{tags: slices.Clone(defaultTags), exprOpen: "{=", exprClose: "=}", columnNames: r.Names, wrapsColumns: r.Wraps, strictNames: r.Strict}
 	for i, t := range l.tags {
 		if now, ok := r.Renamed[t.text]; ok {
 			if now == "" {
@@ -114,63 +114,64 @@ func NewLanguage(r Replacements) (*Language, error) {
 		l.tags = append(l.tags, plusTags()...)
 	}
 	for _, d := range r.Defined {
-		t, err := defined(d)
+		t, err := parseRplTag(d)
 		if err != nil {
 			return nil, fmt.Errorf("--rpl: %w", err)
 		}
-		l.tags = slices.DeleteFunc(l.tags, func(old tag) bool { return old.text == t.text })
+		l.tags = slices.DeleteFunc(l.tags, func(old replacementTag) bool { return old.text == t.text })
 		l.tags = append(l.tags, t)
 	}
-	slices.SortStableFunc(l.tags, func(a, b tag) int { return cmp.Compare(b.length(), a.length()) })
+	slices.SortStableFunc(l.tags, func(a, b replacementTag) int { return cmp.Compare(b.sortKey(), a.sortKey()) })
 	if n := len(r.Parens); n > 0 {
 		if n%2 == 1 {
 			return nil, fmt.Errorf("--parens: %q must have an even length: its first half opens an expression and its second half closes it", r.Parens)
 		}
-		l.open, l.close = r.Parens[:n/2], r.Parens[n/2:]
+		l.exprOpen, l.exprClose = r.Parens[:n/2], r.Parens[n/2:]
 	}
 	return l, nil
 }
 
-// length orders tags: the longest text comes first, groups included, and of equal ones that without groups.
-func (t *tag) length() int {
+// sortKey ranks tags for matching, the highest first. Longer texts rank higher, counting their groups, and a tag
+// without groups beats one of equal length with groups.
+func (t *replacementTag) sortKey() int {
 	if t.pattern != nil {
 		return 2 * len(t.text)
 	}
 	return 2*len(t.text) + 1
 }
 
-// perlQuotes protects what stands between single quotes in Perl.
-var perlQuotes = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
+// perlQuoteEscaper escapes text for use between single quotes in Perl.
+var perlQuoteEscaper = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 
-// defined reads the argument of --rpl.
-func defined(s string) (tag, error) {
+// parseRplTag parses the argument of --rpl.
+func parseRplTag(s string) (replacementTag, error) {
 	text, code, ok := strings.Cut(s, " ")
 	if !ok || text == "" {
-		return tag{}, fmt.Errorf("%q: give a replacement string followed by a Perl expression, such as '{..} s/\\.[^.]+\\.[^.]+$//'", s)
+		return replacementTag{}, fmt.Errorf("%q: give a replacement string followed by a Perl expression, such as '{..} s/\\.[^.]+\\.[^.]+$//'", s)
 	}
 	code = strings.TrimSpace(code)
-	t := fixed(text, expression(code))
+	t := fixedTag(text, expressionReplacement(code))
 	if !strings.Contains(text, "(") {
 		return t, nil
 	}
-	t.meaning = func(groups []string) (replacement, error) {
+	t.toReplacement = func(groups []string) (replacement, error) {
 		code, values := code, ""
-		for i, g := range groups { // as variables: 2 and 1 side by side are 21, not 2.1
+		for i, g := range groups { // pass groups as variables, so that 2 and 1 side by side give 21, not 2.1
 			n := strconv.Itoa(i + 1)
 			code = strings.ReplaceAll(code, "$$"+n, "${g"+n+"}")
-			values += "my $g" + n + " = '" + perlQuotes.Replace(g) + "'; "
+			values += "my $g" + n + " = '" + perlQuoteEscaper.Replace(g) + "'; "
 		}
-		return expression(values + code), nil
+		return expressionReplacement(values + code), nil
 	}
-	return t.withGroups()
+	return t.compilePattern()
 }
 
-// withGroups compiles the pattern of a tag whose text has groups.
-func (t tag) withGroups() (tag, error) {
+// compilePattern returns t with its pattern compiled from a text that contains groups.
+func (t replacementTag) compilePattern() (replacementTag, error) {
 	var b strings.Builder
 	b.WriteString("^")
 	rest := t.text
-	if strings.HasPrefix(rest, "{") { // a column may follow
+	if strings.HasPrefix(rest, "{") { // a column may follow the brace
 		b.WriteString(`\{`)
 		rest = rest[1:]
 	}
@@ -191,60 +192,62 @@ func (t tag) withGroups() (tag, error) {
 	return t, err
 }
 
-// natives are expressions that need no Perl: GNU parallel's manual defines its replacement strings by them, and scripts copy that.
-var natives = sync.OnceValue(func() map[string]func(string) string {
+// nativeExpressions returns Go implementations of common Perl expressions, which therefore need no Perl. GNU parallel's
+// manual defines its replacement strings by these expressions, and scripts copy them.
+var nativeExpressions = sync.OnceValue(func() map[string]func(string) string {
 	return map[string]func(string) string{
 		"":                          nil,
 		"s:.*/::":                   baseName,
 		`s:\.[^/.]+$::`:             withoutExtension,
 		`s:.*/::; s:\.[^/.]+$::;`:   stem,
-		"s:" + twoExtensions + "::": cut(twoExtensions),
+		"s:" + twoExtensions + "::": matchRemover(twoExtensions),
 		"$_=uc($_)":                 strings.ToUpper,
 		"$_=lc($_)":                 strings.ToLower,
 	}
 })
 
-func expression(code string) replacement {
-	if of, ok := natives()[code]; ok {
-		return replacement{of: of}
+func expressionReplacement(code string) replacement {
+	if of, ok := nativeExpressions()[code]; ok {
+		return replacement{transform: of}
 	}
-	return replacement{kind: aCode, code: code}
+	return replacement{kind: kindPerl, code: code}
 }
 
-// A field is a replacement string at its place in a template.
-type field struct {
+// A placeholder is one occurrence of a replacement string in a template.
+type placeholder struct {
 	replacement
-	column int // from 1; negative from the end; 0 is all columns
-	wraps  bool
-	place  int // of its expression among those of the language
+	column          int // from 1; negative from the end; 0 is all columns
+	wrapsColumns    bool
+	expressionIndex int // index into Language.expressions
 }
 
-// next reads the replacement string at the start of s, and returns its length; 0: there is none.
-func (l *Language) next(s string) (f field, length int, err error) {
-	if l.open != "" && strings.HasPrefix(s, l.open) {
-		if end := strings.Index(s[len(l.open):], l.close); end >= 0 {
-			code := s[len(l.open) : len(l.open)+end]
-			f.column, code = l.column(code)
-			f.replacement = expression(strings.TrimSpace(code))
-			return f, len(l.open) + end + len(l.close), nil
+// parseField parses the replacement string at the start of s and returns its length, which is 0 if there is none.
+func (l *Language) parseField(s string) (f placeholder, length int, err error) {
+	if l.exprOpen != "" && strings.HasPrefix(s, l.exprOpen) {
+		if end := strings.Index(s[len(l.exprOpen):], l.exprClose); end >= 0 {
+			code := s[len(l.exprOpen) : len(l.exprOpen)+end]
+			f.column, code = l.parseColumn(code)
+			f.replacement = expressionReplacement(strings.TrimSpace(code))
+			return f, len(l.exprOpen) + end + len(l.exprClose), nil
 		}
 	}
 	for i := range l.tags {
 		t := &l.tags[i]
 		if t.pattern != nil {
-			f, length, err = l.matches(t, s)
-		} else if length = t.matches(l, s, &f.column); length > 0 {
-			f.replacement, err = t.meaning(nil)
+			f, length, err = l.matchPatternTag(t, s)
+		} else if length = t.matchLength(l, s, &f.column); length > 0 {
+			f.replacement, err = t.toReplacement(nil)
 		}
 		if length > 0 || err != nil {
 			return f, length, err
 		}
 	}
-	return field{}, 0, nil
+	return placeholder{}, 0, nil
 }
 
-// matches returns the length of the tag at the start of s, and the column that stands after its first brace; 0: it is not there.
-func (t *tag) matches(l *Language, s string, column *int) int {
+// matchLength returns the length of the tag at the start of s, or 0 if s does not start with it. It sets column to the
+// column that follows the opening brace, if any.
+func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
 	*column = 0
 	if strings.HasPrefix(s, t.text) {
 		return len(t.text)
@@ -252,7 +255,7 @@ func (t *tag) matches(l *Language, s string, column *int) int {
 	if t.text[0] != '{' || t.text == "{#}" || t.text == "{%}" || s[0] != '{' {
 		return 0
 	}
-	n, rest := l.column(s[1:])
+	n, rest := l.parseColumn(s[1:])
 	if len(rest) == len(s)-1 || !strings.HasPrefix(rest, t.text[1:]) {
 		return 0
 	}
@@ -260,14 +263,15 @@ func (t *tag) matches(l *Language, s string, column *int) int {
 	return len(s) - len(rest) + len(t.text) - 1
 }
 
-// matches is the same for a tag with groups.
-func (l *Language) matches(t *tag, s string) (f field, length int, err error) {
+// matchPatternTag matches a tag with groups at the start of s. It returns the placeholder and the length of the match,
+// which is 0 if there is none.
+func (l *Language) matchPatternTag(t *replacementTag, s string) (f placeholder, length int, err error) {
 	if s[0] != t.text[0] {
 		return f, 0, nil
 	}
 	found := t.pattern.FindStringSubmatch(s)
 	if found == nil && s[0] == '{' {
-		column, rest := l.column(s[1:])
+		column, rest := l.parseColumn(s[1:])
 		if found = t.pattern.FindStringSubmatch("{" + rest); found != nil {
 			f.column, length = column, len(s)-1-len(rest)
 		}
@@ -275,14 +279,15 @@ func (l *Language) matches(t *tag, s string) (f field, length int, err error) {
 	if found == nil {
 		return f, 0, nil
 	}
-	f.replacement, err = t.meaning(found[1:])
+	f.replacement, err = t.toReplacement(found[1:])
 	return f, length + len(found[0]), err
 }
 
-// column reads the number or the name of a column off the front of s; 0 is all columns, as without any.
-func (l *Language) column(s string) (column int, rest string) {
+// parseColumn parses a column number or name at the start of s. It returns 0, which stands for all columns, if there is
+// none.
+func (l *Language) parseColumn(s string) (column int, rest string) {
 	longest := ""
-	for i, name := range l.names {
+	for i, name := range l.columnNames {
 		if len(name) > len(longest) && strings.HasPrefix(s, name) {
 			column, longest = i+1, name
 		}
@@ -305,26 +310,27 @@ func (l *Language) column(s string) (column int, rest string) {
 	return column, digits[n:]
 }
 
-// A part of a template is text, or a replacement string if field is not nil.
-type part struct {
-	text  string
-	field *field
+// A templatePart is either literal text or, if placeholder is not nil, a replacement string.
+type templatePart struct {
+	text        string
+	placeholder *placeholder
 }
 
-// parse cuts line at its replacement strings. The name of a column that no input has is an error.
-func (l *Language) parse(line string) (parts []part, found bool, err error) {
-	parts, found, err = l.cut(line)
+// parse splits line into text and replacement strings, and reports whether it found any replacement string. It returns
+// an error for an unknown column name.
+func (l *Language) parse(line string) (parts []templatePart, found bool, err error) {
+	parts, found, err = l.splitParts(line)
 	if err == nil {
-		err = l.unknownColumn(parts)
+		err = l.checkColumnNames(parts)
 	}
 	return parts, found, err
 }
 
-// cut is parse for any text.
-func (l *Language) cut(line string) (parts []part, found bool, err error) {
+// splitParts is like parse, but treats unknown column names as text.
+func (l *Language) splitParts(line string) (parts []templatePart, found bool, err error) {
 	text := 0 // start of the text not yet in parts
 	for i := 0; i < len(line); {
-		f, n, err := l.next(line[i:])
+		f, n, err := l.parseField(line[i:])
 		if err != nil {
 			return nil, false, err
 		}
@@ -333,46 +339,48 @@ func (l *Language) cut(line string) (parts []part, found bool, err error) {
 			continue
 		}
 		if text < i {
-			parts = append(parts, part{text: line[text:i]})
+			parts = append(parts, templatePart{text: line[text:i]})
 		}
-		f.wraps = l.wraps
-		if f.kind == aCode {
-			if l.plain {
+		f.wrapsColumns = l.wrapsColumns
+		if f.kind == kindPerl {
+			if l.isDefault {
 				return nil, false, ErrPerl
 			}
-			f.place = len(l.codes)
-			l.codes = append(l.codes, Expression{f.code, f.column})
+			f.expressionIndex = len(l.expressions)
+			l.expressions = append(l.expressions, Expression{f.code, f.column})
 		}
-		if f.kind == aText {
-			parts = append(parts, part{text: f.code})
+		if f.kind == kindShellText {
+			parts = append(parts, templatePart{text: f.code})
 		} else {
-			parts = append(parts, part{field: &f})
+			parts = append(parts, templatePart{placeholder: &f})
 		}
 		found = true
 		i += n
 		text = i
 	}
 	if text < len(line) {
-		parts = append(parts, part{text: line[text:]})
+		parts = append(parts, templatePart{text: line[text:]})
 	}
 	return parts, found, nil
 }
 
-// aName finds what looks like the name of a column: {first name.}. With one of the signs before it, it has a meaning to a shell or another program, as in ${x}.
-var aName = regexp.MustCompile(`(?:^|[^$%@#\\{])\{([\pL_][\pL\pN_-]*(?: [\pL\pN_-]+)*)(?:/?\.|//?)?\}`)
+// columnNamePattern matches text that looks like a reference to a named column, such as {first name.}. It skips braces
+// after characters that give them a meaning to a shell or another program, as in ${x}.
+var columnNamePattern = regexp.MustCompile(`(?:^|[^$%@#\\{])\{([\pL_][\pL\pN_-]*(?: [\pL\pN_-]+)*)(?:/?\.|//?)?\}`)
 
-// awkWords begin a block of awk.
-var awkWords = strings.Fields("print printf next nextfile exit return break continue getline delete if for while do")
+// awkKeywords lists words that may begin an awk block, which must not be mistaken for a column name.
+var awkKeywords = strings.Fields("print printf next nextfile exit return break continue getline delete if for while do")
 
-// unknownColumn returns an error for the name of a column that no input has: the command would get the name.
-func (l *Language) unknownColumn(parts []part) error {
-	if !l.strict || len(l.names) == 0 {
+// checkColumnNames returns an error if the text refers to a column name that no input has. Otherwise the command would
+// silently get the name in place of a value.
+func (l *Language) checkColumnNames(parts []templatePart) error {
+	if !l.strictNames || len(l.columnNames) == 0 {
 		return nil
 	}
 	for _, p := range parts {
-		for _, name := range aName.FindAllStringSubmatch(p.text, -1) {
-			if first, _, _ := strings.Cut(name[1], " "); !slices.Contains(awkWords, first) {
-				return fmt.Errorf("{%s}: no input column has this name; the columns are %q. If you mean literal text, put a space after the opening brace", name[1], l.names)
+		for _, name := range columnNamePattern.FindAllStringSubmatch(p.text, -1) {
+			if first, _, _ := strings.Cut(name[1], " "); !slices.Contains(awkKeywords, first) {
+				return fmt.Errorf("{%s}: no input column has this name; the columns are %q. If you mean literal text, put a space after the opening brace", name[1], l.columnNames)
 			}
 		}
 	}

@@ -5,30 +5,32 @@ import (
 	"slices"
 )
 
-// A Packing puts the inputs of several rows into one command. The zero value gives each its own.
+// A Packing configures how the inputs of several rows are combined into one command. The zero value gives each input
+// its own command.
 type Packing struct {
-	Most   int  // inputs in one command, at most; 0 means 1
-	None   bool // the command gets no input: only their number counts. With Most each is empty
-	Chars  int  // the longest command line, in bytes; 0 is DefaultChars
-	Share  int  // when the inputs end, those that are left are shared evenly among so many commands; 0 means 1
-	Strict bool // an input that does not fit within Chars is an error; else its command fails
+	Most   int  // the maximum number of inputs in one command; 0 means 1
+	None   bool // inputs are only counted and not passed on; if Most > 1, each becomes an empty value
+	Chars  int  // the maximum length of a command line, in bytes; 0 means DefaultChars
+	Share  int  // the last inputs are spread evenly over this many commands; 0 means 1
+	Strict bool // an input that exceeds Chars is an error, instead of making its command fail
 }
 
-// DefaultChars bounds command lines that have several inputs, as in xargs and parallel, so that "-n
-// 100000" means: as many as fit. Linux allows 128 KiB in one argument, which is how a shell gets the line.
+// DefaultChars limits the length of command lines with several inputs, as in xargs and GNU parallel, so that "-n
+// 100000" means as many as fit. Linux allows 128 KiB in one argument, and a shell gets the whole line as one argument.
 const DefaultChars = 96 << 10
 
-// A Packer is a Feed of rows that have the inputs of several rows of another one.
+// A Packer is a Feed that combines several input rows into each of its rows.
 type Packer struct {
-	from  *Rows
-	t     *Template
-	p     Packing
-	seq   uint64
-	ahead []Row // read already, for the next commands
-	over  error // what from has returned at its end
+	source    *Rows
+	template  *Template
+	limits    Packing
+	seq       uint64
+	readAhead []Row // rows that have been read but not yet packed
+	sourceErr error // the error that ended source, usually io.EOF
 }
 
-// Pack returns rows whose lines, made by t, are as long as p allows. It closes from.
+// Pack returns a Feed that combines the rows of from, as far as p allows for the command lines that t makes. Closing
+// the Feed closes from.
 func Pack(from *Rows, t *Template, p Packing) Feed {
 	if p.Most <= 1 && p.Chars == 0 && !p.None {
 		return from
@@ -37,29 +39,29 @@ func Pack(from *Rows, t *Template, p Packing) Feed {
 	if p.Chars == 0 {
 		p.Chars = DefaultChars
 	}
-	return &Packer{from: from, t: t, p: p}
+	return &Packer{source: from, template: t, limits: p}
 }
 
 // Close implements Feed.
-func (k *Packer) Close() error { return k.from.Close() }
+func (k *Packer) Close() error { return k.source.Close() }
 
 // Next implements Feed.
 func (k *Packer) Next() (Row, error) {
-	rows, err := k.gather()
+	rows, err := k.nextBatch()
 	if err != nil {
 		return Row{}, err
 	}
 	k.seq++
-	if k.p.None {
+	if k.limits.None {
 		row := Row{Seq: k.seq, Sources: rows[0].Sources}
-		if k.p.Most > 1 {
+		if k.limits.Most > 1 {
 			row.Columns, row.Blank = make([]string, len(rows)), true
 		}
 		return row, nil
 	}
 	row := Row{Seq: k.seq, Columns: rows[0].Columns, Sources: rows[0].Sources}
 	if len(rows) > 1 {
-		row.Columns = slices.Clip(row.Columns) // a source's own slice stays unchanged
+		row.Columns = slices.Clip(row.Columns) // so that append does not modify the source's slice
 		for _, r := range rows[1:] {
 			row.Columns = append(row.Columns, r.Columns...)
 		}
@@ -67,59 +69,59 @@ func (k *Packer) Next() (Row, error) {
 	return row, nil
 }
 
-// gather returns the rows that go into the next command.
-func (k *Packer) gather() ([]Row, error) {
+// nextBatch returns the rows that go into the next command.
+func (k *Packer) nextBatch() ([]Row, error) {
 	var size, n int
-	for ; n < k.p.Most; n++ {
-		if n == len(k.ahead) && !k.read() {
+	for ; n < k.limits.Most; n++ {
+		if n == len(k.readAhead) && !k.readMore() {
 			break
 		}
-		size += k.size(k.ahead[n], n == 0)
-		if size+1 <= k.p.Chars {
+		size += k.rowSize(k.readAhead[n], n == 0)
+		if size+1 <= k.limits.Chars {
 			continue
 		}
-		if n == 0 && k.p.Strict {
-			return nil, fmt.Errorf("--max-chars: the command for %.60q has %d characters, but the limit is %d", k.ahead[0].Columns, size+1, k.p.Chars)
+		if n == 0 && k.limits.Strict {
+			return nil, fmt.Errorf("--max-chars: the command for %.60q has %d characters, but the limit is %d", k.readAhead[0].Columns, size+1, k.limits.Chars)
 		}
 		n = max(n, 1)
 		break
 	}
-	if len(k.ahead) == 0 {
-		return nil, k.over
+	if len(k.readAhead) == 0 {
+		return nil, k.sourceErr
 	}
-	if k.p.Share > 1 && n == len(k.ahead) && !k.read() { // the inputs end here
-		n = (n + k.p.Share - 1) / k.p.Share
-		k.p.Most, k.p.Share = n, 1
+	if k.limits.Share > 1 && n == len(k.readAhead) && !k.readMore() { // these are the last inputs
+		n = (n + k.limits.Share - 1) / k.limits.Share
+		k.limits.Most, k.limits.Share = n, 1
 	}
-	rows := k.ahead[:n:n]
-	k.ahead = k.ahead[n:]
+	rows := k.readAhead[:n:n]
+	k.readAhead = k.readAhead[n:]
 	return rows, nil
 }
 
-// read reads one more row ahead; false: there is none.
-func (k *Packer) read() bool {
-	if k.over != nil {
+// readMore appends one more row to readAhead. It returns false if the source has ended.
+func (k *Packer) readMore() bool {
+	if k.sourceErr != nil {
 		return false
 	}
-	row, err := k.from.Next()
-	if k.over = err; err != nil {
+	row, err := k.source.Next()
+	if k.sourceErr = err; err != nil {
 		return false
 	}
-	k.ahead = append(k.ahead, row)
+	k.readAhead = append(k.readAhead, row)
 	return true
 }
 
-// size is how much of a command line a row takes.
-func (k *Packer) size(row Row, first bool) int {
+// rowSize returns the number of bytes that a row adds to a command line.
+func (k *Packer) rowSize(row Row, first bool) int {
 	switch {
-	case k.p.None:
+	case k.limits.None:
 		return len(" ")
 	case first:
-		return len(k.t.Line(row))
+		return len(k.template.Line(row))
 	}
 	n := 0
 	for _, v := range row.Columns {
-		n += k.t.growth(v)
+		n += k.template.lengthAddedBy(v)
 	}
 	return n
 }

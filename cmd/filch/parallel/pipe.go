@@ -14,25 +14,26 @@ import (
 	"time"
 )
 
-// DefaultBlock is the size of a block, in bytes.
+// DefaultBlock is the default size of a block, in bytes.
 const DefaultBlock = 1 << 20
 
-// Blocks says how a stream is divided among commands, each of which reads a block on its standard input.
+// Blocks configures how a stream is divided among commands, each of which reads one block on its standard input.
 type Blocks struct {
-	Marks          // between records
-	Size    int    // bytes in a block, at most, unless a record is longer; 0 is DefaultBlock
-	Records int    // in a block; 0: as many as fit
-	Lines   int    // marks in a record; 0 means 1
-	Remove  bool   // blocks have no marks
-	Text    bool   // lines are expected: Warn tells of text in UTF-16, in which none are found
-	Header  string // an expression for the start of the stream, which each block begins with; "" is none
-	Jobs    int    // blocks that are read at a time
+	Marks          // the separators between records
+	Size    int    // the maximum bytes in a block, unless a record is longer; 0 means DefaultBlock
+	Records int    // the number of records in a block; 0 means as many as fit
+	Lines   int    // the number of separators in a record; 0 means 1
+	Remove  bool   // remove the separators from the blocks
+	Text    bool   // the input should consist of lines, so call Warn if it is UTF-16
+	Header  string // an optional regular expression for a header that is repeated in each block
+	Jobs    int    // the number of blocks that commands read concurrently
 	Warn    func(string)
 
-	Patience time.Duration // after which a block that is not full is passed on; 0: it waits
+	Patience time.Duration // how long to wait for input before passing on a partial block; 0 means forever
 }
 
-// ParseHeader returns the expression of --header: a number of lines, : for one, or itself.
+// ParseHeader converts the argument of --header to a regular expression. The argument is a number of lines, ":" for one
+// line, or already a regular expression.
 func ParseHeader(s string) string {
 	if s == ":" {
 		s = "1"
@@ -46,113 +47,114 @@ func ParseHeader(s string) string {
 	return s
 }
 
-// Pipe is a Feed of rows that have the blocks of a stream on their standard inputs. Next waits while enough blocks are in memory.
+// Pipe is a Feed that gives each row one block of a stream as its standard input. Next blocks while too many blocks are
+// in memory.
 type Pipe struct {
-	cut    *cutter
-	remove bool
-	begin  *regexp.Regexp // of the header; nil: it has been read
-	header []byte
-	jobs   int
-	seq    uint64
-	text   bool // the start of the stream is looked at for UTF-16
+	cutter            *blockCutter
+	removesSeparators bool
+	headerPattern     *regexp.Regexp // nil if there is no header, or once it has been read
+	header            []byte
+	jobs              int
+	seq               uint64
+	checksEncoding    bool // the first block has yet to be checked for UTF-16
 
-	mu     sync.Mutex // guards what follows
-	room   sync.Cond  // a block was freed
-	held   int        // blocks
-	bytes  int        // in them
-	closed bool
+	mu          sync.Mutex // guards the fields below
+	hasRoom     sync.Cond  // signalled when a block is freed
+	blocksInUse int        // blocks that have not been freed
+	bytesInUse  int        // the total size of those blocks
+	closed      bool
 }
 
-// OpenPipe returns the rows of a stream, which the caller closes.
+// OpenPipe returns a Pipe that reads from r. The caller closes it.
 func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
-	m, err := newMarks(b.Marks)
+	m, err := newRecordSeparator(b.Marks)
 	if err != nil {
 		return nil, err
 	}
 	if b.Patience > 0 {
-		r = newHasty(r, b.Patience)
+		r = newTimeoutReader(r, b.Patience)
 	}
-	p := &Pipe{remove: b.Remove, jobs: max(1, b.Jobs), text: b.Text}
-	p.room.L = &p.mu
-	p.cut = &cutter{r: r, marks: m, size: cmp.Or(b.Size, DefaultBlock), records: b.Records, lines: max(1, b.Lines), warn: b.Warn, free: make(chan []byte, p.jobs+spareBlocks)}
+	p := &Pipe{removesSeparators: b.Remove, jobs: max(1, b.Jobs), checksEncoding: b.Text}
+	p.hasRoom.L = &p.mu
+	p.cutter = &blockCutter{r: r, separator: m, blockSize: cmp.Or(b.Size, DefaultBlock), recordsPerBlock: b.Records, linesPerRecord: max(1, b.Lines), warn: b.Warn, freeBuffers: make(chan []byte, p.jobs+spareBlocks)}
 	if b.Header != "" {
-		if p.begin, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
+		if p.headerPattern, err = regexp.Compile(`\A(?:` + b.Header + ")"); err != nil {
 			return nil, fmt.Errorf("--header: %q is not a valid regular expression (filch uses RE2 syntax): %w", b.Header, err)
 		}
 	}
 	return p, nil
 }
 
-// What may be in memory beyond the blocks that commands read.
+// The limits on reading ahead. Next blocks only when both are reached.
 const (
 	spareBlocks = 2
-	spareBytes  = 1 << 20 // of small blocks
+	spareBytes  = 1 << 20 // allows more blocks if they are small
 )
 
-// wait waits for room; false: the pipe was closed.
-func (p *Pipe) wait() bool {
+// waitForRoom blocks until another block may be read. It returns false if the Pipe has been closed.
+func (p *Pipe) waitForRoom() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.held >= p.jobs+spareBlocks && p.bytes >= spareBytes && !p.closed {
-		p.room.Wait()
+	for p.blocksInUse >= p.jobs+spareBlocks && p.bytesInUse >= spareBytes && !p.closed {
+		p.hasRoom.Wait()
 	}
 	return !p.closed
 }
 
 // Next implements Feed.
 func (p *Pipe) Next() (Row, error) {
-	b, err := p.next()
+	b, err := p.nextBlock()
 	if err != nil {
 		return Row{}, err
 	}
 	p.seq++
-	return Row{Seq: p.seq, Stdin: &stream{size: int64(len(b.header) + len(b.data)), write: b.write, free: b.free}}, nil
+	return Row{Seq: p.seq, Stdin: &pipeInput{size: int64(len(b.header) + len(b.data)), write: b.write, free: b.free}}, nil
 }
 
-// next returns the next block, which the caller frees.
-func (p *Pipe) next() (*block, error) {
-	if !p.wait() {
+// nextBlock returns the next block, which the caller frees.
+func (p *Pipe) nextBlock() (*block, error) {
+	if !p.waitForRoom() {
 		return nil, os.ErrClosed
 	}
-	if p.begin != nil {
-		header, err := p.cut.header(p.begin)
+	if p.headerPattern != nil {
+		header, err := p.cutter.readHeader(p.headerPattern)
 		if err != nil {
 			return nil, err
 		}
-		p.header, p.begin = header, nil
+		p.header, p.headerPattern = header, nil
 	}
 	var b *block
-	for b == nil || len(b.data) == 0 { // a block of marks alone is none
-		data, err := p.cut.next()
+	for b == nil || len(b.data) == 0 { // skip blocks that consist only of separators
+		data, err := p.cutter.next()
 		if err != nil {
 			return nil, err
 		}
 		b = &block{pipe: p, memory: data, size: len(data), header: p.header, data: data}
-		if p.text {
-			p.text = false
-			warnOfUTF16(slices.Concat(b.header, data[:min(len(data), textSample)]), "standard input", p.cut.warn)
+		if p.checksEncoding {
+			p.checksEncoding = false
+			warnOfUTF16(slices.Concat(b.header, data[:min(len(data), encodingSampleSize)]), "standard input", p.cutter.warn)
 		}
-		if p.remove {
-			b.data = p.cut.marks.remove(data)
+		if p.removesSeparators {
+			b.data = p.cutter.separator.remove(data)
 		}
 	}
 	p.mu.Lock()
-	p.held++
-	p.bytes += b.size
+	p.blocksInUse++
+	p.bytesInUse += b.size
 	p.mu.Unlock()
 	return b, nil
 }
 
-// Close has a Next that waits for room return. The blocks stay until their rows free them.
+// Close unblocks a Next that is waiting for room. Blocks stay in memory until their rows free them.
 func (p *Pipe) Close() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	p.room.Broadcast()
+	p.hasRoom.Broadcast()
 	return nil
 }
 
-// A block is a part of a stream, in memory.
+// A block is the part of a stream that one command reads, stored in memory.
 type block struct {
 	pipe         *Pipe
 	memory       []byte
@@ -170,37 +172,39 @@ func (b *block) write(w io.Writer) error {
 	return err
 }
 
-// free makes room for another block.
+// free releases the block's memory and lets the Pipe read another block.
 func (b *block) free() {
 	p := b.pipe
-	p.cut.reuse(b.memory)
+	p.cutter.recycle(b.memory)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held--
-	p.bytes -= b.size
-	p.room.Broadcast()
+	p.blocksInUse--
+	p.bytesInUse -= b.size
+	p.hasRoom.Broadcast()
 }
 
-// WithoutBlank returns a stream without the lines that are white space alone.
-func WithoutBlank(r io.Reader) io.Reader { return &unblanked{r: bufio.NewReaderSize(r, readBuffer)} }
-
-type unblanked struct {
-	r    *bufio.Reader
-	rest []byte // of what was read last
-	long bool   // which goes on with the same line
+// WithoutBlank returns a reader that drops the lines of r that consist only of white space.
+func WithoutBlank(r io.Reader) io.Reader {
+	return &blankLineFilter{r: bufio.NewReaderSize(r, readBufferSize)}
 }
 
-func (u *unblanked) Read(p []byte) (int, error) {
-	for len(u.rest) == 0 {
+type blankLineFilter struct {
+	r       *bufio.Reader
+	pending []byte // the unread part of the current line
+	midLine bool   // the line continues beyond pending
+}
+
+func (u *blankLineFilter) Read(p []byte) (int, error) {
+	for len(u.pending) == 0 {
 		line, err := u.r.ReadSlice('\n')
-		if u.long || err != nil || len(bytes.TrimSpace(line)) > 0 {
-			u.rest = line
+		if u.midLine || err != nil || len(bytes.TrimSpace(line)) > 0 {
+			u.pending = line
 		}
-		if u.long = err == bufio.ErrBufferFull; err != nil && !u.long && len(line) == 0 {
+		if u.midLine = err == bufio.ErrBufferFull; err != nil && !u.midLine && len(line) == 0 {
 			return 0, err
 		}
 	}
-	n := copy(p, u.rest)
-	u.rest = u.rest[n:]
+	n := copy(p, u.pending)
+	u.pending = u.pending[n:]
 	return n, nil
 }

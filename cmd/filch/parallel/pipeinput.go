@@ -12,31 +12,32 @@ import (
 	"time"
 )
 
-// A stream is the standard input of a command, which reads it through a pipe.
-type stream struct {
-	size  int64
-	write func(io.Writer) error // from the start; an error of the writer is no failure: the command has read as much as it wanted
+// A pipeInput is an Input that feeds a command's standard input through a pipe.
+type pipeInput struct {
+	size int64
+	// write writes the whole input. An error from the writer only means that the command has stopped reading.
+	write func(io.Writer) error
 	free  func()
 
-	writing sync.WaitGroup
-	ends    []*os.File // of the pipes that are written to
+	writers   sync.WaitGroup
+	writeEnds []*os.File // one for each call of Open that started a writer
 }
 
-// pipeHolds is how many bytes a pipe takes at least before anything reads it.
-const pipeHolds = 4 << 10
+// minPipeCapacity is the number of bytes that any pipe accepts without a reader.
+const minPipeCapacity = 4 << 10
 
 // Open implements Input.
-func (s *stream) Open() (*os.File, error) {
+func (s *pipeInput) Open() (*os.File, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	r.Fd() // has reads wait, as commands expect it
-	if s.size <= pipeHolds {
+	r.Fd() // puts the pipe into blocking mode, which commands expect
+	if s.size <= minPipeCapacity {
 		return r, errors.Join(s.write(w), w.Close())
 	}
-	s.ends = append(s.ends, w)
-	s.writing.Go(func() {
+	s.writeEnds = append(s.writeEnds, w)
+	s.writers.Go(func() {
 		_ = s.write(w)
 		w.Close()
 	})
@@ -44,11 +45,11 @@ func (s *stream) Open() (*os.File, error) {
 }
 
 // Close implements Input.
-func (s *stream) Close() error {
-	for _, w := range s.ends {
-		w.Close() // a write that waits for a reader returns
+func (s *pipeInput) Close() error {
+	for _, w := range s.writeEnds {
+		w.Close() // unblocks a write that is waiting for a reader
 	}
-	s.writing.Wait()
+	s.writers.Wait()
 	if s.free != nil {
 		s.free()
 	}
@@ -56,16 +57,18 @@ func (s *stream) Close() error {
 }
 
 // Len implements Input.
-func (s *stream) Len() int64 { return s.size }
+func (s *pipeInput) Len() int64 { return s.size }
 
-// Named is a Feed whose commands find their input in a file, of which the name is their value, and read nothing on standard input.
+// Named is a Feed that passes each row's input in a file instead of on standard input. The file's name is the row's
+// only value.
 type Named struct {
 	Feed
 	dir    string
-	mkfifo func(path string) error // nil: files are regular
+	mkfifo func(path string) error // nil for regular files
 }
 
-// Name has the commands of a feed read files in a new directory, which Close removes. With mkfifo, these are named pipes.
+// Name wraps a Feed so that its commands read their input from files in a new temporary directory, which Close removes.
+// If mkfifo is not nil, the files are named pipes.
 func Name(from Feed, mkfifo func(path string) error) (*Named, error) {
 	dir, err := os.MkdirTemp("", "filch-pipe-")
 	if err != nil {
@@ -89,21 +92,21 @@ func (n *Named) Next() (Row, error) {
 // Close implements Feed.
 func (n *Named) Close() error { return errors.Join(n.Feed.Close(), os.RemoveAll(n.dir)) }
 
-// A namedInput is the file of a command.
+// A namedInput is an Input that a command reads from a named file.
 type namedInput struct {
 	Input
 	name    string
 	mkfifo  func(path string) error
-	writing sync.WaitGroup
+	writers sync.WaitGroup
 }
 
-// Open makes the file, and returns one that is empty.
+// Open creates the named file, and returns the null device as the command's standard input.
 func (n *namedInput) Open() (*os.File, error) {
 	in, err := n.Input.Open()
 	if err != nil {
 		return nil, err
 	}
-	if err := n.remove(); err != nil { // that of an earlier attempt
+	if err := n.remove(); err != nil { // an earlier attempt may have left the file
 		in.Close()
 		return nil, err
 	}
@@ -112,7 +115,7 @@ func (n *namedInput) Open() (*os.File, error) {
 			in.Close()
 			return nil, fmt.Errorf("--fifo: %w", err)
 		}
-		n.writing.Go(func() { _ = copyTo(n.name, in) }) // an error is the command's: it has not read all
+		n.writers.Go(func() { _ = copyTo(n.name, in) }) // an error only means that the command stopped reading
 		return os.Open(os.DevNull)
 	}
 	if err := copyTo(n.name, in); err != nil {
@@ -131,7 +134,7 @@ func copyTo(name string, in *os.File) error {
 	return errors.Join(err, f.Close())
 }
 
-// remove removes the file, after what writes to it has ended.
+// remove stops any writer and then removes the file.
 func (n *namedInput) remove() error {
 	if n.mkfifo != nil {
 		n.stopWriter()
@@ -142,11 +145,12 @@ func (n *namedInput) remove() error {
 	return nil
 }
 
-// stopWriter opens the pipe and closes it until its writer has ended. The writer may be about to open it, which waits for a reader, or to write, which fails without one.
+// stopWriter opens and closes the named pipe repeatedly until its writer has ended. The writer may be about to open the
+// pipe, which blocks without a reader, or about to write, which fails without a reader.
 func (n *namedInput) stopWriter() {
 	ended := make(chan struct{})
 	go func() {
-		n.writing.Wait()
+		n.writers.Wait()
 		close(ended)
 	}()
 	again := time.NewTicker(time.Millisecond)

@@ -9,79 +9,84 @@ import (
 	"time"
 )
 
-// A Robin is a Feed of as many rows as run at a time. Their commands get the blocks of a stream while they run: each block goes to one that has read what
-// it had.
+// A Robin is the Feed for --round-robin. It has one row for each job slot, and distributes the blocks of a stream among
+// their running commands. Each block goes to a command that has read its previous input.
 type Robin struct {
-	from *Pipe
-	jobs int
-	turn bool // commands get all blocks in turn, so that the same stream is always divided in the same way
-	late bool // a command has not started when its turn came: none waits for another one any more
+	source        *Pipe
+	jobs          int
+	strictOrder   bool // commands get blocks strictly in turn, so that a stream is always divided the same way
+	startTimedOut bool // a command did not start in time, so dispatch no longer waits for a particular command
 
-	members []*member
-	any     chan *block // for whichever command is first
-	closed  chan struct{}
-	once    sync.Once
+	inputs       []*robinInput
+	sharedBlocks chan *block // blocks for the first command that is ready
+	closed       chan struct{}
+	closeOnce    sync.Once
 }
 
-// RoundRobin returns the rows. It closes from.
+// RoundRobin returns a Robin that distributes the blocks of from among jobs commands, strictly in turn if turn is set.
+// Closing the Robin closes from.
 func RoundRobin(from *Pipe, jobs int, turn bool) *Robin {
-	return &Robin{from: from, jobs: jobs, turn: turn, any: make(chan *block), closed: make(chan struct{})}
+	return &Robin{source: from, jobs: jobs, strictOrder: turn, sharedBlocks: make(chan *block), closed: make(chan struct{})}
 }
 
-// Next returns a row for each of the first blocks, and io.EOF when the commands have taken the others.
+// Next returns a new row for each of the first blocks. It then distributes the remaining blocks among those rows'
+// commands, and returns io.EOF.
 func (r *Robin) Next() (Row, error) {
-	for len(r.members) == r.jobs {
-		b, err := r.from.next()
+	for len(r.inputs) == r.jobs {
+		b, err := r.source.nextBlock()
 		if err != nil {
-			r.end()
+			r.endBlocks()
 			return Row{}, err
 		}
-		if err := r.give(b); err != nil {
+		if err := r.dispatch(b); err != nil {
 			b.free()
 			return Row{}, err
 		}
 	}
-	b, err := r.from.next()
+	b, err := r.source.nextBlock()
 	if err != nil {
-		r.end()
+		r.endBlocks()
 		return Row{}, err
 	}
-	m := &member{robin: r, first: b, got: len(b.header) + len(b.data), own: make(chan *block), over: make(chan struct{})}
-	r.members = append(r.members, m)
-	return Row{Seq: uint64(len(r.members)), Stdin: m}, nil
+	m := &robinInput{robin: r, firstBlock: b, bytesAssigned: len(b.header) + len(b.data), ownBlocks: make(chan *block), done: make(chan struct{})}
+	r.inputs = append(r.inputs, m)
+	return Row{Seq: uint64(len(r.inputs)), Stdin: m}, nil
 }
 
-// startsWithin is how long a command may take to start before the others get blocks out of turn.
-const startsWithin = 5 * time.Second
+// robinStartTimeout is how long a command may take to start before the others get blocks out of turn.
+const robinStartTimeout = 5 * time.Second
 
-// pipeKeeps is how many bytes a command can have got before it reads: as many as Linux keeps in a pipe.
-const pipeKeeps = 64 << 10
+// linuxPipeCapacity is the number of bytes that Linux buffers in a pipe, which a command can be given before it reads
+// any.
+const linuxPipeCapacity = 64 << 10
 
-// give waits for a command that takes a block; io.EOF: all have ended. The next command gets the block if its pipe holds all that it has got, since then it
-// need not have read it; so a short stream is divided evenly.
-func (r *Robin) give(b *block) error {
-	for range r.members {
-		m := r.members[0]
-		r.members = append(r.members[1:], m)
-		any, late := r.any, make(<-chan time.Time)
-		if !r.late && (r.turn || m.got+len(b.data) <= pipeKeeps) {
+// dispatch waits until a command takes the block b. It returns io.EOF if all commands have ended. As long as everything
+// assigned to the next command fits into its pipe, the block goes to that command, which cannot cause a wait for it to
+// read. A short stream is thus divided evenly.
+func (r *Robin) dispatch(b *block) error {
+	for range r.inputs {
+		m := r.inputs[0]
+		r.inputs = append(r.inputs[1:], m)
+		any, late := r.sharedBlocks, make(<-chan time.Time)
+		if !r.startTimedOut && (r.strictOrder || m.bytesAssigned+len(b.data) <= linuxPipeCapacity) {
 			any = nil
-			if !m.begun.Load() {
-				timer := time.NewTimer(startsWithin)
+			if !m.isOpen.Load() {
+				timer := time.NewTimer(robinStartTimeout)
 				defer timer.Stop()
 				late = timer.C
 			}
 		}
 		select {
-		case m.own <- b:
-			m.got += len(b.data)
+		case m.ownBlocks <- b:
+			m.bytesAssigned += len(b.data)
 			return nil
 		case <-late:
-			r.late = true // it may start only when the others have ended, which wait for their input
-			return r.give(b)
+			// The command may be unable to start until the others have ended, and they are waiting for input.
+			r.startTimedOut = true
+			return r.dispatch(b)
 		case any <- b:
 			return nil
-		case <-m.over:
+		case <-m.done:
 		case <-r.closed:
 			return os.ErrClosed
 		}
@@ -89,65 +94,65 @@ func (r *Robin) give(b *block) error {
 	return io.EOF
 }
 
-// end tells the commands that there are no further blocks.
-func (r *Robin) end() { r.once.Do(func() { close(r.closed) }) }
+// endBlocks tells the commands that there are no further blocks.
+func (r *Robin) endBlocks() { r.closeOnce.Do(func() { close(r.closed) }) }
 
 // Close implements Feed.
 func (r *Robin) Close() error {
-	r.end()
-	return r.from.Close()
+	r.endBlocks()
+	return r.source.Close()
 }
 
-// A member is the standard input of a command of a Robin.
-type member struct {
-	robin *Robin
-	first *block
-	got   int // bytes that it was given in its turn; for the Robin
-	own   chan *block
-	over  chan struct{} // closed when the command takes no more
-	begun atomic.Bool   // the command has its input
+// A robinInput is the standard input of one of a Robin's commands.
+type robinInput struct {
+	robin         *Robin
+	firstBlock    *block
+	bytesAssigned int // bytes that the command was given in its own turns; only the Robin uses it
+	ownBlocks     chan *block
+	done          chan struct{} // closed when the command takes no more blocks
+	isOpen        atomic.Bool   // Open has been called
 
-	writing sync.WaitGroup
-	w       *os.File
+	writers  sync.WaitGroup
+	writeEnd *os.File
 }
 
 // Open implements Input.
-func (m *member) Open() (*os.File, error) {
-	if m.w != nil {
+func (m *robinInput) Open() (*os.File, error) {
+	if m.writeEnd != nil {
 		return nil, errors.New("--round-robin cannot give a command its input a second time, so a failed command cannot be retried: omit --retries")
 	}
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
 	}
-	r.Fd() // has reads wait, as commands expect it
-	m.w = w
-	m.begun.Store(true)
-	m.writing.Go(m.write)
+	r.Fd() // puts the pipe into blocking mode, which commands expect
+	m.writeEnd = w
+	m.isOpen.Store(true)
+	m.writers.Go(m.write)
 	return r, nil
 }
 
-func (m *member) write() {
-	defer close(m.over)
-	defer m.w.Close()
-	for b := m.first; b != nil; b = m.next() {
-		if b != m.first {
+func (m *robinInput) write() {
+	defer close(m.done)
+	defer m.writeEnd.Close()
+	for b := m.firstBlock; b != nil; b = m.nextBlock() {
+		if b != m.firstBlock {
 			b.header = nil
 		}
-		err := b.write(m.w)
+		err := b.write(m.writeEnd)
 		b.free()
 		if err != nil {
-			return // the command has read as much as it wanted
+			return // the command has stopped reading
 		}
 	}
 }
 
-// next waits for another block; nil: there is none.
-func (m *member) next() *block {
+// nextBlock waits for another block. It returns nil when there are no more.
+func (m *robinInput) nextBlock() *block {
 	select {
-	case b := <-m.own:
+	case b := <-m.ownBlocks:
 		return b
-	case b := <-m.robin.any:
+	case b := <-m.robin.sharedBlocks:
 		return b
 	case <-m.robin.closed:
 		return nil
@@ -155,16 +160,16 @@ func (m *member) next() *block {
 }
 
 // Close implements Input.
-func (m *member) Close() error {
-	if m.w == nil {
-		close(m.over)
-		m.first.free()
+func (m *robinInput) Close() error {
+	if m.writeEnd == nil {
+		close(m.done)
+		m.firstBlock.free()
 		return nil
 	}
-	m.w.Close() // a write that waits for a reader returns
-	m.writing.Wait()
+	m.writeEnd.Close() // unblocks a write that is waiting for a reader
+	m.writers.Wait()
 	return nil
 }
 
-// Len implements Input: what it will be is not known when the command starts.
-func (m *member) Len() int64 { return int64(len(m.first.header) + len(m.first.data)) }
+// Len implements Input. It returns the size of the first block, because the total is not known when the command starts.
+func (m *robinInput) Len() int64 { return int64(len(m.firstBlock.header) + len(m.firstBlock.data)) }

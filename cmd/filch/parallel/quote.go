@@ -11,7 +11,7 @@ func (x Syntax) AppendQuoted(dst []byte, s string) []byte {
 	switch {
 	case s == "":
 		return append(dst, "''"...)
-	case harmless(s):
+	case isShellSafe(s):
 		return append(dst, s...)
 	case x == Csh:
 		return appendEscaped(dst, s)
@@ -36,22 +36,22 @@ func (x Syntax) AppendQuoted(dst []byte, s string) []byte {
 	}
 }
 
-// quotedLength is the length of what AppendQuoted appends, or a little more.
+// quotedLength returns the length of what AppendQuoted appends for s, or slightly more.
 func (x Syntax) quotedLength(s string) int {
-	if s != "" && harmless(s) {
+	if s != "" && isShellSafe(s) {
 		return len(s)
 	}
 	return len(x.AppendQuoted(nil, s))
 }
 
-// appendEscaped puts a backslash before every byte that may be special to csh. A newline needs double quotes
-// around both.
+// appendEscaped appends s with a backslash before every byte that may be special to csh. A newline and its backslash
+// also need double quotes around them.
 func appendEscaped(dst []byte, s string) []byte {
 	for i := range len(s) {
 		switch c := s[i]; {
 		case c == '\n':
 			dst = append(dst, "\"\\\n\""...)
-		case special[c]:
+		case specialByte[c]:
 			dst = append(dst, '\\', c)
 		default:
 			dst = append(dst, c)
@@ -64,7 +64,7 @@ func appendEscaped(dst []byte, s string) []byte {
 func appendQuotedRc(dst []byte, s string) []byte {
 	for s != "" {
 		n := 0
-		for n < len(s) && (special[s[n]] || s[n] == '\n' || s[n] > 0x81) {
+		for n < len(s) && (specialByte[s[n]] || s[n] == '\n' || s[n] > 0x81) {
 			n++
 		}
 		if n > 0 {
@@ -80,29 +80,29 @@ func appendQuotedRc(dst []byte, s string) []byte {
 	return dst
 }
 
-// special holds the ASCII bytes that csh and rc may treat as more than text, apart from the newline.
-var special = func() (set [256]bool) {
-	set = bytesOf("\\#?`(){}[]^*<=>~|; \"!$&'")
+// specialByte holds the ASCII bytes that csh and rc may treat as more than text, apart from the newline.
+var specialByte = func() (set [256]bool) {
+	set = byteSet("\\#?`(){}[]^*<=>~|; \"!$&'")
 	for c := 2; c <= 26; c++ {
 		set[c] = c != '\n'
 	}
 	return set
 }()
 
-// harmless reports whether s is plain text to every shell.
-func harmless(s string) bool {
+// isShellSafe reports whether s is plain text to every shell.
+func isShellSafe(s string) bool {
 	for i := range len(s) {
-		if !harmlessByte[s[i]] {
+		if !shellSafeByte[s[i]] {
 			return false
 		}
 	}
 	return true
 }
 
-var harmlessByte = bytesOf("-+./_0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz")
+var shellSafeByte = byteSet("-+./_0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz")
 
-// bytesOf returns the set of the bytes of s.
-func bytesOf(s string) (set [256]bool) {
+// byteSet returns the set of the bytes of s.
+func byteSet(s string) (set [256]bool) {
 	for i := range len(s) {
 		set[s[i]] = true
 	}
@@ -113,12 +113,12 @@ func bytesOf(s string) (set [256]bool) {
 // unknown shell.
 type Syntax uint8
 
-// The families.
+// The families of shells.
 const (
 	Bourne Syntax = iota
-	Fish          // a backslash escapes in single quotes, too
-	Csh           // "!" has a meaning in every kind of quotes
-	Rc            // two single quotes are one
+	Fish          // a backslash is an escape even within single quotes
+	Csh           // "!" is special within every kind of quotes
+	Rc            // a single quote is escaped by doubling it
 )
 
 // SyntaxOf returns the syntax of a shell by its path, or by its name in GNU parallel.
@@ -143,12 +143,12 @@ var shellNames = func() map[string]bool {
 	return names
 }()
 
-// ShellOf returns the shell that a process is, by the words that started it: its name, for busybox with the
-// name of the applet after it; nil if it is no shell. login reports that the name may stand for another shell:
-// login(1) and csh start several shells as "-sh".
+// ShellOf identifies a shell from the arguments of its process. It returns the shell's name, followed by the applet's
+// name for busybox, or nil if the process is not a shell. login reports that the name may stand for another shell,
+// because login(1) and csh start several shells as "-sh".
 //
-// The first word may be a path, start with "-", be in brackets, or hold the whole command line, as of a process
-// that changed its title.
+// The first argument may be a path, start with "-", be in brackets, or contain the whole command line if the process
+// has changed its title.
 func ShellOf(args []string) (shell []string, login bool) {
 	if len(args) == 0 {
 		return nil, false

@@ -9,38 +9,39 @@ import (
 	"strings"
 )
 
-// maxRemembered bounds the values of all sources but the first, which the cross product has to store, in bytes
-// with their overhead: a clear error is better than the kernel's out-of-memory killer.
-const maxRemembered = 4 << 30
+// maxStoredInputBytes limits the memory, including overhead, for the values of all sources but the first, which the
+// cross product has to store. A clear error is better than the kernel's out-of-memory killer.
+const maxStoredInputBytes = 4 << 30
 
 // stringOverhead is the memory for a stored value beyond its bytes.
 const stringOverhead = 16
 
-// Rows combines sources: linked ones advance together and end with the shortest; the resulting groups are
-// crossed, the last varying fastest. It is used by one goroutine at a time.
+// Rows combines input sources into rows. Linked sources form a group, which advances together and ends with its
+// shortest source. The rows are the cross product of the groups, with the last group varying fastest. Rows is not safe
+// for concurrent use.
 type Rows struct {
-	first *group       // streamed
-	rest  []*group     // streamed once into kept
-	kept  [][][]string // rows of each of rest
-	limit int64        // bytes in kept
+	firstGroup     *sourceGroup   // streamed as rows are requested
+	otherGroups    []*sourceGroup // read completely into storedRows
+	storedRows     [][][]string   // the rows of each of otherGroups
+	maxStoredBytes int64          // the limit for storedRows
 
-	head   []string // the current row of first
-	odo    []int    // the current row of each of rest; nil before the first
-	seq    uint64
-	opened []*table
-	skip   bool
-	over   error // the error that ended the rows
+	currentFirst []string // the current row of firstGroup
+	odometer     []int    // the index of the current row of each of otherGroups; nil before the first row
+	seq          uint64
+	readers      []*columnReader
+	skipsBlank   bool
+	finalErr     error // the error that ended the rows
 }
 
 // Options configure how sources are read.
 type Options struct {
 	Stdin       io.Reader
-	Delimiter   string // between records; "" is a newline
-	Tidy        bool   // remove what editors add to text: a byte-order mark, CR before a newline, UTF-16
-	SplitValues bool   // values of the command line are cut at the delimiter, too
-	SkipBlank   bool   // leave out rows that consist of white space
-	SkipFirst   bool   // the first record of the first source is no input
-	Link        bool   // all sources advance together, and shorter ones begin again until the longest has ended
+	Delimiter   string // separates records; "" means a newline
+	Tidy        bool   // undo what editors add to text: a byte-order mark, CR before a newline, UTF-16
+	SplitValues bool   // split values from the command line at the delimiter, too
+	SkipBlank   bool   // skip rows that consist only of white space
+	SkipFirst   bool   // skip the first record of the first source
+	Link        bool   // all sources advance together, and shorter ones repeat until the longest has ended
 	Columns
 }
 
@@ -50,23 +51,23 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 	if len(sources) == 0 {
 		sources = []Source{Stdin}
 	}
-	r := &Rows{limit: maxRemembered, skip: o.SkipBlank}
-	var stdin *records // shared by all sources that name it
-	var groups []*group
+	r := &Rows{maxStoredBytes: maxStoredInputBytes, skipsBlank: o.SkipBlank}
+	var stdin *recordReader // shared by all sources that name it
+	var groups []*sourceGroup
 	for _, s := range sources {
 		v, name, err := o.open(s, &stdin)
 		if err != nil {
 			r.Close()
 			return nil, err
 		}
-		t, err := newTable(v, name, o.Columns)
+		t, err := newColumnReader(v, name, o.Columns)
 		if err == nil && o.SkipFirst && len(groups) == 0 {
-			t.skips = true
+			t.skipsFirst = true
 			_, err = t.next()
-			t.ended = false
+			t.atEOF = false
 		}
 		if err == nil || err == io.EOF {
-			r.opened = append(r.opened, t)
+			r.readers = append(r.readers, t)
 			err = t.readHeader()
 		}
 		if err != nil {
@@ -74,55 +75,56 @@ func OpenRows(sources []Source, o Options) (*Rows, error) {
 			return nil, err
 		}
 		if !s.Linked && !o.Link || len(groups) == 0 {
-			groups = append(groups, &group{limit: &r.limit})
+			groups = append(groups, &sourceGroup{bytesAvailable: &r.maxStoredBytes})
 		}
 		g := groups[len(groups)-1]
 		g.sources = append(g.sources, t)
 		if o.Link {
-			g.loops = append(g.loops, loop{})
+			g.loops = append(g.loops, sourceLoop{})
 		}
 	}
-	r.first, r.rest = groups[0], groups[1:]
+	r.firstGroup, r.otherGroups = groups[0], groups[1:]
 	return r, nil
 }
 
-// open opens a source. stdin is the one that is standard input, if there has been one.
-func (o *Options) open(s Source, stdin **records) (values, string, error) {
+// open opens a source and returns its reader and its name for error messages. All sources that read standard input
+// share the reader *stdin, which open creates on first use.
+func (o *Options) open(s Source, stdin **recordReader) (valueReader, string, error) {
 	delimiter := cmp.Or(o.Delimiter, "\n")
 	if s.Values != nil {
 		all := s.Values
 		if o.SplitValues && len(all) > 0 {
 			all = strings.Split(strings.Join(all, delimiter), delimiter)
 		}
-		return &list{all: all}, "the command line", nil
+		return &valueList{values: all}, "the command line", nil
 	}
 	name := s.File
 	if s.File != "-" {
-		f, err := openFile(s.File, delimiter)
+		f, err := openRecordFile(s.File, delimiter)
 		if err != nil {
 			return nil, "", err
 		}
-		f.tidy = o.tidy(delimiter)
+		f.textMode = o.textModeFor(delimiter)
 		return f, name, nil
 	}
 	if *stdin == nil {
-		*stdin = newRecords("standard input", o.Stdin, nil, delimiter)
-		(*stdin).tidy = o.tidy(delimiter)
+		*stdin = newRecordReader("standard input", o.Stdin, nil, delimiter)
+		(*stdin).textMode = o.textModeFor(delimiter)
 	}
 	return *stdin, "standard input", nil
 }
 
-func (o *Options) tidy(delimiter string) tidy {
+func (o *Options) textModeFor(delimiter string) textMode {
 	if o.Tidy && delimiter == "\n" {
-		return tidyText
+		return textUndetected
 	}
 	return rawText
 }
 
-// Names returns the names of the columns of a row, in order; nil without Header.
+// Names returns the names of a row's columns in order, or nil if Header is not set.
 func (r *Rows) Names() (names []string) {
-	for _, t := range r.opened {
-		names = append(names, t.names...)
+	for _, t := range r.readers {
+		names = append(names, t.columnNames...)
 	}
 	return names
 }
@@ -130,16 +132,16 @@ func (r *Rows) Names() (names []string) {
 // Close closes the files of all sources.
 func (r *Rows) Close() error {
 	var errs []error
-	for _, v := range r.opened {
+	for _, v := range r.readers {
 		errs = append(errs, v.Close())
 	}
 	return errors.Join(errs...)
 }
 
-// Next returns the next row, with its sequence number; io.EOF after the last.
-// Any other error is final. It blocks while a source does.
+// Next returns the next row with its sequence number, or io.EOF after the last row. Any other error is final. Next
+// blocks while it waits for a source.
 func (r *Rows) Next() (Row, error) {
-	columns, err := r.wanted()
+	columns, err := r.nextUnskipped()
 	if err != nil {
 		return Row{}, err
 	}
@@ -147,16 +149,16 @@ func (r *Rows) Next() (Row, error) {
 	return Row{Seq: r.seq, Columns: columns, Sources: len(columns)}, nil
 }
 
-// wanted is next without the rows that are skipped.
-func (r *Rows) wanted() ([]string, error) {
-	for r.over == nil {
+// nextUnskipped returns the columns of the next row that SkipBlank does not skip.
+func (r *Rows) nextUnskipped() ([]string, error) {
+	for r.finalErr == nil {
 		var columns []string
-		columns, r.over = r.next()
-		if r.over == nil && !(r.skip && allBlank(columns)) {
+		columns, r.finalErr = r.next()
+		if r.finalErr == nil && !(r.skipsBlank && allBlank(columns)) {
 			return columns, nil
 		}
 	}
-	return nil, r.over
+	return nil, r.finalErr
 }
 
 func allBlank(columns []string) bool {
@@ -169,35 +171,36 @@ func allBlank(columns []string) bool {
 }
 
 func (r *Rows) next() ([]string, error) {
-	if r.odo == nil {
+	if r.odometer == nil {
 		if err := r.start(); err != nil {
 			return nil, err
 		}
-	} else if !r.turn() {
-		head, err := r.first.next()
+	} else if !r.advanceOdometer() {
+		head, err := r.firstGroup.next()
 		if err != nil {
 			return nil, err
 		}
-		r.head = head
+		r.currentFirst = head
 	}
-	if len(r.rest) == 0 {
-		return r.head, nil
+	if len(r.otherGroups) == 0 {
+		return r.currentFirst, nil
 	}
-	columns := slices.Clone(r.head)
-	for i, rows := range r.kept {
-		columns = append(columns, rows[r.odo[i]]...)
+	columns := slices.Clone(r.currentFirst)
+	for i, rows := range r.storedRows {
+		columns = append(columns, rows[r.odometer[i]]...)
 	}
 	return columns, nil
 }
 
-// turn advances the odometer; it returns false when all digits are back at zero.
-func (r *Rows) turn() bool {
-	for i := len(r.odo) - 1; i >= 0; i-- {
-		r.odo[i]++
-		if r.odo[i] < len(r.kept[i]) {
+// advanceOdometer moves to the next combination of storedRows. It returns false when all indexes have wrapped around to
+// zero.
+func (r *Rows) advanceOdometer() bool {
+	for i := len(r.odometer) - 1; i >= 0; i-- {
+		r.odometer[i]++
+		if r.odometer[i] < len(r.storedRows[i]) {
 			return true
 		}
-		r.odo[i] = 0
+		r.odometer[i] = 0
 	}
 	return false
 }
@@ -205,15 +208,15 @@ func (r *Rows) turn() bool {
 // start reads the first row of the first group, then all rows of the others, in this order because standard
 // input may be in both. If no source has a value there are no rows.
 func (r *Rows) start() error {
-	r.odo = make([]int, len(r.rest))
-	head, err := r.first.next()
+	r.odometer = make([]int, len(r.otherGroups))
+	head, err := r.firstGroup.next()
 	if err != nil {
 		return err
 	}
-	r.head = head
-	some := r.first.some
+	r.currentFirst = head
+	some := r.firstGroup.hasValue
 	var size int64
-	for _, g := range r.rest {
+	for _, g := range r.otherGroups {
 		var rows [][]string
 		for {
 			row, err := g.next()
@@ -226,13 +229,13 @@ func (r *Rows) start() error {
 			for _, v := range row {
 				size += int64(len(v)) + stringOverhead
 			}
-			if size > r.limit {
-				return fmt.Errorf("filch keeps all input sources except the first in memory, and they exceed %d bytes: give the largest source first", r.limit)
+			if size > r.maxStoredBytes {
+				return fmt.Errorf("filch keeps all input sources except the first in memory, and they exceed %d bytes: give the largest source first", r.maxStoredBytes)
 			}
 			rows = append(rows, row)
 		}
-		r.kept = append(r.kept, rows)
-		some = some || g.some
+		r.storedRows = append(r.storedRows, rows)
+		some = some || g.hasValue
 	}
 	if !some {
 		return io.EOF
@@ -240,29 +243,29 @@ func (r *Rows) start() error {
 	return nil
 }
 
-// A group is a set of sources that advance together.
-type group struct {
-	sources []*table
-	begun   bool
-	some    bool   // any source has had a value
-	loops   []loop // by source: with --link the longest one determines the end; nil: the shortest one
-	limit   *int64 // bytes that may be kept
+// A sourceGroup is a set of linked sources, which advance together.
+type sourceGroup struct {
+	sources        []*columnReader
+	hasStarted     bool
+	hasValue       bool         // at least one source has produced a value
+	loops          []sourceLoop // one for each source with --link; if nil, the shortest source ends the group
+	bytesAvailable *int64       // how many more bytes may be stored
 }
 
-// next returns the next columns of each source, until one has no more. A source that is empty
-// from the start counts as one empty value.
-func (g *group) next() ([]string, error) {
+// next returns the next columns of all sources, until one of them ends. A source that is empty from the start counts as
+// one empty value.
+func (g *sourceGroup) next() ([]string, error) {
 	var row []string
 	for i, s := range g.sources {
 		next := s.next
 		if len(g.sources) > 1 && g.loops != nil {
-			next = func() ([]string, error) { return g.recycle(s, &g.loops[i]) }
+			next = func() ([]string, error) { return g.nextLooping(s, &g.loops[i]) }
 		}
 		columns, err := next()
 		switch {
 		case err == nil:
-			g.some = true
-		case err == io.EOF && !g.begun:
+			g.hasValue = true
+		case err == io.EOF && !g.hasStarted:
 			columns = []string{""}
 		default:
 			return nil, err
@@ -273,47 +276,48 @@ func (g *group) next() ([]string, error) {
 			row = append(row, columns...)
 		}
 	}
-	g.begun = true
+	g.hasStarted = true
 	return row, nil
 }
 
-// A loop is a source that begins again at its end.
-type loop struct {
-	past bool       // it has come to its end
-	kept [][]string // the rows of a source that cannot be read again
-	at   int        // the next one of kept
+// A sourceLoop is the state of a source that starts again when it ends, for --link.
+type sourceLoop struct {
+	reachedEnd bool       // the source has ended at least once
+	storedRows [][]string // the rows of a source that cannot be rewound
+	nextIndex  int        // counts the rows that were replayed from storedRows
 }
 
-// recycle returns the next columns of a source that begins again at its end, until each source has come to its end.
-func (g *group) recycle(s *table, l *loop) ([]string, error) {
-	if l.past && l.kept != nil {
-		l.at++
-		return l.kept[(l.at-1)%len(l.kept)], nil
+// nextLooping returns the next columns of a source, and restarts the source when it ends. It returns io.EOF once every
+// source of the group has ended at least once.
+func (g *sourceGroup) nextLooping(s *columnReader, l *sourceLoop) ([]string, error) {
+	if l.reachedEnd && l.storedRows != nil {
+		l.nextIndex++
+		return l.storedRows[(l.nextIndex-1)%len(l.storedRows)], nil
 	}
 	columns, err := s.next()
-	if err == nil && !l.past && !s.lasts() {
+	if err == nil && !l.reachedEnd && !s.canRewind() {
 		for _, c := range columns {
-			*g.limit -= int64(len(c)) + stringOverhead
+			*g.bytesAvailable -= int64(len(c)) + stringOverhead
 		}
-		if *g.limit < 0 {
-			return nil, fmt.Errorf("%s is too large for --link to keep in memory, and a pipe cannot be read twice: save it to a file first", s.name)
+		if *g.bytesAvailable < 0 {
+			return nil, fmt.Errorf("%s is too large for --link to keep in memory, and a pipe cannot be read twice: save it to a file first", s.sourceName)
 		}
-		l.kept = append(l.kept, columns)
+		l.storedRows = append(l.storedRows, columns)
 	}
-	if err != io.EOF || !g.begun {
+	if err != io.EOF || !g.hasStarted {
 		return columns, err
 	}
-	l.past = true
-	if !slices.ContainsFunc(g.loops, func(l loop) bool { return !l.past }) {
+	l.reachedEnd = true
+	if !slices.ContainsFunc(g.loops, func(l sourceLoop) bool { return !l.reachedEnd }) {
 		return nil, io.EOF
 	}
-	if l.kept != nil {
-		return g.recycle(s, l)
+	if l.storedRows != nil {
+		return g.nextLooping(s, l)
 	}
 	if err := s.restart(); err != nil {
 		return nil, err
 	}
-	if columns, err = s.next(); err == io.EOF { // it has never had a value
+	if columns, err = s.next(); err == io.EOF { // the source is empty
 		return []string{""}, nil
 	}
 	return columns, err

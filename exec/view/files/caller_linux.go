@@ -17,30 +17,32 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A caller waits for an answer.
+// A caller is the thread that waits for the reply to a FUSE request.
 type caller struct {
-	pid    uint32          // the thread; 0 if it is not one of this PID namespace
-	cancel <-chan struct{} // closed at the first signal. Without pid: the caller has given up
+	pid    uint32          // the thread ID, or 0 if the thread is outside this PID namespace
+	cancel <-chan struct{} // closed at the thread's first signal or, if pid is 0, when the caller gives up
 }
 
-func from(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
+func callerOf(cancel <-chan struct{}, h *fuse.InHeader) caller { return caller{h.Pid, cancel} }
 
 var errKilled = errors.New("a process of the command was killed while it waited for a file from another node")
 
-// killedEvery is how often a thread that has got a signal is looked at: the kernel reports only the first one.
-const killedEvery = 20 * time.Millisecond
+// killPollInterval is how often a signalled thread is checked for SIGKILL. Polling is needed because the kernel reports
+// only the first signal.
+const killPollInterval = 20 * time.Millisecond
 
-// wait returns nil when done is closed, or errKilled. Other signals do not end a request: programs do not expect EINTR or EIO from files.
+// wait returns nil once done is closed, or errKilled if the thread is killed first. Other signals do not interrupt a
+// request, because programs do not expect EINTR or EIO from files.
 func (c caller) wait(done <-chan struct{}) error {
 	select {
 	case <-done:
 		return nil
 	case <-c.cancel:
 	}
-	tick := time.NewTicker(killedEvery)
+	tick := time.NewTicker(killPollInterval)
 	defer tick.Stop()
 	for {
-		if c.killed() {
+		if c.isKilled() {
 			return errKilled
 		}
 		select {
@@ -51,8 +53,8 @@ func (c caller) wait(done <-chan struct{}) error {
 	}
 }
 
-// killed reports whether SIGKILL is pending. The kernel turns each fatal signal into one.
-func (c caller) killed() bool {
+// isKilled reports whether SIGKILL is pending for the thread. The kernel turns every fatal signal into SIGKILL.
+func (c caller) isKilled() bool {
 	if c.pid == 0 {
 		return true
 	}
@@ -66,46 +68,48 @@ func (c caller) killed() bool {
 	return set&(1<<(syscall.SIGKILL-1)) != 0
 }
 
-// A question to the home is shared by all that wait for the answer, and ends when none does.
-type question struct {
+// A homeRequest is a request to the home node. All callers that need the answer share it, and it is cancelled when the
+// last of them stops waiting.
+type homeRequest struct {
 	done    chan struct{}
 	err     error
-	waiting int
+	waiters int
 	cancel  context.CancelFunc
 }
 
-// share runs f, unless another caller has f run by the same name. It returns the error of f, or errKilled.
-func (s *Server) share(c caller, name string, f func(context.Context) error) error {
+// singleFlight runs f and returns its error, or errKilled if the caller is killed first. If a call with the same name
+// is already in progress, it waits for that call instead.
+func (s *Server) singleFlight(c caller, name string, f func(context.Context) error) error {
 	s.mu.Lock()
-	q := s.asked[name]
+	q := s.pendingRequests[name]
 	if q == nil {
 		ctx, cancel := context.WithCancel(s.ctx)
-		q = &question{done: make(chan struct{}), cancel: cancel}
-		s.asked[name] = q
-		s.work.Go(func() {
+		q = &homeRequest{done: make(chan struct{}), cancel: cancel}
+		s.pendingRequests[name] = q
+		s.goroutines.Go(func() {
 			defer close(q.done)
 			defer cancel()
 			q.err = f(ctx)
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if s.asked[name] == q {
-				delete(s.asked, name)
+			if s.pendingRequests[name] == q {
+				delete(s.pendingRequests, name)
 			}
 		})
 	}
-	q.waiting++
-	s.waiting[c.pid]++
+	q.waiters++
+	s.waitsByThread[c.pid]++
 	s.mu.Unlock()
 	err := c.wait(q.done)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.waiting[c.pid]--; s.waiting[c.pid] == 0 {
-		delete(s.waiting, c.pid)
+	if s.waitsByThread[c.pid]--; s.waitsByThread[c.pid] == 0 {
+		delete(s.waitsByThread, c.pid)
 	}
-	if q.waiting--; q.waiting == 0 {
+	if q.waiters--; q.waiters == 0 {
 		q.cancel()
-		if s.asked[name] == q {
-			delete(s.asked, name)
+		if s.pendingRequests[name] == q {
+			delete(s.pendingRequests, name)
 		}
 	}
 	if err != nil {
@@ -114,8 +118,8 @@ func (s *Server) share(c caller, name string, f func(context.Context) error) err
 	return q.err
 }
 
-// ask calls try, with the Tree locked, until there is no question left. It passes questions on to the home.
-func (s *Server) ask(c caller, try func() *tree.Question) error {
+// resolve calls try with s.mu held. As long as try returns a question, resolve asks the home node and calls try again.
+func (s *Server) resolve(c caller, try func() *tree.Question) error {
 	for {
 		s.mu.Lock()
 		q := try()
@@ -123,21 +127,22 @@ func (s *Server) ask(c caller, try func() *tree.Question) error {
 		if q == nil {
 			return nil
 		}
-		if err := s.share(c, fmt.Sprint(q.Name, q.Path), func(ctx context.Context) error { return s.answer(ctx, q) }); err != nil {
-			return &failure{q.Path, err}
+		if err := s.singleFlight(c, fmt.Sprint(q.Name, q.Path), func(ctx context.Context) error { return s.askHome(ctx, q) }); err != nil {
+			return &pathError{q.Path, err}
 		}
 	}
 }
 
-// A failure is an error about a path.
-type failure struct {
+// A pathError is an error together with the path that caused it.
+type pathError struct {
 	path string
 	error
 }
 
-func (f *failure) Unwrap() error { return f.error }
+func (f *pathError) Unwrap() error { return f.error }
 
-func (s *Server) answer(ctx context.Context, q *tree.Question) error {
+// askHome sends a question to the home node and gives the answer to the tree.
+func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 	if !q.Name {
 		l, err := s.home.List(ctx, q.Path)
 		s.mu.Lock()
@@ -160,13 +165,14 @@ func (s *Server) answer(ctx context.Context, q *tree.Question) error {
 	return err
 }
 
-// fail reports what a process waits for in vain, and returns the status for its request.
-func (s *Server) fail(c caller, path string, why error) fuse.Status {
-	var at *failure
+// reportFailure handles a request that cannot be served, and returns its FUSE status. Unless the thread was killed, the
+// server is closing or the error is an ordinary lack of permission, it first calls s.onNeed.
+func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
+	var at *pathError
 	switch {
 	case errors.Is(why, errKilled):
 		return fuse.EINTR
-	case errors.Is(why, ErrUnreadable) && !c.copies():
+	case errors.Is(why, ErrUnreadable) && !c.isCopyingUp():
 		return fuse.EACCES
 	case s.ctx.Err() != nil:
 		return fuse.EIO
@@ -174,20 +180,20 @@ func (s *Server) fail(c caller, path string, why error) fuse.Status {
 		path, why = at.path, at.error
 	}
 	done := make(chan struct{})
-	s.work.Go(func() {
+	s.goroutines.Go(func() {
 		defer close(done)
-		s.needs(c.pid, path, why)
+		s.onNeed(c.pid, path, why)
 	})
 	_ = c.wait(done)
 	return fuse.EIO
 }
 
-// maxAwake is how long call waits for a thread that has made a request to go to sleep. It takes that long only if the
-// kernel is reading ahead for a thread that does not wait for it.
-const maxAwake = 2 * time.Second
+// sleepWaitTimeout is how long currentSyscall waits for the thread that made a request to go to sleep. It takes that
+// long only if the kernel is reading ahead for a thread that is not waiting for the data.
+const sleepWaitTimeout = 2 * time.Second
 
-// call returns the system call that the thread is in; false: it cannot be seen.
-func (c caller) call() (number int, args [4]uint64, ok bool) {
+// currentSyscall returns the system call that the thread is in. ok is false if that cannot be determined.
+func (c caller) currentSyscall() (number int, args [4]uint64, ok bool) {
 	var buf [256]byte
 	fd, err := unix.Open("/proc/"+strconv.Itoa(int(c.pid))+"/syscall", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -195,7 +201,7 @@ func (c caller) call() (number int, args [4]uint64, ok bool) {
 	}
 	defer unix.Close(fd)
 	n, err := unix.Pread(fd, buf[:], 0)
-	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < maxAwake; {
+	for began := time.Now(); err == nil && string(buf[:n]) == "running\n" && time.Since(began) < sleepWaitTimeout; {
 		pause := unix.NsecToTimespec(int64(time.Since(began)/4 + time.Microsecond))
 		_ = unix.Nanosleep(&pause, nil)
 		n, err = unix.Pread(fd, buf[:], 0)
@@ -211,22 +217,23 @@ func (c caller) call() (number int, args [4]uint64, ok bool) {
 	return number, args, err == nil
 }
 
-// text returns a path in the memory of the thread, or "" if it cannot be read.
-func (c caller) text(at uint64) string {
+// readPath returns the path at an address in the thread's memory, or "" if it cannot be read.
+func (c caller) readPath(at uint64) string {
 	mem, err := os.Open("/proc/" + strconv.Itoa(int(c.pid)) + "/mem")
 	if err != nil {
 		return ""
 	}
 	defer mem.Close()
 	buf := make([]byte, unix.PathMax)
-	n, _ := mem.ReadAt(buf, int64(at)) // the memory may end before the buffer does
+	n, _ := mem.ReadAt(buf, int64(at)) // the mapping may end before the buffer is full
 	text, _, _ := strings.Cut(string(buf[:n]), "\x00")
 	return text
 }
 
-// copies reports whether the thread is in a call for which an overlay copies a file, and which at home does not need the right to read it.
-func (c caller) copies() bool {
-	number, args, ok := c.call()
+// isCopyingUp reports whether the thread is in a system call that makes the overlay read a file, although the same call
+// would not need read permission on the home node.
+func (c caller) isCopyingUp() bool {
+	number, args, ok := c.currentSyscall()
 	if !ok {
 		return false
 	}
@@ -236,19 +243,20 @@ func (c caller) copies() bool {
 	case unix.SYS_FCHMODAT, unix.SYS_FCHMODAT2, unix.SYS_FCHOWNAT, unix.SYS_UTIMENSAT, unix.SYS_TRUNCATE, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2, unix.SYS_LINKAT, unix.SYS_EXECVE, unix.SYS_EXECVEAT:
 		return true
 	}
-	const open, rename, link, chmod, lchown = 2, 82, 86, 90, 94 // where they exist
+	const open, rename, link, chmod, lchown = 2, 82, 86, 90, 94 // system call numbers on amd64
 	return runtime.GOARCH == "amd64" && (number == open && args[1]&unix.O_ACCMODE == unix.O_WRONLY || number == rename || number == link || number >= chmod && number <= lchown)
 }
 
-// opens reports whether the thread is in a call that opens a file, or connects to a socket. The kernel does that without a request, after it has
-// looked up the name. It is true if the thread cannot be seen.
-func (c caller) opens() bool {
-	number, args, ok := c.call()
+// isOpening reports whether the thread is opening a file or connecting to a socket. For special files, the kernel does
+// that right after the lookup, without another request. isOpening returns true if the thread's system call cannot be
+// determined.
+func (c caller) isOpening() bool {
+	number, args, ok := c.currentSyscall()
 	if !ok {
 		return true
 	}
 	switch number {
-	case 2: // open, where it exists
+	case 2: // open(2) on amd64
 		return runtime.GOARCH == "amd64" && args[1]&unix.O_PATH == 0
 	case unix.SYS_OPENAT:
 		return args[2]&unix.O_PATH == 0

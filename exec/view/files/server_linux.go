@@ -23,39 +23,40 @@ import (
 
 // A Server answers the kernel's requests for one mounted file system. Its methods may be called concurrently.
 type Server struct {
-	home  Home
-	owner Owner
-	needs Needs
-	raw   *fuse.Server
-	fd    int           // of /dev/fuse
-	ended chan struct{} // closed when no request is read any more
+	home       Home
+	owner      Owner
+	onNeed     Needs
+	fuseServer *fuse.Server
+	fuseFD     int           // a descriptor of /dev/fuse
+	serveDone  chan struct{} // closed when go-fuse has stopped reading requests
 
-	ctx   context.Context // of questions to the home
-	close context.CancelFunc
-	work  sync.WaitGroup // questions, and calls of needs
+	ctx        context.Context // for requests to the home node
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup // requests to the home node, and calls of onNeed
 
-	begin   sync.Mutex // held by the one Begin that asks the home
-	mu      sync.Mutex
-	tree    *tree.Tree
-	asked   map[string]*question // under way
-	waiting map[uint32]int       // how many answers threads wait for
-	open    openFiles
+	beginMu         sync.Mutex // held by Begin while it asks the home node for changes
+	mu              sync.Mutex
+	tree            *tree.Tree
+	pendingRequests map[string]*homeRequest // requests in progress, by name
+	waitsByThread   map[uint32]int          // the number of answers that each thread is waiting for
+	openFiles       openFiles
 
 	watcher atomic.Pointer[Watcher]
-	foreign foreign
+	foreign foreignNodes
 }
 
-// Serve answers requests from fd, an open /dev/fuse that is mounted, until Close. The process that mounted it shares the caller's PID namespace.
-// It works with copies of fd: the caller closes that, or else the kernel does not learn when this process has ended.
+// Serve answers the requests on fd, a mounted /dev/fuse descriptor, until Close. The process that mounted it must share
+// the caller's PID namespace. Serve works with duplicates of fd. The caller has to close the original, or the kernel
+// will not notice when this process ends.
 //
-// Mount it read-only, with allow_other and without default_permissions. A Go program must not open files below its own mount before a thread has
-// called poll(2) on one there.
+// Mount the file system read-only, with allow_other and without default_permissions. A Go program must not open files
+// below its own mount until some thread has called poll(2) on a file there.
 func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
-	var copies [2]int // for go-fuse, and for Close
+	var copies [2]int // one for go-fuse and one for Close
 	for i := range copies {
 		one, err := unix.FcntlInt(fd.Fd(), unix.F_DUPFD_CLOEXEC, 3)
 		if err == nil {
-			err = unix.SetNonblock(one, false) // this is of all copies
+			err = unix.SetNonblock(one, false) // all duplicates share this flag
 		}
 		if err != nil {
 			if i > 0 {
@@ -65,43 +66,46 @@ func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
 		}
 		copies[i] = one
 	}
-	s := &Server{home: h, owner: o, needs: n, fd: copies[1], ended: make(chan struct{}), tree: tree.New(), asked: make(map[string]*question), waiting: make(map[uint32]int)}
-	s.open.all = make(map[uint64]*openFile)
-	s.ctx, s.close = context.WithCancel(context.Background())
+	s := &Server{home: h, owner: o, onNeed: n, fuseFD: copies[1], serveDone: make(chan struct{}), tree: tree.New(), pendingRequests: make(map[string]*homeRequest), waitsByThread: make(map[uint32]int)}
+	s.openFiles.byNode = make(map[uint64]*openFile)
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	var err error
-	s.raw, err = fuse.NewServer(&kernel{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
+	s.fuseServer, err = fuse.NewServer(&fuseHandler{fuse.NewDefaultRawFileSystem(), s}, fmt.Sprint("/dev/fd/", copies[0]), &fuse.MountOptions{
 		MaxWrite:                 maxRead,
 		MaxBackground:            64,
 		EnableSymlinkCaching:     true,
 		ExplicitDataCacheControl: true,
-		Logger:                   log.New(io.Discard, "", 0), // each request of a killed process would be a line
-		PanicHandler:             func(why any) fuse.Status { panic(why) },
+		// go-fuse would log every request of a killed process.
+		Logger:       log.New(io.Discard, "", 0),
+		PanicHandler: func(why any) fuse.Status { panic(why) },
 	})
 	if err != nil {
-		s.close()
-		_ = unix.Close(s.fd)
+		s.cancel()
+		_ = unix.Close(s.fuseFD)
 		return nil, fmt.Errorf("cannot start the FUSE server that gives commands the home node's files: %w", err)
 	}
 	go func() {
-		defer close(s.ended)
-		s.raw.Serve()
+		defer close(s.serveDone)
+		s.fuseServer.Serve()
 	}()
 	return s, nil
 }
 
-// Close ends all questions to the home and all requests. What is still mounted then fails with ENOTCONN. Close is called once.
+// Close cancels all requests to the home node and stops serving. Accesses to a remaining mount then fail with ENOTCONN.
+// Call Close only once.
 func (s *Server) Close() error {
-	s.close()
+	s.cancel()
 	s.stopReading()
-	s.work.Wait()
-	s.open.closeAll()
-	return unix.Close(s.fd)
+	s.goroutines.Wait()
+	s.openFiles.closeAll()
+	return unix.Close(s.fuseFD)
 }
 
-// stopReading ends the threads that wait for requests. They do not end by themselves as long as any namespace of the machine has a copy of the mount.
-// A signal has them call read(2) again, which no longer waits. SIGURG is the one that the Go runtime interrupts threads with, too.
+// stopReading stops the threads that are blocked reading requests. They do not stop by themselves while any namespace
+// on the machine has a copy of the mount. A signal makes them retry read(2), which is non-blocking by then. SIGURG is
+// harmless, because the Go runtime already uses it to preempt threads.
 func (s *Server) stopReading() {
-	_ = unix.SetNonblock(s.fd, true)
+	_ = unix.SetNonblock(s.fuseFD, true)
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
 	for {
@@ -112,23 +116,24 @@ func (s *Server) stopReading() {
 			}
 		}
 		select {
-		case <-s.ended:
+		case <-s.serveDone:
 			return
 		case <-again.C:
 		}
 	}
 }
 
-// A Moment is what the home had when a command began. Folders that no command had looked into by then are as they were at the first look.
+// A Moment is a snapshot of the home node's files, taken when a command started. Directories that no command had
+// accessed by then appear as they were at their first access.
 type Moment struct {
-	s *Server
-	m *tree.Moment
+	server     *Server
+	treeMoment *tree.Moment
 }
 
-// Begin asks the home for changes, and returns the moment for a command that starts after this call.
+// Begin asks the home node for changes, and returns the Moment for a command that starts after this call.
 func (s *Server) Begin(ctx context.Context) (*Moment, error) {
-	s.begin.Lock()
-	defer s.begin.Unlock()
+	s.beginMu.Lock()
+	defer s.beginMu.Unlock()
 	changed, err := s.home.Changed(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("cannot ask the home node which files have changed: %w", err)
@@ -136,28 +141,31 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	s.mu.Lock()
 	m, stale := s.tree.Begin(changed)
 	s.mu.Unlock()
-	s.tell(stale)
+	s.invalidate(stale)
 	return &Moment{s, m}, nil
 }
 
-// tell makes the kernel forget. It takes locks of the kernel that other requests hold, so the caller holds none.
-func (s *Server) tell(all []tree.Stale) {
+// invalidate removes stale names and nodes from the kernel's cache. That takes kernel locks which pending requests may
+// hold, so the caller must not hold s.mu.
+func (s *Server) invalidate(all []tree.Stale) {
 	for _, stale := range all {
-		if stale.Name != "" { // an error means that the kernel does not have it
-			_ = s.raw.EntryNotify(stale.Node, stale.Name)
+		if stale.Name != "" { // an error only means that the kernel has not cached the entry
+			_ = s.fuseServer.EntryNotify(stale.Node, stale.Name)
 		} else {
-			_ = s.raw.InodeNotify(stale.Node, 0, 0)
+			_ = s.fuseServer.InodeNotify(stale.Node, 0, 0)
 		}
 	}
 }
 
-// Layers returns the folders in the root of the mount that show the moment together, as lower layers of an overlay, the uppermost first.
-func (m *Moment) Layers() []string { return m.m.Layers() }
+// Layers returns the directories in the root of the mount that make up the Moment, as lower layers for an overlay. The
+// uppermost comes first.
+func (m *Moment) Layers() []string { return m.treeMoment.Layers() }
 
-// Find returns what the command saw at an absolute path of the home, nil if nothing was there. Links in the path are not followed.
+// Find returns the entry that the command saw at an absolute path, or nil if the path did not exist. It does not follow
+// symbolic links.
 func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err error) {
-	err = m.s.ask(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
-		e, q = m.s.tree.Find(m.m, path)
+	err = m.server.resolve(caller{cancel: ctx.Done()}, func() (q *tree.Question) {
+		e, q = m.server.tree.Find(m.treeMoment, path)
 		return q
 	})
 	if errors.Is(err, errKilled) {
@@ -169,20 +177,23 @@ func (m *Moment) Find(ctx context.Context, path string) (e *tree.Entry, err erro
 	return e, nil
 }
 
-// Waiting returns the threads that wait for the home.
+// Waiting returns the threads that are waiting for the home node.
 func (m *Moment) Waiting() []uint32 {
-	m.s.mu.Lock()
-	defer m.s.mu.Unlock()
-	return slices.Collect(maps.Keys(m.s.waiting))
+	m.server.mu.Lock()
+	defer m.server.mu.Unlock()
+	return slices.Collect(maps.Keys(m.server.waitsByThread))
 }
 
-// Owner returns type, permissions and owner of an entry as the file system shows them.
-func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) { return m.s.owner.seen(e) }
+// Owner returns the mode and owner of an entry as the file system shows them.
+func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
+	return m.server.owner.shownOwnership(e)
+}
 
-// End releases the layers. Before, the caller has ended the processes that use them, and unmounted the overlay. It is called once.
+// End releases the layers. The caller must first end the processes that use them and unmount the overlay. Call End only
+// once.
 func (m *Moment) End() {
-	m.s.mu.Lock()
-	stale := m.s.tree.End(m.m)
-	m.s.mu.Unlock()
-	m.s.tell(stale)
+	m.server.mu.Lock()
+	stale := m.server.tree.End(m.treeMoment)
+	m.server.mu.Unlock()
+	m.server.invalidate(stale)
 }

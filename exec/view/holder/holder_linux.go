@@ -16,93 +16,94 @@ import (
 )
 
 const (
-	// program is this program. Its path may be that of another version by now.
-	program = "/proc/self/exe"
+	// selfExecutable is the running program. Its ordinary path may refer to a newer version by now.
+	selfExecutable = "/proc/self/exe"
 
-	// holderName is the first argument of a holder; behind it stands what plan.args makes.
+	// holderName is the first argument of a holder process. The arguments from Plan.args follow it.
 	holderName = "filch-holder"
 )
 
-// A process that was started as a holder gets no further than here. Go initialises packages in the order of their import paths, as far as their own imports
-// let it, so what takes long in a node comes later.
+// init runs the holder and exits if this process was started as one. Go initialises packages in the order of their
+// import paths, as far as their imports allow, so this runs before the slow initialisation of a node.
 func init() {
-	if len(os.Args) == 2+planArgs && os.Args[0] == program && os.Args[1] == holderName {
-		os.Exit(hold(os.Args[2:]))
+	if len(os.Args) == 2+planArgCount && os.Args[0] == selfExecutable && os.Args[1] == holderName {
+		os.Exit(runHolder(os.Args[2:]))
 	}
 }
 
-// A Plan says what a holder mounts, and for which user.
+// A Plan describes what a holder mounts, and for which user.
 type Plan struct {
-	Dir string // a folder of its own, for upper layers and mount points. It has the folder View. Absolute
+	Dir string // absolute path of the directory for upper layers and mount points; it contains View
 
-	// Lower is a folder with the lower layers; "": the holder mounts a FUSE file system, which the caller serves (Holder.Fuse).
+	// Lower is the directory with the lower layers. If it is empty, the holder mounts a FUSE file system, which the
+	// caller serves (see Holder.Fuse).
 	Lower string
 
-	// Own has the commands run in a namespace of users, which has one: UID and GID there are the user Runs here. Without Own commands may be any user's, and
-	// the caller is root.
+	// Own makes the commands run in a user namespace with a single user, which maps UID and GID to the local user Runs.
+	// Without Own, the caller must be root, and commands may run as any user.
 	Own      bool
 	UID, GID uint32
 	Runs     proc.User
 }
 
-const planArgs = 4
+const planArgCount = 4
 
 func (p *Plan) args() []string {
 	own, user := "", ""
 	if p.Own {
 		own = "own"
-		if p.isAnother() {
+		if p.runsAsOtherUser() {
 			user = fmt.Sprint(p.UID, " ", p.GID)
 		}
 	}
 	return []string{p.Dir, p.Lower, own, user}
 }
 
-// A Holder is a process that has the mounts of a view, in namespaces of its own. It ends with this process, whatever ends that. Its methods may be called
-// concurrently.
+// A Holder is a helper process that has the mounts of a view in its own namespaces. It exits when this process ends,
+// however that happens. Its methods may be called concurrently.
 type Holder struct {
-	Fuse     *os.File // the FUSE device of the mount, which the caller takes to serve it; nil: there is none
-	PID      int      // of the process
-	MaxFiles uint64   // how many files a program may open that this one starts
+	Fuse     *os.File // the FUSE device of the mount, which the caller takes over and serves; may be nil
+	PID      int      // process ID of the holder
+	MaxFiles uint64   // the limit on open files for programs that this process starts
 
-	users  *os.File // the namespace of users; nil: that of this process
-	socket *os.File
-	gone   chan struct{} // closed when the process has ended
-	once   sync.Once
+	userNamespace *os.File // nil if the holder shares this process's user namespace
+	socket        *os.File
+	exited        chan struct{} // closed when the holder process has exited
+	closeOnce     sync.Once
 }
 
-// Start starts a holder. If there is a Fuse, the caller serves it and then calls Ready. An error that wraps errors.ErrUnsupported says that this machine makes
-// no views.
+// Start starts a holder. If Holder.Fuse is set, the caller serves it and then calls Ready. The error wraps
+// errors.ErrUnsupported if this machine does not support views.
 func Start(p *Plan) (*Holder, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	h := &Holder{socket: os.NewFile(uintptr(pair[0]), "holder"), gone: make(chan struct{})}
+	h := &Holder{socket: os.NewFile(uintptr(pair[0]), "holder"), exited: make(chan struct{})}
 	theirs := os.NewFile(uintptr(pair[1]), "socket")
 	defer theirs.Close()
 	c := &exec.Cmd{
-		Path: program, Args: append([]string{program, holderName}, p.args()...), Env: environment(), Dir: "/",
-		Stdin: theirs, Stderr: os.Stderr, SysProcAttr: p.attributes(),
+		Path: selfExecutable, Args: append([]string{selfExecutable, holderName}, p.args()...), Env: environment(), Dir: "/",
+		Stdin: theirs, Stderr: os.Stderr, SysProcAttr: p.sysProcAttr(),
 	}
 	ended, err := proc.StartHelper(c)
 	if err != nil {
 		h.socket.Close()
-		return nil, unsupported("this machine does not allow unprivileged mounts (user namespaces)", err)
+		return nil, unsupportedError("this machine does not allow unprivileged mounts (user namespaces)", err)
 	}
 	h.PID = c.Process.Pid
 	go func() {
 		<-ended
-		close(h.gone)
+		close(h.exited)
 	}()
-	if err := h.begin(p); err != nil {
+	if err := h.receiveHandshake(p); err != nil {
 		h.Close()
 		return nil, err
 	}
 	return h, nil
 }
 
-// environment has what Hides looks at.
+// environment returns the holder's environment, which includes the variables that Hides reads.
 func environment() []string {
 	env := []string{"GOMAXPROCS=2"}
 	for _, name := range []string{"HOME", "PATH", "TMPDIR"} {
@@ -113,17 +114,17 @@ func environment() []string {
 	return env
 }
 
-// isAnother reports whether commands run as another user than this process.
-func (p *Plan) isAnother() bool { return int(p.Runs.UID) != os.Geteuid() }
+// runsAsOtherUser reports whether commands run as a different user from this process.
+func (p *Plan) runsAsOtherUser() bool { return int(p.Runs.UID) != os.Geteuid() }
 
-func (p *Plan) attributes() *syscall.SysProcAttr {
+func (p *Plan) sysProcAttr() *syscall.SysProcAttr {
 	a := &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS, Setpgid: true}
 	if p.Own {
 		a.Cloneflags |= unix.CLONE_NEWUSER
 		a.UidMappings = []syscall.SysProcIDMap{{ContainerID: int(p.UID), HostID: int(p.Runs.UID), Size: 1}}
 		a.GidMappings = []syscall.SysProcIDMap{{ContainerID: int(p.GID), HostID: int(p.Runs.GID), Size: 1}}
 		a.AmbientCaps = []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE}
-		if p.isAnother() {
+		if p.runsAsOtherUser() {
 			a.GidMappingsEnableSetgroups = true
 			a.AmbientCaps = append(a.AmbientCaps, unix.CAP_SETUID, unix.CAP_SETGID)
 		}
@@ -131,19 +132,20 @@ func (p *Plan) attributes() *syscall.SysProcAttr {
 	return a
 }
 
-// begin takes what the holder sends first.
-func (h *Holder) begin(p *Plan) error {
+// receiveHandshake reads the holder's first message, which has the limit on open files and the descriptors of the user
+// namespace and the FUSE device.
+func (h *Holder) receiveHandshake(p *Plan) error {
 	text, files, err := receive(int(h.socket.Fd()))
 	if err != nil {
 		return err
 	}
 	said, ok := strings.CutPrefix(text, "files ")
 	if !ok {
-		return unsupported(text, nil)
+		return unsupportedError(text, nil)
 	}
 	h.MaxFiles, _ = strconv.ParseUint(said, 10, 64)
 	if p.Own && len(files) > 0 {
-		h.users, files = files[0], files[1:]
+		h.userNamespace, files = files[0], files[1:]
 	}
 	if p.Lower == "" && len(files) > 0 {
 		h.Fuse = files[0]
@@ -151,43 +153,46 @@ func (h *Holder) begin(p *Plan) error {
 	return nil
 }
 
-// Ready says that Fuse is served, and returns when files can be opened there.
+// Ready tells the holder that Fuse is being served, and returns once files in the mount can be opened.
 func (h *Holder) Ready() error {
-	_, err := h.ask("ready")
+	_, err := h.request("ready")
 	return err
 }
 
-// Bring has all later roots show a file of this machine at a path that is there. What this machine does not have is left out.
+// Bring makes all later roots show the local file from at the existing path to. A file that does not exist on this
+// machine is skipped.
 func (h *Holder) Bring(from, to string) error {
-	_, err := h.ask("bring " + from + "\x00" + to)
+	_, err := h.request("bring " + from + "\x00" + to)
 	return err
 }
 
-// Root makes what a command has as its root: layers, the uppermost first, under a new one. They are folders in Dir, such as those in View. n names another
-// one, where the caller has made upper, work and root. The namespaces are entered in this order, and the caller closes the last one.
+// Root creates the root file system of a command: an overlay of layers, the uppermost first, below a new writable
+// layer. The layers are directories relative to Plan.Dir, such as those in View. n names another such directory, in
+// which the caller has created upper, work and root. The command enters the returned namespaces in order, and the
+// caller closes the last one.
 func (h *Holder) Root(layers []string, n string) (namespaces []*os.File, err error) {
-	return h.namespaces("root " + n + " " + strings.Join(layers, ":"))
+	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":"))
 }
 
-// Among is Root for layers that are no whole machine: the command has this machine's root, and finds the layers at the path at. dir is its working directory
-// there. Without n the one layer is shown as it is.
+// Among is like Root, but the command retains this machine's root and finds the layers at the path at. dir is its
+// working directory below that path. If n is empty, the single layer is mounted directly, without an overlay.
 func (h *Holder) Among(layers []string, n, at, dir string) (namespaces []*os.File, err error) {
-	return h.namespaces("root " + n + " " + strings.Join(layers, ":") + "\x00" + at + "\x00" + dir)
+	return h.requestNamespaces("root " + n + " " + strings.Join(layers, ":") + "\x00" + at + "\x00" + dir)
 }
 
-func (h *Holder) namespaces(question string) (namespaces []*os.File, err error) {
-	files, err := h.ask(question)
+func (h *Holder) requestNamespaces(question string) (namespaces []*os.File, err error) {
+	files, err := h.request(question)
 	if err != nil {
 		return nil, err
 	}
-	if h.users != nil {
-		namespaces = append(namespaces, h.users)
+	if h.userNamespace != nil {
+		namespaces = append(namespaces, h.userNamespace)
 	}
 	return append(namespaces, files...), nil
 }
 
-// ask sends a question, with a socket for the answer.
-func (h *Holder) ask(question string) ([]*os.File, error) {
+// request sends a request to the holder, along with a socket for the reply, and returns the descriptors in the reply.
+func (h *Holder) request(question string) ([]*os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -204,19 +209,19 @@ func (h *Holder) ask(question string) ([]*os.File, error) {
 		return nil, err
 	case text == "":
 		return nil, ErrGone
-	case text != done:
+	case text != replyDone:
 		return nil, errors.New(text)
 	}
 	return files, nil
 }
 
-// Close ends the process. Commands that still run keep their files, but for those of Fuse.
+// Close ends the holder process. Commands that are still running retain their files, except for those that Fuse serves.
 func (h *Holder) Close() {
-	h.once.Do(func() {
+	h.closeOnce.Do(func() {
 		h.socket.Close()
-		<-h.gone
-		if h.users != nil {
-			h.users.Close()
+		<-h.exited
+		if h.userNamespace != nil {
+			h.userNamespace.Close()
 		}
 		if h.Fuse != nil {
 			h.Fuse.Close()
@@ -224,17 +229,17 @@ func (h *Holder) Close() {
 	})
 }
 
-func unsupported(why string, err error) error {
+func unsupportedError(why string, err error) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w (%w)", why, err, errors.ErrUnsupported)
 	}
 	return fmt.Errorf("%s (%w)", why, errors.ErrUnsupported)
 }
 
-// done is the answer to a question that was carried out.
-const done = "done"
+// replyDone is the reply to a request that succeeded.
+const replyDone = "done"
 
-// send passes a text and descriptors.
+// send sends a message with file descriptors over a socket.
 func send(socket int, text string, fds ...int) error {
 	for {
 		_, err := unix.SendmsgN(socket, []byte(text), unix.UnixRights(fds...), nil, unix.MSG_NOSIGNAL)
@@ -245,13 +250,13 @@ func send(socket int, text string, fds ...int) error {
 }
 
 const (
-	maxMessage = 16 << 10 // bytes
-	maxPassed  = 4        // descriptors with a message
+	maxMessageSize = 16 << 10 // in bytes
+	maxPassedFDs   = 4        // for one message
 )
 
-// receive takes a message and what came with it. At the end the text is empty.
+// receive reads a message and its file descriptors. The text is empty once the other end has been closed.
 func receive(socket int) (text string, files []*os.File, err error) {
-	buf, rights := make([]byte, maxMessage), make([]byte, unix.CmsgSpace(4*maxPassed))
+	buf, rights := make([]byte, maxMessageSize), make([]byte, unix.CmsgSpace(4*maxPassedFDs))
 	n, rn, _, _, err := unix.Recvmsg(socket, buf, rights, unix.MSG_CMSG_CLOEXEC)
 	for err == unix.EINTR {
 		n, rn, _, _, err = unix.Recvmsg(socket, buf, rights, unix.MSG_CMSG_CLOEXEC)

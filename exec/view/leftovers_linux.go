@@ -1,0 +1,173 @@
+package view
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A leftoverReaper ends the processes that a command has left behind. Their output is copied back only if they write it
+// before the changes are collected, so busy processes, such as a gzip at the end of a pipe, may finish. Idle processes,
+// such as servers, are killed, because they would serve outdated files to later commands.
+type leftoverReaper struct {
+	ctx            context.Context // is done when the command's results are no longer wanted
+	mountNamespace uint64          // inode of the command's mount namespace
+	waitingThreads func() []uint32 // returns the threads that are waiting for the home node; may be nil
+
+	killedBusyName string    // name of a process that was killed while it was busy, or ""
+	waitStart      time.Time // when leftoverWorkTimeout began to run
+	firstKillTime  time.Time
+	cpuTicks       uint64 // total CPU time of the processes at the last poll
+	idlePolls      int    // consecutive polls that found no busy process
+}
+
+const (
+	// idlePollInterval is the time between two polls, and maxIdlePolls is the number of consecutive idle polls after
+	// which the processes are killed. One poll is not enough: on a loaded machine, a process that waits for the home
+	// node looks idle until this process has read its request. leftoverWorkTimeout is how long busy processes may go
+	// on.
+	idlePollInterval    = 100 * time.Millisecond
+	maxIdlePolls        = 3
+	leftoverWorkTimeout = 30 * time.Second
+
+	// killTimeout is how long killed processes may take to exit.
+	killTimeout = 10 * time.Second
+)
+
+// poll checks the leftover processes and kills them once they are idle or out of time. It returns the delay until the
+// next poll, and false if killed processes have not exited within killTimeout.
+func (r *leftoverReaper) poll() (wait time.Duration, ok bool) {
+	hurry := r.ctx.Err() != nil
+	if r.waitStart.IsZero() && !hurry { // most leftover processes are just about to exit
+		r.waitStart = time.Now()
+		return idlePollInterval, true
+	}
+	all := processesInNamespace(r.mountNamespace)
+	if r.firstKillTime.IsZero() && !hurry {
+		if r.anyWaitsForHome(all) {
+			r.waitStart, r.idlePolls = time.Now(), 0 // the home node may be unreachable for a long time
+			return idlePollInterval, true
+		}
+		works := r.busyProcessName(all)
+		if r.idlePolls++; works != "" {
+			r.idlePolls = 0
+		}
+		if works != "" && time.Since(r.waitStart) < leftoverWorkTimeout || works == "" && len(all) > 0 && r.idlePolls < maxIdlePolls {
+			return idlePollInterval, true
+		}
+		r.killedBusyName = works
+	}
+	if r.firstKillTime.IsZero() {
+		r.firstKillTime = time.Now()
+	}
+	killAll(all) // repeated at every poll, because they may have started others
+	return time.Millisecond, time.Since(r.firstKillTime) < killTimeout
+}
+
+// anyWaitsForHome reports whether one of the processes is waiting for the home node.
+func (r *leftoverReaper) anyWaitsForHome(all []process) bool {
+	if r.waitingThreads == nil {
+		return false
+	}
+	for _, thread := range r.waitingThreads() {
+		for _, p := range all {
+			if _, err := os.Stat(fmt.Sprintf("/proc/%d/task/%d", p.pid, thread)); err == nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// busyProcessName returns the name of a process that has been busy since the last poll, or "" if all were idle.
+func (r *leftoverReaper) busyProcessName(all []process) (name string) {
+	used := uint64(0)
+	for _, p := range all {
+		if used += p.cpuTicks; p.isBusy {
+			name = p.name
+		}
+	}
+	if name == "" && used != r.cpuTicks && len(all) > 0 {
+		name = all[0].name
+	}
+	r.cpuTicks = used
+	return name
+}
+
+// A process describes a local process, as read from /proc/PID/stat.
+type process struct {
+	name        string
+	pid, parent int
+	isBusy      bool   // it is running or waiting for a disk
+	cpuTicks    uint64 // user and system time, in clock ticks
+}
+
+// readProcess reads /proc/PID/stat for a process or a thread.
+func readProcess(pid int) (p process, ok bool) {
+	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	end := bytes.LastIndexByte(text, ')') // the end of the process name
+	fields := strings.Fields(string(text[end+1:]))
+	if err != nil || len(fields) < 13 {
+		return p, false
+	}
+	p.name = string(text[bytes.IndexByte(text, '(')+1 : end])
+	p.pid, p.isBusy = pid, fields[0] == "R" || fields[0] == "D"
+	p.parent, _ = strconv.Atoi(fields[1])
+	user, _ := strconv.ParseUint(fields[11], 10, 64)
+	system, _ := strconv.ParseUint(fields[12], 10, 64)
+	p.cpuTicks = user + system
+	return p, true
+}
+
+// processesInNamespace returns the processes in a mount namespace. It includes their descendants in other namespaces,
+// such as a sandbox that the command has created.
+func processesInNamespace(inode uint64) (found []process) {
+	if inode == 0 { // 0 would match other users' processes and processes that have just exited
+		return nil
+	}
+	names, _ := os.ReadDir("/proc")
+	all, in := make(map[int]process), make(map[int]bool)
+	for _, d := range names {
+		if pid, err := strconv.Atoi(d.Name()); err == nil {
+			if p, ok := readProcess(pid); ok {
+				all[pid], in[pid] = p, mountNamespaceOf(pid) == inode
+			}
+		}
+	}
+	for _, p := range all {
+		for at := p; at.pid != 0; at = all[at.parent] {
+			if in[at.pid] {
+				found = append(found, p)
+				break
+			}
+		}
+	}
+	return found
+}
+
+func killAll(all []process) {
+	for _, p := range all {
+		_ = unix.Kill(p.pid, unix.SIGKILL)
+	}
+}
+
+// mountNamespaceOf returns the inode of a thread's mount namespace, or 0 if it cannot be read.
+func mountNamespaceOf(pid int) uint64 {
+	var st unix.Stat_t
+	if unix.Stat("/proc/"+strconv.Itoa(pid)+"/ns/mnt", &st) != nil {
+		return 0
+	}
+	return st.Ino
+}
+
+func inodeOf(f *os.File) (uint64, error) {
+	var st unix.Stat_t
+	err := unix.Fstat(int(f.Fd()), &st)
+	return st.Ino, err
+}

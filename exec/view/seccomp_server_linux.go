@@ -1,0 +1,164 @@
+package view
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+	"strings"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
+// a socket. A listener hangs up when the last process under its filter has exited.
+type seccompServer struct {
+	mountPoint     string         // where the home node's files are mounted; "" if they are the root
+	appends        *appendTracker // read it after shutdown
+	onRename       func(string)   // called before a file is renamed; nil if the filter does not report renames
+	onLock         func(Lock)     // called before a lock is taken
+	listenerSocket int            // delivers the listener descriptors
+	stopFD         int            // an eventfd that becomes readable when the server has to stop
+	done           chan struct{}  // closed when serve returns
+}
+
+// newSeccompServer starts a server and returns it, with the socket to which the command sends its listeners.
+func newSeccompServer(a *appendTracker, at string, renames func(path string), locks func(Lock)) (*seccompServer, *os.File, error) {
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	s := &seccompServer{mountPoint: at, appends: a, onRename: renames, onLock: locks, listenerSocket: pair[0], done: make(chan struct{})}
+	if s.stopFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
+		unix.Close(pair[0])
+		unix.Close(pair[1])
+		return nil, nil, err
+	}
+	go s.serve()
+	return s, os.NewFile(uintptr(pair[1]), "socket"), nil
+}
+
+// shutdown waits until all of the command's processes have exited, with rest killing any leftovers, and then releases
+// the server. The command must have ended or never started, and the other end of the socket must be closed.
+func (s *seccompServer) shutdown(rest *leftoverReaper) error {
+	defer unix.Close(s.listenerSocket)
+	defer unix.Close(s.stopFD)
+	again := time.NewTimer(0)
+	defer again.Stop()
+	for {
+		select {
+		case <-s.done:
+			return nil
+		case <-again.C:
+		}
+		wait, ok := rest.poll()
+		if !ok {
+			break
+		}
+		again.Reset(wait)
+	}
+	_, _ = unix.Write(s.stopFD, binary.NativeEndian.AppendUint64(nil, 1))
+	_ = unix.Shutdown(s.listenerSocket, unix.SHUT_RD)
+	<-s.done
+	return errors.New("cannot stop a process that the command left running, so the command's output files may still change")
+}
+
+// serve answers the notifications of one listener after another, until the socket is closed.
+func (s *seccompServer) serve() {
+	defer close(s.done)
+	for {
+		fd, ok := s.receiveListener()
+		if !ok {
+			return
+		}
+		// With this flag, Linux 6.6 and later run the server on the core of the calling thread, which halves the cost
+		// of a notification. Older kernels reject it harmlessly.
+		_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
+		for s.answerNext(fd) {
+		}
+		unix.Close(fd)
+	}
+}
+
+// receiveListener receives the next listener descriptor from the socket.
+func (s *seccompServer) receiveListener() (fd int, ok bool) {
+	buf, rights := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
+	n, rn, _, _, err := unix.Recvmsg(s.listenerSocket, buf, rights, unix.MSG_CMSG_CLOEXEC)
+	for err == unix.EINTR {
+		n, rn, _, _, err = unix.Recvmsg(s.listenerSocket, buf, rights, unix.MSG_CMSG_CLOEXEC)
+	}
+	if err != nil || n == 0 || rn == 0 {
+		return -1, false
+	}
+	messages, err := unix.ParseSocketControlMessage(rights[:rn])
+	if err != nil {
+		return -1, false
+	}
+	fds, err := unix.ParseUnixRights(&messages[0])
+	if err != nil || len(fds) != 1 {
+		return -1, false
+	}
+	return fds[0], true
+}
+
+// A seccompNotification is the kernel's struct seccomp_notif. It describes a thread that is waiting in a system call.
+type seccompNotification struct {
+	id          uint64
+	thread      uint32
+	flags       uint32
+	number      int32
+	arch        uint32
+	instruction uint64
+	args        [6]uint64
+}
+
+// A seccompResponse is the kernel's struct seccomp_notif_resp.
+type seccompResponse struct {
+	id    uint64
+	value int64
+	err   int32
+	flags uint32
+}
+
+// answerNext handles the next notification and lets the system call continue. It returns false when no process uses the
+// filter any more, or when the server has to stop.
+func (s *seccompServer) answerNext(listener int) bool {
+	fds := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}, {Fd: int32(s.stopFD), Events: unix.POLLIN}}
+	if _, err := unix.Poll(fds, -1); err != nil {
+		return err == unix.EINTR
+	}
+	if fds[1].Revents != 0 || fds[0].Revents&unix.POLLIN == 0 {
+		return false // the listener has hung up
+	}
+	n := new(seccompNotification) // the kernel requires a zeroed struct
+	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(n)))
+	if errno != 0 {
+		return errno == unix.EINTR || errno == unix.ENOENT // ENOENT means that the thread has been killed
+	}
+	s.handleSyscall(n)
+	r := seccompResponse{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	// An error only means that the thread has died in the meantime.
+	_, _, _ = unix.Syscall(unix.SYS_IOCTL, uintptr(listener), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
+	return true
+}
+
+// handleSyscall reports the lock, rename or append that a thread is about to perform. The thread waits until
+// handleSyscall returns.
+func (s *seccompServer) handleSyscall(n *seccompNotification) {
+	if l, ok := lockOf(n, s.mountPoint); ok {
+		s.onLock(l)
+		return
+	}
+	c := pathSyscallOf(n)
+	if c == nil {
+		return
+	}
+	switch path, ok := strings.CutPrefix(c.targetPath(n), s.mountPoint); {
+	case !ok || path == "" || path[0] != '/': // not one of the home node's files
+	case c.flagsArg == noArg:
+		s.onRename(path)
+	default:
+		s.appends.recordOpen(path, n.args[c.flagsArg])
+	}
+}
