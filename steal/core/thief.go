@@ -60,9 +60,8 @@ const (
 	maxPrefetchPerCore   = 1024                 // limit on prefetched tasks per core
 )
 
-// reofferDelay bounds the pause of a thief that has withdrawn its standing offer because it became busy. The long pause
-// of an idle thief relies on that offer. Some pause must remain, or a stream of short local tasks would cost several
-// messages each.
+// reofferDelay bounds the pause of a thief that became busy and withdrew the standing offer on which its long idle pause
+// relies. Some pause must remain, or a stream of short local tasks would cost several messages each.
 const reofferDelay = 100 * time.Millisecond
 
 func (t *thief) init() { t.hasRoomSince = never }

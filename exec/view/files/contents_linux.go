@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -47,7 +48,7 @@ func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 			}
 			if size, err := f.Seek(0, io.SeekEnd); err != nil || size != n.Entry.Size {
 				_ = f.Close()
-				return fmt.Errorf("the file has %d bytes on the job's home node, but the copy that this node fetched has a different size: %w", n.Entry.Size, err)
+				return errors.Join(fmt.Errorf("the file has %d bytes on the job's home node, but the copy that this node fetched has %d", n.Entry.Size, size), err)
 			}
 			s.openFiles.add(n.ID, f)
 			return nil
