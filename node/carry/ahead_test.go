@@ -27,26 +27,26 @@ func TestAReaderWaitsForFewFiles(t *testing.T) {
 		{"one of each folder", []int{950, 850, 750, 650, 550, 450, 350, 250, 150, 50}, 10, 0},
 		{"the first half", order(len(files) / 2), 10, 512},
 	} {
-		b := &box{was: make(map[string]view.Entry), inputs: inputs{room: new(room)}, source: new(source)}
+		b := &pooledSandbox{planted: make(map[string]view.Entry), inputs: inputSpace{space: new(diskSpace)}, client: new(homeClient)}
 		for _, e := range files {
-			b.was[e.Path] = e
+			b.planted[e.Path] = e
 		}
-		a := newAhead(b, b.source, files, nil)
+		a := newPrefetcher(b, b.client, files, nil)
 		opened := make(map[string]bool)
 		waited, fetched := 0, 0
 		for _, i := range x.open {
 			e := files[i]
 			opened[e.Path] = true
-			if !b.inputs.isHere(&e) {
+			if !b.inputs.isFetched(&e) {
 				waited++
-				a.waits(e.Path)
-				b.inputs.has(&e)
+				a.noteMiss(e.Path)
+				b.inputs.noteFetched(&e)
 			}
 			for len(a.queue) > 0 {
-				batch, came := a.batch()
+				batch, came := a.nextBatch()
 				came()
 				for _, e := range batch {
-					b.inputs.has(&e)
+					b.inputs.noteFetched(&e)
 					fetched++
 				}
 			}

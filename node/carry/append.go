@@ -8,10 +8,10 @@ import (
 )
 
 // isAppend reports whether a command has only appended to a file.
-func (c *result) isAppend() bool { return c.Mode&fs.ModeAppend != 0 && c.hasContents() }
+func (c *fileChange) isAppend() bool { return c.Mode&fs.ModeAppend != 0 && c.hasContents() }
 
-// appends reports whether a command has only appended to a file, so that it does not matter what others have appended meanwhile.
-func (f *Folder) appends(c *result) bool {
+// canAppend reports whether a command has only appended to a file, so that it does not matter what others have appended meanwhile.
+func (f *Folder) canAppend(c *fileChange) bool {
 	if !c.isAppend() {
 		return false
 	}
@@ -19,8 +19,8 @@ func (f *Folder) appends(c *result) bool {
 	return errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()
 }
 
-// isAppended reports whether an earlier try has appended a staged file already.
-func (f *Folder) isAppended(d *delivery, s *staged) bool {
+// isAlreadyAppended reports whether an earlier try has appended a staged file already.
+func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
 	if !s.appends || d.appending == nil {
 		return false
 	}
@@ -37,12 +37,12 @@ func (f *Folder) isAppended(d *delivery, s *staged) bool {
 		return false
 	}
 	defer file.Close()
-	return f.has(s.hidden, io.NewSectionReader(file, first, s.Size))
+	return f.fileMatches(s.tempPath, io.NewSectionReader(file, first, s.Size))
 }
 
-// append appends a staged file to the one that has its name. Others may have that open to append to it, so it is not replaced.
-func (f *Folder) append(s *staged) error {
-	from, err := f.root.Open(s.hidden)
+// appendStaged appends a staged file to the one that has its name. Others may have that open to append to it, so it is not replaced.
+func (f *Folder) appendStaged(s *stagedFile) error {
+	from, err := f.root.Open(s.tempPath)
 	if err != nil {
 		return err
 	}
@@ -55,18 +55,18 @@ func (f *Folder) append(s *staged) error {
 	if err == nil && !s.keepsMode && info.Mode().Perm() != s.Mode.Perm() {
 		err = f.root.Chmod(s.Path, s.Mode.Perm())
 	}
-	buf := make([]byte, min(s.Size+1, appendAtOnce)) // so that a line is written whole, and not into the line of another command
+	buf := make([]byte, min(s.Size+1, maxAppendWrite)) // so that a line is written whole, and not into the line of another command
 	if err == nil {
 		var n int64
 		n, err = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, buf)
-		s.before, s.after = info.Size(), info.Size()+n
+		s.sizeBefore, s.sizeAfter = info.Size(), info.Size()+n
 	}
 	return errors.Join(err, to.Sync(), to.Close())
 }
 
-// shorten takes back what was appended to a file, since the whole result is tried again. It cannot once others have appended to it, too.
-func (f *Folder) shorten(s *staged) {
-	if s.after <= s.before {
+// undoAppend takes back what was appended to a file, since the whole result is tried again. It cannot once others have appended to it, too.
+func (f *Folder) undoAppend(s *stagedFile) {
+	if s.sizeAfter <= s.sizeBefore {
 		return
 	}
 	file, err := f.root.OpenFile(s.Path, os.O_WRONLY, 0)
@@ -74,9 +74,9 @@ func (f *Folder) shorten(s *staged) {
 		return
 	}
 	defer file.Close()
-	if info, err := file.Stat(); err == nil && info.Size() == s.after {
-		_ = file.Truncate(s.before)
+	if info, err := file.Stat(); err == nil && info.Size() == s.sizeAfter {
+		_ = file.Truncate(s.sizeBefore)
 	}
 }
 
-const appendAtOnce = 1 << 20
+const maxAppendWrite = 1 << 20

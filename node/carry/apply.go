@@ -25,12 +25,12 @@ func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, ma
 func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	conflict := v.conflict
 	if conflict == nil {
-		t, conflict = v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, guesses: !v.mayRerun})
+		t, conflict = v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, mayGuess: !v.mayRerun})
 		if v.mayRerun || !errors.As(conflict, new(*ConflictError)) {
 			return t, conflict
 		}
 	}
-	rescue := &delivery{suffix: name, guesses: true, refused: true, beside: v.conflict != nil}
+	rescue := &delivery{suffix: name, mayGuess: true, afterConflict: true, keepExisting: v.conflict != nil}
 	if t, err = v.folder.deliver(v.Changes(), rescue); err != nil || t.Err() != nil {
 		return t, err
 	}
@@ -39,7 +39,7 @@ func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 
 // Check returns the *ConflictError that Apply would meet at this moment, and changes nothing.
 func (v *Validated) Check(succeeded bool) error {
-	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dry: true, guesses: !v.mayRerun})
+	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuess: !v.mayRerun})
 	return err
 }
 

@@ -27,7 +27,7 @@ func (l listed) Read(b []byte) (int, error) {
 
 // TestOldFilesComeHome: they have their time before they have their name. Only what a process has left behind long ago is removed.
 func TestOldFilesComeHome(t *testing.T) {
-	f, dir := folder(t, map[string]string{temporary + "1700000000-X-0": "left"})
+	f, dir := folder(t, map[string]string{tempPrefix + "1700000000-X-0": "left"})
 	changes := results(t, nil, change{op: view.Created, path: "a", text: "old"}, change{op: view.Created, path: "b", text: strings.Repeat("x", 200_000)})
 	if got, err := f.Take(listed{changes, f}, true, "1"); err != nil || got.Changed != 2 || textOf(dir, "a") != "old" {
 		t.Errorf("%+v, %v", got, err)

@@ -51,8 +51,8 @@ func folder(t testing.TB, files map[string]string) (*Folder, string) {
 }
 
 // sourceOf is a peer of a folder.
-func sourceOf(t testing.TB, f *Folder) *source {
-	s := &source{stock: new(stock), dial: func(context.Context, Key) (io.ReadWriteCloser, error) {
+func sourceOf(t testing.TB, f *Folder) *homeClient {
+	s := &homeClient{cache: new(fileCache), dial: func(context.Context, Key) (io.ReadWriteCloser, error) {
 		here, there := net.Pipe()
 		go func() {
 			defer there.Close()
@@ -67,7 +67,7 @@ func sourceOf(t testing.TB, f *Folder) *source {
 // pathsOf returns what travels.
 func pathsOf(all []view.Entry) (paths []string) {
 	for _, e := range all {
-		if e.Mode != leftOut {
+		if e.Mode != modeOmitted {
 			paths = append(paths, e.Path)
 		}
 	}
@@ -149,7 +149,7 @@ func TestAFetchGoesOnAfterABreak(t *testing.T) {
 		t.Fatal(err)
 	}
 	dials := 0
-	s := &source{stock: new(stock), dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+	s := &homeClient{cache: new(fileCache), dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		dials++
 		if dials%2 == 0 {
 			return nil, io.ErrUnexpectedEOF // it is away
@@ -189,7 +189,7 @@ type change struct {
 func results(t testing.TB, was []view.Entry, changes ...change) io.Reader {
 	t.Helper()
 	dir, seen := t.TempDir(), make(map[string]view.Entry)
-	for _, e := range readNames(was) {
+	for _, e := range resolveHardLinks(was) {
 		seen[e.Path] = e
 	}
 	var all []view.Change
@@ -207,7 +207,7 @@ func results(t testing.TB, was []view.Entry, changes ...change) io.Reader {
 		all = append(all, view.Change{Entry: e, Op: c.op, From: c.from, Was: seen[c.path], Source: seen[c.from], File: filepath.Join(dir, c.path)})
 	}
 	var b bytes.Buffer
-	if err := (&source{stock: new(stock), ends: true}).packAll(&b, all); err != nil {
+	if err := (&homeClient{cache: new(fileCache), sendAppends: true}).writeChanges(&b, all); err != nil {
 		t.Fatal(err)
 	}
 	return &b
@@ -447,7 +447,7 @@ func TestAMachineThatCannotFollowGetsTheWholeFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	s := &Sandboxes{whole: true, dir: t.TempDir(), Dial: func(ctx context.Context, _ string, key Key) (io.ReadWriteCloser, error) {
+	s := &Sandboxes{cannotMount: true, dir: t.TempDir(), Dial: func(ctx context.Context, _ string, key Key) (io.ReadWriteCloser, error) {
 		here, there := net.Pipe()
 		go func() { defer there.Close(); _ = f.Serve(there) }()
 		return here, nil

@@ -57,7 +57,7 @@ func TestPatternsChooseWhatTravels(t *testing.T) {
 			t.Errorf("%q: %v", c.patterns, err)
 		}
 		folders, got := map[string]bool{".": true}, []string{}
-		all = slices.DeleteFunc(all, func(e view.Entry) bool { return e.Mode == leftOut })
+		all = slices.DeleteFunc(all, func(e view.Entry) bool { return e.Mode == modeOmitted })
 		for _, e := range all {
 			if !folders[filepath.Dir(e.Path)] {
 				t.Errorf("%q: %s stands before its folder", c.patterns, e.Path)
@@ -65,7 +65,7 @@ func TestPatternsChooseWhatTravels(t *testing.T) {
 			if folders[e.Path] = e.Mode.IsDir(); e.Mode.IsDir() {
 				continue
 			}
-			if file, err := f.open(&e); err != nil {
+			if file, err := f.openUnchanged(&e); err != nil {
 				t.Errorf("%q: %v", c.patterns, err)
 			} else {
 				file.Close()
@@ -180,7 +180,7 @@ func TestManyResultsCostLittle(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if n := len(f.results()); n > manyNames {
+	if n := len(f.fetchRoots()); n > maxLookupsPerDir {
 		t.Errorf("%d paths are looked at", n)
 	}
 	all, err := f.Entries()

@@ -37,8 +37,8 @@ func (c canary) isGone() bool {
 	return os.IsNotExist(err) || err == nil && !os.SameFile(info, c.info)
 }
 
-// makeRoom makes the folder for all sandboxes. The caller has mu.
-func (s *Sandboxes) makeRoom() (err error) {
+// ensureDir makes the folder for all sandboxes. The caller has mu.
+func (s *Sandboxes) ensureDir() (err error) {
 	if s.dir != "" {
 		return nil
 	}
@@ -50,15 +50,15 @@ func (s *Sandboxes) makeRoom() (err error) {
 		s.canaries = placeCanaries(s.dir)
 	}()
 	if s.Plain {
-		s.whole = true
-		s.dir, s.remove, err = s.Rooms[0]()
+		s.cannotMount = true
+		s.dir, s.removeDir, err = s.Rooms[0]()
 		return err
 	}
 	for _, room := range s.Rooms {
 		dir, remove, bad := room()
 		if bad == nil {
 			if bad = view.Probe(dir); bad == nil {
-				s.dir, s.remove = dir, remove
+				s.dir, s.removeDir = dir, remove
 				return nil
 			}
 			remove()
@@ -71,8 +71,8 @@ func (s *Sandboxes) makeRoom() (err error) {
 	if s.Notice != nil {
 		s.Notice("cannot fetch files on demand, so commands from other nodes copy their whole directory before they start", err)
 	}
-	s.whole = true
-	s.dir, s.remove, err = s.Rooms[0]()
+	s.cannotMount = true
+	s.dir, s.removeDir, err = s.Rooms[0]()
 	return err
 }
 
@@ -91,18 +91,18 @@ func (s *Sandboxes) checkCleaned() int {
 	if s.closed || !slices.ContainsFunc(s.canaries, canary.isGone) {
 		return s.cleanups
 	}
-	for _, c := range s.scenes {
-		if c.gone = true; c.since != nil && c.since.Stop() {
-			c.since.Reset(0)
+	for _, c := range s.views {
+		if c.retired = true; c.idleTimer != nil && c.idleTimer.Stop() {
+			c.idleTimer.Reset(0)
 		}
 	}
 	for _, b := range s.idle {
-		if b.since.Stop() {
-			b.since.Reset(0)
+		if b.idleTimer.Stop() {
+			b.idleTimer.Reset(0)
 		}
 	}
-	s.remove()
-	s.dir, s.remove, s.canaries, s.idle = "", nil, nil, nil
+	s.removeDir()
+	s.dir, s.removeDir, s.canaries, s.idle = "", nil, nil, nil
 	s.cleanups++
 	return s.cleanups
 }

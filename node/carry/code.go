@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	maxPath  = 4096
-	maxError = 1024
+	maxPathLen  = 4096
+	maxErrorLen = 1024
 )
 
-var errCode = errors.New("the other node sent invalid data while transferring files")
+var errProtocol = errors.New("the other node sent invalid data while transferring files")
 
 func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
@@ -42,13 +42,13 @@ func appendEntry(b []byte, e *view.Entry) []byte {
 }
 
 // hasVersion is set in the encoded mode of an entry that ends with its version. Only nodes that have asked with
-// askVersions get such entries, and send them back.
+// requestVersionedList get such entries, and send them back.
 const hasVersion fs.FileMode = 1 << 15
 
 func readText(r *bufio.Reader, most int) (string, error) {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && n > uint64(most) {
-		err = fmt.Errorf("%w: a string of %d bytes is too long", errCode, n)
+		err = fmt.Errorf("%w: a string of %d bytes is too long", errProtocol, n)
 	}
 	if err != nil {
 		return "", err
@@ -59,11 +59,11 @@ func readText(r *bufio.Reader, most int) (string, error) {
 }
 
 func readEntry(r *bufio.Reader) (e view.Entry, err error) {
-	if e.Path, err = readText(r, maxPath); err != nil {
+	if e.Path, err = readText(r, maxPathLen); err != nil {
 		return e, err
 	}
 	if e.Path != "" && path.Clean(filepath.ToSlash(e.Path)) != e.Path { // it would not be seen that ".git/./hooks" is Secret
-		return e, fmt.Errorf("%w: the path %q has redundant parts, such as ./ or a doubled slash", errCode, e.Path)
+		return e, fmt.Errorf("%w: the path %q has redundant parts, such as ./ or a doubled slash", errProtocol, e.Path)
 	}
 	mode, err := binary.ReadUvarint(r)
 	if err != nil {
@@ -74,26 +74,26 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 		return e, err
 	}
 	e.Mode, e.Size = fs.FileMode(mode), int64(size)
-	e.Mode &= fs.ModeType | fs.ModeAppend | inParts | onlyIfIdle | resultFlags | settable(e.Mode)
+	e.Mode &= fs.ModeType | fs.ModeAppend | modeSparse | modeOnlyIfIdle | resultFlags | chmodBits(e.Mode)
 	if e.Size < 0 || mode>>32 != 0 {
-		return e, fmt.Errorf("%w: the file %q has an invalid mode or size (%d bytes)", errCode, e.Path, size)
+		return e, fmt.Errorf("%w: the file %q has an invalid mode or size (%d bytes)", errProtocol, e.Path, size)
 	}
 	if e.MTime, err = binary.ReadVarint(r); err != nil {
 		return e, err
 	}
-	if e.Link, err = readText(r, maxPath); err == nil && fs.FileMode(mode)&hasVersion != 0 {
+	if e.Link, err = readText(r, maxPathLen); err == nil && fs.FileMode(mode)&hasVersion != 0 {
 		err = binary.Read(r, binary.LittleEndian, &e.Version)
 	}
 	return e, err
 }
 
 // A failure is what the home says instead of an answer.
-type failure struct{ text string }
+type remoteError struct{ text string }
 
-func (f *failure) Error() string { return f.text }
+func (f *remoteError) Error() string { return f.text }
 
 // Is tells a file that the home may not read, one that has changed, and one that does not travel.
-func (f *failure) Is(target error) bool {
+func (f *remoteError) Is(target error) bool {
 	switch target {
 	case files.ErrUnreadable:
 		target = fs.ErrPermission

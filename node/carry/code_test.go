@@ -18,14 +18,14 @@ func TestFailuresKeepTheTextsOfReleases(t *testing.T) {
 		machine.ErrWithheld: "a.txt: it does not travel: name it with --show, or run the command at home",
 	} {
 		failed := fmt.Errorf("a.txt: %w", cause)
-		want := appendText([]byte{sayFailed}, released)
+		want := appendText([]byte{replyFailed}, released)
 		var sent bytes.Buffer
 		w := bufio.NewWriter(&sent)
-		if err := errors.Join(fail(w, failed), w.Flush()); err != nil || !bytes.Equal(sent.Bytes(), want) {
+		if err := errors.Join(writeFailure(w, failed), w.Flush()); err != nil || !bytes.Equal(sent.Bytes(), want) {
 			t.Errorf("sent %q, %v; want %q", sent.Bytes(), err, want)
 		}
-		receiver := talk{r: bufio.NewReader(bytes.NewReader(want))}
-		if _, err := receiver.says(); !errors.Is(err, cause) || err.Error() != failed.Error() {
+		receiver := homeStream{r: bufio.NewReader(bytes.NewReader(want))}
+		if _, err := receiver.readReplyKind(); !errors.Is(err, cause) || err.Error() != failed.Error() {
 			t.Errorf("received %v, want %v", err, failed)
 		}
 	}

@@ -23,115 +23,115 @@ func (e *ConflictError) Error() string { return fmt.Sprintf("%q %s", e.Path, e.R
 
 // Reasons of conflicts, besides those of package replace.
 var (
-	errRemoved     = errors.New("was removed by another process")
-	errForeign     = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
-	errAttributes  = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
-	errPermissions = errors.New("gets its permissions from a default ACL that the command could not see on another node")
-	errLinked      = errors.New("has other hard links, which the change would not reach")
+	errRemoved      = errors.New("was removed by another process")
+	errForeignOwner = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
+	errAttributes   = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
+	errPermissions  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
+	errLinked       = errors.New("has other hard links, which the change would not reach")
 )
 
-// check looks for conflicts before the first file changes, so that other processes rarely see a step that is undone.
+// checkConflicts looks for conflicts before the first file changes, so that other processes rarely see a step that is undone.
 // Each step checks its file again.
-func (f *Folder) check(d *delivery) error {
+func (f *Folder) checkConflicts(d *delivery) error {
 	for i := range d.files {
-		if s := &d.files[i]; !s.nowhere && !f.isCache(s.Path) {
-			d.object(s.Path, f.checkFile(d, s))
+		if s := &d.files[i]; !s.onlyForLinks && !f.isCache(s.Path) {
+			d.noteConflict(s.Path, f.checkFile(d, s))
 		}
-		if d.objection != nil {
-			return d.objection
+		if d.conflict != nil {
+			return d.conflict
 		}
 	}
 	for i := range d.deleted {
-		if c := &d.deleted[i]; d.succeeded && d.objection == nil && !f.isCache(c.Path) {
-			d.object(c.Path, f.checkDeletion(d, c))
+		if c := &d.deleted[i]; d.succeeded && d.conflict == nil && !f.isCache(c.Path) {
+			d.noteConflict(c.Path, f.checkDeletion(d, c))
 		}
 	}
 	for name := range d.displaced {
-		d.object(name, d.tx.Probe(name, d.use(false)))
+		d.noteConflict(name, d.tx.Probe(name, d.blockingUse(false)))
 	}
-	for i := range d.attributes {
-		if c := &d.attributes[i]; d.objection == nil && !f.isCache(c.Path) {
-			d.object(c.Path, f.checkAttributes(d, c))
+	for i := range d.attributeChanges {
+		if c := &d.attributeChanges[i]; d.conflict == nil && !f.isCache(c.Path) {
+			d.noteConflict(c.Path, f.checkAttributes(d, c))
 		}
 	}
-	if d.objection == nil {
+	if d.conflict == nil {
 		f.checkMoves(d)
 	}
-	return d.objection
+	return d.conflict
 }
 
-// object records the first reason why a delivery cannot be committed. why may be nil.
-func (d *delivery) object(path string, why error) {
-	if d.objection == nil {
-		d.objection = about(path, why)
+// noteConflict records the first reason why a delivery cannot be committed. why may be nil.
+func (d *delivery) noteConflict(path string, why error) {
+	if d.conflict == nil {
+		d.conflict = withPath(path, why)
 	}
 }
 
-func (f *Folder) checkFile(d *delivery, s *staged) error {
+func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 	switch {
 	case s.appends:
 		return nil
-	case s.From != "" && !f.isStill(&s.Source):
-		return about(s.Source.Path, replace.ErrChanged)
+	case s.From != "" && !f.isUnchanged(&s.Source):
+		return withPath(s.Source.Path, replace.ErrChanged)
 	case s.old == nil && s.Was.Path != "":
 		return errRemoved
 	case s.old == nil:
-		return s.unfaithful
-	case !f.mayReplace(&s.result):
+		return s.cannotReplace
+	case !f.mayReplace(&s.fileChange):
 		return replace.ErrChanged
-	case s.unfaithful != nil:
-		return s.unfaithful
+	case s.cannotReplace != nil:
+		return s.cannotReplace
 	case s.old.IsDir() && !d.succeeded:
 		return replace.ErrChanged // the deletions that would empty it are not applied
 	case s.old.IsDir():
 		return f.checkEmptied(d, s.Path)
 	}
-	return d.tx.Probe(s.Path, d.use(s.inPlace()))
+	return d.tx.Probe(s.Path, d.blockingUse(s.writtenInPlace()))
 }
 
-// use returns which processes keep a file from being replaced or removed. A process that reads a file would see a write
+// blockingUse returns which processes keep a file from being replaced or removed. A process that reads a file would see a write
 // to it, but keeps the old contents if the file is replaced. A command may have written to a file before it removed it,
 // so readers count for every file if the command can run at home.
-func (d *delivery) use(inPlace bool) replace.Use {
+func (d *delivery) blockingUse(inPlace bool) replace.Use {
 	switch {
-	case d.verbatim:
+	case d.intoSnapshot:
 		return replace.Ignored
-	case d.atomic && !d.guesses, inPlace && (d.atomic || d.refused):
+	case d.atomic && !d.mayGuess, inPlace && (d.atomic || d.afterConflict):
 		return replace.Readers
 	}
 	return replace.Writers
 }
 
-func (f *Folder) checkDeletion(d *delivery, c *result) error {
+func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 	switch {
 	case c.Was.Path == "": // the file that has this name at home was not sent
 		return nil
-	case !f.isStill(&c.Was):
+	case !f.isUnchanged(&c.Was):
 		return replace.ErrChanged
 	case c.Mode.IsDir():
 		return f.checkEmptied(d, c.Path)
 	}
-	return d.tx.Probe(c.Path, d.use(false))
+	return d.tx.Probe(c.Path, d.blockingUse(false))
 }
 
 // checkEmptied returns an error if a directory has an entry that the command would have found there, but has not deleted.
 func (f *Folder) checkEmptied(d *delivery, dir string) error {
-	entries, _ := f.read(dir)
+	entries, _ := f.readDir(dir)
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
-		if !d.gone[name] && !ours(e.Name()) && !f.isCache(name) && f.send.travels(name) && f.fetch.travels(name) {
-			return about(name, replace.ErrChanged)
+		if !d.isDeleted[name] && !isFilchFile(e.Name()) && !f.isCache(name) && f.send.includes(name) && f.fetch.includes(name) {
+			return withPath(name, replace.ErrChanged)
 		}
 	}
 	return nil
 }
 
-func (f *Folder) checkAttributes(d *delivery, c *result) error {
+func (f *Folder) checkAttributes(d *delivery, c *fileChange) error {
 	info, err := d.tx.Lstat(c.Path)
 	switch {
 	case c.Was.Path == "":
 		return nil
-	case err != nil || !f.isStill(&c.Was) || c.changesMode() && info.Mode().Perm() != c.Was.Mode.Perm():
+	case err != nil || !f.isUnchanged(&c.Was) || c.changesMode() && info.Mode().Perm() != c.Was.Mode.Perm():
 		return replace.ErrChanged
 	case c.MTime != c.Was.MTime: // the command may have written the same bytes again
 		return d.tx.Probe(c.Path, replace.Writers)
@@ -143,25 +143,25 @@ func (f *Folder) checkAttributes(d *delivery, c *result) error {
 // files that were both renamed and changed, arrive as a deletion and a new entry, which would lose the attributes.
 func (f *Folder) checkMoves(d *delivery) {
 	moved := make(map[bool]map[string]bool) // directories that get such entries, by whether the entries are directories
-	add := func(c *result) {
+	add := func(c *fileChange) {
 		if moved[c.Mode.IsDir()] == nil {
 			moved[c.Mode.IsDir()] = make(map[string]bool)
 		}
-		moved[c.Mode.IsDir()][d.above(c.Path)] = true
+		moved[c.Mode.IsDir()][d.stagingDir(c.Path)] = true
 	}
 	for i := range d.files {
-		if s := &d.files[i]; s.hasContents() && !s.Fresh && !s.appends && !s.nowhere {
-			add(&s.result)
+		if s := &d.files[i]; s.hasContents() && !s.Fresh && !s.appends && !s.onlyForLinks {
+			add(&s.fileChange)
 		}
 	}
-	for i := range d.folders {
-		if c := &d.folders[i]; c.Op != view.Attributes && !c.Fresh {
+	for i := range d.dirs {
+		if c := &d.dirs[i]; c.Op != view.Attributes && !c.Fresh {
 			add(c)
 		}
 	}
 	for i := range d.deleted {
 		c := &d.deleted[i]
-		if len(moved[c.Mode.IsDir()]) == 0 || c.Mode.Type() == fs.ModeSymlink || d.copies[c.Path] != "" || f.isCache(c.Path) {
+		if len(moved[c.Mode.IsDir()]) == 0 || c.Mode.Type() == fs.ModeSymlink || d.stagedBySource[c.Path] != "" || f.isCache(c.Path) {
 			continue
 		}
 		info, err := d.tx.Lstat(c.Path)
@@ -171,7 +171,7 @@ func (f *Folder) checkMoves(d *delivery) {
 		attributes := d.tx.Attributes(c.Path, info)
 		for dir := range moved[c.Mode.IsDir()] {
 			if !attributes.AreInherited(d.tx.Inherited(dir), info.IsDir()) {
-				d.object(c.Path, errAttributes)
+				d.noteConflict(c.Path, errAttributes)
 				return
 			}
 		}
@@ -180,7 +180,7 @@ func (f *Folder) checkMoves(d *delivery) {
 
 // isCache reports whether a path is in a cache of a tool. Such files never conflict: the version that came first stays.
 func (f *Folder) isCache(at string) bool {
-	if f.isTop {
+	if f.isMachineRoot {
 		return f.machine.IsCache("/" + at)
 	}
 	return machine.HasCacheName(at)
@@ -195,8 +195,8 @@ func (f *Folder) abort(d *delivery, err error) error {
 		return fmt.Errorf("%v, and the changes made before that cannot be undone: %w", err, bad)
 	}
 	d.tx.Settle()
-	if !d.dry {
-		f.restoreTimes(d)
+	if !d.dryRun {
+		f.restoreDirTimes(d)
 	}
 	file := new(fileError)
 	if !errors.As(err, &file) || !isConflict(err) && !isRefusal(err) {
@@ -216,7 +216,7 @@ func (f *Folder) abort(d *delivery, err error) error {
 
 // isConflict reports whether a file cannot be replaced because of another process, or not faithfully.
 func isConflict(err error) bool {
-	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeign) ||
+	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeignOwner) ||
 		errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
@@ -235,8 +235,8 @@ type fileError struct {
 func (e *fileError) Error() string { return e.err.Error() }
 func (e *fileError) Unwrap() error { return e.err }
 
-// about returns err with the path that it is about, unless it is nil or has one.
-func about(path string, err error) error {
+// withPath returns err with the path that it is about, unless it is nil or has one.
+func withPath(path string, err error) error {
 	if err == nil || errors.As(err, new(*fileError)) {
 		return err
 	}

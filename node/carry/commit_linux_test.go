@@ -221,9 +221,9 @@ func TestWithoutARerunAReplacedFileKeepsItsAttributes(t *testing.T) {
 	}
 	defer reader.Close()
 	apply := func(name string, fresh bool) error {
-		c := result{Change: view.Change{Entry: view.Entry{Path: name, Mode: 0o644, Size: 1}, Op: view.Changed, Was: find(t, was, name), Fresh: fresh}}
+		c := fileChange{Change: view.Change{Entry: view.Entry{Path: name, Mode: 0o644, Size: 1}, Op: view.Changed, Was: find(t, was, name), Fresh: fresh}}
 		c.Was.Version = 0
-		got, err := f.Apply(func() io.Reader { return bytes.NewReader(append(c.append(nil), '2', endOfResults)) }, true, "1", false)
+		got, err := f.Apply(func() io.Reader { return bytes.NewReader(append(c.appendTo(nil), '2', endOfResults)) }, true, "1", false)
 		return errors.Join(err, got.Err())
 	}
 	if err := apply("a", true); err != nil || !strings.Contains(describeTree(t, dir, false), `"2" user.k=76`) {
@@ -246,14 +246,14 @@ func TestTheNextRunRemovesTemporaryFiles(t *testing.T) {
 	d := new(delivery)
 	d.begin(killed.root)
 	defer d.tx.Close()
-	live := killed.temporaryIn(d, "sub")
+	live := killed.newTempPath(d, "sub")
 	died := strings.NewReplacer(fmt.Sprintf("-%d-", os.Getpid()), fmt.Sprintf("-%d-", ended.Process.Pid))
 	write(t, dir, map[string]string{live: "", died.Replace(live): ""})
-	if err := os.Rename(filepath.Join(stagingRecords(), killed.owner()), filepath.Join(stagingRecords(), died.Replace(killed.owner()))); err != nil {
+	if err := os.Rename(filepath.Join(stagingRecordDir(), killed.ownerTag()), filepath.Join(stagingRecordDir(), died.Replace(killed.ownerTag()))); err != nil {
 		t.Fatal(err)
 	}
 	folder(t, nil)
-	records, _ := os.ReadDir(stagingRecords())
+	records, _ := os.ReadDir(stagingRecordDir())
 	if left := temporaries(dir); len(left) != 1 || left[0] != filepath.Join(dir, live) || len(records) > 0 {
 		t.Errorf("there are %q and the records %v; want only %s", left, records, live)
 	}

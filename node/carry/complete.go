@@ -14,10 +14,10 @@ import (
 // NeedsFiles reports whether results are without contents that the folder has.
 func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	r := bufio.NewReaderSize(data, 64<<10)
-	f.seenWhole(r)
+	f.readMachineMarker(r)
 	for {
 		c, err := readResult(r)
-		if err == io.EOF || err == nil && c.borrows() {
+		if err == io.EOF || err == nil && c.refersToHomeFile() {
 			return err == nil, nil
 		}
 		if err == nil {
@@ -29,17 +29,17 @@ func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	}
 }
 
-// borrows reports whether a change comes without contents that a file of the home has.
-func (c *result) borrows() bool { return c.From != "" && c.Mode.IsRegular() }
+// refersToHomeFile reports whether a change comes without contents that a file of the home has.
+func (c *fileChange) refersToHomeFile() bool { return c.From != "" && c.Mode.IsRegular() }
 
 // Complete writes results with all contents. It comes before Take.
 func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 	r := bufio.NewReaderSize(data, 64<<10)
-	if f.seenWhole(r) {
-		if _, err := to.Write([]byte{seenResults}); err != nil {
+	if f.readMachineMarker(r) {
+		if _, err := to.Write([]byte{machineResults}); err != nil {
 			return err
 		}
-		f = f.top
+		f = f.machineRoot
 	}
 	for {
 		c, err := readResult(r)
@@ -50,18 +50,18 @@ func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := f.complete(&c, r, to); err != nil {
+		if err := f.completeResult(&c, r, to); err != nil {
 			return fmt.Errorf("%s: %w", c.Path, err)
 		}
 	}
 }
 
-func (f *Folder) complete(c *result, r *bufio.Reader, to io.Writer) error {
+func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) error {
 	contents := c.contents(r)
-	if c.borrows() {
-		file, err := f.open(&c.Source)
-		if err != nil && f.isStill(&c.Entry) { // an earlier try has placed it
-			file, err = f.open(&c.Entry)
+	if c.refersToHomeFile() {
+		file, err := f.openUnchanged(&c.Source)
+		if err != nil && f.isUnchanged(&c.Entry) { // an earlier try has placed it
+			file, err = f.openUnchanged(&c.Entry)
 		}
 		if err != nil {
 			return err
@@ -69,19 +69,19 @@ func (f *Folder) complete(c *result, r *bufio.Reader, to io.Writer) error {
 		defer file.Close()
 		c.From, c.Source, contents = "", view.Entry{}, io.LimitReader(file, c.Size)
 	}
-	if _, err := to.Write(c.append(nil)); err != nil || !c.hasContents() {
+	if _, err := to.Write(c.appendTo(nil)); err != nil || !c.hasContents() {
 		return err
 	}
-	if !c.parts {
+	if !c.isSparse {
 		n, err := io.Copy(to, contents)
 		if err == nil && n != c.Size {
 			err = io.ErrUnexpectedEOF
 		}
 		return err
 	}
-	parts := &partsWriter{Writer: to}
+	parts := &sparseEncoder{Writer: to}
 	if _, err := io.Copy(parts, contents); err != nil {
 		return err
 	}
-	return parts.end()
+	return parts.flush()
 }

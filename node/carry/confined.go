@@ -17,7 +17,7 @@ import (
 
 // confine gives a confined command its folders: the sandbox, and an empty one beside it, which leave empties again. Both stay the same folders from command to
 // command: the kernel ties a confined process to them, and that process runs the next command, too.
-func (s *whole) confine(c *proc.Command) (leave func(), err error) {
+func (s *copiedSandbox) confine(c *proc.Command) (leave func(), err error) {
 	home := s.dir + "-home"
 	if err = os.Mkdir(home, 0o700); err == nil && s.owner != nil {
 		err = os.Lchown(home, int(s.owner.UID), int(s.owner.GID))
@@ -28,7 +28,7 @@ func (s *whole) confine(c *proc.Command) (leave func(), err error) {
 	if c.Umask != nil {
 		c.Umask = new(*c.Umask &^ 0o700) // this node has to read and remove what the command makes
 	}
-	c.Within = []proc.Folder{{Path: home, As: proc.ConfinedHome}, {Path: s.dir, As: cmp.Or(s.at, s.dir)}}
+	c.Within = []proc.Folder{{Path: home, As: proc.ConfinedHome}, {Path: s.dir, As: cmp.Or(s.homePath, s.dir)}}
 	return func() {
 		left, _ := os.ReadDir(home)
 		s.appended = slices.ContainsFunc(left, func(e fs.DirEntry) bool { return e.Name() == proc.ConfinedAppended })
@@ -40,59 +40,59 @@ func (s *whole) confine(c *proc.Command) (leave func(), err error) {
 
 // A folder is small if to fetch it, and to look at each file before and after a command, takes less time than to load a WebAssembly program for each command.
 const (
-	smallEntries = 1000
-	smallBytes   = 32 << 20
+	maxSmallDirEntries = 1000
+	maxSmallDirBytes   = 32 << 20
 )
 
-// runLoaded runs a WebAssembly program of a small folder confined, although this machine can mount files. Each command has its own mounts, so only
+// runResident runs a WebAssembly program of a small folder confined, although this machine can mount files. Each command has its own mounts, so only
 // without them does the program stay loaded. A confined command has no effect but its results, so it can be repeated.
 //
 // ok is false if the caller has to run c with mounts, like later commands of the job: the folder is not small, or c has failed, perhaps for being
 // confined, or c has appended to a file, which only mounts can merge.
-func (s *Sandboxes) runLoaded(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture, ok bool) {
-	if !at.WebAssembly || c.Within != nil || len(at.Env) > 0 || at.Input || at.Shows != [2]int64{} || proc.Confines() != nil || !s.sees() {
+func (s *Sandboxes) runResident(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture, ok bool) {
+	if !at.WebAssembly || c.Within != nil || len(at.Env) > 0 || at.Input || at.Shows != [2]int64{} || proc.Confines() != nil || !s.canMount() {
 		return res, nil, false
 	}
-	b, err := s.take(at, c.User)
+	b, err := s.acquireSandbox(at, c.User)
 	if err != nil {
 		return res, nil, false
 	}
-	defer s.giveBack(b)
-	if b.unfit != nil && *b.unfit == at.Key {
+	defer s.releaseSandbox(b)
+	if b.nonResidentJob != nil && *b.nonResidentJob == at.Key {
 		return res, nil, false
 	}
-	b.unfit = &at.Key
-	b.source.turnTo(at.Key)
-	b.source.checks.Store(at.Checks)
-	list, err := b.source.list(beforeStart(ctx))
+	b.nonResidentJob = &at.Key
+	b.client.switchJob(at.Key)
+	b.client.homeValidates.Store(at.Checks)
+	list, err := b.client.list(beforeStart(ctx))
 	if err != nil || !list.isSmall() {
 		return res, nil, false
 	}
 	c.Dir, c.Within, c.Env = at.Dir, []proc.Folder{}, withConfinedHome(c.Env)
-	ran, release, err := s.runIn(ctx, b, list, r, c, at)
+	ran, release, err := s.runInSandbox(ctx, b, list, r, c, at)
 	if err != nil {
 		return res, nil, false
 	}
 	defer release()
 	defer ran.Close()
 	stopped := ran.State == task.Cancelled || ran.Signal != 0 || errors.As(ran.Err, new(*proc.TimeoutError))
-	if ran.State != task.Cancelled && b.sandbox.(*whole).appended || ran.Err != nil && !stopped {
-		drop(&ran.Result)
+	if ran.State != task.Cancelled && b.sandbox.(*copiedSandbox).appended || ran.Err != nil && !stopped {
+		closeOutput(&ran.Result)
 		return res, nil, false
 	}
-	b.unfit = nil
-	res, changes = s.collect(ctx, b, &ran, at)
+	b.nonResidentJob = nil
+	res, changes = s.collectChanges(ctx, b, &ran, at)
 	return res, changes, true
 }
 
-// isSmall reports whether a folder is within smallEntries and smallBytes, and has no symbolic links: a whole sandbox lacks the absolute ones.
+// isSmall reports whether a folder is within maxSmallDirEntries and maxSmallDirBytes, and has no symbolic links: a whole sandbox lacks the absolute ones.
 func (l *listing) isSmall() bool {
-	if len(l.entries) > smallEntries {
+	if len(l.entries) > maxSmallDirEntries {
 		return false
 	}
-	left := int64(smallBytes)
+	left := int64(maxSmallDirBytes)
 	for _, e := range l.entries {
-		if left -= min(max(e.Size, 0), smallBytes+1); left < 0 || e.Mode.Type() == fs.ModeSymlink {
+		if left -= min(max(e.Size, 0), maxSmallDirBytes+1); left < 0 || e.Mode.Type() == fs.ModeSymlink {
 			return false
 		}
 	}

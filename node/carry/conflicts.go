@@ -16,18 +16,18 @@ import (
 // in the results.
 func (f *Folder) Conflicts(data io.Reader) (paths, comes []string, err error) {
 	r := bufio.NewReaderSize(data, 64<<10)
-	if wins := isObserved(r); f.seenWhole(r) {
-		if paths, comes, err = f.top.conflicts(r); wins {
+	if wins := isObserved(r); f.readMachineMarker(r) {
+		if paths, comes, err = f.machineRoot.conflicts(r); wins {
 			paths = nil
 		}
-		f.fromHere(paths)
+		f.makeRelative(paths)
 		return paths, comes, err
 	}
 	return f.conflicts(r)
 }
 
 func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
-	atHome := f.atHome()
+	atHome := f.resultFilter()
 	here := make(map[string]string) // results that are here already, by their path in the sandbox
 	for {
 		c, err := readResult(r)
@@ -43,19 +43,19 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 		}
 		_, gone := f.root.Lstat(c.Path)
 		contents := c.contents(r)
-		if file && gone == nil && !f.appends(&c) && !f.mayReplace(&c) && !f.isCache(c.Path) {
+		if file && gone == nil && !f.canAppend(&c) && !f.mayReplace(&c) && !f.isCache(c.Path) {
 			same := false
 			switch {
 			case c.From != "":
-				if file, err := f.open(&c.Source); err == nil {
-					same = f.has(c.Path, file)
+				if file, err := f.openUnchanged(&c.Source); err == nil {
+					same = f.fileMatches(c.Path, file)
 					file.Close()
 				}
-			case c.isName():
-				same = f.equals(c.Path, here[c.Link])
+			case c.isExtraLink():
+				same = f.sameContents(c.Path, here[c.Link])
 			default:
-				if same = f.has(c.Path, contents); same {
-					here[c.box] = c.Path
+				if same = f.fileMatches(c.Path, contents); same {
+					here[c.sandboxPath] = c.Path
 				}
 			}
 			if !same {
@@ -68,18 +68,18 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 	}
 }
 
-// has reports whether a file has these contents.
-func (f *Folder) has(path string, contents io.Reader) bool {
+// fileMatches reports whether a file has these contents.
+func (f *Folder) fileMatches(path string, contents io.Reader) bool {
 	info, err := f.root.Lstat(path)
 	if err != nil || !info.Mode().IsRegular() {
 		return false
 	}
 	file, err := f.root.Open(path)
-	return err == nil && equal(file, contents)
+	return err == nil && equalContents(file, contents)
 }
 
-// equal compares two files to their ends, and closes the first.
-func equal(file *os.File, other io.Reader) bool {
+// equalContents compares two files to their ends, and closes the first.
+func equalContents(file *os.File, other io.Reader) bool {
 	defer file.Close()
 	a, b := bufio.NewReader(file), bufio.NewReader(other)
 	for {
@@ -94,21 +94,21 @@ func equal(file *os.File, other io.Reader) bool {
 	}
 }
 
-// alike reports whether a file that others have written has the same contents.
-func (f *Folder) alike(s *staged) bool {
+// matchesStaged reports whether a file that others have written has the same contents.
+func (f *Folder) matchesStaged(s *stagedFile) bool {
 	if s.Mode.Type() == fs.ModeSymlink {
 		link, err := f.root.Readlink(s.Path)
 		return err == nil && link == s.Link
 	}
-	return f.equals(s.Path, s.hidden)
+	return f.sameContents(s.Path, s.tempPath)
 }
 
-// equals reports whether two files have the same contents.
-func (f *Folder) equals(path, other string) bool {
+// sameContents reports whether two files have the same contents.
+func (f *Folder) sameContents(path, other string) bool {
 	file, err := f.root.Open(other)
 	if err != nil {
 		return false
 	}
 	defer file.Close()
-	return f.has(path, file)
+	return f.fileMatches(path, file)
 }

@@ -20,32 +20,32 @@ import (
 )
 
 // A copier brings files of a home's machine into a snapshot.
-type copier struct {
-	source *source
-	to     *snapshot.Maker
+type snapshotCopier struct {
+	client *homeClient
+	maker  *snapshot.Maker
 	about  snapshot.About
 
-	wanted map[string]bool // files outside of what is whole, and folders, that programs have looked into
-	asked  map[string]bool // folders
-	first  map[[2]uint64]string
-	names  [][2]string // further names of files, and the first of each
-	files  []copiedFile
-	size   int64 // of files, bytes
+	extraFiles    map[string]bool // files outside of what is whole, and folders, that programs have looked into
+	requestedDirs map[string]bool // folders
+	firstNames    map[[2]uint64]string
+	hardLinks     [][2]string // further names of files, and the first of each
+	files         []snapshotFile
+	totalBytes    int64 // of files, bytes
 
-	done atomic.Int64 // bytes that are in the snapshot
+	copiedBytes atomic.Int64 // bytes that are in the snapshot
 }
 
-// A copiedFile is one of which the contents belong to the snapshot. Its times are the home's.
-type copiedFile struct {
-	path string
-	is   tree.Entry
+// A snapshotFile is one of which the contents belong to the snapshot. Its times are the home's.
+type snapshotFile struct {
+	path  string
+	entry tree.Entry
 }
 
 const (
-	// foldersAtOnce is for how many folders a copier asks together.
-	foldersAtOnce = 200
-	// copiedAtOnce is how many batches of small files come at a time.
-	copiedAtOnce = 8
+	// maxDirsPerRequest is for how many folders a copier asks together.
+	maxDirsPerRequest = 200
+	// maxSnapshotBatches is how many batches of small files come at a time.
+	maxSnapshotBatches = 8
 )
 
 // A Copying is how far a snapshot is: bytes.
@@ -59,17 +59,17 @@ type Copying struct{ Size, Done int64 }
 func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error) (stock func(), err error) {
 	var mu sync.Mutex
 	var small []string
-	err = s.snapshot(ctx, from, programs, dir, tell, func(path string) {
+	err = s.makeSnapshot(ctx, from, programs, dir, tell, func(path string) {
 		mu.Lock()
 		defer mu.Unlock()
 		small = append(small, path)
 	})
-	return func() { s.stockFrom(dir, small) }, err
+	return func() { s.cacheSnapshotFiles(dir, small) }, err
 }
 
-// stockFrom puts small files of a snapshot into the store. One that a result has changed meanwhile is fetched again by the next snapshot.
-func (s *Sandboxes) stockFrom(dir string, small []string) {
-	source, done, err := s.sourceOf(Place{})
+// cacheSnapshotFiles puts small files of a snapshot into the store. One that a result has changed meanwhile is fetched again by the next snapshot.
+func (s *Sandboxes) cacheSnapshotFiles(dir string, small []string) {
+	source, done, err := s.openClient(Place{})
 	if err != nil {
 		return
 	}
@@ -83,38 +83,38 @@ func (s *Sandboxes) stockFrom(dir string, small []string) {
 	for _, at := range small {
 		s.mu.Lock()
 		closed := s.closed
-		if s.mu.Unlock(); closed || source.stock.store == nil {
+		if s.mu.Unlock(); closed || source.cache.store == nil {
 			return
 		}
 		if f, err := kept.Open(at, nil); err == nil {
 			contents.Reset()
-			if _, err := contents.ReadFrom(io.LimitReader(f, batchBytes)); err == nil {
-				source.stock.keep(contents.Bytes())
+			if _, err := contents.ReadFrom(io.LimitReader(f, maxBatchBytes)); err == nil {
+				source.cache.storePiece(contents.Bytes())
 			}
 			f.Close()
 		}
 	}
 }
 
-func (s *Sandboxes) snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error, unstocked func(path string)) error {
+func (s *Sandboxes) makeSnapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error, unstocked func(path string)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	source, done, err := s.sourceOf(from)
+	source, done, err := s.openClient(from)
 	if err != nil {
 		return err
 	}
 	defer done()
-	source.unstocked = unstocked
+	source.cacheLater = unstocked
 	to, err := snapshot.Make(dir)
 	if err != nil {
 		return err
 	}
 	defer to.Close()
-	c := &copier{source: source, to: to, wanted: make(map[string]bool), asked: make(map[string]bool), first: make(map[[2]uint64]string)}
-	if err := c.begin(ctx, programs); err != nil {
+	c := &snapshotCopier{client: source, maker: to, extraFiles: make(map[string]bool), requestedDirs: make(map[string]bool), firstNames: make(map[[2]uint64]string)}
+	if err := c.copyTree(ctx, programs); err != nil {
 		return err
 	}
-	if err := tell(Copying{Size: c.size}); err != nil {
+	if err := tell(Copying{Size: c.totalBytes}); err != nil {
 		return err
 	}
 	over := make(chan struct{})
@@ -123,7 +123,7 @@ func (s *Sandboxes) snapshot(ctx context.Context, from Place, programs []string,
 		for tick := time.NewTicker(100 * time.Millisecond); ; {
 			select {
 			case <-tick.C:
-				if err := tell(Copying{c.size, c.done.Load()}); err != nil {
+				if err := tell(Copying{c.totalBytes, c.copiedBytes.Load()}); err != nil {
 					cancel(err)
 				}
 			case <-over:
@@ -132,13 +132,13 @@ func (s *Sandboxes) snapshot(ctx context.Context, from Place, programs []string,
 			}
 		}
 	})
-	err = c.bring(ctx)
+	err = c.copyContents(ctx)
 	close(over)
 	telling.Wait()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	for _, n := range c.names {
+	for _, n := range c.hardLinks {
 		err = errors.Join(err, to.Name(n[0], n[1]))
 	}
 	if err != nil {
@@ -147,43 +147,43 @@ func (s *Sandboxes) snapshot(ctx context.Context, from Place, programs []string,
 	return to.End(&c.about)
 }
 
-// sourceOf returns the way to the files of a home. The caller calls done.
-func (s *Sandboxes) sourceOf(from Place) (c *source, done func(), err error) {
+// openClient returns the way to the files of a home. The caller calls done.
+func (s *Sandboxes) openClient(from Place) (c *homeClient, done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return nil, nil, errors.New("this node is shutting down")
 	}
-	s.openStock()
-	c = s.newSource(from)
-	c.hello, c.key = appendText([]byte{askName}, s.Name), from.Key
-	s.used.Add(1)
-	return c, func() { c.close(); s.used.Done() }, nil
+	s.openCache()
+	c = s.newClient(from)
+	c.hello, c.key = appendText([]byte{requestPeerName}, s.Name), from.Key
+	s.live.Add(1)
+	return c, func() { c.close(); s.live.Done() }, nil
 }
 
-// askCopy asks the home for folders, or for what a snapshot keeps of its machine.
-func (s *source) askCopy(ctx context.Context, q *copying) (copied, error) {
-	return askFramed(ctx, s, askCopy, q.code, sayCopy, (*copied).code)
+// askSnapshot asks the home for folders, or for what a snapshot keeps of its machine.
+func (s *homeClient) askSnapshot(ctx context.Context, q *snapshotRequest) (snapshotReply, error) {
+	return askFramed(ctx, s, requestSnapshot, q.code, replySnapshot, (*snapshotReply).code)
 }
 
-// begin finds out what belongs to the snapshot, and makes all of it but contents.
-func (c *copier) begin(ctx context.Context, starts []string) error {
+// copyTree finds out what belongs to the snapshot, and makes all of it but contents.
+func (c *snapshotCopier) copyTree(ctx context.Context, starts []string) error {
 	asked := time.Now()
-	a, err := c.source.askCopy(ctx, &copying{Programs: starts})
+	a, err := c.client.askSnapshot(ctx, &snapshotRequest{Programs: starts})
 	if err != nil {
 		return err
 	}
-	c.source.tellClock(asked, a.Clock)
+	c.client.setClockOffset(asked, a.Clock)
 	c.about = a.About
 	c.about.Programs = starts
-	c.about.Ahead = time.Duration(c.source.ahead)
+	c.about.Ahead = time.Duration(c.client.clockOffset)
 	if c.about.Kept.Tree == "" {
 		return errors.New("this directory is too broad to send to other nodes (for example, it is your home directory): run the command from your project's directory")
 	}
 	var folders []string
 	want := func(dir string) {
-		for ; !c.asked[dir]; dir = path.Dir(dir) {
-			c.asked[dir] = true
+		for ; !c.requestedDirs[dir]; dir = path.Dir(dir) {
+			c.requestedDirs[dir] = true
 			folders = append(folders, dir)
 		}
 	}
@@ -195,7 +195,7 @@ func (c *copier) begin(ctx context.Context, starts []string) error {
 		want(at)
 	}
 	for _, at := range settings {
-		c.wanted[at] = true
+		c.extraFiles[at] = true
 		want(path.Dir(at))
 	}
 	for _, at := range c.about.Trail {
@@ -203,19 +203,19 @@ func (c *copier) begin(ctx context.Context, starts []string) error {
 		if isFolder {
 			want(path.Join("/", dir))
 		} else {
-			c.wanted[at] = true
+			c.extraFiles[at] = true
 			want(path.Dir(at))
 		}
 	}
 	for len(folders) > 0 {
-		some := folders[:min(len(folders), foldersAtOnce)]
-		a, err := c.source.askCopy(ctx, &copying{Folders: some})
+		some := folders[:min(len(folders), maxDirsPerRequest)]
+		a, err := c.client.askSnapshot(ctx, &snapshotRequest{Folders: some})
 		if err != nil {
 			return err
 		}
 		folders = folders[len(some):]
 		for i := range a.Folders {
-			more, err := c.add(&a.Folders[i])
+			more, err := c.addDir(&a.Folders[i])
 			if err != nil {
 				return err
 			}
@@ -225,60 +225,60 @@ func (c *copier) begin(ctx context.Context, starts []string) error {
 	return nil
 }
 
-// isWhole reports whether all of a path belongs to the snapshot.
-func (c *copier) isWhole(at string) bool {
+// isFullyCopied reports whether all of a path belongs to the snapshot.
+func (c *snapshotCopier) isFullyCopied(at string) bool {
 	return slices.ContainsFunc(c.about.Kept.Whole, func(in string) bool { return at == in || strings.HasPrefix(at, in+"/") })
 }
 
-// add makes a folder with what is in it, and returns the folders in it that belong to the snapshot, too.
-func (c *copier) add(f *copiedFolder) (more []string, err error) {
+// addDir makes a folder with what is in it, and returns the folders in it that belong to the snapshot, too.
+func (c *snapshotCopier) addDir(f *snapshotDir) (more []string, err error) {
 	if f.Missing {
 		return nil, nil
 	}
-	if err := c.to.Folder(f.Path); err != nil {
+	if err := c.maker.Folder(f.Path); err != nil {
 		return nil, err
 	}
-	whole := c.isWhole(f.Path)
+	whole := c.isFullyCopied(f.Path)
 	for i := range f.Entries {
 		e, at := &f.Entries[i], path.Join(f.Path, f.Entries[i].Name)
-		if e.Name == "" || strings.Contains(e.Name, "/") || len(at) > maxPath {
-			return nil, errCode
+		if e.Name == "" || strings.Contains(e.Name, "/") || len(at) > maxPathLen {
+			return nil, errProtocol
 		}
-		isOwn, mine := c.about.Kept.IsOwn(at), whole || c.isWhole(at)
+		isOwn, mine := c.about.Kept.IsOwn(at), whole || c.isFullyCopied(at)
 		switch {
 		case e.Type() == tree.TypeFolder && (mine || isOwn):
-			if !c.asked[at] {
-				c.asked[at] = true
+			if !c.requestedDirs[at] {
+				c.requestedDirs[at] = true
 				more = append(more, at)
 			}
-		case e.Type() == tree.TypeFile && !e.Withheld && (mine || isOwn || c.wanted[at]):
-			if id := [2]uint64{e.Dev, e.Ino}; e.Nlink > 1 && c.first[id] != "" {
-				c.names = append(c.names, [2]string{at, c.first[id]})
+		case e.Type() == tree.TypeFile && !e.Withheld && (mine || isOwn || c.extraFiles[at]):
+			if id := [2]uint64{e.Dev, e.Ino}; e.Nlink > 1 && c.firstNames[id] != "" {
+				c.hardLinks = append(c.hardLinks, [2]string{at, c.firstNames[id]})
 				continue
 			} else if e.Nlink > 1 {
-				c.first[id] = at
+				c.firstNames[id] = at
 			}
-			c.files = append(c.files, copiedFile{at, *e})
-			c.size += e.Size
+			c.files = append(c.files, snapshotFile{at, *e})
+			c.totalBytes += e.Size
 		default:
-			err = c.to.Entry(at, e)
+			err = c.maker.Entry(at, e)
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
-	return more, c.to.Listed(f.Path, &f.Own, f.Partial, f.Hashes)
+	return more, c.maker.Listed(f.Path, &f.Own, f.Partial, f.Hashes)
 }
 
-// bring fetches the contents of all files: small ones in batches, and several at a time.
-func (c *copier) bring(ctx context.Context) error {
+// copyContents fetches the contents of all files: small ones in batches, and several at a time.
+func (c *snapshotCopier) copyContents(ctx context.Context) error {
 	var mu sync.Mutex
-	next := func() (some []copiedFile) {
+	next := func() (some []snapshotFile) {
 		mu.Lock()
 		defer mu.Unlock()
 		bytes := int64(0)
-		for len(some) < min(batchFiles, len(c.files)) {
-			if bytes += c.files[len(some)].is.Size; len(some) > 0 && bytes > batchBytes {
+		for len(some) < min(maxBatchFiles, len(c.files)) {
+			if bytes += c.files[len(some)].entry.Size; len(some) > 0 && bytes > maxBatchBytes {
 				break
 			}
 			some = c.files[:len(some)+1]
@@ -286,16 +286,16 @@ func (c *copier) bring(ctx context.Context) error {
 		c.files = c.files[len(some):]
 		return some
 	}
-	errs := make([]error, copiedAtOnce)
+	errs := make([]error, maxSnapshotBatches)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var all sync.WaitGroup
 	for i := range errs {
 		all.Go(func() {
-			to := c.to.With()
+			to := c.maker.With()
 			defer to.Close()
 			for some := next(); len(some) > 0 && ctx.Err() == nil; some = next() {
-				if errs[i] = c.fetch(ctx, to, some); errs[i] != nil {
+				if errs[i] = c.copyBatch(ctx, to, some); errs[i] != nil {
 					cancel()
 				}
 			}
@@ -310,27 +310,27 @@ func (c *copier) bring(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// fetch brings some files.
-func (c *copier) fetch(ctx context.Context, to *snapshot.Maker, some []copiedFile) error {
+// copyBatch brings some files.
+func (c *snapshotCopier) copyBatch(ctx context.Context, to *snapshot.Maker, some []snapshotFile) error {
 	asked := make([]view.Entry, len(some))
 	for i := range some {
-		asked[i] = entryOf(some[i].path, &some[i].is)
-		asked[i].MTime -= c.source.ahead // fetch adds it
+		asked[i] = versionedEntry(some[i].path, &some[i].entry)
+		asked[i].MTime -= c.client.clockOffset // fetch adds it
 	}
 	if len(some) > 1 {
-		c.source.fetchAll(ctx, asked)
+		c.client.fetchBatch(ctx, asked)
 	}
 	for i := range some {
-		err := c.write(ctx, to, &some[i], asked[i])
-		for tries := 0; err != nil && hasChanged(err) && tries < maxCopied && ctx.Err() == nil; tries++ {
-			if err = c.again(ctx, &some[i]); err == nil {
-				e := entryOf(some[i].path, &some[i].is)
-				e.MTime -= c.source.ahead
-				err = c.write(ctx, to, &some[i], e)
+		err := c.copyFile(ctx, to, &some[i], asked[i])
+		for tries := 0; err != nil && hasChanged(err) && tries < maxCopyRetries && ctx.Err() == nil; tries++ {
+			if err = c.refreshEntry(ctx, &some[i]); err == nil {
+				e := versionedEntry(some[i].path, &some[i].entry)
+				e.MTime -= c.client.clockOffset
+				err = c.copyFile(ctx, to, &some[i], e)
 			}
 		}
-		if errors.As(err, new(*failure)) || errors.Is(err, os.ErrNotExist) { // the home does not give it out, it is gone, or changes all the time
-			err = to.Entry(some[i].path, &some[i].is)
+		if errors.As(err, new(*remoteError)) || errors.Is(err, os.ErrNotExist) { // the home does not give it out, it is gone, or changes all the time
+			err = to.Entry(some[i].path, &some[i].entry)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", some[i].path, err)
@@ -339,12 +339,12 @@ func (c *copier) fetch(ctx context.Context, to *snapshot.Maker, some []copiedFil
 	return nil
 }
 
-// maxCopied is how often a file is fetched again that has changed meanwhile.
-const maxCopied = 5
+// maxCopyRetries is how often a file is fetched again that has changed meanwhile.
+const maxCopyRetries = 5
 
-// again has a file described as it is now. The error is os.ErrNotExist if it is gone.
-func (c *copier) again(ctx context.Context, f *copiedFile) error {
-	a, err := c.source.askCopy(ctx, &copying{Folders: []string{path.Dir(f.path)}})
+// refreshEntry has a file described as it is now. The error is os.ErrNotExist if it is gone.
+func (c *snapshotCopier) refreshEntry(ctx context.Context, f *snapshotFile) error {
+	a, err := c.client.askSnapshot(ctx, &snapshotRequest{Folders: []string{path.Dir(f.path)}})
 	if err != nil {
 		return err
 	}
@@ -355,31 +355,31 @@ func (c *copier) again(ctx context.Context, f *copiedFile) error {
 	if !ok || a.Folders[0].Entries[i].Type() != tree.TypeFile {
 		return os.ErrNotExist
 	}
-	f.is = a.Folders[0].Entries[i]
+	f.entry = a.Folders[0].Entries[i]
 	return nil
 }
 
-func (c *copier) write(ctx context.Context, to *snapshot.Maker, f *copiedFile, asked view.Entry) error {
-	return to.File(f.path, &f.is, func(file *os.File) error {
-		return c.source.fetch(ctx, asked, &progress{sparse{file}, &c.done})
+func (c *snapshotCopier) copyFile(ctx context.Context, to *snapshot.Maker, f *snapshotFile, asked view.Entry) error {
+	return to.File(f.path, &f.entry, func(file *os.File) error {
+		return c.client.fetch(ctx, asked, &progressWriter{sparseFile{file}, &c.copiedBytes})
 	})
 }
 
 // A progress counts what is written.
-type progress struct {
-	sparse
-	done *atomic.Int64
+type progressWriter struct {
+	sparseFile
+	written *atomic.Int64
 }
 
 // Write implements io.Writer.
-func (p *progress) Write(b []byte) (int, error) {
-	n, err := p.sparse.Write(b)
-	p.done.Add(int64(n))
+func (p *progressWriter) Write(b []byte) (int, error) {
+	n, err := p.sparseFile.Write(b)
+	p.written.Add(int64(n))
 	return n, err
 }
 
 // Skip implements skipper.
-func (p *progress) Skip(n int64) error {
-	p.done.Add(n)
-	return p.sparse.Skip(n)
+func (p *progressWriter) Skip(n int64) error {
+	p.written.Add(n)
+	return p.sparseFile.Skip(n)
 }

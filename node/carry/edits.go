@@ -21,29 +21,29 @@ import (
 // The kernel serves cached files without telling the node, so the node knows only which files any of its commands has
 // read. A false alarm makes results a little older, but not older than the start of their command.
 
-// The kinds of looks that concern files which are in use or edited. All but lookEdits are for both modes.
+// The kinds of looks that concern files which are in use or edited. All but queryEdits are for both modes.
 const (
-	lookInUse = iota + 32 // nothing: a command has read a file that is in use, and will run at home
-	lookLock              // which of these locks are held at home
-	lookEdits             // which of the files that were read in directory mode has changed first
+	queryInUse = iota + 32 // nothing: a command has read a file that is in use, and will run at home
+	queryLocks             // which of these locks are held at home
+	queryEdits             // which of the files that were read in directory mode has changed first
 )
 
-// A start is the state of the home with which a command began. A context has one under the key beganWith.
-type start struct {
-	cursor
+// A start is the state of the home with which a command began. A context has one under the key startStateKey.
+type startState struct {
+	changeCursor
 	clock int64 // the home's time, in nanoseconds since 1970
 }
 
-type beganWith struct{}
+type startStateKey struct{}
 
 // An edit is the first change at home to a file that a command may have read.
-type edit struct {
+type homeEdit struct {
 	path string // "": there was none
 	at   int64  // by the home's clock, in nanoseconds since 1970. Without an edit it is the present time
 }
 
-// add makes e the earlier one of itself and the change of a file with these times. began is when the command did.
-func (e *edit) add(path string, mtime, ctime, began int64) {
+// keepEarliest makes e the earlier one of itself and the change of a file with these times. began is when the command did.
+func (e *homeEdit) keepEarliest(path string, mtime, ctime, began int64) {
 	at := ctime // the file has got an old or a future mtime, or has kept it
 	if ctime == 0 || mtime <= ctime && (mtime > began || ctime-mtime < int64(store.Settled)) {
 		at = mtime
@@ -53,31 +53,31 @@ func (e *edit) add(path string, mtime, ctime, began int64) {
 	}
 }
 
-// hasRead notes that this node has the contents of a file.
-func (o *outlook) hasRead(at string) {
+// noteReadLocked notes that this node has the contents of a file.
+func (o *machineClient) noteRead(at string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.noteRead(at)
+	o.noteReadLocked(at)
 }
 
-// noteRead is hasRead for a caller that holds mu.
-func (o *outlook) noteRead(at string) {
-	if !o.isCached[at] && !o.lists[path.Dir(at)].installed {
+// noteReadLocked is noteRead for a caller that holds mu.
+func (o *machineClient) noteReadLocked(at string) {
+	if !o.isCached[at] && !o.listings[path.Dir(at)].installed {
 		o.isCached[at], o.cached = true, append(o.cached, at)
 	}
 }
 
-// noteStocked notes the files of a directory whose contents this node has from earlier commands, because it will not ask
+// noteCachedFiles notes the files of a directory whose contents this node has from earlier commands, because it will not ask
 // the home for them. The caller holds mu.
-func (o *outlook) noteStocked(f *namedFolder) {
+func (o *machineClient) noteCachedFiles(f *dirUpdate) {
 	if f.Installed || f.Part {
 		return
 	}
 	for i := range f.Entries {
 		if is := &f.Entries[i]; is.Type() == tree.TypeFile && is.Size > 0 {
-			e := entryOf(path.Join(f.Path, is.Name), is)
-			if _, here := o.source.stock.recall(o.source.folder, &e); here {
-				o.noteRead(e.Path)
+			e := versionedEntry(path.Join(f.Path, is.Name), is)
+			if _, here := o.client.cache.knownHashes(o.client.folder, &e); here {
+				o.noteReadLocked(e.Path)
 			}
 		}
 	}
@@ -85,11 +85,11 @@ func (o *outlook) noteStocked(f *namedFolder) {
 
 // askWithReads is ask for a question that also lists the cached files of which the home's process of does not know yet.
 // complete is false if another process has answered that lacks some of them.
-func (o *outlook) askWithReads(ctx context.Context, of uint64, l look) (s sight, news map[string]tree.Folder, complete bool, err error) {
+func (o *machineClient) askWithReads(ctx context.Context, of uint64, l machineQuery) (s queryReply, news map[string]tree.Folder, complete bool, err error) {
 	o.mu.Lock()
 	n := len(o.cached)
 	if of != 0 {
-		l.Reads = o.cached[o.toldBy(of).reads:]
+		l.Reads = o.cached[o.process(of).numReads:]
 	}
 	o.mu.Unlock()
 	if s, news, err = o.ask(ctx, l); err != nil {
@@ -97,15 +97,15 @@ func (o *outlook) askWithReads(ctx context.Context, of uint64, l look) (s sight,
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	by := o.toldBy(s.Of)
+	by := o.process(s.Of)
 	if s.Of == of {
-		by.reads = max(by.reads, n)
+		by.numReads = max(by.numReads, n)
 	}
-	return s, news, by.reads >= n, nil
+	return s, news, by.numReads >= n, nil
 }
 
-// checkReads registers the cached files that a question lists. Before a command starts it checks all of them.
-func checkReads(shown shownMachine, l *look) {
+// registerReads registers the cached files that a question lists. Before a command starts it checks all of them.
+func registerReads(shown servedMachine, l *machineQuery) {
 	m, ok := shown.(*machine.Machine)
 	if !ok {
 		return
@@ -113,19 +113,19 @@ func checkReads(shown shownMachine, l *look) {
 	for _, at := range l.Reads {
 		m.WasRead(at)
 	}
-	if l.Kind == lookChanged {
+	if l.Kind == queryChanged {
 		m.CheckReads()
 	}
 }
 
 // answerCheck answers the kinds of looks that are also asked in directory mode. It returns false for the others.
-func (f *Folder) answerCheck(l *look) (s sight, ok bool) {
+func (f *Folder) answerCheck(l *machineQuery) (s queryReply, ok bool) {
 	switch l.Kind {
-	case lookInUse:
-		f.tellInUse(l.Path, isBeingWritten)
-	case lookLock:
+	case queryInUse:
+		f.notifyInUse(l.Path, reasonBeingWritten)
+	case queryLocks:
 		s.Paths = f.answerLock(l.Locks)
-	case lookEdits:
+	case queryEdits:
 		s = f.answerEdits(l)
 	default:
 		return s, false
@@ -133,8 +133,8 @@ func (f *Folder) answerCheck(l *look) (s sight, ok bool) {
 	return s, true
 }
 
-// answerMay answers lookMay, which a node asks when a command has ended.
-func answerMay(shown shownMachine, l *look) (s sight, err error) {
+// answerMayChange answers queryMayChange, which a node asks when a command has ended.
+func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err error) {
 	mayChange := shown.ForResult()
 	for _, k := range l.Knows {
 		if mayChange(k.Path, uint32(k.Is)) != nil && !shown.IsCache(k.Path) {
@@ -145,29 +145,29 @@ func answerMay(shown shownMachine, l *look) (s sight, err error) {
 	if !ok || l.Began == 0 || len(l.Since) != 1 {
 		return s, nil
 	}
-	first := edit{at: time.Now().UnixNano()}
+	first := homeEdit{at: time.Now().UnixNano()}
 	edited, err := m.Edited(l.Since[0].Now, time.Unix(0, l.Began))
 	for _, k := range l.Knows {
 		delete(edited, k.Path) // the command has appended to it, or its results conflict
 	}
 	for at, e := range edited {
-		first.add(at, e.MTime, e.CTime, l.Began)
+		first.keepEarliest(at, e.MTime, e.CTime, l.Began)
 	}
 	s.Edited, s.Clock = first.path, first.at
 	return s, err
 }
 
-// answerEdits answers lookEdits.
-func (f *Folder) answerEdits(l *look) (s sight) {
-	first := edit{at: time.Now().UnixNano()}
+// answerEdits answers queryEdits.
+func (f *Folder) answerEdits(l *machineQuery) (s queryReply) {
+	first := homeEdit{at: time.Now().UnixNano()}
 	for _, k := range l.Knows {
-		root, at, ok := f.changeable(k.Path, false)
+		root, at, ok := f.conflictPath(k.Path, false)
 		if !ok {
 			continue
 		}
-		if info, err := root.Lstat(at); err == nil && versionOrTime(versionAt(info), info.ModTime().UnixNano()) != k.Is {
-			_, ctime := identify(info)
-			first.add(k.Path, info.ModTime().UnixNano(), ctime, l.Began)
+		if info, err := root.Lstat(at); err == nil && versionOrTime(localVersion(info), info.ModTime().UnixNano()) != k.Is {
+			_, ctime := inodeAndCtime(info)
+			first.keepEarliest(k.Path, info.ModTime().UnixNano(), ctime, l.Began)
 		}
 	}
 	s.Edited, s.Clock = first.path, first.at
@@ -183,40 +183,40 @@ func versionOrTime(version uint64, mtime int64) uint64 {
 }
 
 // firstEdit asks the home for the first edit to a file that a command in directory mode may have read.
-func (b *box) firstEdit(ctx context.Context, ran *view.Result) edit {
+func (b *pooledSandbox) firstEdit(ctx context.Context, ran *view.Result) homeEdit {
 	read := slices.Clone(b.opened)
-	_, onDemand := b.sandbox.(*shownFolder)
-	for at, e := range b.was {
+	_, onDemand := b.sandbox.(*mountedSandbox)
+	for at, e := range b.planted {
 		if !onDemand || e.Size == 0 { // the kernel does not ask for the contents of an empty file
 			read = append(read, at)
 		}
 	}
 	changed := make(map[string]bool, len(ran.Changes))
 	for i := range ran.Changes {
-		changed[within(ran.Changes[i].Entry).Path] = true
+		changed[rootRelative(ran.Changes[i].Entry).Path] = true
 	}
-	l := look{Kind: lookEdits, Began: ran.Start.UnixNano() + b.source.ahead}
+	l := machineQuery{Kind: queryEdits, Began: ran.Start.UnixNano() + b.client.clockOffset}
 	for _, at := range read {
-		if e, ok := b.was[at]; ok && e.Mode.IsRegular() && !changed[at] {
-			l.Knows = append(l.Knows, known{at, versionOrTime(e.Version, e.MTime+b.source.ahead)})
+		if e, ok := b.planted[at]; ok && e.Mode.IsRegular() && !changed[at] {
+			l.Knows = append(l.Knows, pathValue{at, versionOrTime(e.Version, e.MTime+b.client.clockOffset)})
 		}
 	}
 	if len(l.Knows) == 0 {
-		return edit{}
+		return homeEdit{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, awayPatience)
+	ctx, cancel := context.WithTimeout(ctx, homeAwayTimeout)
 	defer cancel()
-	s, err := askFramed(ctx, b.source, askSeen, l.code, saySeen, (*sight).code)
-	return editOf(&s, err, l.Began)
+	s, err := askFramed(ctx, b.client, requestQuery, l.code, replyQuery, (*queryReply).code)
+	return editFromReply(&s, err, l.Began)
 }
 
-// editOf returns the edit that the home has reported. If the home did not answer, a file may have been edited at any
+// editFromReply returns the edit that the home has reported. If the home did not answer, a file may have been edited at any
 // time after the command began.
-func editOf(s *sight, err error, began int64) edit {
-	if err != nil && !errors.As(err, new(*failure)) {
-		return edit{at: began}
+func editFromReply(s *queryReply, err error, began int64) homeEdit {
+	if err != nil && !errors.As(err, new(*remoteError)) {
+		return homeEdit{at: began}
 	}
-	return edit{s.Edited, s.Clock}
+	return homeEdit{s.Edited, s.Clock}
 }
 
 // dateBefore makes the changes that a command has written at or after a time older than that, and keeps their order.
@@ -241,8 +241,8 @@ func dateBefore(changes []view.Change, before, end int64) {
 	}
 }
 
-// date applies dateBefore to the results of a command that has just ended.
-func (e edit) date(ran *view.Result, ahead int64) {
+// backdate applies dateBefore to the results of a command that has just ended.
+func (e homeEdit) backdate(ran *view.Result, ahead int64) {
 	if e.at != 0 {
 		all := slices.Concat(ran.Changes, ran.Times)
 		dateBefore(all, e.at-ahead, time.Now().UnixNano())

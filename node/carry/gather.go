@@ -20,104 +20,104 @@ import (
 // other peer asks for the file they come in order. Else they come in any order, so that peers that begin together have different ones for each other.
 //
 // It is a files.Arriving. Its methods may be called concurrently.
-type gathering struct {
-	*source
-	e      view.Entry // in the time of the home
+type download struct {
+	*homeClient
+	entry  view.Entry // in the time of the home
 	reader *store.Reader
 
-	running sync.Mutex // guards the next two
-	cancel  context.CancelFunc
-	ended   chan struct{} // closed when run has returned; nil: start comes first
-	pin     *store.Pin    // run's, and else that of stop
+	runMu  sync.Mutex // guards the next two
+	cancel context.CancelFunc
+	done   chan struct{} // closed when run has returned; nil: start comes first
+	pin    *store.Pin    // run's, and else that of stop
 
-	mu     sync.Mutex    // guards the rest
-	news   chan struct{} // closed and replaced when any of it changes
-	is     store.File    // with the hashes that the home has named
-	named  int           // how many these are
-	whole  bool          // these are all, and pinned
-	states []pieceState
-	came   int   // pieces that have come from the home
-	next   int   // with which piece the search for the next one begins
-	alone  bool  // no other peer asks for the file
-	may    int   // how many pieces the home is asked for, if other peers ask for the file, too
-	err    error // why no more come
+	mu          sync.Mutex    // guards the rest
+	changed     chan struct{} // closed and replaced when any of it changes
+	file        store.File    // with the hashes that the home has named
+	numHashes   int           // how many these are
+	pinned      bool          // these are all, and pinned
+	states      []pieceState
+	numFromHome int   // pieces that have come from the home
+	nextPiece   int   // with which piece the search for the next one begins
+	isOnlyPeer  bool  // no other peer asks for the file
+	fetchQuota  int   // how many pieces the home is asked for, if other peers ask for the file, too
+	err         error // why no more come
 }
 
 type pieceState uint8
 
 const (
 	pieceMissing pieceState = iota
-	pieceComes
-	pieceHere
+	pieceInFlight
+	pieceStored
 )
 
 const (
-	// gatherTogether is how many pieces come before other peers are looked for again, if there were none. Then it is twice as many, and so on: most begin together.
-	gatherTogether = 3
-	// gatherAtOnce is how many of them are under way at a time, so that the line is busy while others are written.
-	gatherAtOnce = 3
+	// firstRoundPieces is how many pieces come before other peers are looked for again, if there were none. Then it is twice as many, and so on: most begin together.
+	firstRoundPieces = 3
+	// maxPieceFetches is how many of them are under way at a time, so that the line is busy while others are written.
+	maxPieceFetches = 3
 )
 
-// gather returns a file in the time of the home, of which nothing comes before start. The caller closes it, and has a store.
-func (s *source) gather(e *view.Entry) *gathering {
+// newDownload returns a file in the time of the home, of which nothing comes before start. The caller closes it, and has a store.
+func (s *homeClient) newDownload(e *view.Entry) *download {
 	n := (e.Size + store.PieceSize - 1) / store.PieceSize
 	is := store.File{Size: e.Size, Pieces: make([]store.Hash, n)}
-	g := &gathering{source: s, e: *e, reader: s.stock.store.Open(is), news: make(chan struct{}), is: is, states: make([]pieceState, n)}
-	s.gathered.Store(g, true)
+	g := &download{homeClient: s, entry: *e, reader: s.cache.store.Open(is), changed: make(chan struct{}), file: is, states: make([]pieceState, n)}
+	s.downloads.Store(g, true)
 	return g
 }
 
 // start has all pieces come, and stay, until stop.
-func (g *gathering) start() (ended <-chan struct{}) {
-	g.running.Lock()
-	defer g.running.Unlock()
-	if g.ended == nil {
+func (g *download) start() (ended <-chan struct{}) {
+	g.runMu.Lock()
+	defer g.runMu.Unlock()
+	if g.done == nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		over := make(chan struct{})
-		g.cancel, g.ended = cancel, over
+		g.cancel, g.done = cancel, over
 		go func() {
 			defer close(over)
 			if err := g.run(ctx); err != nil && ctx.Err() == nil {
-				g.change(func() { g.err = err })
+				g.update(func() { g.err = err })
 			}
 		}()
 	}
-	return g.ended
+	return g.done
 }
 
 // stop ends what start has begun. From then on the store may drop pieces to make room.
-func (g *gathering) stop() {
-	g.running.Lock()
-	defer g.running.Unlock()
-	if g.ended == nil {
+func (g *download) stop() {
+	g.runMu.Lock()
+	defer g.runMu.Unlock()
+	if g.done == nil {
 		return
 	}
 	g.cancel()
-	<-g.ended
+	<-g.done
 	g.pin.Release()
-	g.ended, g.pin = nil, nil
-	g.change(func() { g.whole, g.err = false, nil })
+	g.done, g.pin = nil, nil
+	g.update(func() { g.pinned, g.err = false, nil })
 }
 
-// change changes the state, and wakes all that wait for that.
-func (g *gathering) change(do func()) {
+// update changes the state, and wakes all that wait for that.
+func (g *download) update(do func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	do()
-	g.wake()
+	g.broadcast()
 }
 
-// wake is for a change with the lock held.
-func (g *gathering) wake() {
-	close(g.news)
-	g.news = make(chan struct{})
+// broadcast is for a change with the lock held.
+func (g *download) broadcast() {
+	close(g.changed)
+	g.changed = make(chan struct{})
 }
 
 // wait returns nil when ready is true, which it calls with the lock held, and else why no more pieces come.
-func (g *gathering) wait(ctx context.Context, ready func() bool) error {
+func (g *download) wait(ctx context.Context, ready func() bool) error {
 	for {
 		g.mu.Lock()
-		is, err, news := ready(), g.err, g.news
+		is, err, news := ready(), g.err, g.changed
 		g.mu.Unlock()
 		if is || err != nil {
 			return err
@@ -131,36 +131,36 @@ func (g *gathering) wait(ctx context.Context, ready func() bool) error {
 }
 
 // run brings all pieces into the store.
-func (g *gathering) run(ctx context.Context) error {
+func (g *download) run(ctx context.Context) error {
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for range min(gatherAtOnce, len(g.states)) {
+	for range min(maxPieceFetches, len(g.states)) {
 		fetching.Go(func() { g.fetchPieces(ctx) })
 	}
-	if is, known := g.recall(&g.e); known {
+	if is, known := g.knownHashes(&g.entry); known {
 		for i, h := range is.Pieces {
-			g.name(nil, i, h) // as the home has done before
+			g.setPieceHash(nil, i, h) // as the home has done before
 		}
-		if left, err := g.keep(); err != nil || left == 0 {
+		if left, err := g.pinPieces(); err != nil || left == 0 {
 			return err
 		}
 	}
-	together := gatherTogether
+	together := firstRoundPieces
 	for skip, fruitless := 0, 0; ; skip-- {
-		others, err := g.describe(ctx, &g.e, g.self, g.name)
+		others, err := g.askPieceHashes(ctx, &g.entry, g.self, g.setPieceHash)
 		if err == nil {
 			err = g.wait(ctx, func() bool { return true })
 		}
 		if err != nil {
 			return err
 		}
-		left, err := g.keep()
-		if err == nil && left > 0 && skip <= 0 && g.stock.near != nil {
+		left, err := g.pinPieces()
+		if err == nil && left > 0 && skip <= 0 && g.cache.near != nil {
 			before := left
-			g.stock.near(ctx, g.folder.home, g.jobKey(), g.is, others)
-			if left, err = g.keep(); left < before {
+			g.cache.near(ctx, g.folder.home, g.jobKey(), g.file, others)
+			if left, err = g.pinPieces(); left < before {
 				fruitless = 0
 			} else {
 				fruitless++
@@ -179,67 +179,67 @@ func (g *gathering) run(ctx context.Context) error {
 			return err
 		}
 		if left == 0 {
-			g.learn(&g.e, g.is)
+			g.rememberHashes(&g.entry, g.file)
 			return nil
 		}
 	}
 }
 
-// name takes in what the home says of a piece.
-func (g *gathering) name(others []string, i int, h store.Hash) {
-	p := store.Piece{Number: i, Hash: h, Size: min(store.PieceSize, g.e.Size-int64(i)*store.PieceSize)}
-	if h == store.ZeroPiece() && g.lacks(&p) {
-		g.stock.keep(make([]byte, store.PieceSize)) // so that none comes
+// setPieceHash takes in what the home says of a piece.
+func (g *download) setPieceHash(others []string, i int, h store.Hash) {
+	p := store.Piece{Number: i, Hash: h, Size: min(store.PieceSize, g.entry.Size-int64(i)*store.PieceSize)}
+	if h == store.ZeroPiece() && g.lacksPiece(&p) {
+		g.cache.storePiece(make([]byte, store.PieceSize)) // so that none comes
 	}
-	here := !g.lacks(&p)
-	g.change(func() {
-		g.alone = len(others) == 0
+	here := !g.lacksPiece(&p)
+	g.update(func() {
+		g.isOnlyPeer = len(others) == 0
 		switch {
-		case i < g.named && g.is.Pieces[i] != h:
+		case i < g.numHashes && g.file.Pieces[i] != h:
 			g.err = errChanged
-		case i == g.named:
-			g.is.Pieces[i] = h
-			if g.named++; here {
-				g.states[i] = pieceHere
+		case i == g.numHashes:
+			g.file.Pieces[i] = h
+			if g.numHashes++; here {
+				g.states[i] = pieceStored
 			}
 		}
 	})
 }
 
-// lacks reports whether the store does not have a piece.
-func (g *gathering) lacks(p *store.Piece) bool {
-	return len(g.stock.store.Missing(store.File{Size: p.Size, Pieces: []store.Hash{p.Hash}})) > 0
+// lacksPiece reports whether the store does not have a piece.
+func (g *download) lacksPiece(p *store.Piece) bool {
+	return len(g.cache.store.Missing(store.File{Size: p.Size, Pieces: []store.Hash{p.Hash}})) > 0
 }
 
-// keep has the pieces that are here stay, and returns how many are missing. The home has named all.
-func (g *gathering) keep() (left int, err error) {
+// pinPieces has the pieces that are here stay, and returns how many are missing. The home has named all.
+func (g *download) pinPieces() (left int, err error) {
 	if g.pin == nil {
-		if g.pin, err = g.stock.store.Pin(g.is); err != nil {
+		if g.pin, err = g.cache.store.Pin(g.file); err != nil {
 			return 0, errors.Join(err, syscall.ENOSPC)
 		}
 	}
-	g.change(func() {
+	g.update(func() {
 		missing := make(map[int]bool)
-		for _, p := range g.stock.store.Missing(g.is) {
+		for _, p := range g.cache.store.Missing(g.file) {
 			missing[p.Number] = true
 		}
 		for i, state := range g.states {
-			if missing[i] && state == pieceHere {
+			if missing[i] && state == pieceStored {
 				g.states[i] = pieceMissing // the store has made room
 			} else if !missing[i] && state == pieceMissing {
-				g.states[i] = pieceHere
+				g.states[i] = pieceStored
 			}
 		}
-		g.whole = true
-		left = g.missing()
+		g.pinned = true
+		left = g.countMissing()
 	})
 	return left, nil
 }
 
-// missing returns how many pieces are not here. The caller has mu.
-func (g *gathering) missing() (n int) {
+// countMissing returns how many pieces are not here. The caller has mu.
+func (g *download) countMissing() (n int) {
 	for _, state := range g.states {
-		if state != pieceHere {
+		if state != pieceStored {
 			n++
 		}
 	}
@@ -247,41 +247,41 @@ func (g *gathering) missing() (n int) {
 }
 
 // fetchMore waits until so many more pieces have come from the home, and returns how many are still missing.
-func (g *gathering) fetchMore(ctx context.Context, more int) (left int, err error) {
-	g.change(func() {
-		g.may = more
-		more += g.came
+func (g *download) fetchMore(ctx context.Context, more int) (left int, err error) {
+	g.update(func() {
+		g.fetchQuota = more
+		more += g.numFromHome
 	})
 	err = g.wait(ctx, func() bool {
-		left = g.missing()
-		return left == 0 || g.came >= more
+		left = g.countMissing()
+		return left == 0 || g.numFromHome >= more
 	})
 	return left, err
 }
 
 // fetchPieces asks the home for one piece after the other.
-func (g *gathering) fetchPieces(ctx context.Context) {
-	buf := make([]byte, min(store.PieceSize, g.e.Size))
+func (g *download) fetchPieces(ctx context.Context) {
+	buf := make([]byte, min(store.PieceSize, g.entry.Size))
 	for {
 		var p store.Piece
 		err := g.wait(ctx, func() (ok bool) {
-			p, ok = g.take()
+			p, ok = g.claimPiece()
 			return ok
 		})
 		if err != nil {
 			return
 		}
-		h, err := g.fetchPiece(ctx, &g.e, int64(p.Number)*store.PieceSize, buf[:p.Size], io.Discard)
+		h, err := g.fetchPiece(ctx, &g.entry, int64(p.Number)*store.PieceSize, buf[:p.Size], io.Discard)
 		if err == nil && h != p.Hash {
 			err = errChanged
-		} else if err == nil && g.lacks(&p) {
+		} else if err == nil && g.lacksPiece(&p) {
 			err = syscall.ENOSPC
 		}
-		g.change(func() {
+		g.update(func() {
 			switch {
 			case err == nil:
-				g.states[p.Number] = pieceHere
-				g.came++
+				g.states[p.Number] = pieceStored
+				g.numFromHome++
 			case ctx.Err() == nil:
 				g.err = err
 				fallthrough
@@ -295,16 +295,16 @@ func (g *gathering) fetchPieces(ctx context.Context) {
 	}
 }
 
-// take returns the piece for which the home is asked next. The caller has mu.
-func (g *gathering) take() (p store.Piece, ok bool) {
-	n, from := g.named, g.next
-	if !g.whole {
+// claimPiece returns the piece for which the home is asked next. The caller has mu.
+func (g *download) claimPiece() (p store.Piece, ok bool) {
+	n, from := g.numHashes, g.nextPiece
+	if !g.pinned {
 		n-- // the last one comes on the stream on which the home has named it
 	}
-	if n < 1 || !g.alone && g.may <= 0 {
+	if n < 1 || !g.isOnlyPeer && g.fetchQuota <= 0 {
 		return p, false
 	}
-	if !g.alone {
+	if !g.isOnlyPeer {
 		from = rand.IntN(n)
 	}
 	for i := range n {
@@ -312,19 +312,19 @@ func (g *gathering) take() (p store.Piece, ok bool) {
 		if g.states[i] != pieceMissing {
 			continue
 		}
-		if p = g.is.Piece(i); g.lacks(&p) {
-			g.states[i], g.next = pieceComes, i+1
-			g.may--
+		if p = g.file.Piece(i); g.lacksPiece(&p) {
+			g.states[i], g.nextPiece = pieceInFlight, i+1
+			g.fetchQuota--
 			return p, true
 		}
-		g.states[i] = pieceHere // another part of the file has the same contents
-		g.wake()
+		g.states[i] = pieceStored // another part of the file has the same contents
+		g.broadcast()
 	}
 	return p, false
 }
 
-// all returns the pieces of the file when they are here, or when the home has named them and there is no room.
-func (g *gathering) all(ctx context.Context) (store.File, error) {
+// waitAll returns the pieces of the file when they are here, or when the home has named them and there is no room.
+func (g *download) waitAll(ctx context.Context) (store.File, error) {
 	select {
 	case <-g.start():
 	case <-ctx.Done():
@@ -332,17 +332,17 @@ func (g *gathering) all(ctx context.Context) (store.File, error) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.named == len(g.states) && isFull(g.err) {
-		return g.is, nil
+	if g.numHashes == len(g.states) && isDiskFull(g.err) {
+		return g.file, nil
 	}
-	return g.is, g.err
+	return g.file, g.err
 }
 
 // Lacks implements files.Arriving.
-func (g *gathering) Lacks(at, size int64) (wait func(context.Context) error) {
+func (g *download) Lacks(at, size int64) (wait func(context.Context) error) {
 	first, end := int(at/store.PieceSize), int((at+size-1)/store.PieceSize)+1
 	here := func() bool {
-		return !slices.ContainsFunc(g.states[first:end], func(s pieceState) bool { return s != pieceHere })
+		return !slices.ContainsFunc(g.states[first:end], func(s pieceState) bool { return s != pieceStored })
 	}
 	ended := g.start()
 	g.mu.Lock()
@@ -351,7 +351,7 @@ func (g *gathering) Lacks(at, size int64) (wait func(context.Context) error) {
 		return nil
 	}
 	if g.states[first] == pieceMissing {
-		g.next = first
+		g.nextPiece = first
 	}
 	return func(ctx context.Context) (err error) {
 		for is := false; !is && err == nil; ended = g.start() { // again if it was stopped
@@ -374,12 +374,12 @@ func isClosed(c <-chan struct{}) bool {
 }
 
 // ReadAt implements files.Arriving. A piece that was dropped or damaged since it came is missing again.
-func (g *gathering) ReadAt(b []byte, at int64) (int, error) {
+func (g *download) ReadAt(b []byte, at int64) (int, error) {
 	n, err := g.reader.ReadAt(b, at)
 	if errors.Is(err, fs.ErrNotExist) {
-		g.change(func() {
-			for i := range g.states[:g.named] {
-				if p := g.is.Piece(i); g.states[i] == pieceHere && g.lacks(&p) {
+		g.update(func() {
+			for i := range g.states[:g.numHashes] {
+				if p := g.file.Piece(i); g.states[i] == pieceStored && g.lacksPiece(&p) {
 					g.states[i] = pieceMissing
 				}
 			}
@@ -390,48 +390,48 @@ func (g *gathering) ReadAt(b []byte, at int64) (int, error) {
 }
 
 // Seek implements files.Contents. Pieces of zeros are holes.
-func (g *gathering) Seek(at int64, whence int) (int64, error) {
+func (g *download) Seek(at int64, whence int) (int64, error) {
 	if whence == io.SeekEnd {
-		return g.e.Size + at, nil
+		return g.entry.Size + at, nil
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for from := at; from < g.e.Size; from = (from/store.PieceSize + 1) * store.PieceSize {
-		if isHole := g.is.Pieces[from/store.PieceSize] == store.ZeroPiece(); isHole == (whence == files.SeekHole) {
+	for from := at; from < g.entry.Size; from = (from/store.PieceSize + 1) * store.PieceSize {
+		if isHole := g.file.Pieces[from/store.PieceSize] == store.ZeroPiece(); isHole == (whence == files.SeekHole) {
 			return from, nil
 		}
 	}
-	if at < g.e.Size && whence == files.SeekHole {
-		return g.e.Size, nil
+	if at < g.entry.Size && whence == files.SeekHole {
+		return g.entry.Size, nil
 	}
 	return 0, syscall.ENXIO
 }
 
 // Close implements files.Contents.
-func (g *gathering) Close() error {
+func (g *download) Close() error {
 	g.stop()
-	g.gathered.Delete(g)
+	g.downloads.Delete(g)
 	return g.reader.Close()
 }
 
-// describe asks which pieces a file has, and which peers have it. These learn that the peer self has it soon; "": it may not. found gets each piece as soon as the home has
+// askPieceHashes asks which pieces a file has, and which peers have it. These learn that the peer self has it soon; "": it may not. found gets each piece as soon as the home has
 // named it.
-func (s *source) describe(ctx context.Context, e *view.Entry, self string, found func(others []string, i int, h store.Hash)) (others []string, err error) {
-	err = s.ask(ctx, func() []byte { return appendText(appendEntry([]byte{askDescribe}, e), self) }, func(t *talk) error {
-		b, err := t.says()
-		if err == nil && b != sayPieces {
-			err = errCode
+func (s *homeClient) askPieceHashes(ctx context.Context, e *view.Entry, self string, found func(others []string, i int, h store.Hash)) (others []string, err error) {
+	err = s.ask(ctx, func() []byte { return appendText(appendEntry([]byte{requestPieceHashes}, e), self) }, func(t *homeStream) error {
+		b, err := t.readReplyKind()
+		if err == nil && b != replyPieceHashes {
+			err = errProtocol
 		}
 		if err != nil {
 			return err
 		}
 		n, err := binary.ReadUvarint(t.r)
-		if err != nil || n > maxHolders {
-			return errors.Join(err, errCode)
+		if err != nil || n > maxSeeders {
+			return errors.Join(err, errProtocol)
 		}
 		others = make([]string, n)
 		for i := range others {
-			if others[i], err = readText(t.r, maxPeer); err != nil {
+			if others[i], err = readText(t.r, maxPeerNameLen); err != nil {
 				return err
 			}
 		}

@@ -44,15 +44,15 @@ func TestALargeFileIsReadWhileItComes(t *testing.T) {
 		t.Fatal(err)
 	}
 	left, open := make(chan int, 1), make(chan struct{})
-	dial := o.source.dial
-	o.source.hangUp()
-	o.source.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+	dial := o.client.dial
+	o.client.closeIdleStreams()
+	o.client.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		c, err := dial(ctx, key)
 		return &slow{c, left, open}, err
 	}
-	const some = gatherAtOnce*store.PieceSize + 10_000 // so that one of those that are under way at a time is whole
+	const some = maxPieceFetches*store.PieceSize + 10_000 // so that one of those that are under way at a time is whole
 	left <- some
-	end := o.fetchAhead(t.Context())
+	end := o.startPrefetch(t.Context())
 	file, err := o.Open(t.Context(), filepath.Join(dir, "large"), &all.Entries[0])
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestALargeFileIsReadWhileItComes(t *testing.T) {
 	}
 	end()
 	close(open)
-	defer o.fetchAhead(t.Context())()
+	defer o.startPrefetch(t.Context())()
 	reading.Wait()
 	read(2*store.PieceSize-10, 20)
 	read(0, len(text))

@@ -14,35 +14,35 @@ import (
 // command has seen is gone by then. What it began with is still there, if the log was only appended to. Only the end of the copy goes home.
 
 // Appends implements files.Appender.
-func (o *outlook) Appends(path string) { o.logs.Store(path, true) }
+func (o *machineClient) Appends(path string) { o.appendOnly.Store(path, true) }
 
-// now returns how the home describes a file at this moment, in its time.
-func (o *outlook) now(ctx context.Context, path string) (view.Entry, error) {
+// currentEntry returns how the home describes a file at this moment, in its time.
+func (o *machineClient) currentEntry(ctx context.Context, path string) (view.Entry, error) {
 	e, err := o.Look(ctx, path)
 	if err == nil && e.Type() != tree.TypeFile {
 		err = errChanged
 	}
-	return o.described(path, &e), err
+	return o.homeEntry(path, &e), err
 }
 
 const (
-	// logPart is how many bytes of a log are asked for at once, and lineSize to how many that falls as long as it changes while they travel.
-	logPart, lineSize = store.PieceSize, 4 << 10
-	// logPatience is how many parts may come in vain, one after the other.
-	logPatience = 50
+	// maxLogChunk is how many bytes of a log are asked for at once, and minLogChunk to how many that falls as long as it changes while they travel.
+	maxLogChunk, minLogChunk = store.PieceSize, 4 << 10
+	// maxLogRetries is how many parts may come in vain, one after the other.
+	maxLogRetries = 50
 )
 
-// fetchGrown brings what a log began with, that has f.Size bytes, and keeps it under a name.
-func (o *outlook) fetchGrown(ctx context.Context, f *view.Entry, name string) error {
-	file, err := os.CreateTemp(o.kept, "part")
+// fetchLogPrefix brings what a log began with, that has f.Size bytes, and keeps it under a name.
+func (o *machineClient) fetchLogPrefix(ctx context.Context, f *view.Entry, name string) error {
+	file, err := os.CreateTemp(o.spillDir, "part")
 	if err != nil {
 		return err
 	}
-	buf := make([]byte, min(f.Size, logPart))
+	buf := make([]byte, min(f.Size, maxLogChunk))
 	part, failed := int64(len(buf)), 0
 	for at := int64(0); at < f.Size && err == nil; {
 		var is view.Entry
-		if is, err = o.current(ctx, f.Path); err == nil && is.Size < f.Size {
+		if is, err = o.describe(ctx, f.Path); err == nil && is.Size < f.Size {
 			err = errChanged
 		}
 		if err != nil {
@@ -50,12 +50,12 @@ func (o *outlook) fetchGrown(ctx context.Context, f *view.Entry, name string) er
 		}
 		is = evenInUse(is)
 		n := min(part, f.Size-at)
-		if _, bad := o.source.fetchPiece(ctx, &is, at, buf[:n], file); bad == nil {
+		if _, bad := o.client.fetchPiece(ctx, &is, at, buf[:n], file); bad == nil {
 			at, failed = at+n, 0
-		} else if failed++; failed > logPatience || ctx.Err() != nil {
+		} else if failed++; failed > maxLogRetries || ctx.Err() != nil {
 			err = bad
 		} else {
-			part = max(part/2, min(part, lineSize))
+			part = max(part/2, min(part, minLogChunk))
 		}
 	}
 	if err = errors.Join(err, file.Close()); err == nil {

@@ -11,7 +11,7 @@ import (
 
 // TestALargeFileIsReadOnceForItsHashes: each version of it, and again if that has failed.
 func TestALargeFileIsReadOnceForItsHashes(t *testing.T) {
-	var h holders
+	var h seederTable
 	read, fails := 0, true
 	ask := func(found func(store.Hash) error) error {
 		if read++; fails {
@@ -27,7 +27,7 @@ func TestALargeFileIsReadOnceForItsHashes(t *testing.T) {
 	}{{&old, true, 1}, {&old, false, 2}, {&old, false, 2}, {&now, false, 3}, {&now, false, 3}} {
 		fails = x.fails
 		var told []store.Hash
-		err := h.describe(x.e, ask, func(more []store.Hash) error {
+		err := h.streamHashes(x.e, ask, func(more []store.Hash) error {
 			told = append(told, more...)
 			return nil
 		})
@@ -39,10 +39,10 @@ func TestALargeFileIsReadOnceForItsHashes(t *testing.T) {
 
 // TestAPeerHearsOfEachPieceWhileTheHomeReads the next one. For a peer that has gone the home does not read the rest.
 func TestAPeerHearsOfEachPieceWhileTheHomeReads(t *testing.T) {
-	var h holders
+	var h seederTable
 	heard, gone := make(chan int), errors.New("the peer has gone")
 	n := 0
-	err := h.describe(&view.Entry{Path: "large"}, func(found func(store.Hash) error) error {
+	err := h.streamHashes(&view.Entry{Path: "large"}, func(found func(store.Hash) error) error {
 		for i := 1; ; i++ {
 			if err := found(store.Hash{byte(i)}); err != nil {
 				return err

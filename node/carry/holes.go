@@ -16,17 +16,17 @@ import (
 // This file has files with holes, such as images of disks, keep them. Holes of results neither travel nor take room at home. Of files that a command reads, whole pieces
 // of zeros are holes in its sandbox.
 
-// inParts is a mode of results on their way: the contents come as partsWriter writes them. Only a home that has asked for it gets that (wantsParts).
-const inParts = fs.ModeTemporary
+// modeSparse is a mode of results on their way: the contents come as sparseEncoder writes them. Only a home that has asked for it gets that (wantsSparse).
+const modeSparse = fs.ModeTemporary
 
 // A skipper is a writer that can leave a hole in place of zeros.
-type skipper interface{ Skip(n int64) error }
+type holeWriter interface{ Skip(n int64) error }
 
 var zeros [64 << 10]byte
 
-// skip writes n zeros, or a hole where w can have one.
-func skip(w io.Writer, n int64) error {
-	if s, ok := w.(skipper); ok {
+// writeZeros writes n zeros, or a hole where w can have one.
+func writeZeros(w io.Writer, n int64) error {
+	if s, ok := w.(holeWriter); ok {
 		return s.Skip(n)
 	}
 	for n > 0 {
@@ -39,15 +39,15 @@ func skip(w io.Writer, n int64) error {
 	return nil
 }
 
-// block is the size of the smallest hole.
-const block = 4 << 10
+// minHoleSize is the size of the smallest hole.
+const minHoleSize = 4 << 10
 
-// writeParts writes b to w, and skips blocks of zeros.
-func writeParts(w io.Writer, b []byte) (err error) {
+// writeSkippingZeros writes b to w, and skips blocks of zeros.
+func writeSkippingZeros(w io.Writer, b []byte) (err error) {
 	for at := 0; at < len(b) && err == nil; {
 		hole, end := false, at
 		for end < len(b) {
-			next := b[end:min(end+block, len(b))]
+			next := b[end:min(end+minHoleSize, len(b))]
 			empty := bytes.Equal(next, zeros[:len(next)])
 			if end > at && empty != hole {
 				break
@@ -56,7 +56,7 @@ func writeParts(w io.Writer, b []byte) (err error) {
 			end += len(next)
 		}
 		if hole {
-			err = skip(w, int64(end-at))
+			err = writeZeros(w, int64(end-at))
 		} else {
 			_, err = w.Write(b[at:end])
 		}
@@ -65,8 +65,8 @@ func writeParts(w io.Writer, b []byte) (err error) {
 	return err
 }
 
-// copyParts writes so many bytes of a file to w, but for its holes, and hands over each piece that it has read.
-func copyParts(w io.Writer, f *os.File, from, size int64, take func(piece []byte)) error {
+// copyPieces writes so many bytes of a file to w, but for its holes, and hands over each piece that it has read.
+func copyPieces(w io.Writer, f *os.File, from, size int64, take func(piece []byte)) error {
 	holes, buf := store.HasHoles(f), make([]byte, min(size, store.PieceSize))
 	for at := int64(0); at < size; at += int64(len(buf)) {
 		buf = buf[:min(size-at, store.PieceSize)]
@@ -75,7 +75,7 @@ func copyParts(w io.Writer, f *os.File, from, size int64, take func(piece []byte
 		case err == io.EOF:
 			err = io.ErrUnexpectedEOF
 		case err == nil && holes:
-			err = writeParts(w, buf)
+			err = writeSkippingZeros(w, buf)
 		case err == nil:
 			_, err = w.Write(buf)
 		}
@@ -87,9 +87,9 @@ func copyParts(w io.Writer, f *os.File, from, size int64, take func(piece []byte
 	return nil
 }
 
-// copyStill copies a file that is still as e says, and returns how many bytes that were.
-func (f *Folder) copyStill(w sparse, e *view.Entry) (int64, error) {
-	from, err := f.open(e)
+// copyUnchanged copies a file that is still as e says, and returns how many bytes that were.
+func (f *Folder) copyUnchanged(w sparseFile, e *view.Entry) (int64, error) {
+	from, err := f.openUnchanged(e)
 	if err != nil {
 		return 0, err
 	}
@@ -98,75 +98,75 @@ func (f *Folder) copyStill(w sparse, e *view.Entry) (int64, error) {
 }
 
 // copySparse copies a file of so many bytes with its holes.
-func copySparse(w sparse, from *os.File, size int64) (int64, error) {
+func copySparse(w sparseFile, from *os.File, size int64) (int64, error) {
 	if store.HasHoles(from) {
-		return size, copyParts(w, from, 0, size, func([]byte) {})
+		return size, copyPieces(w, from, 0, size, func([]byte) {})
 	}
 	return io.Copy(w.File, from) // the kernel may share the blocks
 }
 
 // A sparse file is new, and has holes where it was skipped.
-type sparse struct{ *os.File }
+type sparseFile struct{ *os.File }
 
 // Skip implements skipper.
-func (s sparse) Skip(n int64) error {
+func (s sparseFile) Skip(n int64) error {
 	_, err := s.Seek(n, io.SeekCurrent)
 	return err
 }
 
 // contents reads those of a result; the caller has read what is before them.
-func (c *result) contents(r *bufio.Reader) io.Reader {
+func (c *fileChange) contents(r *bufio.Reader) io.Reader {
 	switch {
 	case !c.hasContents():
 		return io.LimitReader(r, 0)
-	case c.parts:
-		return &partsReader{r: r, left: c.Size}
+	case c.isSparse:
+		return &sparseDecoder{r: r, remaining: c.Size}
 	}
 	return io.LimitReader(r, c.Size)
 }
 
-// A partsWriter writes contents without their holes: how many zeros come, how many bytes follow, and these, again and again.
-type partsWriter struct {
+// A sparseEncoder writes contents without their holes: how many zeros come, how many bytes follow, and these, again and again.
+type sparseEncoder struct {
 	io.Writer
-	hole int64 // not written yet
+	pendingHole int64 // not written yet
 }
 
 // Skip implements skipper.
-func (p *partsWriter) Skip(n int64) error {
-	p.hole += n
+func (p *sparseEncoder) Skip(n int64) error {
+	p.pendingHole += n
 	return nil
 }
 
-func (p *partsWriter) Write(b []byte) (int, error) {
-	head := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(p.hole)), uint64(len(b)))
-	p.hole = 0
+func (p *sparseEncoder) Write(b []byte) (int, error) {
+	head := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(p.pendingHole)), uint64(len(b)))
+	p.pendingHole = 0
 	if _, err := p.Writer.Write(head); err != nil {
 		return 0, err
 	}
 	return p.Writer.Write(b)
 }
 
-// end writes the hole at the end, if there is one.
-func (p *partsWriter) end() (err error) {
-	if p.hole > 0 {
+// flush writes the hole at the end, if there is one.
+func (p *sparseEncoder) flush() (err error) {
+	if p.pendingHole > 0 {
 		_, err = p.Write(nil)
 	}
 	return err
 }
 
-// A partsReader reads the contents that a partsWriter has written, holes as zeros. io.Copy skips them.
-type partsReader struct {
+// A sparseDecoder reads the contents that a sparseEncoder has written, holes as zeros. io.Copy skips them.
+type sparseDecoder struct {
 	r          *bufio.Reader
-	left       int64 // of the file
+	remaining  int64 // of the file
 	hole, data int64 // of the present part
 }
 
-// next has a part begin, if the last one is over; io.EOF: there is none.
-func (p *partsReader) next() error {
+// nextSegment has a part begin, if the last one is over; io.EOF: there is none.
+func (p *sparseDecoder) nextSegment() error {
 	if p.hole+p.data > 0 {
 		return nil
 	}
-	if p.left == 0 {
+	if p.remaining == 0 {
 		return io.EOF
 	}
 	hole, err := binary.ReadUvarint(p.r)
@@ -177,18 +177,18 @@ func (p *partsReader) next() error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
-	if left := uint64(p.left); err == nil && (hole > left || data > left-hole || hole+data == 0) {
-		err = errCode
+	if left := uint64(p.remaining); err == nil && (hole > left || data > left-hole || hole+data == 0) {
+		err = errProtocol
 	}
 	if err == nil {
 		p.hole, p.data = int64(hole), int64(data)
-		p.left -= p.hole + p.data
+		p.remaining -= p.hole + p.data
 	}
 	return err
 }
 
-func (p *partsReader) Read(b []byte) (n int, err error) {
-	if err := p.next(); err != nil || len(b) == 0 {
+func (p *sparseDecoder) Read(b []byte) (n int, err error) {
+	if err := p.nextSegment(); err != nil || len(b) == 0 {
 		return 0, err
 	}
 	if p.hole > 0 {
@@ -205,13 +205,13 @@ func (p *partsReader) Read(b []byte) (n int, err error) {
 }
 
 // WriteTo implements io.WriterTo.
-func (p *partsReader) WriteTo(w io.Writer) (all int64, err error) {
+func (p *sparseDecoder) WriteTo(w io.Writer) (all int64, err error) {
 	for {
-		if err = p.next(); err == io.EOF {
+		if err = p.nextSegment(); err == io.EOF {
 			return all, nil
 		}
 		if err == nil && p.hole > 0 {
-			err = skip(w, p.hole)
+			err = writeZeros(w, p.hole)
 		}
 		if err != nil {
 			return all, err

@@ -58,7 +58,7 @@ func TestHolesOfResultsStay(t *testing.T) {
 	e := view.Entry{Path: "disk", Mode: 0o644, Size: int64(len(text)), MTime: time.Now().UnixNano()}
 	for _, parts := range []bool{false, true} {
 		var b bytes.Buffer
-		if err := (&source{stock: new(stock), parts: parts}).packAll(&b, []view.Change{{Entry: e, Op: view.Created, File: filepath.Join(made, "disk")}}); err != nil {
+		if err := (&homeClient{cache: new(fileCache), sendSparse: parts}).writeChanges(&b, []view.Change{{Entry: e, Op: view.Created, File: filepath.Join(made, "disk")}}); err != nil {
 			t.Fatal(err)
 		}
 		if small := b.Len() < 100_000; small != parts {
@@ -110,10 +110,10 @@ func TestHolesNeedNoRoom(t *testing.T) {
 		whole, fits bool
 	}{{"disk", false, true}, {"full", false, false}, {"disk", true, false}, {"disk", true, true}} {
 		s := boxesOf(t, f, c.whole)
-		s.room.disk = func(string) (int64, int64, error) { return 1e9, 3*store.PieceSize + firstResults, nil }
+		s.space.statDisk = func(string) (int64, int64, error) { return 1e9, 3*store.PieceSize + defaultResultSpace, nil }
 		res, _ := s.Run(t.Context(), r, proc.Command{Argv: []string{"test", "-s", c.file}}, Place{Home: "home"})
-		if (res.Err == nil) != c.fits || s.room.reserved != 0 {
-			t.Errorf("%+v: %v; %d bytes stay reserved", c, res.Err, s.room.reserved)
+		if (res.Err == nil) != c.fits || s.space.reserved != 0 {
+			t.Errorf("%+v: %v; %d bytes stay reserved", c, res.Err, s.space.reserved)
 		}
 		if c.whole { // all files have to fit
 			_ = os.Remove(filepath.Join(dir, "full"))
@@ -129,8 +129,8 @@ func TestACopyIsWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, size := range []int64{3, 4, 5} {
-		c := result{Change: view.Change{Op: view.Created, From: "old", Entry: view.Entry{Path: "new", Mode: 0o644, Size: size}, Source: find(t, was, "old")}}
-		if _, err := f.Take(bytes.NewReader(append(c.append(nil), endOfResults)), true, "1"); (err == nil) != (size == 4) {
+		c := fileChange{Change: view.Change{Op: view.Created, From: "old", Entry: view.Entry{Path: "new", Mode: 0o644, Size: size}, Source: find(t, was, "old")}}
+		if _, err := f.Take(bytes.NewReader(append(c.appendTo(nil), endOfResults)), true, "1"); (err == nil) != (size == 4) {
 			t.Errorf("%d of 4 bytes: %q, %v", size, textOf(dir, "new"), err)
 		}
 	}
@@ -150,7 +150,7 @@ func TestHolesOfInputsStay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer to.Close()
-	if err := s.fetch(t.Context(), find(t, all, "disk"), sparse{to}); err != nil {
+	if err := s.fetch(t.Context(), find(t, all, "disk"), sparseFile{to}); err != nil {
 		t.Fatal(err)
 	}
 	if err := to.Truncate(int64(len(text))); err != nil {

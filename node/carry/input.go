@@ -15,10 +15,10 @@ import (
 )
 
 // This file passes the standard input of the home on to a command: see package input. On the stream a question is askInput, how much the command has read, how
-// much it was sent, the most that is to come, and 1 if the command waits; an answer is sayInput, a byte for what it says, its length and the data.
+// much it was sent, the most that is to come, and 1 if the command waits; an answer is replyInput, a byte for what it says, its length and the data.
 const (
-	askInput = 'i'
-	sayInput = 'I'
+	requestInput = 'i'
+	replyInput   = 'I'
 )
 
 // What an answer says.
@@ -28,18 +28,18 @@ const (
 	inputHidden
 )
 
-// inputPatience is how long a question waits for input. Then it is asked again: the home learns only by its answers that a peer is gone.
-const inputPatience = 5 * time.Second
+// inputPollTimeout is how long a question waits for input. Then it is asked again: the home learns only by its answers that a peer is gone.
+const inputPollTimeout = 5 * time.Second
 
-// A short file is sent as a whole (input.Source.Short). The question is askFile. The answer is sayInput, inputEnd for another kind of input or inputData, the length, and
-// the data: the position in the file, and all of its text. When the command has moved the position, askMove tells the home the new one; the answer is saySame.
+// A short file is sent as a whole (input.Source.Short). The question is askFile. The answer is replyInput, inputEnd for another kind of input or inputData, the length, and
+// the data: the position in the file, and all of its text. When the command has moved the position, requestInputSeek tells the home the new one; the answer is replyOK.
 const (
-	askFile = 'f'
-	askMove = 'm'
+	requestInputFile = 'f'
+	requestInputSeek = 'm'
 )
 
 // Give has commands at peers read s as their standard input, until ctx is done. It comes before the folder is used.
-func (f *Folder) Give(ctx context.Context, s *input.Source) { f.input, f.given = s, ctx }
+func (f *Folder) Give(ctx context.Context, s *input.Source) { f.input, f.inputCtx = s, ctx }
 
 func (f *Folder) answerInput(r *bufio.Reader, w *bufio.Writer) error {
 	var q [4]uint64
@@ -50,13 +50,13 @@ func (f *Folder) answerInput(r *bufio.Reader, w *bufio.Writer) error {
 		}
 	}
 	if f.input == nil || q[0] > q[1] || q[1] > 1<<62 || q[2] > input.MaxPart {
-		return errCode
+		return errProtocol
 	}
-	ctx, cancel := context.WithTimeout(f.given, inputPatience)
+	ctx, cancel := context.WithTimeout(f.inputCtx, inputPollTimeout)
 	defer cancel()
 	part, err := f.input.Next(ctx, input.Question{At: int64(q[0]), From: int64(q[1]), Most: int(q[2]), Waits: q[3] != 0})
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	says := byte(inputData)
 	switch {
@@ -69,7 +69,7 @@ func (f *Folder) answerInput(r *bufio.Reader, w *bufio.Writer) error {
 }
 
 func writeInput(w *bufio.Writer, says byte, data []byte) error {
-	_, err := w.Write(binary.AppendUvarint([]byte{sayInput, says}, uint64(len(data))))
+	_, err := w.Write(binary.AppendUvarint([]byte{replyInput, says}, uint64(len(data))))
 	if err == nil {
 		_, err = w.Write(data)
 	}
@@ -77,10 +77,10 @@ func writeInput(w *bufio.Writer, says byte, data []byte) error {
 }
 
 // readInput reads what writeInput has written.
-func (t *talk) readInput(most int) (says byte, data []byte, err error) {
-	what, err := t.says()
-	if err == nil && what != sayInput {
-		err = errCode
+func (t *homeStream) readInput(most int) (says byte, data []byte, err error) {
+	what, err := t.readReplyKind()
+	if err == nil && what != replyInput {
+		err = errProtocol
 	}
 	if err != nil {
 		return 0, nil, err
@@ -90,7 +90,7 @@ func (t *talk) readInput(most int) (says byte, data []byte, err error) {
 	}
 	n, err := binary.ReadUvarint(t.r)
 	if err != nil || n > uint64(most) {
-		return 0, nil, errors.Join(err, errCode)
+		return 0, nil, errors.Join(err, errProtocol)
 	}
 	data = make([]byte, n)
 	_, err = io.ReadFull(t.r, data)
@@ -98,16 +98,16 @@ func (t *talk) readInput(most int) (says byte, data []byte, err error) {
 }
 
 // askInput asks the home for what follows in the standard input of a command.
-func (s *source) askInput(ctx context.Context, q input.Question) (part input.Part, err error) {
+func (s *homeClient) askInput(ctx context.Context, q input.Question) (part input.Part, err error) {
 	waits := uint64(0)
 	if q.Waits {
 		waits = 1
 	}
-	b := []byte{askInput}
+	b := []byte{requestInput}
 	for _, n := range []uint64{uint64(q.At), uint64(q.From), uint64(q.Most), waits} {
 		b = binary.AppendUvarint(b, n)
 	}
-	err = s.ask(ctx, func() []byte { return b }, func(t *talk) error {
+	err = s.ask(ctx, func() []byte { return b }, func(t *homeStream) error {
 		says, data, err := t.readInput(q.Most)
 		part = input.Part{Data: data, End: says == inputEnd, Hidden: says == inputHidden}
 		return err
@@ -116,12 +116,12 @@ func (s *source) askInput(ctx context.Context, q input.Question) (part input.Par
 }
 
 // withInput has run execute c with the standard input of its home. It returns nil, or why the command has no result: it could not read on.
-func (s *source) withInput(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
+func (s *homeClient) withInput(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	p, err := input.Open(s.askInput, fail)
 	if err != nil {
-		res := unable(err)
+		res := cannotRunResult(err)
 		return &res
 	}
 	c.Stdin = p.File
@@ -134,11 +134,11 @@ func (s *source) withInput(ctx context.Context, c proc.Command, run func(context
 	}
 	ran.Stdout.Close()
 	ran.Stderr.Close()
-	res := notStarted(&proc.Failure{Op: core.AtHome, Err: err}) // there the command finds out itself what is wrong with it
+	res := notStartedResult(&proc.Failure{Op: core.AtHome, Err: err}) // there the command finds out itself what is wrong with it
 	return &res
 }
 
-func (f *Folder) answerFile(w *bufio.Writer) error {
+func (f *Folder) answerInputFile(w *bufio.Writer) error {
 	text, at, ok := f.input.Short()
 	if !ok {
 		return writeInput(w, inputEnd, nil)
@@ -146,30 +146,30 @@ func (f *Folder) answerFile(w *bufio.Writer) error {
 	return writeInput(w, inputData, append(binary.AppendUvarint(nil, uint64(at)), text...))
 }
 
-func (f *Folder) answerMove(r *bufio.Reader, w *bufio.Writer) error {
+func (f *Folder) answerInputSeek(r *bufio.Reader, w *bufio.Writer) error {
 	at, err := binary.ReadUvarint(r)
 	if err == nil && (f.input == nil || at > 1<<62) {
-		err = errCode
+		err = errProtocol
 	}
 	if err != nil {
 		return err
 	}
 	if err := f.input.MoveTo(int64(at)); err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
-	return w.WriteByte(saySame)
+	return w.WriteByte(replyOK)
 }
 
-// askFile returns a copy of a short file, and the position in it; nil: the input is something else.
-func (s *source) askFile(ctx context.Context) (copied *os.File, at int64, err error) {
-	err = s.ask(ctx, func() []byte { return []byte{askFile} }, func(t *talk) error {
+// askInputFile returns a copy of a short file, and the position in it; nil: the input is something else.
+func (s *homeClient) askInputFile(ctx context.Context) (copied *os.File, at int64, err error) {
+	err = s.ask(ctx, func() []byte { return []byte{requestInputFile} }, func(t *homeStream) error {
 		says, data, err := t.readInput(binary.MaxVarintLen64 + input.MaxShort)
 		if err != nil || says != inputData {
 			return err
 		}
 		from, n := binary.Uvarint(data)
 		if n <= 0 || from > 1<<62 {
-			return errCode
+			return errProtocol
 		}
 		at = int64(from)
 		copied, err = input.Copy(data[n:], at)
@@ -178,9 +178,9 @@ func (s *source) askFile(ctx context.Context) (copied *os.File, at int64, err er
 	return copied, at, err
 }
 
-// withFile is withInput for a short file. It returns false if the home has none any more.
-func (s *source) withFile(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) bool {
-	file, from, err := s.askFile(ctx)
+// withInputFile is withInput for a short file. It returns false if the home has none any more.
+func (s *homeClient) withInputFile(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) bool {
+	file, from, err := s.askInputFile(ctx)
 	if err != nil || file == nil {
 		return false
 	}
@@ -188,7 +188,7 @@ func (s *source) withFile(ctx context.Context, c proc.Command, run func(context.
 	c.Stdin = file
 	run(ctx, c)
 	if at, err := file.Seek(0, io.SeekCurrent); err == nil && at != from && ctx.Err() == nil {
-		_ = s.say(ctx, binary.AppendUvarint([]byte{askMove}, uint64(at))) // an error: the home is gone, and its input with it
+		_ = s.askOK(ctx, binary.AppendUvarint([]byte{requestInputSeek}, uint64(at))) // an error: the home is gone, and its input with it
 	}
 	return true
 }

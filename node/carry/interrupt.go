@@ -17,19 +17,19 @@ import (
 // This file brings home the files of a command that the user has interrupted, such as its checkpoints. A cancelled task has no outcome that could
 // carry them, and the node does not know why the task was cancelled. So the node offers the files on a stream of their own, and the home decides:
 //
-//	node   askInterrupted and the index of the task, as soon as the command is told to stop
-//	home   saySame if it wants the files; otherwise it ends the stream, as earlier releases do
+//	node   requestInterrupted and the index of the task, as soon as the command is told to stop
+//	home   replyOK if it wants the files; otherwise it ends the stream, as earlier releases do
 //	node   the length of the changes and the changes, when the command has ended
 //	home   ends the stream when the files are in place
-const askInterrupted = 'x'
+const requestInterrupted = 'x'
 
-// offerPatience is how long a node waits for the home to accept an offer. The home may be gone.
-const offerPatience = 4 * time.Second
+// offerTimeout is how long a node waits for the home to accept an offer. The home may be gone.
+const offerTimeout = 4 * time.Second
 
 // WhenInterrupted has offered called for each command that is being stopped on another node. To accept the command's files, offered calls
 // receive, which waits for the command to end. Its result is for Apply, and the caller closes it. WhenInterrupted must be called before Serve.
 func (f *Folder) WhenInterrupted(offered func(index uint64, receive func() (*proc.Capture, error))) {
-	f.interrupted = offered
+	f.onInterrupted = offered
 }
 
 // answerInterrupted returns an error in any case, because the stream ends with the answer.
@@ -38,14 +38,14 @@ func (f *Folder) answerInterrupted(r *bufio.Reader, w *bufio.Writer) error {
 	if err != nil {
 		return err
 	}
-	if f.interrupted != nil {
-		f.interrupted(index, func() (*proc.Capture, error) { return receiveChanges(r, w) })
+	if f.onInterrupted != nil {
+		f.onInterrupted(index, func() (*proc.Capture, error) { return receiveChanges(r, w) })
 	}
 	return io.EOF
 }
 
 func receiveChanges(r *bufio.Reader, w *bufio.Writer) (*proc.Capture, error) {
-	_ = w.WriteByte(saySame) // Flush returns its error
+	_ = w.WriteByte(replyOK) // Flush returns its error
 	if err := w.Flush(); err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func receiveChanges(r *bufio.Reader, w *bufio.Writer) (*proc.Capture, error) {
 	if err != nil { // the command has changed nothing
 		return nil, nil
 	}
-	spool := proc.NewSpool(resultMemory)
+	spool := proc.NewSpool(maxResultMemory)
 	_, err = io.CopyN(spool, r, int64(min(size, math.MaxInt64)))
 	changes := spool.Capture()
 	if err == nil {
@@ -66,8 +66,8 @@ func receiveChanges(r *bufio.Reader, w *bufio.Writer) (*proc.Capture, error) {
 	return changes, nil
 }
 
-// interruptible calls run, which executes a command. If ctx is cancelled meanwhile and the home wants the command's files, it sends them.
-func (s *Sandboxes) interruptible(ctx context.Context, at Place, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+// runInterruptible calls run, which executes a command. If ctx is cancelled meanwhile and the home wants the command's files, it sends them.
+func (s *Sandboxes) runInterruptible(ctx context.Context, at Place, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
 	wanted, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // lasts as long as anybody may want the changes
 	accepted := make(chan io.Writer, 1)
 	var offering sync.WaitGroup
@@ -77,7 +77,7 @@ func (s *Sandboxes) interruptible(ctx context.Context, at Place, run func(contex
 		defer giveUp()
 		select {
 		case <-ctx.Done():
-			s.offer(wanted, at, accepted)
+			s.offerChanges(wanted, at, accepted)
 		case <-wanted.Done():
 		}
 	})
@@ -102,22 +102,22 @@ func (s *Sandboxes) interruptible(ctx context.Context, at Place, run func(contex
 	return res, nil
 }
 
-// offer offers the files of a command to its home. If the home wants them, the stream is sent to accepted. offer returns when the stream has ended.
-func (s *Sandboxes) offer(ctx context.Context, at Place, accepted chan<- io.Writer) {
+// offerChanges offers the files of a command to its home. If the home wants them, the stream is sent to accepted. offer returns when the stream has ended.
+func (s *Sandboxes) offerChanges(ctx context.Context, at Place, accepted chan<- io.Writer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	late := time.AfterFunc(offerPatience, cancel)
+	late := time.AfterFunc(offerTimeout, cancel)
 	defer late.Stop()
 	home, err := s.Dial(ctx, at.Home, at.Key)
 	if err != nil {
 		return
 	}
 	context.AfterFunc(ctx, func() { home.Close() })
-	if _, err := home.Write(binary.AppendUvarint([]byte{askInterrupted}, at.Task)); err != nil {
+	if _, err := home.Write(binary.AppendUvarint([]byte{requestInterrupted}, at.Task)); err != nil {
 		return
 	}
 	var answer [1]byte
-	if _, err := io.ReadFull(home, answer[:]); err != nil || answer[0] != saySame || !late.Stop() {
+	if _, err := io.ReadFull(home, answer[:]); err != nil || answer[0] != replyOK || !late.Stop() {
 		return
 	}
 	accepted <- home

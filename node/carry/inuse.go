@@ -24,40 +24,40 @@ import (
 
 // The reasons of a ConflictError for a file that is in use.
 const (
-	isBeingWritten = "is locked or open for writing in another process"
-	isLocked       = "is locked by another process"
+	reasonBeingWritten = "is locked or open for writing in another process"
+	reasonLocked       = "is locked by another process"
 )
 
 var (
-	errInUse  = errors.New("the file " + isBeingWritten) // its text is part of the protocol
-	errLocked = errors.New("the file " + isLocked)
+	errInUse  = errors.New("the file " + reasonBeingWritten) // its text is part of the protocol
+	errLocked = errors.New("the file " + reasonLocked)
 )
 
-// onlyIfIdle is set in the mode of a requested file that the home is to refuse while it is in use. Snapshots, commands
+// modeOnlyIfIdle is set in the mode of a requested file that the home is to refuse while it is in use. Snapshots, commands
 // that only append, and nodes of earlier releases do not set it.
-const onlyIfIdle = fs.ModeExclusive
+const modeOnlyIfIdle = fs.ModeExclusive
 
 // needsIdle reports whether the home refuses a requested file while it is in use. In directory mode the version says so.
-func needsIdle(e *view.Entry) bool { return e.Mode&onlyIfIdle != 0 || e.Version != 0 }
+func needsIdle(e *view.Entry) bool { return e.Mode&modeOnlyIfIdle != 0 || e.Version != 0 }
 
 // evenInUse returns a request for the same file that the home does not refuse for being in use.
 func evenInUse(e view.Entry) view.Entry {
-	e.Mode, e.Version = e.Mode&^onlyIfIdle, 0
+	e.Mode, e.Version = e.Mode&^modeOnlyIfIdle, 0
 	return e
 }
 
-// request returns what the home is asked for when a command reads a file of its machine. e is in the time of the home.
-func (o *outlook) request(at string, e *tree.Entry) view.Entry {
-	is := entryOf(at, e)
-	if _, appends := o.logs.Load(at); !appends {
-		is.Mode |= onlyIfIdle
+// requestEntry returns what the home is asked for when a command reads a file of its machine. e is in the time of the home.
+func (o *machineClient) requestEntry(at string, e *tree.Entry) view.Entry {
+	is := versionedEntry(at, e)
+	if _, appends := o.appendOnly.Load(at); !appends {
+		is.Mode |= modeOnlyIfIdle
 	}
 	return is
 }
 
 // openIdle is open for a file that a command wants to read.
 func (f *Folder) openIdle(e *view.Entry) (*os.File, error) {
-	file, err := f.open(e)
+	file, err := f.openUnchanged(e)
 	if err != nil || !needsIdle(e) || f.snapshotOf() != nil {
 		return file, err
 	}
@@ -73,9 +73,9 @@ func (f *Folder) openIdle(e *view.Entry) (*os.File, error) {
 }
 
 // fetchInUse writes the present contents of a file that is in use to w. They are not remembered as those of its version.
-func (s *source) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) error {
+func (s *homeClient) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) error {
 	e = evenInUse(e)
-	e.MTime += s.ahead
+	e.MTime += s.clockOffset
 	buf := make([]byte, min(e.Size, store.PieceSize))
 	for at := int64(0); at < e.Size; at += store.PieceSize {
 		if _, err := s.fetchPiece(ctx, &e, at, buf[:min(store.PieceSize, e.Size-at)], w); err != nil {
@@ -87,36 +87,36 @@ func (s *source) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) erro
 
 // WhenInUse sets a function that is called when a command has to run at home because it needs a file that is in use.
 // It may be called concurrently. WhenInUse is called before the folder is used.
-func (f *Folder) WhenInUse(call func(*ConflictError)) { f.inUse = call }
+func (f *Folder) WhenInUse(call func(*ConflictError)) { f.onInUse = call }
 
-// tellInUse passes on that a command was stopped for a path, which is absolute if the command sees the whole machine.
-func (f *Folder) tellInUse(at, reason string) {
-	if box, wholeMachine := strings.CutPrefix(at, "/"); f.inUse != nil {
-		f.inUse(f.conflictAt(box, wholeMachine, reason))
+// notifyInUse passes on that a command was stopped for a path, which is absolute if the command sees the whole machine.
+func (f *Folder) notifyInUse(at, reason string) {
+	if box, wholeMachine := strings.CutPrefix(at, "/"); f.onInUse != nil {
+		f.onInUse(f.conflictAt(box, wholeMachine, reason))
 	}
 }
 
-// sendHome returns the end of a command that was stopped because a file is in use at home. It returns false if the
+// resultIfInUse returns the end of a command that was stopped because a file is in use at home. It returns false if the
 // command was stopped for another reason. at is the path by which the home knows the file.
-func (o *outlook) sendHome(ctx context.Context, r *proc.Result, n *view.Need, at string) (proc.Result, bool) {
-	reason := isLocked
+func (o *machineClient) resultIfInUse(ctx context.Context, r *proc.Result, n *view.Need, at string) (proc.Result, bool) {
+	reason := reasonLocked
 	if errors.Is(n.Why, errInUse) {
-		reason = isBeingWritten
-		ctx, cancel := context.WithTimeout(ctx, awayPatience)
+		reason = reasonBeingWritten
+		ctx, cancel := context.WithTimeout(ctx, homeAwayTimeout)
 		defer cancel()
-		_, _, _ = o.ask(ctx, look{Kind: lookInUse, Path: at}) // only the notice depends on it
+		_, _, _ = o.ask(ctx, machineQuery{Kind: queryInUse, Path: at}) // only the notice depends on it
 	} else if !errors.Is(n.Why, errLocked) {
 		return proc.Result{}, false
 	}
-	return instead(r, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s, which %s", at, reason)}), true
+	return replaceResult(r, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s, which %s", at, reason)}), true
 }
 
 // MayLock implements view.Locker.
-func (o *outlook) MayLock(ctx context.Context, l view.Lock) error {
-	if !o.source.checks.Load() {
+func (o *machineClient) MayLock(ctx context.Context, l view.Lock) error {
+	if !o.client.homeValidates.Load() {
 		return nil
 	}
-	s, _, err := o.ask(ctx, look{Kind: lookLock, Locks: []view.Lock{l}})
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryLocks, Locks: []view.Lock{l}})
 	if err == nil && len(s.Paths) > 0 {
 		return errLocked
 	}
@@ -124,20 +124,20 @@ func (o *outlook) MayLock(ctx context.Context, l view.Lock) error {
 }
 
 // MayLock implements view.Locker.
-func (s *shownFolder) MayLock(ctx context.Context, l view.Lock) error {
+func (s *mountedSandbox) MayLock(ctx context.Context, l view.Lock) error {
 	l.Path = l.Path[1:]
-	return s.from.MayLock(ctx, l)
+	return s.remote.MayLock(ctx, l)
 }
 
 // answerLock returns the paths of the locks that a command cannot have now.
 func (f *Folder) answerLock(locks []view.Lock) (refused []string) {
 	for _, l := range locks {
 		at, wholeMachine := l.Path, false
-		if l.Path, wholeMachine = strings.CutPrefix(at, "/"); wholeMachine && f.top == nil {
+		if l.Path, wholeMachine = strings.CutPrefix(at, "/"); wholeMachine && f.machineRoot == nil {
 			continue
 		}
 		if file, conflict := f.tryLock(l, wholeMachine); conflict != nil {
-			f.tellInUse(at, conflict.Reason)
+			f.notifyInUse(at, conflict.Reason)
 			refused = append(refused, at)
 		} else if file != nil {
 			file.Close()
@@ -148,23 +148,23 @@ func (f *Folder) answerLock(locks []view.Lock) (refused []string) {
 
 // tryLock takes a command's lock at home, until the file is closed. The file is nil if there is nothing to lock.
 func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictError) {
-	root, at, ok := f.changeable(l.Path, wholeMachine)
-	if !ok || l.Path == committed {
+	root, at, ok := f.conflictPath(l.Path, wholeMachine)
+	if !ok || l.Path == changedLockPath {
 		return nil, nil
 	}
-	file, err := openPlain(root, at)
+	file, err := openFileOrDir(root, at)
 	if err != nil {
 		return nil, nil
 	}
 	if !machine.TryLock(file, l.Record, l.Exclusive) {
 		file.Close()
-		return nil, f.conflictAt(l.Path, wholeMachine, isLocked)
+		return nil, f.conflictAt(l.Path, wholeMachine, reasonLocked)
 	}
 	return file, nil
 }
 
-// openPlain opens a regular file or a directory for reading. It does not open pipes and devices, on which that has effects.
-func openPlain(root fileRoot, at string) (*os.File, error) {
+// openFileOrDir opens a regular file or a directory for reading. It does not open pipes and devices, on which that has effects.
+func openFileOrDir(root fileRoot, at string) (*os.File, error) {
 	info, err := root.Lstat(at)
 	if err != nil {
 		return nil, err

@@ -133,7 +133,7 @@ func TestNamesThatAreHereAreNoConflict(t *testing.T) {
 	for i := range all {
 		all[i].File = filepath.Join(f.dir, all[i].Path)
 	}
-	if err := (&source{stock: new(stock)}).packAll(&b, all); err != nil {
+	if err := (&homeClient{cache: new(fileCache)}).writeChanges(&b, all); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := old.Take(&b, true, "1"); err != nil || namesIn(t, made) != "m:x n:x" {
@@ -176,7 +176,7 @@ func TestWhereThereAreNoLinks(t *testing.T) {
 		_, err := io.WriteString(w, "1")
 		return err
 	}
-	s, err := newWhole(filepath.Join(t.TempDir(), "box"), nil, fetch)
+	s, err := newCopiedSandbox(filepath.Join(t.TempDir(), "box"), nil, fetch)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func TestWhereThereAreNoLinks(t *testing.T) {
 func TestNamesDoNotMakeAListTooLong(t *testing.T) {
 	names := map[store.Inode][]string{{}: {"a", "b", "c"}}
 	for _, n := range []int{maxEntries - 2, maxEntries - 1} {
-		if all := appendNames(make([]view.Entry, n), names); len(all) != maxEntries && len(all) != n || len(all) > maxEntries {
+		if all := appendHardLinks(make([]view.Entry, n), names); len(all) != maxEntries && len(all) != n || len(all) > maxEntries {
 			t.Errorf("%d entries become %d", n, len(all))
 		}
 	}
@@ -204,7 +204,7 @@ func TestNamesDoNotMakeAListTooLong(t *testing.T) {
 // boxesOf is a node on which commands run with the files of a folder.
 func boxesOf(t *testing.T, f *Folder, whole bool) *Sandboxes {
 	home := sourceOf(t, f)
-	s := &Sandboxes{whole: whole, dir: t.TempDir(), Dial: func(ctx context.Context, _ string, key Key) (io.ReadWriteCloser, error) { return home.dial(ctx, key) }}
+	s := &Sandboxes{cannotMount: whole, dir: t.TempDir(), Dial: func(ctx context.Context, _ string, key Key) (io.ReadWriteCloser, error) { return home.dial(ctx, key) }}
 	t.Cleanup(s.Close)
 	return s
 }

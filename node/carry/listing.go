@@ -18,21 +18,21 @@ import (
 // Its entries are divided into groups by their paths. A peer asks with a short sum of each group, and the home sends the groups that differ. So a command costs
 // a few hundred bytes in a folder of a thousand files, and some ten thousand in one of a hundred thousand, and the home keeps nothing of what its peers have.
 type listing struct {
-	entries []view.Entry // in the time of the home, sorted by path
-	sum     uint64       // of all
-	groups  []uint16     // their sums
+	entries   []view.Entry // in the time of the home, sorted by path
+	sum       uint64       // of all
+	groupSums []uint16     // their sums
 }
 
 const (
-	// groupsPerRoot times the root of the number of entries is the number of groups. Then the sums of the groups and the contents of the few that differ
+	// groupsPerSqrt times the root of the number of entries is the number of groups. Then the sums of the groups and the contents of the few that differ
 	// take about as many bytes.
-	groupsPerRoot = 10
+	groupsPerSqrt = 10
 	maxGroups     = 1 << 16
 )
 
 func newListing(entries []view.Entry) *listing {
 	l := &listing{entries: entries}
-	l.sum, l.groups = sumsOf(entries, 1+int(groupsPerRoot*math.Sqrt(float64(len(entries)))))
+	l.sum, l.groupSums = checksums(entries, 1+int(groupsPerSqrt*math.Sqrt(float64(len(entries)))))
 	return l
 }
 
@@ -45,8 +45,8 @@ func groupOf(path string, groups int) int {
 	return int(h % uint32(groups))
 }
 
-// sumsOf does not depend on the order of the entries.
-func sumsOf(entries []view.Entry, groups int) (sum uint64, by []uint16) {
+// checksums does not depend on the order of the entries.
+func checksums(entries []view.Entry, groups int) (sum uint64, by []uint16) {
 	by = make([]uint16, groups)
 	var b []byte
 	for i := range entries {
@@ -58,24 +58,24 @@ func sumsOf(entries []view.Entry, groups int) (sum uint64, by []uint16) {
 	return sum, by
 }
 
-// question asks for what differs from l; nil: for all. There is no sum that no list has, so now and then a question for all gets nothing: the next one has another
+// encodeRequest asks for what differs from l; nil: for all. There is no sum that no list has, so now and then a question for all gets nothing: the next one has another
 // sum.
-func (l *listing) question() []byte {
+func (l *listing) encodeRequest() []byte {
 	if l == nil {
-		return binary.LittleEndian.AppendUint16([]byte{askList, 1}, uint16(rand.Uint32()))
+		return binary.LittleEndian.AppendUint16([]byte{requestList, 1}, uint16(rand.Uint32()))
 	}
-	b := binary.AppendUvarint([]byte{askList}, uint64(len(l.groups)))
-	for _, sum := range l.groups {
+	b := binary.AppendUvarint([]byte{requestList}, uint64(len(l.groupSums)))
+	for _, sum := range l.groupSums {
 		b = binary.LittleEndian.AppendUint16(b, sum)
 	}
 	return b
 }
 
-// readGroups reads a question behind its first byte.
-func readGroups(r *bufio.Reader) ([]uint16, error) {
+// readGroupSums reads a question behind its first byte.
+func readGroupSums(r *bufio.Reader) ([]uint16, error) {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && (n < 1 || n > maxGroups) {
-		err = errCode
+		err = errProtocol
 	}
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func readGroups(r *bufio.Reader) ([]uint16, error) {
 
 // appendDifference adds what a peer with these groups lacks: the sum of all entries, the numbers of the groups that differ, and what is in them.
 func appendDifference(b []byte, entries []view.Entry, has []uint16) []byte {
-	sum, groups := sumsOf(entries, len(has))
+	sum, groups := checksums(entries, len(has))
 	b = binary.LittleEndian.AppendUint64(b, sum)
 	var differ []int
 	for i := range groups {
@@ -109,8 +109,8 @@ func appendDifference(b []byte, entries []view.Entry, has []uint16) []byte {
 	return append(binary.AppendUvarint(b, n), list...)
 }
 
-// errOtherList says that a difference has not led to the home's list: two groups have the same short sum.
-var errOtherList = errors.New("the updated file list differs from the sender's list, so the full list is needed")
+// errListMismatch says that a difference has not led to the home's list: two groups have the same short sum.
+var errListMismatch = errors.New("the updated file list differs from the sender's list, so the full list is needed")
 
 // readDifference returns the home's listing. l is what the peer has, or nil.
 func (l *listing) readDifference(r *bufio.Reader) (*listing, error) {
@@ -121,21 +121,21 @@ func (l *listing) readDifference(r *bufio.Reader) (*listing, error) {
 	n, err := binary.ReadUvarint(r)
 	groups := 1
 	if l != nil {
-		groups = len(l.groups)
+		groups = len(l.groupSums)
 	}
 	if err != nil || n > uint64(groups) {
-		return nil, errors.Join(err, errCode)
+		return nil, errors.Join(err, errProtocol)
 	}
 	differ := make([]bool, groups)
 	for range n {
 		i, err := binary.ReadUvarint(r)
 		if err != nil || i >= uint64(groups) {
-			return nil, errors.Join(err, errCode)
+			return nil, errors.Join(err, errProtocol)
 		}
 		differ[i] = true
 	}
 	if n, err = binary.ReadUvarint(r); err != nil || n > maxEntries {
-		return nil, errors.Join(err, errCode)
+		return nil, errors.Join(err, errProtocol)
 	}
 	if l != nil && sum == l.sum && n == 0 {
 		return l, nil
@@ -159,5 +159,5 @@ func (l *listing) readDifference(r *bufio.Reader) (*listing, error) {
 	if made := newListing(all); made.sum == sum {
 		return made, nil
 	}
-	return nil, errOtherList
+	return nil, errListMismatch
 }

@@ -52,20 +52,20 @@ func TestTheSchedulerLearnsWhoHasTheFilesOfATask(t *testing.T) {
 	})
 	old := b
 	old.MTime--
-	l.has("p1", []view.Entry{a, old})
+	l.recordCached("p1", []view.Entry{a, old})
 	l.Add(0, []string{"in/a b.png"})
-	if f.locator.wants() != 0 {
+	if f.locator.wantsFlag() != 0 {
 		t.Error("peers are asked what they have for a single task")
 	}
 	l.Add(1, []string{"in/a b.png", "--to", "./in/b.png"})
-	if f.locator.wants() != 1 {
+	if f.locator.wantsFlag() != 1 {
 		t.Error("peers are not asked what they have")
 	}
 	l.Add(2, []string{"in/small", "in/none", "", "../../etc/passwd", "/etc/passwd"})
 	l.Add(3, []string{filepath.Join(f.dir, "in/b.png")})
 	l.Add(4, []string{"in/b.png"})
 	l.Ended(4)
-	l.has("p2", []view.Entry{a, b})
+	l.recordCached("p2", []view.Entry{a, b})
 	want := map[uint64]core.Files{
 		0: {Span: core.Span{Lo: 0, Hi: 1}, Bytes: a.Size, At: []core.PeerID{"p1", "p2"}},
 		1: {Span: core.Span{Lo: 1, Hi: 2}, Bytes: a.Size + b.Size, At: []core.PeerID{"p2"}},

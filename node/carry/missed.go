@@ -14,8 +14,8 @@ import (
 
 // This file tells the user of files that a command has wanted and did not have, because they do not travel unless they are named.
 
-// leave notes that an entry of the folder is not in the sandbox, and which flag helps.
-func (b *box) leave(e *view.Entry) {
+// noteOmitted notes that an entry of the folder is not in the sandbox, and which flag helps.
+func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	name, why := e.Path, "which is not sent to other nodes by default"
 	if e.Mode&fs.ModeSymlink != 0 {
 		name, why = e.Link, "a symbolic link that points outside the directory"
@@ -26,23 +26,23 @@ func (b *box) leave(e *view.Entry) {
 	if rest, ok := strings.CutPrefix(name, b.Place.Dir+"/"); ok && b.Place.Dir != "" {
 		name = rest
 	} else if !path.IsAbs(name) { // seen from the working directory
-		name = path.Join(strings.Repeat("../", len(split(b.Place.Dir))), name)
+		name = path.Join(strings.Repeat("../", len(splitPath(b.Place.Dir))), name)
 	}
-	b.left[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
+	b.omitted[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
 }
 
 // Named begins what to do about a file that a command has wanted.
 const Named = "add --send "
 
-// explain adds to the failure of a command that it has looked for a file which is not here, but at home.
-func (b *box) explain(r *proc.Result, missed []string) {
+// explainOmitted adds to the failure of a command that it has looked for a file which is not here, but at home.
+func (b *pooledSandbox) explainOmitted(r *proc.Result, missed []string) {
 	var ran *proc.ExitError
-	if len(b.left) == 0 || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) {
+	if len(b.omitted) == 0 || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) {
 		return
 	}
 	for _, name := range missed {
 		for up := name; up != "." && up != "/"; up = path.Dir(up) {
-			if why := b.left[up]; why != "" {
+			if why := b.omitted[up]; why != "" {
 				r.Err = fmt.Errorf("the command failed (exit code %d) after looking for %s, %s", ran.Code, name, why)
 				return
 			}
@@ -50,12 +50,12 @@ func (b *box) explain(r *proc.Result, missed []string) {
 	}
 }
 
-// hint explains the failure of a command that names its files by a path which it does not find here.
-func (b *box) hint(r *proc.Result, argv []string, line string) {
+// explainAbsolutePath explains the failure of a command that names its files by a path which it does not find here.
+func (b *pooledSandbox) explainAbsolutePath(r *proc.Result, argv []string, line string) {
 	var ran *proc.ExitError
 	names := func(arg string) bool { return strings.Contains(arg, b.Path) }
-	if b.lacks == nil || b.Path == "" || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) || !names(line) && !slices.ContainsFunc(argv, names) {
+	if b.pathErr == nil || b.Path == "" || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) || !names(line) && !slices.ContainsFunc(argv, names) {
 		return
 	}
-	r.Err = fmt.Errorf("the command failed (exit code %d); it uses absolute paths under %s, but only relative paths work on the node that ran it: %w", ran.Code, b.Path, b.lacks)
+	r.Err = fmt.Errorf("the command failed (exit code %d); it uses absolute paths under %s, but only relative paths work on the node that ran it: %w", ran.Code, b.Path, b.pathErr)
 }

@@ -115,7 +115,7 @@ func TestAMovedFileIsPlacedBeforeItsSuccessor(t *testing.T) {
 		if _, err := io.Copy(io.Discard, c.contents(data)); err != nil {
 			t.Fatal(err)
 		}
-		turns[c.Path] = (&staged{result: c}).turn()
+		turns[c.Path] = (&stagedFile{fileChange: c}).placementOrder()
 	}
 	if len(turns) != 2 || turns["log.1"] >= turns["log"] {
 		t.Errorf("they are placed in the order of %v", turns)

@@ -17,7 +17,7 @@ import (
 
 // This file is for commands of a job with a snapshot that run on the machine which has the files. What they change there has to come into the snapshot, for later commands.
 
-// observedResults begins such changes, in place of seenResults. They are as the machine has them, so they replace whatever the snapshot has, and do not go back.
+// observedResults begins such changes, in place of machineResults. They are as the machine has them, so they replace whatever the snapshot has, and do not go back.
 const observedResults = 'O'
 
 // IsObserved reports whether results were written by Observe.
@@ -36,17 +36,17 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 		return errors.New("cannot track which files the command changes, because this node has only a copy of the job's files, not the originals")
 	}
 	kept := m.Kept()
-	before, err := wholeOf(m, kept)
+	before, err := scanSnapshotTrees(m, kept)
 	if err != nil {
 		return err
 	}
 	run()
-	after, err := wholeOf(m, kept)
+	after, err := scanSnapshotTrees(m, kept)
 	if err != nil {
 		return err
 	}
-	changes := slices.DeleteFunc(differences(before, after), func(c view.Change) bool {
-		return !kept.MayChange("/"+c.Path, changeMode(c.Mode, c.Op == view.Deleted))
+	changes := slices.DeleteFunc(diffTrees(before, after), func(c view.Change) bool {
+		return !kept.MayChange("/"+c.Path, statMode(c.Mode, c.Op == view.Deleted))
 	})
 	if len(changes) == 0 {
 		return nil
@@ -54,7 +54,7 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 	w := bufio.NewWriterSize(to, 64<<10)
 	_ = w.WriteByte(observedResults) // Flush has the error
 	for _, c := range changes {
-		if err := packObserved(m, &result{Change: c}, w); err != nil {
+		if err := packObserved(m, &fileChange{Change: c}, w); err != nil {
 			return err
 		}
 	}
@@ -62,8 +62,8 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 	return w.Flush()
 }
 
-// wholeOf returns the files, folders and links that a snapshot of a machine has with their contents, by their paths from the root.
-func wholeOf(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, error) {
+// scanSnapshotTrees returns the files, folders and links that a snapshot of a machine has with their contents, by their paths from the root.
+func scanSnapshotTrees(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, error) {
 	if _, err := m.Changed(0); err != nil { // so that no list is older than this call
 		return nil, err
 	}
@@ -105,8 +105,8 @@ func wholeOf(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, err
 	return all, nil
 }
 
-// differences returns the changes from one state to another: first what is gone, the innermost first, then the rest, each folder before what is in it.
-func differences(before, after map[string]view.Entry) (changes []view.Change) {
+// diffTrees returns the changes from one state to another: first what is gone, the innermost first, then the rest, each folder before what is in it.
+func diffTrees(before, after map[string]view.Entry) (changes []view.Change) {
 	for _, at := range slices.Backward(slices.Sorted(maps.Keys(before))) {
 		if _, there := after[at]; !there {
 			changes = append(changes, view.Change{Entry: before[at], Op: view.Deleted, Was: before[at]})
@@ -123,9 +123,9 @@ func differences(before, after map[string]view.Entry) (changes []view.Change) {
 	return changes
 }
 
-func packObserved(m *machine.Machine, c *result, w io.Writer) error {
-	c.parts = c.hasContents()
-	if _, err := w.Write(c.append(nil)); err != nil || !c.parts {
+func packObserved(m *machine.Machine, c *fileChange, w io.Writer) error {
+	c.isSparse = c.hasContents()
+	if _, err := w.Write(c.appendTo(nil)); err != nil || !c.isSparse {
 		return err
 	}
 	file, err := m.Open("/"+c.Path, nil)
@@ -133,5 +133,5 @@ func packObserved(m *machine.Machine, c *result, w io.Writer) error {
 		return err
 	}
 	defer file.Close()
-	return writeInParts(w, file, c.Size)
+	return writeSparse(w, file, c.Size)
 }

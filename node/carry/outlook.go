@@ -24,85 +24,85 @@ import (
 
 // An outlook is a node's way to a home's machine: it asks the home for folders and contents, and keeps contents in the node's store. It is a
 // files.Home. Its methods may be called concurrently.
-type outlook struct {
-	source *source
-	kept   string // a folder for contents that are not one piece of the store
+type machineClient struct {
+	client   *homeClient
+	spillDir string // a folder for contents that are not one piece of the store
 
-	current func(context.Context, string) (view.Entry, error) // describes a file as it is now, in the time of the home
-	logs    sync.Map                                          // paths of files that commands have opened only to append to them
+	describe   func(context.Context, string) (view.Entry, error) // describes a file as it is now, in the time of the home
+	appendOnly sync.Map                                          // paths of files that commands have opened only to append to them
 
-	changing sync.Mutex             // held by Changed
-	news     map[string]tree.Folder // what it has found before an error
+	changedMu      sync.Mutex             // held by Changed
+	pendingChanges map[string]tree.Folder // what it has found before an error
 
-	mu     sync.Mutex            // guards the rest
-	lists  map[string]remembered // the folders that the home has told of; times are the home's
-	told   []*told               // by processes of the home, the last one first
-	coming map[string]*arrival
+	mu             sync.Mutex               // guards the rest
+	listings       map[string]cachedListing // the folders that the home has told of; times are the home's
+	processes      []*homeProcess           // by processes of the home, the last one first
+	pendingFetches map[string]*pendingFetch
 
 	cached   []string        // the files whose contents this node has, except installed ones; only appended to
 	isCached map[string]bool // the same
 
-	changed  map[string]time.Time // files that have changed before a command could read them, and when it wanted to
-	programs map[string]bool      // of which the home has sent the trail
-	tracked  map[string]bool      // the paths of all trails
-	untold   []known              // of these, what the home does not know of
-	users    int                  // commands that run
-	ahead    *ahead               // nil: no command runs
-	endAhead func()
+	changedAt    map[string]time.Time // files that have changed before a command could read them, and when it wanted to
+	hasTrail     map[string]bool      // of which the home has sent the trail
+	trailPaths   map[string]bool      // the paths of all trails
+	unreported   []pathValue          // of these, what the home does not know of
+	numCommands  int                  // commands that run
+	prefetcher   *prefetcher          // nil: no command runs
+	stopPrefetch func()
 
-	offer   func(path string, e *tree.Entry, contents []byte) // see view.View.Offer; set before there is a command. nil: commands ask
-	offered atomic.Int64
+	offerToKernel func(path string, e *tree.Entry, contents []byte) // see view.View.Offer; set before there is a command. nil: commands ask
+	numOffered    atomic.Int64
 }
 
 // A remembered folder is never written to again.
-type remembered struct {
+type cachedListing struct {
 	tree.Folder
 	sum       uint64
 	installed bool
 }
 
 // An arrival is a file that is fetched, for all that wait for it.
-type arrival struct {
+type pendingFetch struct {
 	done chan struct{}
 	err  error
 }
 
-func newOutlook(s *source, kept string) *outlook {
-	o := &outlook{
-		source: s, kept: kept, lists: make(map[string]remembered), news: make(map[string]tree.Folder), coming: make(map[string]*arrival), programs: make(map[string]bool), tracked: make(map[string]bool),
+func newMachineClient(s *homeClient, kept string) *machineClient {
+	o := &machineClient{
+		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch), hasTrail: make(map[string]bool), trailPaths: make(map[string]bool),
 	}
-	o.current, o.isCached = o.now, make(map[string]bool)
+	o.describe, o.isCached = o.currentEntry, make(map[string]bool)
 	return o
 }
 
 // ask returns the home's answer, and notes what it says of folders: news are those that are other than before. Times in both are the node's.
-func (o *outlook) ask(ctx context.Context, l look) (s sight, news map[string]tree.Folder, err error) {
-	if s, err = askFramed(ctx, o.source, askSeen, l.code, saySeen, (*sight).code); err != nil {
+func (o *machineClient) ask(ctx context.Context, l machineQuery) (s queryReply, news map[string]tree.Folder, err error) {
+	if s, err = askFramed(ctx, o.client, requestQuery, l.code, replyQuery, (*queryReply).code); err != nil {
 		return s, nil, err
 	}
-	if l.Kind == lookChanged {
-		o.source.mu.Lock()
-		o.source.wanted = s.Wants
-		o.source.mu.Unlock()
+	if l.Kind == queryChanged {
+		o.client.mu.Lock()
+		o.client.wantsReport = s.Wants
+		o.client.mu.Unlock()
 	}
-	s.Entry = o.toHere(s.Entry)
-	return s, o.learn(s.Of, s.Folders), nil
+	s.Entry = o.toLocalTime(s.Entry)
+	return s, o.storeListings(s.Of, s.Folders), nil
 }
 
-// large returns the large files below a folder that are here.
-func (o *outlook) large(dir string) (all []view.Entry) {
+// largeCachedFiles returns the large files below a folder that are here.
+func (o *machineClient) largeCachedFiles(dir string) (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for path, f := range o.lists {
+	for path, f := range o.listings {
 		if path != dir && !strings.HasPrefix(path, dir+"/") {
 			continue
 		}
 		for i := range f.Entries {
 			e := view.Entry{Path: filepath.Join(path, f.Entries[i].Name), Size: f.Entries[i].Size, MTime: f.Entries[i].MTime, Link: versionOf(&f.Entries[i])}
-			if e.Size < worthMoving || f.Entries[i].Type() != tree.TypeFile {
+			if e.Size < minLocatedSize || f.Entries[i].Type() != tree.TypeFile {
 				continue
 			}
-			if _, ok := o.source.recall(&e); ok && len(all) < maxNews {
+			if _, ok := o.client.knownHashes(&e); ok && len(all) < maxReportedFiles {
 				all = append(all, e)
 			}
 		}
@@ -110,36 +110,36 @@ func (o *outlook) large(dir string) (all []view.Entry) {
 	return all
 }
 
-// toHere turns the times of an entry into those of this node's clock.
-func (o *outlook) toHere(e tree.Entry) tree.Entry {
-	e.MTime, e.CTime = e.MTime-o.source.ahead, e.CTime-o.source.ahead
+// toLocalTime turns the times of an entry into those of this node's clock.
+func (o *machineClient) toLocalTime(e tree.Entry) tree.Entry {
+	e.MTime, e.CTime = e.MTime-o.client.clockOffset, e.CTime-o.client.clockOffset
 	return e
 }
 
-// folderHere is toHere for a folder, of which it makes a copy if need be.
-func (o *outlook) folderHere(f tree.Folder) tree.Folder {
-	if o.source.ahead == 0 {
+// dirToLocalTime is toLocalTime for a folder, of which it makes a copy if need be.
+func (o *machineClient) dirToLocalTime(f tree.Folder) tree.Folder {
+	if o.client.clockOffset == 0 {
 		return f
 	}
-	f.Own, f.Entries = o.toHere(f.Own), slices.Clone(f.Entries)
+	f.Own, f.Entries = o.toLocalTime(f.Own), slices.Clone(f.Entries)
 	for i := range f.Entries {
-		f.Entries[i] = o.toHere(f.Entries[i])
+		f.Entries[i] = o.toLocalTime(f.Entries[i])
 	}
 	return f
 }
 
 // List implements files.Home.
-func (o *outlook) List(ctx context.Context, dir string) (tree.Folder, error) {
-	o.uses(strings.TrimSuffix(dir, "/") + "/")
+func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, error) {
+	o.addToTrail(strings.TrimSuffix(dir, "/") + "/")
 	o.mu.Lock()
-	known, has := o.lists[dir]
+	known, has := o.listings[dir]
 	o.mu.Unlock()
 	if has { // the home has sent it ahead, and tells of changes
-		return o.folderHere(known.Folder), nil
+		return o.dirToLocalTime(known.Folder), nil
 	}
-	s, _, err := o.ask(ctx, look{Kind: lookFolder, Path: dir})
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryDir, Path: dir})
 	if err == nil && (len(s.Folders) != 1 || s.Folders[0].Part) {
-		err = errCode
+		err = errProtocol
 	}
 	if err == nil && s.Folders[0].Missing { // the command has seen that it is there, and would take it for empty
 		err = fmt.Errorf("%s: %w", dir, errChanged)
@@ -147,129 +147,129 @@ func (o *outlook) List(ctx context.Context, dir string) (tree.Folder, error) {
 	if err != nil {
 		return tree.Folder{}, err
 	}
-	return o.folderHere(s.Folders[0].Folder), nil
+	return o.dirToLocalTime(s.Folders[0].Folder), nil
 }
 
-// learn notes what a process of the home has said of folders, and returns those that are other than before.
-func (o *outlook) learn(of uint64, folders []namedFolder) map[string]tree.Folder {
+// storeListings notes what a process of the home has said of folders, and returns those that are other than before.
+func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string]tree.Folder {
 	if len(folders) == 0 {
 		return nil
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	by, news := o.toldBy(of), make(map[string]tree.Folder)
+	by, news := o.process(of), make(map[string]tree.Folder)
 	for i := range folders {
 		f := &folders[i]
-		was, known := o.lists[f.Path]
+		was, known := o.listings[f.Path]
 		if f.Part && !known {
 			continue // it was gone meanwhile
 		}
-		now := remembered{Folder: f.Folder, installed: f.Installed}
+		now := cachedListing{Folder: f.Folder, installed: f.Installed}
 		if f.Part {
-			now.Folder = f.onto(&was.Folder)
+			now.Folder = f.applyTo(&was.Folder)
 		}
-		now.sum = sumOf(&now.Folder)
-		unsure := f.Partial && !by.folders[f.Path] // names in it that another process has told of are looked up again
-		if by.folders[f.Path] = true; f.Missing {
-			delete(o.lists, f.Path)
-			delete(by.folders, f.Path)
+		now.sum = dirChecksum(&now.Folder)
+		unsure := f.Partial && !by.watchedDirs[f.Path] // names in it that another process has told of are looked up again
+		if by.watchedDirs[f.Path] = true; f.Missing {
+			delete(o.listings, f.Path)
+			delete(by.watchedDirs, f.Path)
 		} else {
-			o.lists[f.Path] = now
+			o.listings[f.Path] = now
 			if !known {
-				o.noteStocked(f)
+				o.noteCachedFiles(f)
 			}
 		}
 		if !known || was.sum != now.sum || f.Missing || unsure {
-			news[f.Path] = o.folderHere(now.Folder)
+			news[f.Path] = o.dirToLocalTime(now.Folder)
 		}
 	}
 	return news
 }
 
 // Look implements files.Home.
-func (o *outlook) Look(ctx context.Context, path string) (tree.Entry, error) {
-	s, _, err := o.ask(ctx, look{Kind: lookEntry, Path: path})
+func (o *machineClient) Look(ctx context.Context, path string) (tree.Entry, error) {
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryEntry, Path: path})
 	if err == nil && s.Missing {
 		err = &fs.PathError{Op: "look up", Path: path, Err: fs.ErrNotExist}
 	}
 	if err == nil || s.Missing {
-		o.saw(path, &s)
+		o.noteLookup(path, &s)
 	}
 	return s.Entry, err
 }
 
 // Changed implements files.Home. The process that answers may be another one than before: it is asked about the folders that it has not told of.
-func (o *outlook) Changed(ctx context.Context) (map[string]tree.Folder, error) {
-	o.changing.Lock()
-	defer o.changing.Unlock()
+func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, error) {
+	o.changedMu.Lock()
+	defer o.changedMu.Unlock()
 	var unseen, expected []string // folders and files into which the command will look
 	for of := uint64(0); ; {
-		l, by := o.changedSince(of)
+		l, by := o.changedQuery(of)
 		for _, dir := range unseen {
-			l.Knows = append(l.Knows, known{Path: dir})
+			l.Knows = append(l.Knows, pathValue{Path: dir})
 		}
-		l.Path = o.begins(ctx)
+		l.Path = o.programNeedingTrail(ctx)
 		s, news, complete, err := o.askWithReads(ctx, by, l)
 		if err != nil {
 			return nil, err
 		}
 		if unseen = nil; l.Path != "" {
-			unseen, expected = o.foresee(l.Path, s.Paths)
+			unseen, expected = o.acceptTrail(l.Path, s.Paths)
 		}
-		maps.Copy(o.news, news)
+		maps.Copy(o.pendingChanges, news)
 		o.mu.Lock()
-		now := o.toldBy(s.Of)
+		now := o.process(s.Of)
 		now.Now = s.Now
 		for _, k := range l.Knows {
-			now.folders[k.Path] = true
+			now.watchedDirs[k.Path] = true
 		}
-		whole := by == s.Of || !slices.ContainsFunc(slices.Collect(maps.Keys(o.lists)), func(path string) bool { return !now.folders[path] })
+		whole := by == s.Of || !slices.ContainsFunc(slices.Collect(maps.Keys(o.listings)), func(path string) bool { return !now.watchedDirs[path] })
 		o.mu.Unlock()
 		if whole && complete && len(unseen) == 0 {
-			if began, ok := ctx.Value(beganWith{}).(*start); ok {
-				*began = start{s.cursor, s.Clock}
+			if began, ok := ctx.Value(startStateKey{}).(*startState); ok {
+				*began = startState{s.changeCursor, s.Clock}
 			}
-			o.expect(expected)
-			all := o.news
-			o.news = make(map[string]tree.Folder)
+			o.prefetchTrail(expected)
+			all := o.pendingChanges
+			o.pendingChanges = make(map[string]tree.Folder)
 			return all, nil
 		}
 		of = s.Of
 	}
 }
 
-// owner asks for the user that runs commands at home, and learns by how much the home's clock is ahead.
-func (o *outlook) owner(ctx context.Context) (files.Owner, error) {
+// askOwner asks for the user that runs commands at home, and learns by how much the home's clock is ahead.
+func (o *machineClient) askOwner(ctx context.Context) (files.Owner, error) {
 	asked := time.Now()
-	s, _, err := o.ask(ctx, look{Kind: lookOwner})
-	if err == nil && s.System != system {
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryOwner})
+	if err == nil && s.System != platform {
 		err = fmt.Errorf("programs for %s cannot run on this machine: %w", s.System, errors.ErrUnsupported)
 	}
-	o.source.tellClock(asked, s.Clock)
-	o.source.ends, o.source.parts, o.source.links = true, true, true
+	o.client.setClockOffset(asked, s.Clock)
+	o.client.sendAppends, o.client.sendSparse, o.client.sendHardLinks = true, true, true
 	return files.Owner{UID: s.UID, GID: s.GID, Groups: s.Groups, All: os.Geteuid() == 0}, err
 }
 
-// tellClock takes in the time at the home, in nanoseconds since 1970, which it said after it was asked. The first one counts.
-func (s *source) tellClock(asked time.Time, at int64) {
-	s.once.Do(func() {
+// setClockOffset takes in the time at the home, in nanoseconds since 1970, which it said after it was asked. The first one counts.
+func (s *homeClient) setClockOffset(asked time.Time, at int64) {
+	s.clockOnce.Do(func() {
 		now := time.Now()
-		if ahead := time.Duration(at - asked.Add(now.Sub(asked)/2).UnixNano()); ahead.Abs() > clockError+now.Sub(asked) {
-			s.ahead = int64(ahead)
+		if ahead := time.Duration(at - asked.Add(now.Sub(asked)/2).UnixNano()); ahead.Abs() > maxClockSkew+now.Sub(asked) {
+			s.clockOffset = int64(ahead)
 		}
 	})
 }
 
-// pack writes what a command changed.
-func (o *outlook) pack(w io.Writer, changes []view.Change) error {
-	if _, err := w.Write([]byte{seenResults}); err != nil {
+// writeChanges writes what a command changed.
+func (o *machineClient) writeChanges(w io.Writer, changes []view.Change) error {
+	if _, err := w.Write([]byte{machineResults}); err != nil {
 		return err
 	}
-	return o.source.packAll(w, changes)
+	return o.client.writeChanges(w, changes)
 }
 
-// within has the paths of an entry begin at the root of the file system, without a slash.
-func within(e view.Entry) view.Entry {
+// rootRelative has the paths of an entry begin at the root of the file system, without a slash.
+func rootRelative(e view.Entry) view.Entry {
 	e.Path = strings.TrimPrefix(e.Path, "/")
 	if e.Mode.IsRegular() {
 		e.Link = strings.TrimPrefix(e.Link, "/")
@@ -277,19 +277,19 @@ func within(e view.Entry) view.Entry {
 	return e
 }
 
-// mayChange returns those of the paths that no command may change from here, and the first edit since the command began. If the home is away until the
+// askMayChange returns those of the paths that no command may change from here, and the first edit since the command began. If the home is away until the
 // deadline of ctx the results wait for it, and it refuses them itself.
-func (o *outlook) mayChange(ctx context.Context, changes []view.Change, began start) ([]string, edit, error) {
-	l := look{Kind: lookMay, Since: []cursor{began.cursor}, Began: began.clock}
+func (o *machineClient) askMayChange(ctx context.Context, changes []view.Change, began startState) ([]string, homeEdit, error) {
+	l := machineQuery{Kind: queryMayChange, Since: []changeCursor{began.changeCursor}, Began: began.clock}
 	for i := range changes {
 		c := &changes[i]
-		l.Knows = append(l.Knows, known{c.Path, uint64(changeMode(c.Mode, c.Op == view.Deleted))})
+		l.Knows = append(l.Knows, pathValue{c.Path, uint64(statMode(c.Mode, c.Op == view.Deleted))})
 	}
 	s, _, complete, err := o.askWithReads(ctx, began.Of, l)
 	for err == nil && !complete {
 		s, _, complete, err = o.askWithReads(ctx, s.Of, l)
 	}
-	first := editOf(&s, err, began.clock)
+	first := editFromReply(&s, err, began.clock)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, first, nil
 	}
@@ -297,19 +297,19 @@ func (o *outlook) mayChange(ctx context.Context, changes []view.Change, began st
 }
 
 // Open implements files.Home.
-func (o *outlook) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
-	f := o.described(path, e)
-	o.uses(path)
-	o.hasRead(path)
-	stock := o.source.stock.store
-	if _, appends := o.logs.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
+func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
+	f := o.homeEntry(path, e)
+	o.addToTrail(path)
+	o.noteRead(path)
+	stock := o.client.cache.store
+	if _, appends := o.appendOnly.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
 		return o.open(ctx, &f)
 	}
-	o.adopt(&f)
-	g := o.source.gather(&f)
+	o.cacheLocalTwin(&f)
+	g := o.client.newDownload(&f)
 	g.start()
 	if e.Blocks*512 < e.Size { // programs look for its holes
-		if err := g.wait(ctx, func() bool { return g.named == len(g.states) }); err != nil {
+		if err := g.wait(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
 			g.Close()
 			return nil, err
 		}
@@ -317,72 +317,72 @@ func (o *outlook) Open(ctx context.Context, path string, e *tree.Entry) (files.C
 	return g, nil
 }
 
-// described returns a file of the home's machine as the home is asked for it, in its time.
-func (o *outlook) described(path string, e *tree.Entry) view.Entry {
+// homeEntry returns a file of the home's machine as the home is asked for it, in its time.
+func (o *machineClient) homeEntry(path string, e *tree.Entry) view.Entry {
 	at := *e
-	at.MTime, at.CTime = e.MTime+o.source.ahead, e.CTime+o.source.ahead
-	return o.request(path, &at)
+	at.MTime, at.CTime = e.MTime+o.client.clockOffset, e.CTime+o.client.clockOffset
+	return o.requestEntry(path, &at)
 }
 
 // open returns a local file with the contents of f, which is in the time of the home.
-func (o *outlook) open(ctx context.Context, f *view.Entry) (*os.File, error) {
-	name := o.nameOf(f)
+func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, error) {
+	name := o.spillPath(f)
 	for first := true; ; first = false {
-		file := o.piece(f)
+		file := o.openPiece(f)
 		if file == nil {
 			file, _ = os.Open(name) // else it is not here
 		}
 		if first {
-			o.reads(f.Path, file != nil)
+			o.noteOpen(f.Path, file != nil)
 		}
 		if file != nil {
 			return file, nil
 		}
-		if err := o.bring(ctx, f, name, io.Discard); err != nil {
+		if err := o.fetchOnce(ctx, f, name, io.Discard); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// nameOf returns where contents are that are not one piece of the store.
-func (o *outlook) nameOf(f *view.Entry) string {
-	return filepath.Join(o.kept, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime, f.Version)).String())
+// spillPath returns where contents are that are not one piece of the store.
+func (o *machineClient) spillPath(f *view.Entry) string {
+	return filepath.Join(o.spillDir, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime, f.Version)).String())
 }
 
-// piece opens contents that are one piece of the store; nil: they are not there.
-func (o *outlook) piece(f *view.Entry) *os.File {
-	is, ok := o.source.recall(f)
-	if !ok || len(is.Pieces) != 1 || o.source.stock.store == nil {
+// openPiece opens contents that are one piece of the store; nil: they are not there.
+func (o *machineClient) openPiece(f *view.Entry) *os.File {
+	is, ok := o.client.knownHashes(f)
+	if !ok || len(is.Pieces) != 1 || o.client.cache.store == nil {
 		return nil
 	}
-	piece, _ := o.source.stock.store.OpenPiece(is.Pieces[0]) // an error says that it has just gone
+	piece, _ := o.client.cache.store.OpenPiece(is.Pieces[0]) // an error says that it has just gone
 	return piece
 }
 
-// bring has contents come here, or waits until another call has done so. small gets those that this call has fetched, if they will be one piece of the store.
-func (o *outlook) bring(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
+// fetchOnce has contents come here, or waits until another call has done so. small gets those that this call has fetched, if they will be one piece of the store.
+func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
 	o.mu.Lock()
-	a := o.coming[name]
+	a := o.pendingFetches[name]
 	first := a == nil
 	if first {
-		a = &arrival{done: make(chan struct{})}
-		o.coming[name] = a
+		a = &pendingFetch{done: make(chan struct{})}
+		o.pendingFetches[name] = a
 	}
 	o.mu.Unlock()
 	if first {
 		a.err = o.fetch(ctx, f, name, small)
-		if _, appends := o.logs.Load(f.Path); appends && a.err != nil && ctx.Err() == nil {
-			a.err = o.fetchGrown(ctx, f, name)
+		if _, appends := o.appendOnly.Load(f.Path); appends && a.err != nil && ctx.Err() == nil {
+			a.err = o.fetchLogPrefix(ctx, f, name)
 		}
 		o.mu.Lock()
-		delete(o.coming, name)
+		delete(o.pendingFetches, name)
 		o.mu.Unlock()
 		close(a.done)
 		return a.err
 	}
 	select {
 	case <-a.done:
-		_, appends := o.logs.Load(f.Path)
+		_, appends := o.appendOnly.Load(f.Path)
 		if ctx.Err() != nil || errors.Is(a.err, context.Canceled) || appends && errors.Is(a.err, errInUse) {
 			return context.Cause(ctx) // nil: the other call was given up, and this one tries again
 		}
@@ -393,23 +393,23 @@ func (o *outlook) bring(ctx context.Context, f *view.Entry, name string, small i
 }
 
 // fetch brings contents here: into the store if they will be one piece of it, else under a name.
-func (o *outlook) fetch(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
-	o.adopt(f)
+func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
+	o.cacheLocalTwin(f)
 	asked := *f
-	asked.MTime -= o.source.ahead // fetch adds it
-	if o.source.stock.store != nil && f.Size > 0 && f.Size <= store.PieceSize {
-		if err := o.source.fetch(ctx, asked, small); err != nil {
+	asked.MTime -= o.client.clockOffset // fetch adds it
+	if o.client.cache.store != nil && f.Size > 0 && f.Size <= store.PieceSize {
+		if err := o.client.fetch(ctx, asked, small); err != nil {
 			return fmt.Errorf("%s: %w", f.Path, err)
 		}
-		if is, ok := o.source.recall(f); ok && len(o.source.stock.store.Missing(is)) == 0 {
+		if is, ok := o.client.knownHashes(f); ok && len(o.client.cache.store.Missing(is)) == 0 {
 			return nil
 		} // else there is no room in the store
 	}
-	file, err := os.CreateTemp(o.kept, "part")
+	file, err := os.CreateTemp(o.spillDir, "part")
 	if err != nil {
 		return err
 	}
-	err = o.source.fetch(ctx, asked, sparse{file})
+	err = o.client.fetch(ctx, asked, sparseFile{file})
 	if err == nil {
 		err = file.Truncate(f.Size) // there may be a hole at its end
 	}
@@ -423,10 +423,10 @@ func (o *outlook) fetch(ctx context.Context, f *view.Entry, name string, small i
 	return nil
 }
 
-// adopt puts a file of this machine into the store if it is probably the same as that of the home, as programs of one release are: the home is asked
+// cacheLocalTwin puts a file of this machine into the store if it is probably the same as that of the home, as programs of one release are: the home is asked
 // only whether it is.
-func (o *outlook) adopt(f *view.Entry) {
-	if o.source.stock.store == nil || f.Size == 0 || !path.IsAbs(f.Path) {
+func (o *machineClient) cacheLocalTwin(f *view.Entry) {
+	if o.client.cache.store == nil || f.Size == 0 || !path.IsAbs(f.Path) {
 		return
 	}
 	info, err := os.Stat(f.Path)
@@ -438,5 +438,5 @@ func (o *outlook) adopt(f *view.Entry) {
 		return
 	}
 	defer file.Close()
-	_ = copyParts(io.Discard, file, 0, f.Size, func(piece []byte) { o.source.stock.keep(piece) }) // else it is fetched
+	_ = copyPieces(io.Discard, file, 0, f.Size, func(piece []byte) { o.client.cache.storePiece(piece) }) // else it is fetched
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // shown returns a folder of which peers see the whole machine, and what a peer has of it. in counts the bytes that come there.
-func shown(t testing.TB, files map[string]string) (f *Folder, o *outlook, dir string, in *atomic.Int64) {
+func shown(t testing.TB, files map[string]string) (f *Folder, o *machineClient, dir string, in *atomic.Int64) {
 	t.Helper()
 	f, dir = folder(t, files)
 	m, err := machine.Open(machine.Project{Dir: dir, Env: []string{"HOME=/nowhere"}})
@@ -34,7 +34,7 @@ func shown(t testing.TB, files map[string]string) (f *Folder, o *outlook, dir st
 }
 
 // seenBy returns what a new peer has of a folder. in counts the bytes that come there, and asked what it writes.
-func seenBy(t testing.TB, f *Folder) (o *outlook, in, asked *atomic.Int64) {
+func seenBy(t testing.TB, f *Folder) (o *machineClient, in, asked *atomic.Int64) {
 	t.Helper()
 	s, in := metered(t, f, 1, newStock(t, t.TempDir()))
 	asked = new(atomic.Int64)
@@ -43,15 +43,15 @@ func seenBy(t testing.TB, f *Folder) (o *outlook, in, asked *atomic.Int64) {
 		c, err := dial(ctx, key)
 		return questions{c, asked}, err
 	}
-	o = newOutlook(s, t.TempDir())
-	if _, err := o.owner(t.Context()); err != nil {
+	o = newMachineClient(s, t.TempDir())
+	if _, err := o.askOwner(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return o, in, asked
 }
 
 // read returns what a peer gets of a file.
-func (o *outlook) read(t testing.TB, at string, e *tree.Entry) string {
+func (o *machineClient) read(t testing.TB, at string, e *tree.Entry) string {
 	t.Helper()
 	file, err := o.Open(t.Context(), at, e)
 	if err != nil {
@@ -81,7 +81,7 @@ func TestResultsAreNotFetchedAgain(t *testing.T) {
 		changes = append(changes, view.Change{Entry: is, Op: view.Created, File: at})
 	}
 	var results bytes.Buffer
-	if err := o.pack(&results, changes); err != nil {
+	if err := o.writeChanges(&results, changes); err != nil {
 		t.Fatal(err)
 	}
 	if taken, err := f.Take(&results, true, "1"); err != nil || taken.Err() != nil {
@@ -107,15 +107,15 @@ func TestResultsAreNotFetchedAgain(t *testing.T) {
 func TestALogGrowsWhileACommandRuns(t *testing.T) {
 	const text = "one\ntwo\n"
 	f, o, dir, _ := shown(t, map[string]string{"log": text, "other": text})
-	plain := newOutlook(sourceOf(t, f), t.TempDir())
-	folder := newShownFolder(t.TempDir(), dir, nil, plain, nil)
+	plain := newMachineClient(sourceOf(t, f), t.TempDir())
+	folder := newMountedSandbox(t.TempDir(), dir, nil, plain, nil)
 	for _, c := range []struct {
 		home files.Home
 		top  string
 	}{{o, dir}, {folder, ""}} {
 		if c.home == folder {
 			folder.open = func(ctx context.Context, e view.Entry) (*os.File, error) { return plain.open(ctx, &e) }
-			l, err := plain.source.list(t.Context())
+			l, err := plain.client.list(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -186,8 +186,8 @@ func TestANewHomeTellsOfFilesBesideTheProject(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.See(m, false)
-	o.source.dial = sourceOf(t, f).dial
-	o.source.turnTo(Key{1})
+	o.client.dial = sourceOf(t, f).dial
+	o.client.switchJob(Key{1})
 	for i, want := range []bool{true, false} {
 		news, err := o.Changed(t.Context())
 		if _, told := news[beside]; err != nil || told != want {
@@ -241,8 +241,8 @@ func TestEachProcessOfTheHomeIsAskedForAName(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, want := range []bool{false, true, true, false, false} { // the last two know the name
-		o.source.dial = sourceOf(t, []*Folder{one, other}[i%2]).dial
-		o.source.turnTo(Key{byte(i)})
+		o.client.dial = sourceOf(t, []*Folder{one, other}[i%2]).dial
+		o.client.switchJob(Key{byte(i)})
 		news, err := o.Changed(t.Context())
 		if _, told := news[beside]; err != nil || told != want {
 			t.Errorf("question %d: the folder is told of: %t, want %t: %v", i, told, want, err)

@@ -20,12 +20,12 @@ import (
 const (
 	packedFormat = 1
 
-	packedFolder = 'd'
-	packedLink   = 'l'
-	packedFile   = 'f' // its contents follow, as a partsWriter writes them
-	packedHollow = 'h' // a file without its contents
-	packedName   = 'n' // another name of the file in Link
-	packedGone   = 'x'
+	packedDir      = 'd'
+	packedLink     = 'l'
+	packedFile     = 'f' // its contents follow, as a sparseEncoder writes them
+	packedHollow   = 'h' // a file without its contents
+	packedHardLink = 'n' // another name of the file in Link
+	packedDeleted  = 'x'
 )
 
 // PackSnapshot writes all of the snapshot in a folder, before any result is laid over it.
@@ -63,7 +63,7 @@ func packPaths(dir string, paths []string, to io.Writer) error {
 
 // packPath writes one path. first has the first names of files with several.
 func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Writer) error {
-	e, kind := view.Entry{Path: at}, byte(packedGone)
+	e, kind := view.Entry{Path: at}, byte(packedDeleted)
 	info, err := root.Lstat(at)
 	if err == nil {
 		e.Mode, e.MTime = info.Mode(), info.ModTime().UnixNano()
@@ -73,7 +73,7 @@ func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Write
 		err = nil
 	case err != nil:
 	case info.IsDir():
-		kind = packedFolder
+		kind = packedDir
 	case e.Mode.Type() == fs.ModeSymlink:
 		kind = packedLink
 		e.Link, err = root.Readlink(at)
@@ -83,7 +83,7 @@ func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Write
 		kind, e.Size = packedFile, info.Size()
 		if inode, several := store.HasNames(info); several {
 			if e.Link = first[inode]; e.Link != "" {
-				kind = packedName
+				kind = packedHardLink
 			}
 			first[inode] = cmp.Or(e.Link, at)
 		}
@@ -99,13 +99,13 @@ func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Write
 		return err
 	}
 	defer file.Close()
-	return writeInParts(w, file, e.Size)
+	return writeSparse(w, file, e.Size)
 }
 
-// writeInParts writes so many bytes of a file as a partsReader reads them.
-func writeInParts(w io.Writer, file *os.File, size int64) error {
-	parts := &partsWriter{Writer: w}
-	return errors.Join(copyParts(parts, file, 0, size, func([]byte) {}), parts.end())
+// writeSparse writes so many bytes of a file as a sparseDecoder reads them.
+func writeSparse(w io.Writer, file *os.File, size int64) error {
+	parts := &sparseEncoder{Writer: w}
+	return errors.Join(copyPieces(parts, file, 0, size, func([]byte) {}), parts.flush())
 }
 
 // UnpackSnapshot adds to a folder what PackSnapshot or PackGrown has written. Nothing is made outside of the folder, and nothing is synced.
@@ -141,7 +141,7 @@ func UnpackSnapshot(dir string, from io.Reader) error {
 }
 
 func unpackPath(root *os.Root, kind byte, e *view.Entry, r *bufio.Reader) error {
-	if kind == packedFolder {
+	if kind == packedDir {
 		if err := root.Mkdir(e.Path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
@@ -152,24 +152,24 @@ func unpackPath(root *os.Root, kind byte, e *view.Entry, r *bufio.Reader) error 
 	}
 	mode := e.Mode.Perm()
 	switch kind {
-	case packedGone:
+	case packedDeleted:
 		return nil
 	case packedLink:
 		return root.Symlink(e.Link, e.Path)
-	case packedName:
+	case packedHardLink:
 		return root.Link(e.Link, e.Path)
 	case packedHollow:
 		mode |= snapshot.Hollow
 	case packedFile:
 	default:
-		return errCode
+		return errProtocol
 	}
 	file, err := root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	if kind == packedFile {
-		_, err = io.Copy(sparse{file}, &partsReader{r: r, left: e.Size})
+		_, err = io.Copy(sparseFile{file}, &sparseDecoder{r: r, remaining: e.Size})
 	}
 	if err == nil {
 		err = errors.Join(file.Truncate(e.Size), file.Chmod(mode), root.Chtimes(e.Path, time.Time{}, time.Unix(0, e.MTime)))

@@ -14,9 +14,9 @@ import (
 // This file keeps passing faults of the machinery from becoming the outcome of a command. The command restarts instead.
 
 const (
-	// homePatience is how long a command that has not started keeps trying to reach its home. An answer that is merely slow, such as the list of a
+	// homeTimeout is how long a command that has not started keeps trying to reach its home. An answer that is merely slow, such as the list of a
 	// large directory, has no time limit. A command that has started waits for as long as its lease lasts.
-	homePatience = 30 * time.Second
+	homeTimeout = 30 * time.Second
 	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts against the node.
 	maxRestarts = 2
 	// maxRestartedJobs bounds the jobs whose restarts are counted.
@@ -28,18 +28,18 @@ var errHomeSilent = errors.New("the node that has the files does not answer")
 
 type beforeStartKey struct{}
 
-// beforeStart returns a context in which source.ask gives up with errHomeSilent after its attempts have failed for homePatience.
+// beforeStart returns a context in which source.ask gives up with errHomeSilent after its attempts have failed for homeTimeout.
 func beforeStart(ctx context.Context) context.Context {
 	return context.WithValue(ctx, beforeStartKey{}, true)
 }
 
-// givesUp reports whether a question should be given up whose first attempt failed at the given time.
-func givesUp(ctx context.Context, firstFailure time.Time) bool {
-	return ctx.Value(beforeStartKey{}) != nil && time.Since(firstFailure) > homePatience
+// shouldGiveUp reports whether a question should be given up whose first attempt failed at the given time.
+func shouldGiveUp(ctx context.Context, firstFailure time.Time) bool {
+	return ctx.Value(beforeStartKey{}) != nil && time.Since(firstFailure) > homeTimeout
 }
 
-// restarts counts the restarts of each job. Its methods may be called concurrently.
-type restarts struct {
+// restartCounter counts the restarts of each job. Its methods may be called concurrently.
+type restartCounter struct {
 	mu    sync.Mutex
 	byJob map[Key]restartCount
 }
@@ -50,7 +50,7 @@ type restartCount struct {
 }
 
 // allow reports whether a command that began at the given time may restart. All commands that one fault hits count as one restart.
-func (r *restarts) allow(job Key, began time.Time) bool {
+func (r *restartCounter) allow(job Key, began time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.byJob == nil || len(r.byJob) >= maxRestartedJobs {
@@ -65,14 +65,14 @@ func (r *restarts) allow(job Key, began time.Time) bool {
 }
 
 // reset notes that a command of a job has ended without a fault.
-func (r *restarts) reset(job Key) {
+func (r *restartCounter) reset(job Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.byJob, job)
 }
 
-// restarting calls run, which executes a command of a job, and replaces its result if the machinery has failed in a way that will probably pass.
-func (s *Sandboxes) restarting(ctx context.Context, job Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
+// runRestarting calls run, which executes a command of a job, and replaces its result if the machinery has failed in a way that will probably pass.
+func (s *Sandboxes) runRestarting(ctx context.Context, job Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
 	began, cleanups := time.Now(), s.checkCleaned()
 	res, changes := run()
 	var fault error
@@ -93,9 +93,9 @@ func (s *Sandboxes) restarting(ctx context.Context, job Key, run func() (proc.Re
 	changes.Close()
 	switch {
 	case ctx.Err() != nil || s.restarts.allow(job, began):
-		return instead(&res, &Later{fault}), nil
+		return replaceResult(&res, &Later{fault}), nil
 	case fault == errHomeSilent:
 		return res, nil
 	}
-	return instead(&res, &proc.Failure{Op: cannotRun, Err: fault}), nil
+	return replaceResult(&res, &proc.Failure{Op: opCannotRun, Err: fault}), nil
 }

@@ -33,7 +33,7 @@ func TestASleepingHomeFailsNoCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := plainNode(t, func() (io.ReadWriteCloser, error) { return nil, errors.New("no route to host") })
 		defer s.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), homePatience/2)
+		ctx, cancel := context.WithTimeout(t.Context(), homeTimeout/2)
 		defer cancel()
 		if res, _ := s.Run(ctx, nil, proc.Command{}, Place{}); res.State != task.Cancelled {
 			t.Errorf("a command whose lease has ended: %+v", res.Outcome)
@@ -63,8 +63,8 @@ func TestASlowListIsAwaited(t *testing.T) {
 			return here, nil
 		})
 		defer s.Close()
-		s.room.disk = func(string) (int64, int64, error) { return 0, 0, nil } // the command goes no further than its list
-		if res, _ := s.Run(t.Context(), nil, proc.Command{}, Place{}); !errors.As(res.Err, new(*shortage)) {
+		s.space.statDisk = func(string) (int64, int64, error) { return 0, 0, nil } // the command goes no further than its list
+		if res, _ := s.Run(t.Context(), nil, proc.Command{}, Place{}); !errors.As(res.Err, new(*noSpaceError)) {
 			t.Errorf("%+v", res.Outcome)
 		}
 	})
@@ -75,16 +75,16 @@ func TestCommandsShareAWalk(t *testing.T) {
 	var s sharedScan
 	var walks atomic.Int64
 	walk := func() ([]view.Entry, error) { return []view.Entry{{Size: walks.Add(1)}}, nil }
-	arrival := s.begun.Load()
+	arrival := s.numStarted.Load()
 	var lateArrival uint64
-	_, _ = s.after(arrival, func() ([]view.Entry, error) {
-		lateArrival = s.begun.Load()
+	_, _ = s.walkAfter(arrival, func() ([]view.Entry, error) {
+		lateArrival = s.numStarted.Load()
 		return walk()
 	})
-	if got, _ := s.after(arrival, walk); got[0].Size != 1 {
+	if got, _ := s.walkAfter(arrival, walk); got[0].Size != 1 {
 		t.Errorf("a command that arrived before the first walk got walk %d", got[0].Size)
 	}
-	if got, _ := s.after(lateArrival, walk); got[0].Size != 2 {
+	if got, _ := s.walkAfter(lateArrival, walk); got[0].Size != 2 {
 		t.Errorf("a command that arrived during the first walk got walk %d", got[0].Size)
 	}
 }

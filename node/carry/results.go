@@ -12,11 +12,11 @@ import (
 )
 
 // A result is a change on its way home: see append. Contents follow it if it hasContents.
-type result struct {
+type fileChange struct {
 	view.Change
-	box   string // its path in the sandbox
-	parts bool   // its contents come without their holes
-	wins  bool   // it replaces whatever is there: see observedResults
+	sandboxPath string // its path in the sandbox
+	isSparse    bool   // its contents come without their holes
+	overrides   bool   // it replaces whatever is there: see observedResults
 
 	keepsMode bool // the command has appended to the file and has not changed its permissions
 }
@@ -25,24 +25,24 @@ type result struct {
 const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
-	modeKept
+	modeKeepsMode
 
-	resultFlags = modeFresh | modeRetouched | modeKept
+	resultFlags = modeFresh | modeRetouched | modeKeepsMode
 )
 
 // flags yields the fields of a result that travel as bits of its mode.
-func (c *result) flags() iter.Seq2[fs.FileMode, *bool] {
+func (c *fileChange) flags() iter.Seq2[fs.FileMode, *bool] {
 	return func(yield func(fs.FileMode, *bool) bool) {
-		_ = yield(inParts, &c.parts) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKept, &c.keepsMode)
+		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode)
 	}
 }
 
 // hasContents reports whether a change brings contents of its own.
-func (c *result) hasContents() bool {
-	return c.Mode.IsRegular() && c.From == "" && !c.isName() && (c.Op == view.Created || c.Op == view.Changed)
+func (c *fileChange) hasContents() bool {
+	return c.Mode.IsRegular() && c.From == "" && !c.isExtraLink() && (c.Op == view.Created || c.Op == view.Changed)
 }
 
-func (c *result) append(b []byte) []byte {
+func (c *fileChange) appendTo(b []byte) []byte {
 	e := c.Entry
 	for bit, set := range c.flags() {
 		if *set {
@@ -57,7 +57,7 @@ func (c *result) append(b []byte) []byte {
 const endOfResults = 0
 
 // readResult returns io.EOF behind the last one.
-func readResult(r *bufio.Reader) (c result, err error) {
+func readResult(r *bufio.Reader) (c fileChange, err error) {
 	op, err := r.ReadByte()
 	if err == nil && op == endOfResults {
 		return c, io.EOF
@@ -69,17 +69,17 @@ func readResult(r *bufio.Reader) (c result, err error) {
 		}
 	}
 	read(&c.Entry)
-	c.box = c.Path
+	c.sandboxPath = c.Path
 	for bit, set := range c.flags() {
 		*set, c.Mode = c.Mode&bit != 0, c.Mode&^bit
 	}
 	if err == nil {
-		c.From, err = readText(r, maxPath)
+		c.From, err = readText(r, maxPathLen)
 	}
 	read(&c.Was)
 	read(&c.Source)
 	if err == nil && (c.Op < view.Created || c.Op > view.Deleted || !filepath.IsLocal(c.Path)) {
-		err = errCode
+		err = errProtocol
 	}
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
@@ -87,13 +87,13 @@ func readResult(r *bufio.Reader) (c result, err error) {
 	return c, err
 }
 
-// packAll writes what a command changed.
-func (s *source) packAll(w io.Writer, changes []view.Change) error {
+// writeChanges writes what a command changed.
+func (s *homeClient) writeChanges(w io.Writer, changes []view.Change) error {
 	for _, change := range changes {
 		file := change.File
-		change.Entry, change.Was, change.Source = within(change.Entry), within(change.Was), within(change.Source)
+		change.Entry, change.Was, change.Source = rootRelative(change.Entry), rootRelative(change.Was), rootRelative(change.Source)
 		change.From = change.Source.Path
-		if err := s.pack(w, &result{Change: change, box: change.Path}, file); err != nil {
+		if err := s.writeChange(w, &fileChange{Change: change, sandboxPath: change.Path}, file); err != nil {
 			return err
 		}
 	}
@@ -101,48 +101,48 @@ func (s *source) packAll(w io.Writer, changes []view.Change) error {
 	return err
 }
 
-// packTimes writes the new times of directories and links behind the changes, where earlier releases have stopped reading.
-func (s *source) packTimes(w io.Writer, times []view.Change) error {
+// writeTimes writes the new times of directories and links behind the changes, where earlier releases have stopped reading.
+func (s *homeClient) writeTimes(w io.Writer, times []view.Change) error {
 	if len(times) == 0 {
 		return nil
 	}
-	return s.packAll(w, times)
+	return s.writeChanges(w, times)
 }
 
-// pack writes a change, of which file has the contents. They also go into the stock, for the next command that needs them here.
-func (s *source) pack(w io.Writer, c *result, file string) error {
-	if c.isName() && c.Mode&fs.ModeAppend != 0 {
+// writeChange writes a change, of which file has the contents. They also go into the stock, for the next command that needs them here.
+func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error {
+	if c.isExtraLink() && c.Mode&fs.ModeAppend != 0 {
 		return nil // the home appends to the file once
 	}
-	if c.Mode.IsRegular() && !s.links {
+	if c.Mode.IsRegular() && !s.sendHardLinks {
 		c.Link = ""
 	}
 	for _, e := range []*view.Entry{&c.Entry, &c.Was, &c.Source} {
 		if e.Path != "" {
-			e.MTime += s.ahead
+			e.MTime += s.clockOffset
 		}
 		e.Version = 0 // it travels in the premises
 	}
 	from := int64(0)
-	if c.Mode&fs.ModeAppend != 0 && s.ends {
+	if c.Mode&fs.ModeAppend != 0 && s.sendAppends {
 		from = c.Was.Size
 		c.keepsMode = c.Was.Path != "" && c.Was.Mode.Perm() == c.Mode.Perm() || c.Was.Path == "" && c.Fresh && !c.Retouched
 		c.Op, c.Size, c.Was = view.Created, c.Size-from, view.Entry{}
 	}
-	c.parts = s.parts && c.hasContents()
-	if _, err := w.Write(c.append(nil)); err != nil || !c.hasContents() {
+	c.isSparse = s.sendSparse && c.hasContents()
+	if _, err := w.Write(c.appendTo(nil)); err != nil || !c.hasContents() {
 		return err
 	}
 	to, end := w, func() error { return nil }
-	if c.parts {
-		parts := &partsWriter{Writer: w}
-		to, end = parts, parts.end
+	if c.isSparse {
+		parts := &sparseEncoder{Writer: w}
+		to, end = parts, parts.flush
 	}
-	is, err := s.stock.copyFile(to, file, from, c.Size)
+	is, err := s.cache.copyFile(to, file, from, c.Size)
 	if err = errors.Join(err, end()); err != nil || from > 0 {
 		return err
 	}
-	s.stock.remember(s.folder, &c.Entry, is)
-	s.has(c.Entry)
+	s.cache.rememberHashes(s.folder, &c.Entry, is)
+	s.noteCached(c.Entry)
 	return nil
 }

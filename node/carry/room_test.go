@@ -22,23 +22,23 @@ import (
 func TestRoomIsReservedForAllInputs(t *testing.T) {
 	free := int64(100e6)
 	folder := folderID{home: "home"}
-	r := &room{disk: func(string) (int64, int64, error) { return 1e9, free, nil }, made: map[folderID]int64{folder: 0}}
+	r := &diskSpace{statDisk: func(string) (int64, int64, error) { return 1e9, free, nil }, maxResultSize: map[folderID]int64{folder: 0}}
 	files := map[string]view.Entry{"a": {Path: "a", Size: 40e6}, "b": {Path: "b", Size: 20e6}}
-	one, two := inputs{room: r}, inputs{room: r}
+	one, two := inputSpace{space: r}, inputSpace{space: r}
 	end, err := one.reserve("/disk", folder, files, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	refused := func(when string) {
 		t.Helper()
-		if _, err := two.reserve("/disk", folder, files, false); err == nil || !err.(*shortage).others {
+		if _, err := two.reserve("/disk", folder, files, false); err == nil || !err.(*noSpaceError).othersRunning {
 			t.Errorf("%s: %v", when, err)
 		}
 	}
 	refused("before the first file")
 	for _, e := range files {
 		free -= e.Size
-		one.has(&e)
+		one.noteFetched(&e)
 		refused("after " + e.Path)
 	}
 	if end(); r.reserved != 0 {
@@ -59,11 +59,11 @@ func TestRoomIsReservedForAllInputs(t *testing.T) {
 
 // TestRoomIsReservedForResults: as much as the largest so far took, and a guess before there were any.
 func TestRoomIsReservedForResults(t *testing.T) {
-	free := int64(firstResults - 1)
+	free := int64(defaultResultSpace - 1)
 	folder := folderID{home: "home"}
 	in := map[string]view.Entry{"in": {Path: "in", Size: 1e6}}
 	tight := false
-	i := inputs{room: &room{disk: func(string) (int64, int64, error) { return 1e9, free, nil }}}
+	i := inputSpace{space: &diskSpace{statDisk: func(string) (int64, int64, error) { return 1e9, free, nil }}}
 	fits := func(what string, want bool) {
 		t.Helper()
 		if end, err := i.reserve("/disk", folder, in, tight); (err == nil) != want {
@@ -71,18 +71,18 @@ func TestRoomIsReservedForResults(t *testing.T) {
 		} else if err == nil {
 			end()
 		}
-		if i.room.reserved != 0 || i.room.running != 0 {
-			t.Errorf("%s: %d bytes stay reserved", what, i.room.reserved)
+		if i.space.reserved != 0 || i.space.running != 0 {
+			t.Errorf("%s: %d bytes stay reserved", what, i.space.reserved)
 		}
 	}
 	fits("the first command on a small disk", false)
 	tight = true
 	fits("the first command on a small disk, alone", true)
-	free = 1e6 + moreResults - 1
+	free = 1e6 + resultSpaceMargin - 1
 	fits("the first command on a tiny disk, alone", false)
 	free++
 	fits("the first command on a disk for its inputs, alone", true)
-	other := inputs{room: i.room}
+	other := inputSpace{space: i.space}
 	end, err := other.reserve("/disk", folder, in, true)
 	if err != nil {
 		t.Fatal(err)
@@ -92,19 +92,19 @@ func TestRoomIsReservedForResults(t *testing.T) {
 		t.Error("beside another one whose results are unknown, too, it starts on a small disk")
 	}
 	end()
-	tight, free = false, firstResults-1
-	if !i.room.isScarce() {
+	tight, free = false, defaultResultSpace-1
+	if !i.space.isLowOnSpace() {
 		t.Error("files go ahead that the command has not asked for")
 	}
-	free = firstResults + 1e6
+	free = defaultResultSpace + 1e6
 	fits("the first command", true)
-	if i.room.isScarce() {
+	if i.space.isLowOnSpace() {
 		t.Error("no files go ahead")
 	}
 	for _, made := range []int64{50e6, 1e6} {
-		i.room.learn(folder, made)
+		i.space.noteResultSize(folder, made)
 	}
-	free = 101e6 + moreResults
+	free = 101e6 + resultSpaceMargin
 	if end, err = other.reserve("/disk", folder, in, false); err != nil {
 		t.Fatalf("after results of 50 MB, with room for two copies: %v", err)
 	}
@@ -122,10 +122,10 @@ func TestRoomIsReservedForResults(t *testing.T) {
 // TestCommandsTakeTurnsOnASmallDisk: the second one waits, and goes back when it has waited for a while. Sandboxes without a command make room.
 func TestCommandsTakeTurnsOnASmallDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		free := int64(firstResults)
-		s := &Sandboxes{room: room{disk: func(string) (int64, int64, error) { return 1e9, free, nil }}}
-		one, two := &box{source: new(source)}, &box{source: new(source)}
-		one.inputs.room, two.inputs.room = &s.room, &s.room
+		free := int64(defaultResultSpace)
+		s := &Sandboxes{space: diskSpace{statDisk: func(string) (int64, int64, error) { return 1e9, free, nil }}}
+		one, two := &pooledSandbox{client: new(homeClient)}, &pooledSandbox{client: new(homeClient)}
+		one.inputs.space, two.inputs.space = &s.space, &s.space
 		end, err := s.reserve(t.Context(), one, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -133,12 +133,12 @@ func TestCommandsTakeTurnsOnASmallDisk(t *testing.T) {
 		if _, err := s.reserve(t.Context(), two, nil); !errors.As(err, new(*Later)) {
 			t.Errorf("while the first one runs: %v", err)
 		}
-		time.AfterFunc(roomPatience/2, end)
+		time.AfterFunc(spaceTimeout/2, end)
 		if end, err = s.reserve(t.Context(), two, nil); err != nil {
 			t.Fatalf("after the first one: %v", err)
 		}
 		end()
-		free = moreResults
+		free = resultSpaceMargin
 		if end, err = s.reserve(t.Context(), two, nil); err != nil {
 			t.Fatalf("by itself on a small disk: %v", err)
 		}
@@ -147,11 +147,11 @@ func TestCommandsTakeTurnsOnASmallDisk(t *testing.T) {
 		if _, err := s.reserve(t.Context(), two, nil); err == nil || !strings.HasPrefix(err.Error(), "filch: "+core.NoRoom) {
 			t.Errorf("when nothing runs here: %v", err)
 		}
-		warm := &box{source: new(source), since: time.NewTimer(time.Hour), sandbox: &whole{Folder: &Folder{root: root(t)}}}
-		s.used.Add(1)
+		warm := &pooledSandbox{client: new(homeClient), idleTimer: time.NewTimer(time.Hour), sandbox: &copiedSandbox{Folder: &Folder{root: root(t)}}}
+		s.live.Add(1)
 		s.idle = append(s.idle, warm)
 		begun := time.Now()
-		if _, err := s.reserve(t.Context(), two, nil); err == nil || len(s.idle) > 0 || time.Since(begun) < noPatience {
+		if _, err := s.reserve(t.Context(), two, nil); err == nil || len(s.idle) > 0 || time.Since(begun) < idleSpaceTimeout {
 			t.Errorf("a sandbox without a command stays: %v", err)
 		}
 	})
@@ -168,7 +168,7 @@ func root(t *testing.T) *os.Root {
 // TestHalfAResultOnAFullDiskIsNotKept: neither after a failure nor when the command has not noticed. Another node runs it, as after a failure with little room.
 func TestHalfAResultOnAFullDiskIsNotKept(t *testing.T) {
 	var free atomic.Int64
-	s := &Sandboxes{dir: "/disk", Name: "n1", room: room{disk: func(string) (int64, int64, error) { return 1e9, free.Load(), nil }}}
+	s := &Sandboxes{dir: "/disk", Name: "n1", space: diskSpace{statDisk: func(string) (int64, int64, error) { return 1e9, free.Load(), nil }}}
 	done := task.Outcome{State: task.Done}
 	failed := func(exit proc.ExitError) task.Outcome {
 		return task.Outcome{State: task.Failed, Exit: exit.Code, Err: &exit}
@@ -189,7 +189,7 @@ func TestHalfAResultOnAFullDiskIsNotKept(t *testing.T) {
 		{1e9, failed(proc.ExitError{Code: 3}), false, ""},
 	} {
 		free.Store(c.free)
-		ran := s.watchingDisk(func() view.Result {
+		ran := s.runWatchingDisk(func() view.Result {
 			return view.Result{Result: proc.Result{Outcome: c.ended}, Changes: make([]view.Change, 1)}
 		})
 		lost := ran.Changes == nil
@@ -209,8 +209,8 @@ func TestADiskThatWasFullForAMomentIsNoticed(t *testing.T) {
 	for written, wantFailure := range map[int64]bool{size: true, size / 4 * 3: false} {
 		synctest.Test(t, func(t *testing.T) {
 			var used atomic.Int64
-			s := &Sandboxes{room: room{disk: func(string) (int64, int64, error) { return size, size - used.Load(), nil }}}
-			ran := s.watchingDisk(func() view.Result {
+			s := &Sandboxes{space: diskSpace{statDisk: func(string) (int64, int64, error) { return size, size - used.Load(), nil }}}
+			ran := s.runWatchingDisk(func() view.Result {
 				for range written / 100e3 {
 					time.Sleep(100 * time.Microsecond)
 					used.Add(100e3)
@@ -227,16 +227,16 @@ func TestADiskThatWasFullForAMomentIsNoticed(t *testing.T) {
 
 // TestWordsNameInputs: relative paths, absolute ones of the home, and those in a line for the shell.
 func TestWordsNameInputs(t *testing.T) {
-	b := box{was: make(map[string]view.Entry), opened: []string{"seen", "gone"}}
+	b := pooledSandbox{planted: make(map[string]view.Entry), opened: []string{"seen", "gone"}}
 	for _, path := range []string{"seen", "sub/in", "sub/x.h", "top", "other"} {
-		b.was[path] = view.Entry{Path: path}
+		b.planted[path] = view.Entry{Path: path}
 	}
 	at := Place{Path: "/home/me/project", Dir: "sub"}
 	for _, c := range []proc.Command{
 		{Argv: []string{"cc", "in", "--include=x.h", "/home/me/project/top", "/etc/passwd", "none"}},
 		{Shell: "cat <in|cc 'x.h' ../top >out; ls"},
 	} {
-		if got, want := slices.Sorted(maps.Keys(b.known(&c, at))), []string{"seen", "sub/in", "sub/x.h", "top"}; !slices.Equal(got, want) {
+		if got, want := slices.Sorted(maps.Keys(b.likelyInputs(&c, at))), []string{"seen", "sub/in", "sub/x.h", "top"}; !slices.Equal(got, want) {
 			t.Errorf("%q: %q, want %q", c.Argv, got, want)
 		}
 	}

@@ -39,23 +39,23 @@ type Sandboxes struct {
 	// Notice is told what works less well here than elsewhere, and why; nil: it is dropped.
 	Notice func(what string, why error)
 
-	mu     sync.Mutex
-	dir    string
-	remove func() // removes dir
-	whole  bool   // this machine cannot show files of another one
-	stock  *stock // nil before the first command
-	room   room
-	made   int
-	idle   []*box
-	used   sync.WaitGroup
-	closed bool
+	mu          sync.Mutex
+	dir         string
+	removeDir   func()     // removes dir
+	cannotMount bool       // this machine cannot show files of another one
+	cache       *fileCache // nil before the first command
+	space       diskSpace
+	numCreated  int
+	idle        []*pooledSandbox
+	live        sync.WaitGroup
+	closed      bool
 
-	scenes []*scene
-	losses int // scenes whose mounts were lost
+	views     []*machineView
+	lostViews int // scenes whose mounts were lost
 
 	canaries []canary // in dir
 	cleanups int      // how often dir has been cleaned
-	restarts restarts
+	restarts restartCounter
 }
 
 // A Key is a secret name. Only nodes that have a command of the job know it.
@@ -78,106 +78,106 @@ type Place struct {
 	// earlier releases and homes with a snapshot do not.
 	Checks bool
 
-	WebAssembly bool // the command is such a program; in a box: the box is for runLoaded
+	WebAssembly bool // the command is such a program; in a box: the box is for runResident
 }
 
 // A box is a sandbox, and what is known of its folder.
-type box struct {
+type pooledSandbox struct {
 	sandbox
 	Place
-	dir    string     // has all files of the box
-	user   *proc.User // owner of the files; nil: the node's user
-	source *source
-	inputs inputs
-	listed *listing              // that was planted last; nil: none
-	all    []view.Entry          // what was planted of it, folders before their contents
-	was    map[string]view.Entry // the same, by path
-	opened []string              // files that commands have read here
-	ahead  atomic.Pointer[ahead]
-	since  *time.Timer
-	epoch  int // Sandboxes.cleanups when it was created
+	dir        string     // has all files of the box
+	user       *proc.User // owner of the files; nil: the node's user
+	client     *homeClient
+	inputs     inputSpace
+	listing    *listing              // that was planted last; nil: none
+	entries    []view.Entry          // what was planted of it, folders before their contents
+	planted    map[string]view.Entry // the same, by path
+	opened     []string              // files that commands have read here
+	prefetcher atomic.Pointer[prefetcher]
+	idleTimer  *time.Timer
+	epoch      int // Sandboxes.cleanups when it was created
 
-	left  map[string]string // what the folder has and the sandbox not: why, and what to do
-	lacks error             // why commands do not find the folder at its Path; nil: they do
-	unfit *Key              // the job that runLoaded leaves to sandboxes with mounts; nil: none
+	omitted        map[string]string // what the folder has and the sandbox not: why, and what to do
+	pathErr        error             // why commands do not find the folder at its Path; nil: they do
+	nonResidentJob *Key              // the job that runResident leaves to sandboxes with mounts; nil: none
 }
 
 const (
-	// idleFor is how long a sandbox waits for the next command of its job.
-	idleFor = time.Minute
-	// resultMemory is how much of a command's results stays in memory on their way into a file.
-	resultMemory = 64 << 10
+	// sandboxIdleTimeout is how long a sandbox waits for the next command of its job.
+	sandboxIdleTimeout = time.Minute
+	// maxResultMemory is how much of a command's results stays in memory on their way into a file.
+	maxResultMemory = 64 << 10
 )
 
 // Run executes c with the files of another node. changes are for Folder.Take there; the caller closes them. nil: there are none.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
-	res, changes = s.interruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
-		return s.restarting(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
+	res, changes = s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
+		return s.runRestarting(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
 	})
-	s.tellReturn(ctx, at, res.Err)
+	s.reportReturn(ctx, at, res.Err)
 	res.Err = PrintableError(res.Err)
 	return res, changes
 }
 
 // run chooses the kind of sandbox for a command, and executes it there.
 func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
-	if res, changes, ok := s.runLoaded(ctx, r, c, at); ok {
+	if res, changes, ok := s.runResident(ctx, r, c, at); ok {
 		return res, changes
 	}
 	at.WebAssembly = false
-	if len(at.Env) > 0 && s.sees() {
-		return s.runSeeing(ctx, r, c, at)
+	if len(at.Env) > 0 && s.canMount() {
+		return s.runInView(ctx, r, c, at)
 	}
-	return s.follow(ctx, r, c, at)
+	return s.runInDirMode(ctx, r, c, at)
 }
 
-// follow executes c in a sandbox with the files of the home's folder.
-func (s *Sandboxes) follow(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+// runInDirMode executes c in a sandbox with the files of the home's folder.
+func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	if len(at.Env) > 0 { // all folders of the home's machine have one name, and their files have paths that begin at the folder
 		sum := sha256.Sum256(append(at.Folder[:], at.Path+"/./"+at.Dir...))
 		copy(at.Folder[:], sum[:])
 	}
-	b, err := s.take(at, c.User)
+	b, err := s.acquireSandbox(at, c.User)
 	if err != nil {
-		return unable(err), nil
+		return cannotRunResult(err), nil
 	}
-	defer s.giveBack(b)
-	b.source.turnTo(at.Key)
-	b.source.checks.Store(at.Checks)
+	defer s.releaseSandbox(b)
+	b.client.switchJob(at.Key)
+	b.client.homeValidates.Store(at.Checks)
 	var mounting sync.WaitGroup
 	mounting.Go(func() { err = s.mount(b) })
-	list, unlisted := b.source.list(beforeStart(ctx))
+	list, unlisted := b.client.list(beforeStart(ctx))
 	mounting.Wait()
 	if err = cmp.Or(err, unlisted); err != nil {
-		return unable(fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", at.Home, err)), nil
+		return cannotRunResult(fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", at.Home, err)), nil
 	}
 	c.Dir = at.Dir
-	ran, release, err := s.runIn(ctx, b, list, r, c, at)
+	ran, release, err := s.runInSandbox(ctx, b, list, r, c, at)
 	if err == nil && len(ran.Needs) > 0 { // it works in an ordinary folder only
 		release()
 		ran.Stdout.Close()
 		ran.Stderr.Close()
-		if err = s.turnWhole(b, ran.Needs[0].Why); err == nil {
-			ran, release, err = s.runIn(ctx, b, list, r, c, at)
+		if err = s.switchToCopy(b, ran.Needs[0].Why); err == nil {
+			ran, release, err = s.runInSandbox(ctx, b, list, r, c, at)
 		}
 	}
 	if err != nil {
-		return notStarted(err), nil
+		return notStartedResult(err), nil
 	}
 	defer release()
 	defer ran.Close()
-	return s.collect(ctx, b, &ran, at)
+	return s.collectChanges(ctx, b, &ran, at)
 }
 
-// runIn brings a sandbox up to date and executes c there. The caller calls release when the results are on their way.
-func (s *Sandboxes) runIn(ctx context.Context, b *box, l *listing, r *proc.Runner, c proc.Command, at Place) (ran view.Result, release func(), err error) {
-	known, release, err := s.layOut(ctx, b, l, &c)
+// runInSandbox brings a sandbox up to date and executes c there. The caller calls release when the results are on their way.
+func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listing, r *proc.Runner, c proc.Command, at Place) (ran view.Result, release func(), err error) {
+	known, release, err := s.prepare(ctx, b, l, &c)
 	if err != nil {
 		return ran, nil, err
 	}
-	end := b.fetchAhead(ctx, slices.Concat(known, b.opened))
+	end := b.startPrefetch(ctx, slices.Concat(known, b.opened))
 	unread := s.withStreams(ctx, at, c, func(ctx context.Context, c proc.Command) *proc.Result {
-		ran = s.watchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
+		ran = s.runWatchingDisk(func() view.Result { return b.sandbox.Run(ctx, r, c) })
 		return &ran.Result
 	})
 	end()
@@ -185,61 +185,61 @@ func (s *Sandboxes) runIn(ctx context.Context, b *box, l *listing, r *proc.Runne
 		ran.Close()
 		return view.Result{Result: *unread}, release, nil
 	}
-	if _, ok := b.sandbox.(*shownFolder); ok {
-		b.lacks = ran.Aside
+	if _, ok := b.sandbox.(*mountedSandbox); ok {
+		b.pathErr = ran.Aside
 	}
-	b.hint(&ran.Result, c.Argv, c.Shell)
-	if s, ok := b.sandbox.(*shownFolder); ok {
+	b.explainAbsolutePath(&ran.Result, c.Argv, c.Shell)
+	if s, ok := b.sandbox.(*mountedSandbox); ok {
 		var missed []string
-		b.opened, missed = s.looks()
-		b.explain(&ran.Result, missed)
+		b.opened, missed = s.accessedPaths()
+		b.explainOmitted(&ran.Result, missed)
 	}
 	return ran, release, nil
 }
 
-// collect packs what a command has made.
-func (s *Sandboxes) collect(ctx context.Context, b *box, ran *view.Result, at Place) (res proc.Result, changes *proc.Capture) {
+// collectChanges packs what a command has made.
+func (s *Sandboxes) collectChanges(ctx context.Context, b *pooledSandbox, ran *view.Result, at Place) (res proc.Result, changes *proc.Capture) {
 	ctx, wanted := view.Collection(ctx, ran.State)
 	if !wanted {
 		return ran.Result, nil
 	}
 	if !hasResults(ran, at) {
 		if ran.State == task.Done {
-			s.room.learn(b.source.folder, 0)
+			s.space.noteResultSize(b.client.folder, 0)
 		}
 		return ran.Result, nil
 	}
-	return s.keep(ran, b.source, b.packer(ctx, ran, at))
+	return s.spoolChanges(ran, b.client, b.changeWriter(ctx, ran, at))
 }
 
-// keep has pack write what a command in a folder has changed, on its way home.
-func (s *Sandboxes) keep(ran *view.Result, from *source, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
-	spool := proc.NewSpool(resultMemory)
+// spoolChanges has pack write what a command in a folder has changed, on its way home.
+func (s *Sandboxes) spoolChanges(ran *view.Result, from *homeClient, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
+	spool := proc.NewSpool(maxResultMemory)
 	err := pack(spool, ran.Changes)
 	if err == nil {
-		err = from.packTimes(spool, ran.Times)
+		err = from.writeTimes(spool, ran.Times)
 	}
-	s.room.learn(from.folder, spool.Len())
+	s.space.noteResultSize(from.folder, spool.Len())
 	changes = spool.Capture()
 	if err = errors.Join(err, changes.Err()); err == nil {
 		return ran.Result, changes
 	}
 	changes.Close()
-	if isFull(err) {
-		err = fmt.Errorf("%s is full", s.disk())
+	if isDiskFull(err) {
+		err = fmt.Errorf("%s is full", s.diskName())
 	}
 	ran.State, ran.Exit, ran.Err = task.Failed, proc.ExitFilchFailed, &proc.Failure{Op: "cannot save the command's result files", Err: err}
 	return ran.Result, nil
 }
 
-// layOut brings a sandbox up to date, and reserves room for a command. known are the files that the command will probably open.
-func (s *Sandboxes) layOut(ctx context.Context, b *box, l *listing, c *proc.Command) (known []string, release func(), err error) {
-	w, fetches := b.sandbox.(*whole)
+// prepare brings a sandbox up to date, and reserves room for a command. known are the files that the command will probably open.
+func (s *Sandboxes) prepare(ctx context.Context, b *pooledSandbox, l *listing, c *proc.Command) (known []string, release func(), err error) {
+	w, fetches := b.sandbox.(*copiedSandbox)
 	if fetches { // all files
 		w.ctx = ctx
 		files := make(map[string]view.Entry, len(l.entries))
-		for _, e := range readNames(l.entries) {
-			if e.MTime -= b.source.ahead; e.Mode.IsRegular() && e.Link == "" {
+		for _, e := range resolveHardLinks(l.entries) {
+			if e.MTime -= b.client.clockOffset; e.Mode.IsRegular() && e.Link == "" {
 				files[e.Path] = e
 			}
 		}
@@ -248,29 +248,29 @@ func (s *Sandboxes) layOut(ctx context.Context, b *box, l *listing, c *proc.Comm
 		}
 	}
 	if err = b.plantLatest(ctx, l); err != nil {
-		b.listed = nil
+		b.listing = nil
 		if fetches {
 			release()
 		}
-		return nil, nil, &proc.Failure{Op: cannotRun, Err: fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", b.Home, err)}
+		return nil, nil, &proc.Failure{Op: opCannotRun, Err: fmt.Errorf("cannot prepare the command's copy of the files from %s: %w", b.Home, err)}
 	}
 	if fetches {
 		return nil, release, nil
 	}
-	files := b.known(c, b.Place)
+	files := b.likelyInputs(c, b.Place)
 	release, err = s.reserve(ctx, b, files)
 	return slices.Sorted(maps.Keys(files)), release, err
 }
 
-// unable is the result of a command that was not started here: another node may do better.
-func unable(err error) proc.Result {
-	return notStarted(&proc.Failure{Op: cannotRun, Err: err})
+// cannotRunResult is the result of a command that was not started here: another node may do better.
+func cannotRunResult(err error) proc.Result {
+	return notStartedResult(&proc.Failure{Op: opCannotRun, Err: err})
 }
 
-const cannotRun = "cannot run a command with the files of another node"
+const opCannotRun = "cannot run a command with the files of another node"
 
-// notStarted is the same with a Failure. After a *Later the command has no outcome.
-func notStarted(err error) proc.Result {
+// notStartedResult is the same with a Failure. After a *Later the command has no outcome.
+func notStartedResult(err error) proc.Result {
 	if errors.As(err, new(*Later)) {
 		return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Cancelled, Err: err}}
 	}
@@ -278,38 +278,38 @@ func notStarted(err error) proc.Result {
 }
 
 // plant has the next command see what a home has listed.
-func (b *box) plant(l *listing) error {
-	shown, isShown := b.sandbox.(*shownFolder)
-	if b.listed != nil && b.listed.sum == l.sum {
+func (b *pooledSandbox) plant(l *listing) error {
+	shown, isShown := b.sandbox.(*mountedSandbox)
+	if b.listing != nil && b.listing.sum == l.sum {
 		if isShown {
 			return nil // no command has changed it
 		}
-		return b.Plant(b.all)
+		return b.Plant(b.entries)
 	}
-	b.left = make(map[string]string)
-	all := slices.DeleteFunc(readNames(l.entries), func(e view.Entry) bool {
-		if e.Mode == leftOut {
-			b.leave(&e)
+	b.omitted = make(map[string]string)
+	all := slices.DeleteFunc(resolveHardLinks(l.entries), func(e view.Entry) bool {
+		if e.Mode == modeOmitted {
+			b.noteOmitted(&e)
 		}
-		return e.Mode == leftOut
+		return e.Mode == modeOmitted
 	})
 	for i := range all {
-		all[i].MTime -= b.source.ahead
+		all[i].MTime -= b.client.clockOffset
 	}
 	at := b.Path
 	if !isShown {
 		at = ""
 	}
-	all, out := sound(all, at)
+	all, out := sanitizeList(all, at)
 	for _, e := range out { // links that lead out have no meaning here
-		b.leave(&e)
+		b.noteOmitted(&e)
 	}
-	b.listed, b.all, b.was = l, all, make(map[string]view.Entry, len(all))
+	b.listing, b.entries, b.planted = l, all, make(map[string]view.Entry, len(all))
 	for _, e := range all {
-		b.was[e.Path] = e
+		b.planted[e.Path] = e
 	}
 	if isShown {
-		shown.leave(b.left)
+		shown.setOmitted(b.omitted)
 	}
 	return b.Plant(all)
 }
@@ -317,121 +317,121 @@ func (b *box) plant(l *listing) error {
 // sameUser compares two users, of which nil is the node's.
 func sameUser(a, b *proc.User) bool { return a == b || a != nil && b != nil && a.UID == b.UID }
 
-// take returns a sandbox for a command of a user: one in which a command of the same folder and user has run, or a new one.
-func (s *Sandboxes) take(at Place, u *proc.User) (*box, error) {
+// acquireSandbox returns a sandbox for a command of a user: one in which a command of the same folder and user has run, or a new one.
+func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return nil, errors.New("this node is shutting down")
 	}
 	for i, b := range s.idle {
-		if b.Home == at.Home && b.Folder == at.Folder && b.WebAssembly == at.WebAssembly && sameUser(b.user, u) && b.since.Stop() {
+		if b.Home == at.Home && b.Folder == at.Folder && b.WebAssembly == at.WebAssembly && sameUser(b.user, u) && b.idleTimer.Stop() {
 			s.idle = slices.Delete(s.idle, i, i+1)
 			return b, nil
 		}
 	}
-	if err := s.makeRoom(); err != nil {
+	if err := s.ensureDir(); err != nil {
 		return nil, err
 	}
-	s.openStock()
-	s.made++
-	b := &box{Place: at, user: u, epoch: s.cleanups}
-	b.source = s.newSource(at)
-	s.watchDisk()
-	b.inputs.room = &s.room
-	b.dir = filepath.Join(s.dir, strconv.Itoa(s.made))
+	s.openCache()
+	s.numCreated++
+	b := &pooledSandbox{Place: at, user: u, epoch: s.cleanups}
+	b.client = s.newClient(at)
+	s.initDiskSpace()
+	b.inputs.space = &s.space
+	b.dir = filepath.Join(s.dir, strconv.Itoa(s.numCreated))
 	if u != nil { // it enters a folder of root's
 		if err := os.Chmod(s.dir, 0o711); err != nil {
 			return nil, err
 		}
 	}
-	from := newOutlook(b.source, filepath.Join(b.dir, "kept"))
-	if err := os.MkdirAll(from.kept, 0o755); err != nil {
+	from := newMachineClient(b.client, filepath.Join(b.dir, "kept"))
+	if err := os.MkdirAll(from.spillDir, 0o755); err != nil {
 		return nil, err
 	}
-	if s.whole || at.WebAssembly {
-		if err := s.turnWhole(b, errors.ErrUnsupported); err != nil {
+	if s.cannotMount || at.WebAssembly {
+		if err := s.switchToCopy(b, errors.ErrUnsupported); err != nil {
 			return nil, err
 		}
 	} else {
-		b.sandbox = newShownFolder(filepath.Join(b.dir, "view"), at.Path, u, from, func(ctx context.Context, e view.Entry) (*os.File, error) {
-			b.waits(ctx, &e)
+		b.sandbox = newMountedSandbox(filepath.Join(b.dir, "view"), at.Path, u, from, func(ctx context.Context, e view.Entry) (*os.File, error) {
+			b.noteMiss(ctx, &e)
 			there := e
-			there.MTime += b.source.ahead
+			there.MTime += b.client.clockOffset
 			f, err := from.open(ctx, &there)
 			if err == nil {
-				b.inputs.has(&e)
+				b.inputs.noteFetched(&e)
 			}
 			return f, err
 		})
 	}
-	s.used.Add(1)
+	s.live.Add(1)
 	return b, nil
 }
 
-// waits notes that a command waits for a file, unless that is fetched ahead of it.
-func (b *box) waits(ctx context.Context, e *view.Entry) {
-	if a := b.ahead.Load(); a != nil && ctx.Value(isAhead{}) == nil {
-		a.waits(e.Path)
+// noteMiss notes that a command waits for a file, unless that is fetched ahead of it.
+func (b *pooledSandbox) noteMiss(ctx context.Context, e *view.Entry) {
+	if a := b.prefetcher.Load(); a != nil && ctx.Value(prefetchKey{}) == nil {
+		a.noteMiss(e.Path)
 	}
 }
 
 // mount has b show the folder of its home to commands, or fetch all of it where that is not possible.
-func (s *Sandboxes) mount(b *box) error {
-	shown, ok := b.sandbox.(*shownFolder)
+func (s *Sandboxes) mount(b *pooledSandbox) error {
+	shown, ok := b.sandbox.(*mountedSandbox)
 	if !ok {
 		return nil
 	}
 	err := shown.mount()
 	if errors.Is(err, errors.ErrUnsupported) {
-		return s.turnWhole(b, err)
+		return s.switchToCopy(b, err)
 	}
 	return err
 }
 
-// newSource returns the way to the files of a home. The caller has mu, and has opened the stock.
-func (s *Sandboxes) newSource(at Place) *source {
-	return &source{self: s.Self, stock: s.stock, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
+// newClient returns the way to the files of a home. The caller has mu, and has opened the stock.
+func (s *Sandboxes) newClient(at Place) *homeClient {
+	return &homeClient{self: s.Self, cache: s.cache, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		return s.Dial(ctx, at.Home, key)
 	}}
 }
 
-// openStock has the store opened. Commands run without one, too. The caller has mu.
-func (s *Sandboxes) openStock() {
-	if s.stock != nil {
+// openCache has the store opened. Commands run without one, too. The caller has mu.
+func (s *Sandboxes) openCache() {
+	if s.cache != nil {
 		return
 	}
-	s.stock = &stock{near: s.Near}
+	s.cache = &fileCache{near: s.Near}
 	if s.Store == nil {
 		return
 	}
 	kept, err := s.Store()
 	if err == nil {
-		s.stock.store = kept
+		s.cache.store = kept
 	} else if s.Notice != nil {
 		s.Notice("cannot cache files from other nodes for later commands", err)
 	}
 }
 
-func (s *Sandboxes) giveBack(b *box) {
+func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || b.epoch != s.cleanups {
-		go s.drop(b)
+		go s.destroy(b)
 		return
 	}
-	b.since = time.AfterFunc(idleFor, func() {
+	b.idleTimer = time.AfterFunc(sandboxIdleTimeout, func() {
 		s.mu.Lock()
-		s.idle = slices.DeleteFunc(s.idle, func(o *box) bool { return o == b })
+		s.idle = slices.DeleteFunc(s.idle, func(o *pooledSandbox) bool { return o == b })
 		s.mu.Unlock()
-		s.drop(b)
+		s.destroy(b)
 	})
 	s.idle = append(s.idle, b)
 }
 
-func (s *Sandboxes) drop(b *box) {
-	defer s.used.Done()
-	b.source.close()
+func (s *Sandboxes) destroy(b *pooledSandbox) {
+	defer s.live.Done()
+	b.client.close()
 	_ = errors.Join(b.sandbox.Close(), os.RemoveAll(b.dir)) // what is left of it is in a folder for such things
 }
 
@@ -439,19 +439,19 @@ func (s *Sandboxes) drop(b *box) {
 func (s *Sandboxes) Close() {
 	s.mu.Lock()
 	s.closed = true
-	idle, scenes := s.idle, slices.Clone(s.scenes)
+	idle, scenes := s.idle, slices.Clone(s.views)
 	s.idle = nil
 	s.mu.Unlock()
 	for _, c := range scenes {
-		s.closeScene(c)
+		s.closeView(c)
 	}
 	for _, b := range idle {
-		if b.since.Stop() {
-			s.drop(b)
+		if b.idleTimer.Stop() {
+			s.destroy(b)
 		}
 	}
-	s.used.Wait()
-	if s.remove != nil {
-		s.remove()
+	s.live.Wait()
+	if s.removeDir != nil {
+		s.removeDir()
 	}
 }

@@ -10,7 +10,7 @@ import (
 // A sharedScan lets commands that start together share one walk of the home's directory. Otherwise the work at home would grow with the number
 // of files times the number of cores in the cluster. Its methods may be called concurrently.
 type sharedScan struct {
-	begun atomic.Uint64 // the number of walks that have begun; written with mu held
+	numStarted atomic.Uint64 // the number of walks that have begun; written with mu held
 
 	mu      sync.Mutex // held during a walk; guards the result of the last one
 	entries []view.Entry
@@ -19,15 +19,15 @@ type sharedScan struct {
 
 // fresh returns the result of a walk that began after the call, so it has every change made before the call. The caller must not modify it.
 func (s *sharedScan) fresh(walk func() ([]view.Entry, error)) ([]view.Entry, error) {
-	return s.after(s.begun.Load(), walk)
+	return s.walkAfter(s.numStarted.Load(), walk)
 }
 
-// after returns the result of a later walk than the one with the number before.
-func (s *sharedScan) after(before uint64, walk func() ([]view.Entry, error)) ([]view.Entry, error) {
+// walkAfter returns the result of a later walk than the one with the number before.
+func (s *sharedScan) walkAfter(before uint64, walk func() ([]view.Entry, error)) ([]view.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.begun.Load() == before {
-		s.begun.Add(1)
+	if s.numStarted.Load() == before {
+		s.numStarted.Add(1)
 		s.entries, s.err = walk()
 	}
 	return s.entries, s.err

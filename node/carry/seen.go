@@ -24,64 +24,64 @@ import (
 )
 
 // This file has the questions of a node that shows its commands their home's machine, and the form of the answers. On the stream a question is
-// askSeen, its length and itself, and an answer saySeen, its length and itself.
+// requestQuery, its length and itself, and an answer replyQuery, its length and itself.
 const (
-	askSeen = 's'
-	saySeen = 'S'
+	requestQuery = 's'
+	replyQuery   = 'S'
 )
 
-// system is what programs are made for: on another one a command has the node's own.
-const system = runtime.GOOS + "/" + runtime.GOARCH
+// platform is what programs are made for: on another one a command has the node's own.
+const platform = runtime.GOOS + "/" + runtime.GOARCH
 
 // A look is a question about the home's machine.
-type look struct {
+type machineQuery struct {
 	Kind  uint8
-	Path  string   // absolute; of lookFolder and lookEntry. Of lookChanged: the program that begins, if the node wants its trail
-	Since []cursor // for lookChanged: what processes of the home have said last
-	Knows []known  // for lookChanged: folders that the node has from other processes, and their sums; for lookMay: paths that a command has changed, and their modes
+	Path  string         // absolute; of queryDir and queryEntry. Of queryChanged: the program that begins, if the node wants its trail
+	Since []changeCursor // for queryChanged: what processes of the home have said last
+	Knows []pathValue    // for queryChanged: folders that the node has from other processes, and their sums; for queryMayChange: paths that a command has changed, and their modes
 
-	Reads []string    // for lookChanged and lookMay: further files that the node has cached
-	Began int64       // for lookMay and lookEdits: when the command began, by the home's clock, in nanoseconds since 1970
-	Locks []view.Lock // for lookLock
+	Reads []string    // for queryChanged and queryMayChange: further files that the node has cached
+	Began int64       // for queryMayChange and queryEdits: when the command began, by the home's clock, in nanoseconds since 1970
+	Locks []view.Lock // for queryLocks
 }
 
 // The kinds of looks.
 const (
-	lookOwner   = iota + 1 // the user that runs commands at home
-	lookFolder             // what is in a folder
-	lookEntry              // one name in a folder that may not be listed
-	lookChanged            // which of the listed folders have changed
-	lookMay                // which paths may not be changed from elsewhere
-	lookNeeds              // what to pass to --show: a command has needed a path that does not travel, and will run at home (returns.go)
-	lookTrail              // nothing: these paths belong to the trail of a program
+	queryOwner     = iota + 1 // the user that runs commands at home
+	queryDir                  // what is in a folder
+	queryEntry                // one name in a folder that may not be listed
+	queryChanged              // which of the listed folders have changed
+	queryMayChange            // which paths may not be changed from elsewhere
+	queryNeeds                // what to pass to --show: a command has needed a path that does not travel, and will run at home (returns.go)
+	queryTrail                // nothing: these paths belong to the trail of a program
 )
 
 // A cursor says up to which change a process of the home has told the node of changes: with filch exec each command has a home of its own.
-type cursor struct{ Of, Now uint64 }
+type changeCursor struct{ Of, Now uint64 }
 
 // A known path is what a node says of one.
-type known struct {
+type pathValue struct {
 	Path string
 	Is   uint64
 }
 
 // A sight is the answer to a look.
-type sight struct {
-	Missing  bool     // there is no such path
-	UID, GID uint32   // of lookOwner
-	Groups   []uint32 // likewise
-	Clock    int64    // likewise: the time at home, nanoseconds since 1970
-	System   string   // likewise: system and processor
-	Wants    bool     // of lookChanged: the home would like to know which large files the node has (Locator)
-	cursor            // of the process that answers, for lookChanged; else only Of
-	Entry    tree.Entry
-	Folders  []namedFolder
-	Paths    []string // of lookMay; of lookChanged: the trail
-	Edited   string   // of lookMay and lookEdits: the cached file that has changed first, at the time Clock
+type queryReply struct {
+	Missing      bool     // there is no such path
+	UID, GID     uint32   // of queryOwner
+	Groups       []uint32 // likewise
+	Clock        int64    // likewise: the time at home, nanoseconds since 1970
+	System       string   // likewise: system and processor
+	Wants        bool     // of queryChanged: the home would like to know which large files the node has (Locator)
+	changeCursor          // of the process that answers, for queryChanged; else only Of
+	Entry        tree.Entry
+	Folders      []dirUpdate
+	Paths        []string // of queryMayChange; of queryChanged: the trail
+	Edited       string   // of queryMayChange and queryEdits: the cached file that has changed first, at the time Clock
 }
 
-// A namedFolder is what is in a folder of the home. If it is a part, its entries are those that have changed, and the names that are gone are with it.
-type namedFolder struct {
+// A dirUpdate is what is in a folder of the home. If it is a part, its entries are those that have changed, and the names that are gone are with it.
+type dirUpdate struct {
 	Path string
 	tree.Folder
 	Part      bool
@@ -90,26 +90,26 @@ type namedFolder struct {
 }
 
 const (
-	// maxLook and maxSight bound questions and answers, bytes.
-	maxLook  = 64 << 20
-	maxSight = 256 << 20
+	// maxQuerySize and maxReplySize bound questions and answers, bytes.
+	maxQuerySize = 64 << 20
+	maxReplySize = 256 << 20
 	// maxNames bounds the names in one folder, and the folders of one answer.
 	maxNames = 10_000_000
-	// entrySize is the least that an entry takes, bytes.
-	entrySize = 15
+	// minEntrySize is the least that an entry takes, bytes.
+	minEntrySize = 15
 )
 
-func (l *look) code(c *pack.Coder) {
+func (l *machineQuery) code(c *pack.Coder) {
 	extra := c.OpenLater(4, 3)
 	c.U8(&l.Kind)
-	c.Text(&l.Path, maxPath)
-	pack.List(c, &l.Since, maxNames, 3, func(c *pack.Coder, k *cursor) {
+	c.Text(&l.Path, maxPathLen)
+	pack.List(c, &l.Since, maxNames, 3, func(c *pack.Coder, k *changeCursor) {
 		extra := c.Open(2)
 		c.U64(&k.Of)
 		c.U64(&k.Now)
 		c.Close(extra)
 	})
-	pack.List(c, &l.Knows, maxNames, 3, codeKnown)
+	pack.List(c, &l.Knows, maxNames, 3, codePathValue)
 	if extra >= 3 {
 		pack.List(c, &l.Reads, maxNames, 1, codePath)
 		c.I64(&l.Began)
@@ -119,30 +119,30 @@ func (l *look) code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-func codeKnown(c *pack.Coder, k *known) {
+func codePathValue(c *pack.Coder, k *pathValue) {
 	extra := c.Open(2)
 	codePath(c, &k.Path)
 	c.U64(&k.Is)
 	c.Close(extra)
 }
 
-func codePath(c *pack.Coder, s *string) { c.Text(s, maxPath) }
+func codePath(c *pack.Coder, s *string) { c.Text(s, maxPathLen) }
 
-func (s *sight) code(c *pack.Coder) {
+func (s *queryReply) code(c *pack.Coder) {
 	extra := c.OpenLater(12, 1)
 	c.Bool(&s.Missing)
 	c.U32(&s.UID)
 	c.U32(&s.GID)
 	pack.List(c, &s.Groups, maxNames, 1, func(c *pack.Coder, g *uint32) { c.U32(g) })
 	c.I64(&s.Clock)
-	c.Text(&s.System, maxPath)
+	c.Text(&s.System, maxPathLen)
 	c.U64(&s.Of)
 	c.U64(&s.Now)
-	codeSeen(c, &s.Entry)
-	pack.List(c, &s.Folders, maxNames, 6, func(c *pack.Coder, f *namedFolder) {
+	codeTreeEntry(c, &s.Entry)
+	pack.List(c, &s.Folders, maxNames, 6, func(c *pack.Coder, f *dirUpdate) {
 		extra := c.Open(5)
 		codePath(c, &f.Path)
-		codeFolder(c, &f.Folder)
+		codeDir(c, &f.Folder)
 		c.Bool(&f.Part)
 		pack.List(c, &f.Gone, maxNames, 1, codePath)
 		c.Bool(&f.Installed)
@@ -157,18 +157,18 @@ func (s *sight) code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-func codeFolder(c *pack.Coder, f *tree.Folder) {
+func codeDir(c *pack.Coder, f *tree.Folder) {
 	extra := c.Open(4)
-	pack.List(c, &f.Entries, maxNames, entrySize, codeSeen)
-	codeSeen(c, &f.Own)
+	pack.List(c, &f.Entries, maxNames, minEntrySize, codeTreeEntry)
+	codeTreeEntry(c, &f.Own)
 	c.Bool(&f.Partial)
 	c.Bool(&f.Missing)
 	c.Close(extra)
 }
 
-func codeSeen(c *pack.Coder, e *tree.Entry) {
+func codeTreeEntry(c *pack.Coder, e *tree.Entry) {
 	extra := c.Open(14)
-	c.Text(&e.Name, maxPath)
+	c.Text(&e.Name, maxPathLen)
 	c.U32(&e.Mode)
 	c.U32(&e.UID)
 	c.U32(&e.GID)
@@ -180,24 +180,24 @@ func codeSeen(c *pack.Coder, e *tree.Entry) {
 	c.U64(&e.Ino)
 	c.U64(&e.Dev)
 	c.U64(&e.Rdev)
-	c.Text(&e.Link, maxPath)
+	c.Text(&e.Link, maxPathLen)
 	c.Bool(&e.Withheld)
 	c.Close(extra)
 }
 
-// framed returns a value behind a byte and its length.
-func framed(b byte, code func(*pack.Coder)) ([]byte, error) {
+// encodeFrame returns a value behind a byte and its length.
+func encodeFrame(b byte, code func(*pack.Coder)) ([]byte, error) {
 	var c pack.Coder
 	c.Write(nil)
 	code(&c)
 	return append(binary.AppendUvarint([]byte{b}, uint64(len(c.B))), c.B...), c.Err
 }
 
-// readFramed reads a value behind its first byte.
-func readFramed(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
+// readFrame reads a value behind its first byte.
+func readFrame(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && n > most {
-		err = fmt.Errorf("%w: %d bytes", errCode, n)
+		err = fmt.Errorf("%w: %d bytes", errProtocol, n)
 	}
 	if err != nil {
 		return err
@@ -211,60 +211,60 @@ func readFramed(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
 	}
 	rest, ok := pack.Skip(b, pack.MaxDepth)
 	if !ok || len(rest) > 0 {
-		return errCode
+		return errProtocol
 	}
 	var c pack.Coder
 	c.Read(b)
 	code(&c)
 	if c.Err != nil {
-		return fmt.Errorf("%w: %w", errCode, c.Err)
+		return fmt.Errorf("%w: %w", errProtocol, c.Err)
 	}
 	return nil
 }
 
 // askFramed asks the home a question that begins with a byte, and returns the answer, which begins with another one.
-func askFramed[A any](ctx context.Context, s *source, ask byte, question func(*pack.Coder), say byte, code func(*A, *pack.Coder)) (answer A, err error) {
-	b, err := framed(ask, question)
+func askFramed[A any](ctx context.Context, s *homeClient, ask byte, question func(*pack.Coder), say byte, code func(*A, *pack.Coder)) (answer A, err error) {
+	b, err := encodeFrame(ask, question)
 	if err != nil {
 		return answer, err
 	}
-	err = s.ask(ctx, func() []byte { return b }, func(t *talk) error {
-		is, err := t.says()
+	err = s.ask(ctx, func() []byte { return b }, func(t *homeStream) error {
+		is, err := t.readReplyKind()
 		if err == nil && is != say {
-			err = errCode
+			err = errProtocol
 		}
 		if err == nil {
 			answer = *new(A) // part of it may be there from a stream that was lost
-			err = readFramed(t.r, maxSight, func(c *pack.Coder) { code(&answer, c) })
+			err = readFrame(t.r, maxReplySize, func(c *pack.Coder) { code(&answer, c) })
 		}
 		return err
 	})
 	return answer, err
 }
 
-// sumOf tells a folder from others. Its times are the home's. It is a sum over the entries, so that it changes with each of them in a moment.
-func sumOf(f *tree.Folder) uint64 {
-	sum := sumEntry(&f.Own)
+// dirChecksum tells a folder from others. Its times are the home's. It is a sum over the entries, so that it changes with each of them in a moment.
+func dirChecksum(f *tree.Folder) uint64 {
+	sum := entryChecksum(&f.Own)
 	if f.Partial {
 		sum++
 	}
 	for i := range f.Entries {
-		sum += sumEntry(&f.Entries[i])
+		sum += entryChecksum(&f.Entries[i])
 	}
 	return sum
 }
 
-func sumEntry(e *tree.Entry) uint64 {
+func entryChecksum(e *tree.Entry) uint64 {
 	var c pack.Coder
 	c.Write(make([]byte, 0, 256))
-	codeSeen(&c, e)
+	codeTreeEntry(&c, e)
 	sum := sha256.Sum256(c.B)
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// part returns what has changed in a folder: these names.
-func part(path string, f *tree.Folder, names []string) namedFolder {
-	p := namedFolder{Path: path, Folder: tree.Folder{Own: f.Own, Partial: f.Partial}, Part: true}
+// partialUpdate returns what has changed in a folder: these names.
+func partialUpdate(path string, f *tree.Folder, names []string) dirUpdate {
+	p := dirUpdate{Path: path, Folder: tree.Folder{Own: f.Own, Partial: f.Partial}, Part: true}
 	slices.Sort(names)
 	for _, name := range names {
 		if i, ok := tree.Find(f.Entries, name); ok {
@@ -276,8 +276,8 @@ func part(path string, f *tree.Folder, names []string) namedFolder {
 	return p
 }
 
-// onto returns the whole folder of which was is the former state. Entries of was stay as they are.
-func (f *namedFolder) onto(was *tree.Folder) tree.Folder {
+// applyTo returns the whole folder of which was is the former state. Entries of was stay as they are.
+func (f *dirUpdate) applyTo(was *tree.Folder) tree.Folder {
 	whole := tree.Folder{Own: f.Own, Partial: f.Partial, Entries: make([]tree.Entry, 0, len(was.Entries)+len(f.Entries))}
 	news := f.Entries
 	for _, e := range was.Entries {
@@ -295,81 +295,81 @@ func (f *namedFolder) onto(was *tree.Folder) tree.Folder {
 	return whole
 }
 
-// see answers a question about the home's machine.
-func (f *Folder) see(r *bufio.Reader, w *bufio.Writer) error {
-	var l look
-	if err := readFramed(r, maxLook, l.code); err != nil {
+// answerQuery answers a question about the home's machine.
+func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
+	var l machineQuery
+	if err := readFrame(r, maxQuerySize, l.code); err != nil {
 		return err
 	}
 	if s, ok := f.answerCheck(&l); ok {
-		return saySight(w, &s)
+		return writeQueryReply(w, &s)
 	}
-	if l.Kind == lookNeeds || l.Kind == lookReturned {
+	if l.Kind == queryNeeds || l.Kind == queryReturned {
 		return f.answerReturn(&l, w)
 	}
 	if f.machine == nil {
-		return fail(w, errors.New("this command can access only the files in its directory"))
+		return writeFailure(w, errors.New("this command can access only the files in its directory"))
 	}
 	var above []string
-	if l.Kind == lookChanged {
-		above = f.above()
+	if l.Kind == queryChanged {
+		above = f.workDirChain()
 	}
-	s, err := answerLook(f.machine, &l)
+	s, err := answerMachineQuery(f.machine, &l)
 	switch {
-	case l.Kind == lookChanged:
-		s.Wants = f.locator.wants() != 0
+	case l.Kind == queryChanged:
+		s.Wants = f.locator.wantsFlag() != 0
 		if l.Path != "" {
-			s.Paths = append(above, f.foretell(l.Path)...)
+			s.Paths = append(above, f.trailFor(l.Path)...)
 		}
-	case l.Kind == lookTrail:
-		f.track(l.Path, l.Knows)
+	case l.Kind == queryTrail:
+		f.extendTrail(l.Path, l.Knows)
 	}
 	for i := range s.Folders {
 		s.Folders[i].Installed = f.machine.IsInstalled(s.Folders[i].Path)
 	}
 	s.Of = f.machine.ID()
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
-	return saySight(w, &s)
+	return writeQueryReply(w, &s)
 }
 
-func saySight(w *bufio.Writer, s *sight) error {
-	b, err := framed(saySeen, s.code)
+func writeQueryReply(w *bufio.Writer, s *queryReply) error {
+	b, err := encodeFrame(replyQuery, s.code)
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	_, err = w.Write(b)
 	return err
 }
 
-func answerLook(m shownMachine, l *look) (s sight, err error) {
-	checkReads(m, l)
+func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err error) {
+	registerReads(m, l)
 	switch l.Kind {
-	case lookOwner:
+	case queryOwner:
 		a := aboutOf(m)
 		s.UID, s.GID, s.Groups, s.System, s.Clock = a.UID, a.GID, a.Groups, a.System, time.Now().Add(a.Ahead).UnixNano()
-	case lookFolder:
-		s.Folders = []namedFolder{{Path: l.Path}}
+	case queryDir:
+		s.Folders = []dirUpdate{{Path: l.Path}}
 		s.Folders[0].Folder, err = m.List(l.Path)
-	case lookEntry:
+	case queryEntry:
 		if s.Entry, err = m.Look(l.Path); errors.Is(err, fs.ErrNotExist) {
 			s.Missing, err = true, nil
 		}
-	case lookChanged:
+	case queryChanged:
 		return answerChanged(m, l)
-	case lookMay:
-		return answerMay(m, l)
-	case lookTrail:
+	case queryMayChange:
+		return answerMayChange(m, l)
+	case queryTrail:
 	default:
-		err = errCode
+		err = errProtocol
 	}
 	return s, err
 }
 
-func answerChanged(m shownMachine, l *look) (s sight, err error) {
+func answerChanged(m servedMachine, l *machineQuery) (s queryReply, err error) {
 	since := uint64(0) // the node has nothing from this process yet
-	if i := slices.IndexFunc(l.Since, func(c cursor) bool { return c.Of == m.ID() }); i >= 0 {
+	if i := slices.IndexFunc(l.Since, func(c changeCursor) bool { return c.Of == m.ID() }); i >= 0 {
 		since = l.Since[i].Now
 	}
 	c, err := m.Changed(since)
@@ -379,9 +379,9 @@ func answerChanged(m shownMachine, l *look) (s sight, err error) {
 	s.Now, s.Clock = c.Next, time.Now().UnixNano()
 	for path, f := range c.Folders {
 		if names, ok := c.Names[path]; ok && !f.Missing {
-			s.Folders = append(s.Folders, part(path, &f, names))
+			s.Folders = append(s.Folders, partialUpdate(path, &f, names))
 		} else {
-			s.Folders = append(s.Folders, namedFolder{Path: path, Folder: f})
+			s.Folders = append(s.Folders, dirUpdate{Path: path, Folder: f})
 		}
 	}
 	for _, k := range l.Knows {
@@ -389,8 +389,8 @@ func answerChanged(m shownMachine, l *look) (s sight, err error) {
 		if err != nil {
 			return s, err
 		}
-		if f.Partial || sumOf(&f) != k.Is { // this process has not told of the names that the node has looked up
-			s.Folders = append(s.Folders, namedFolder{Path: k.Path, Folder: f})
+		if f.Partial || dirChecksum(&f) != k.Is { // this process has not told of the names that the node has looked up
+			s.Folders = append(s.Folders, dirUpdate{Path: k.Path, Folder: f})
 		}
 	}
 	return s, nil
@@ -401,8 +401,8 @@ func versionOf(e *tree.Entry) string {
 	return fmt.Sprintf("%x-%x-%x", e.Dev, e.Ino, e.CTime)
 }
 
-// describedBy returns the file of the home's machine that e is: its link is the version.
-func describedBy(e *view.Entry) (is tree.Entry, err error) {
+// parseVersion returns the file of the home's machine that e is: its link is the version.
+func parseVersion(e *view.Entry) (is tree.Entry, err error) {
 	is = tree.Entry{Size: e.Size, MTime: e.MTime}
 	dev, rest, _ := strings.Cut(e.Link, "-")
 	ino, ctime, _ := strings.Cut(rest, "-")
@@ -411,14 +411,14 @@ func describedBy(e *view.Entry) (is tree.Entry, err error) {
 	is.Ino, errs[1] = strconv.ParseUint(ino, 16, 64)
 	is.CTime, errs[2] = strconv.ParseInt(ctime, 16, 64)
 	if err = errors.Join(errs[:]...); err != nil {
-		err = fmt.Errorf("%w: the file version %q is malformed", errCode, e.Link)
+		err = fmt.Errorf("%w: the file version %q is malformed", errProtocol, e.Link)
 	}
 	return is, err
 }
 
-// openSeen opens a file of the home's machine that is still as e says.
-func (f *Folder) openSeen(e *view.Entry) (*os.File, error) {
-	is, err := describedBy(e)
+// openMachineFile opens a file of the home's machine that is still as e says.
+func (f *Folder) openMachineFile(e *view.Entry) (*os.File, error) {
+	is, err := parseVersion(e)
 	if err != nil {
 		return nil, err
 	}
@@ -435,30 +435,30 @@ func Views(env []string) bool { return !slices.Contains(env, ViewVariable+"=fold
 // See has peers show commands this machine as m gives it out. The folder closes m, unless others share it.
 // See is for a folder without a Choice, before it is used.
 func (f *Folder) See(m *machine.Machine, shared bool) {
-	f.shared = shared
-	f.showMachine(m, m.Root())
+	f.sharesMachine = shared
+	f.setMachine(m, m.Root())
 }
 
-// showMachine is See for any machine with a root for its results.
-func (f *Folder) showMachine(m shownMachine, root fileRoot) {
-	f.machine, f.top = m, &Folder{root: root, dir: string(filepath.Separator), id: f.id, since: f.since, machine: m, isTop: true}
+// setMachine is See for any machine with a root for its results.
+func (f *Folder) setMachine(m servedMachine, root fileRoot) {
+	f.machine, f.machineRoot = m, &Folder{root: root, dir: string(filepath.Separator), id: f.id, since: f.since, machine: m, isMachineRoot: true}
 }
 
-// seenResults begins the results of commands that have seen all of the home's machine. Their paths are from the root of its file system.
-const seenResults = 'M'
+// machineResults begins the results of commands that have seen all of the home's machine. Their paths are from the root of its file system.
+const machineResults = 'M'
 
-// seenWhole reports whether results are of such a command, and reads what says so.
-func (f *Folder) seenWhole(r *bufio.Reader) bool {
+// readMachineMarker reports whether results are of such a command, and reads what says so.
+func (f *Folder) readMachineMarker(r *bufio.Reader) bool {
 	b, err := r.Peek(1)
-	if err != nil || b[0] != seenResults && b[0] != observedResults || f.top == nil {
+	if err != nil || b[0] != machineResults && b[0] != observedResults || f.machineRoot == nil {
 		return false
 	}
 	_, _ = r.Discard(1)
 	return true
 }
 
-// fromHere makes paths from the root relative to the folder in which the commands run.
-func (f *Folder) fromHere(paths []string) {
+// makeRelative makes paths from the root relative to the folder in which the commands run.
+func (f *Folder) makeRelative(paths []string) {
 	for i, p := range paths {
 		if near, err := filepath.Rel(filepath.Join(f.dir, f.Dir()), "/"+p); err == nil {
 			paths[i] = near
@@ -466,11 +466,13 @@ func (f *Folder) fromHere(paths []string) {
 	}
 }
 
-// refuses reports whether a change that does not come back makes the whole result void. Files in caches stay where they were made.
-func (f *Folder) refuses(c *result) bool { return f.isTop && !f.machine.IsCache("/"+c.Path) }
+// isForbidden reports whether a change that does not come back makes the whole result void. Files in caches stay where they were made.
+func (f *Folder) isForbidden(c *fileChange) bool {
+	return f.isMachineRoot && !f.machine.IsCache("/"+c.Path)
+}
 
-// changeMode is the mode of what a change leaves, as stat(2) has it; 0: nothing.
-func changeMode(left fs.FileMode, deleted bool) uint32 {
+// statMode is the mode of what a change leaves, as stat(2) has it; 0: nothing.
+func statMode(left fs.FileMode, deleted bool) uint32 {
 	if deleted {
 		return 0
 	}

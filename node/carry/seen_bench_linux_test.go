@@ -29,13 +29,13 @@ func BenchmarkAnotherProcess(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		l, _ := o.changedSince(0)
+		l, _ := o.changedQuery(0)
 		o.mu.Lock()
-		for at, f := range o.lists {
-			l.Knows = append(l.Knows, known{at, f.sum})
+		for at, f := range o.listings {
+			l.Knows = append(l.Knows, pathValue{at, f.sum})
 		}
 		o.mu.Unlock()
-		if s, err := answerLook(m, &l); err != nil || len(s.Folders) > 0 {
+		if s, err := answerMachineQuery(m, &l); err != nil || len(s.Folders) > 0 {
 			b.Fatal(len(s.Folders), err)
 		}
 		m.Close()
@@ -66,7 +66,7 @@ func BenchmarkManyOpens(b *testing.B) {
 			all[at] = f
 		}
 		b.StartTimer()
-		end := o.fetchAhead(b.Context())
+		end := o.startPrefetch(b.Context())
 		for _, at := range slices.Sorted(maps.Keys(all)) {
 			for _, e := range all[at].Entries {
 				o.read(b, filepath.Join(at, e.Name), &e)

@@ -35,29 +35,29 @@ func TestAMemberCannotTakeMoreThanTheRulesAllow(t *testing.T) {
 	}
 	key, input := write(".ssh/id_x", "secret"), write("project/in", "input")
 	at := func(name string) string { return strings.TrimPrefix(filepath.Join(project, name), "/") }
-	made := func(name, text string) result {
-		return result{Change: view.Change{Entry: view.Entry{Path: at(name), Mode: 0o600, Size: int64(len(text)), MTime: 1}, Op: view.Created}}
+	made := func(name, text string) fileChange {
+		return fileChange{Change: view.Change{Entry: view.Entry{Path: at(name), Mode: 0o600, Size: int64(len(text)), MTime: 1}, Op: view.Created}}
 	}
-	from := func(name string, e view.Entry, mtime int64) result {
-		c := result{Change: view.Change{Entry: e, Op: view.Created, From: e.Path, Source: e}}
+	from := func(name string, e view.Entry, mtime int64) fileChange {
+		c := fileChange{Change: view.Change{Entry: e, Op: view.Created, From: e.Path, Source: e}}
 		c.Path, c.MTime = at(name), mtime
 		return c
 	}
 	link := made("link", "")
 	link.Mode, link.Link, link.Size = fs.ModeSymlink|0o777, "../.ssh", 0
-	deleted := result{Change: view.Change{Entry: key, Op: view.Deleted, Was: key}}
+	deleted := fileChange{Change: view.Change{Entry: key, Op: view.Deleted, Was: key}}
 	for _, c := range []struct {
 		name    string
-		results []result
+		results []fileChange
 		made    map[string]string // below home
 		fails   bool
 	}{
-		{"a result and a copy", []result{made("out", "result"), from("copy", input, 1)}, map[string]string{"project/out": "result", "project/copy": "input"}, false},
-		{"a copy of a key", []result{from("copy", key, 1)}, nil, true},
-		{"another name of a key", []result{from("name", key, key.MTime)}, nil, true},
-		{"a file beside the project", []result{made("../.bashrc", "result")}, nil, true},
-		{"by way of a link", []result{link, made("link/authorized_keys", "result")}, nil, true},
-		{"a key is deleted", []result{deleted}, nil, true},
+		{"a result and a copy", []fileChange{made("out", "result"), from("copy", input, 1)}, map[string]string{"project/out": "result", "project/copy": "input"}, false},
+		{"a copy of a key", []fileChange{from("copy", key, 1)}, nil, true},
+		{"another name of a key", []fileChange{from("name", key, key.MTime)}, nil, true},
+		{"a file beside the project", []fileChange{made("../.bashrc", "result")}, nil, true},
+		{"by way of a link", []fileChange{link, made("link/authorized_keys", "result")}, nil, true},
+		{"a key is deleted", []fileChange{deleted}, nil, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, err := Open(project, Choice{})
@@ -71,9 +71,9 @@ func TestAMemberCannotTakeMoreThanTheRulesAllow(t *testing.T) {
 			f.Since(time.Now())
 			f.See(m, false)
 			defer f.Close()
-			b := []byte{seenResults}
+			b := []byte{machineResults}
 			for _, r := range c.results {
-				if b = r.append(b); r.hasContents() {
+				if b = r.appendTo(b); r.hasContents() {
 					b = append(b, "result"...)
 				}
 			}
@@ -127,12 +127,12 @@ func TestAFileThatChangesWhileItIsReadIsRefused(t *testing.T) {
 	}
 	e := view.Entry{Path: at, Size: is.Size, MTime: is.MTime, Link: versionOf(&is)}
 	f := &Folder{machine: m}
-	file, err := f.open(&e)
+	file, err := f.openUnchanged(&e)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	if err := f.isUnchanged(file, &e); err != nil {
+	if err := f.checkUnchanged(file, &e); err != nil {
 		t.Error(err)
 	}
 	for now := is; now.CTime == is.CTime; { // old kernels count time in steps
@@ -143,7 +143,7 @@ func TestAFileThatChangesWhileItIsReadIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := f.isUnchanged(file, &e); err == nil {
+	if err := f.checkUnchanged(file, &e); err == nil {
 		t.Error("it counts as the same")
 	}
 }
@@ -174,8 +174,8 @@ func TestALinkOfAResultDoesNotWidenTheNextRun(t *testing.T) {
 		return f, m
 	}
 	f, _ := open()
-	link := result{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(project, "/") + "/made", Mode: fs.ModeSymlink | 0o777, Link: "../notes"}, Op: view.Created}}
-	_, err := f.Take(bytes.NewReader(append(link.append([]byte{seenResults}), endOfResults)), true, "1")
+	link := fileChange{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(project, "/") + "/made", Mode: fs.ModeSymlink | 0o777, Link: "../notes"}, Op: view.Created}}
+	_, err := f.Take(bytes.NewReader(append(link.appendTo([]byte{machineResults}), endOfResults)), true, "1")
 	f.Close()
 	if to, bad := os.Readlink(filepath.Join(project, "made")); err != nil || to != "../notes" {
 		t.Fatalf("%q, %v, %v", to, err, bad)

@@ -17,8 +17,8 @@ import (
 	"github.com/filchsched/filch/node/snapshot"
 )
 
-// A shownMachine is this one, or the snapshot of one that may be off.
-type shownMachine interface {
+// A servedMachine is this one, or the snapshot of one that may be off.
+type servedMachine interface {
 	ID() uint64
 	List(dir string) (tree.Folder, error)
 	Look(path string) (tree.Entry, error)
@@ -33,16 +33,16 @@ type shownMachine interface {
 }
 
 var (
-	_ shownMachine = (*machine.Machine)(nil)
-	_ shownMachine = (*growing)(nil)
+	_ servedMachine = (*machine.Machine)(nil)
+	_ servedMachine = (*lazySnapshot)(nil)
 )
 
 // aboutOf returns what is known of a machine, without what only a snapshot needs.
-func aboutOf(m shownMachine) (a snapshot.About) {
-	if g, ok := m.(*growing); ok {
+func aboutOf(m servedMachine) (a snapshot.About) {
+	if g, ok := m.(*lazySnapshot); ok {
 		return g.About
 	}
-	a = snapshot.About{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), System: system}
+	a = snapshot.About{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), System: platform}
 	groups, _ := os.Getgroups()
 	for _, g := range groups {
 		a.Groups = append(a.Groups, uint32(g))
@@ -57,40 +57,40 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err)
 	}
-	f := &Folder{dir: dir, name: dir, id: rand.Text(), since: since}
+	f := &Folder{dir: dir, givenDir: dir, id: rand.Text(), since: since}
 	f.locator = newLocator(f)
 	if f.root, err = kept.Root().OpenRoot(strings.TrimPrefix(dir, "/")); err == nil {
-		f.send, err = newWay("", "", nil)
+		f.send, err = newSelection("", "", nil)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err), kept.Close())
 	}
-	f.showMachine(s.growing(kept, from), kept.Root())
+	f.setMachine(s.newLazySnapshot(kept, from), kept.Root())
 	return f, nil
 }
 
 // snapshotOf returns the snapshot that a folder is in; nil: it is one of this machine.
 func (f *Folder) snapshotOf() *snapshot.Snapshot {
-	if g, ok := f.machine.(*growing); ok {
+	if g, ok := f.machine.(*lazySnapshot); ok {
 		return g.Snapshot
 	}
 	return nil
 }
 
-// The question of a node that makes a snapshot of the home's machine is askCopy, its length and the folders that it wants. The answer is sayCopy, its length and the folders, or,
+// The question of a node that makes a snapshot of the home's machine is askCopy, its length and the folders that it wants. The answer is replySnapshot, its length and the folders, or,
 // if none was named, what a snapshot keeps of the machine.
 const (
-	askCopy = 'k'
-	sayCopy = 'K'
+	requestSnapshot = 'k'
+	replySnapshot   = 'K'
 )
 
 // A copying is such a question.
-type copying struct {
+type snapshotRequest struct {
 	Folders  []string
 	Programs []string // that the job starts, if no folder is named
 }
 
-func (q *copying) code(c *pack.Coder) {
+func (q *snapshotRequest) code(c *pack.Coder) {
 	extra := c.Open(2)
 	pack.List(c, &q.Folders, maxNames, 1, codePath)
 	pack.List(c, &q.Programs, maxNames, 1, codePath)
@@ -98,51 +98,51 @@ func (q *copying) code(c *pack.Coder) {
 }
 
 // A copied is the answer.
-type copied struct {
+type snapshotReply struct {
 	About   snapshot.About
 	Clock   int64 // the time at home, nanoseconds since 1970
-	Folders []copiedFolder
+	Folders []snapshotDir
 }
 
-// A copiedFolder has the hashes of its names if it may not be listed.
-type copiedFolder struct {
-	namedFolder
+// A snapshotDir has the hashes of its names if it may not be listed.
+type snapshotDir struct {
+	dirUpdate
 	Hashes []uint64
 }
 
-func (a *copied) code(c *pack.Coder) {
+func (a *snapshotReply) code(c *pack.Coder) {
 	extra := c.Open(3)
 	a.About.Code(c)
 	c.I64(&a.Clock)
-	pack.List(c, &a.Folders, maxNames, 6, func(c *pack.Coder, f *copiedFolder) {
+	pack.List(c, &a.Folders, maxNames, 6, func(c *pack.Coder, f *snapshotDir) {
 		extra := c.Open(3)
 		codePath(c, &f.Path)
-		codeFolder(c, &f.Folder)
+		codeDir(c, &f.Folder)
 		pack.List(c, &f.Hashes, maxNames, 1, func(c *pack.Coder, h *uint64) { c.U64(h) })
 		c.Close(extra)
 	})
 	c.Close(extra)
 }
 
-// answerCopy answers a node that makes a snapshot.
-func (f *Folder) answerCopy(r *bufio.Reader, w *bufio.Writer) error {
-	var q copying
-	if err := readFramed(r, maxLook, q.code); err != nil {
+// answerSnapshot answers a node that makes a snapshot.
+func (f *Folder) answerSnapshot(r *bufio.Reader, w *bufio.Writer) error {
+	var q snapshotRequest
+	if err := readFrame(r, maxQuerySize, q.code); err != nil {
 		return err
 	}
-	a, err := f.copied(&q)
+	a, err := f.buildSnapshotReply(&q)
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
-	b, err := framed(sayCopy, a.code)
+	b, err := encodeFrame(replySnapshot, a.code)
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	_, err = w.Write(b)
 	return err
 }
 
-func (f *Folder) copied(q *copying) (a copied, err error) {
+func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err error) {
 	a.About.Kept, a.Clock = new(machine.Kept), time.Now().UnixNano()
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
@@ -152,7 +152,7 @@ func (f *Folder) copied(q *copying) (a copied, err error) {
 		a.About = aboutOf(m)
 		a.About.Kept = m.Kept()
 		for _, program := range q.Programs {
-			a.About.Trail = append(a.About.Trail, f.foretell(program)...)
+			a.About.Trail = append(a.About.Trail, f.trailFor(program)...)
 		}
 		return a, nil
 	}
@@ -164,7 +164,7 @@ func (f *Folder) copied(q *copying) (a copied, err error) {
 		}
 	}
 	for _, dir := range q.Folders {
-		one := copiedFolder{namedFolder: namedFolder{Path: dir}}
+		one := snapshotDir{dirUpdate: dirUpdate{Path: dir}}
 		if one.Folder, err = m.List(dir); err == nil && one.Partial {
 			one.Hashes, _ = m.Names(dir) // else the user may not list it either, and a snapshot knows nothing of it
 		}

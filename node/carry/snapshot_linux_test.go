@@ -65,7 +65,7 @@ func (l *laptop) boxes(t *testing.T) *Sandboxes {
 		}()
 		return here, nil
 	}}
-	t.Cleanup(s.used.Wait)
+	t.Cleanup(s.live.Wait)
 	return s
 }
 
@@ -176,14 +176,14 @@ func TestResultsAreTakenTwice(t *testing.T) {
 		t.Fatal(err)
 	}
 	result := func(op view.Op, name, text string) (b []byte) {
-		c := result{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(filepath.Join(l.dir, name), "/"), Mode: 0o644, Size: int64(len(text)), MTime: time.Now().UnixNano()}, Op: op}}
+		c := fileChange{Change: view.Change{Entry: view.Entry{Path: strings.TrimPrefix(filepath.Join(l.dir, name), "/"), Mode: 0o644, Size: int64(len(text)), MTime: time.Now().UnixNano()}, Op: op}}
 		if i, ok := tree.Find(dir.Entries, name); ok {
-			c.Was = within(entryOf(filepath.Join(l.dir, name), &dir.Entries[i]))
+			c.Was = rootRelative(versionedEntry(filepath.Join(l.dir, name), &dir.Entries[i]))
 			c.Was.Link = ""
 		}
-		return append(c.append(nil), text...)
+		return append(c.appendTo(nil), text...)
 	}
-	results := slices.Concat([]byte{seenResults}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{endOfResults})
+	results := slices.Concat([]byte{machineResults}, result(view.Created, "new", "result"), result(view.Changed, "both", "theirs"), result(view.Deleted, "gone", ""), []byte{endOfResults})
 	if got, err := f.Take(bytes.NewReader(results), true, "7"); err != nil || got.Err() != nil || len(got.New) != 1 || got.Changed != 3 {
 		t.Fatalf("%+v, %v", got, err)
 	}
@@ -217,9 +217,9 @@ func TestWhatWasCopiedNeedsNoSource(t *testing.T) {
 		t.Fatal(err)
 	}
 	is := view.Entry{Path: strings.TrimPrefix(filepath.Join(l.dir, "in"), "/"), Mode: 0o644, Size: info.Size(), MTime: info.ModTime().UnixNano()}
-	c := result{Change: view.Change{Entry: is, Op: view.Created, From: is.Path, Source: is}}
+	c := fileChange{Change: view.Change{Entry: is, Op: view.Created, From: is.Path, Source: is}}
 	c.Path = strings.TrimPrefix(filepath.Join(l.dir, "copy"), "/")
-	borrowed := slices.Concat([]byte{seenResults}, c.append(nil), []byte{endOfResults})
+	borrowed := slices.Concat([]byte{machineResults}, c.appendTo(nil), []byte{endOfResults})
 	if needs, err := f.NeedsFiles(bytes.NewReader(borrowed)); err != nil || !needs {
 		t.Errorf("it needs a file: %v, %v", needs, err)
 	}
@@ -305,7 +305,7 @@ func TestAPackedSnapshotIsTheSame(t *testing.T) {
 func FuzzUnpackSnapshot(f *testing.F) {
 	link := appendEntry([]byte{packedFormat, packedLink}, &view.Entry{Path: "up", Link: ".."})
 	f.Add(append(appendEntry(append(link, packedFile), &view.Entry{Path: "up/x", Size: 1}), 0, 1, 'x', endOfResults))
-	f.Add(append(appendEntry([]byte{packedFormat, packedFolder}, &view.Entry{Path: "../x"}), endOfResults))
+	f.Add(append(appendEntry([]byte{packedFormat, packedDir}, &view.Entry{Path: "../x"}), endOfResults))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		top := t.TempDir()
 		dir := filepath.Join(top, "snapshot")
@@ -370,8 +370,8 @@ func TestAResultIsAppendedOnce(t *testing.T) {
 	l := newLaptop(t, map[string]string{"project/log": "line\n", "project/later": "line\n"})
 	var packed []byte
 	for _, name := range []string{"log", "new", "later"} {
-		c := result{Change: view.Change{Op: view.Created, Entry: view.Entry{Path: name, Mode: 0o644 | os.ModeAppend, Size: 5}}}
-		packed = append(c.append(packed), "line\n"...)
+		c := fileChange{Change: view.Change{Op: view.Created, Entry: view.Entry{Path: name, Mode: 0o644 | os.ModeAppend, Size: 5}}}
+		packed = append(c.appendTo(packed), "line\n"...)
 	}
 	sizes := make(map[string]int64)
 	for try := range 2 {

@@ -10,21 +10,21 @@ import (
 )
 
 // A planting is the part of a home's list that a sandbox can have, by path.
-type planting map[string]view.Entry
+type entryIndex map[string]view.Entry
 
-// sound returns what a sandbox can have of a home's list, which has folders before their contents, and the links that lead out of the folder: here they would lead to
+// sanitizeList returns what a sandbox can have of a home's list, which has folders before their contents, and the links that lead out of the folder: here they would lead to
 // something else. at is the absolute path under which commands find the folder. What no home sends is left out, too.
-func sound(list []view.Entry, at string) (all, out []view.Entry) {
-	p := make(planting, len(list))
+func sanitizeList(list []view.Entry, at string) (all, out []view.Entry) {
+	p := make(entryIndex, len(list))
 	var taken []view.Entry
 	for _, e := range list {
-		if p.takes(&e) {
+		if p.accepts(&e) {
 			p[e.Path] = e
 			taken = append(taken, e)
 		}
 	}
 	for _, e := range taken {
-		if e.Mode.IsRegular() && e.Link != "" && !p.isOne(e) {
+		if e.Mode.IsRegular() && e.Link != "" && !p.isValidHardLink(e) {
 			e.Link = ""
 			p[e.Path] = e
 		}
@@ -37,8 +37,8 @@ func sound(list []view.Entry, at string) (all, out []view.Entry) {
 	return all, out
 }
 
-// takes reports whether an entry can stand behind those that are there.
-func (p planting) takes(e *view.Entry) bool {
+// accepts reports whether an entry can stand behind those that are there.
+func (p entryIndex) accepts(e *view.Entry) bool {
 	if _, twice := p[e.Path]; twice || !filepath.IsLocal(e.Path) || path.Clean(e.Path) != e.Path || e.Path == "." || strings.IndexByte(e.Path+e.Link, 0) >= 0 {
 		return false
 	}
@@ -48,8 +48,8 @@ func (p planting) takes(e *view.Entry) bool {
 	return e.Mode.IsRegular() || e.Mode.IsDir() || e.Mode.Type() == fs.ModeSymlink && e.Link != ""
 }
 
-// isOne reports whether a file can be the one that is said to be its first name.
-func (p planting) isOne(e view.Entry) bool {
+// isValidHardLink reports whether a file can be the one that is said to be its first name.
+func (p entryIndex) isValidHardLink(e view.Entry) bool {
 	first, ok := p[e.Link]
 	isFirst := ok && first.Link == ""
 	first.Path, first.Link = e.Path, e.Link
@@ -58,7 +58,7 @@ func (p planting) isOne(e view.Entry) bool {
 
 // leadsOut reports whether a symbolic link leads out of the folder, alone or by way of others. What is not in the list counts as a folder without links. The
 // kernel does not follow a circle, so that leads nowhere.
-func (p planting) leadsOut(link *view.Entry, root string) bool {
+func (p entryIndex) leadsOut(link *view.Entry, root string) bool {
 	at, rest := path.Dir(link.Path), link.Link
 	for followed := 0; rest != ""; {
 		if rest[0] == '/' {
@@ -77,7 +77,7 @@ func (p planting) leadsOut(link *view.Entry, root string) bool {
 			return true
 		}
 		if e := p[next]; e.Mode&fs.ModeSymlink != 0 {
-			if followed++; followed > maxLinks {
+			if followed++; followed > maxSymlinks {
 				return false
 			}
 			rest = strings.TrimSuffix(e.Link+"/"+rest, "/")

@@ -34,7 +34,7 @@ func TestWhatOfAListIsShown(t *testing.T) {
 		{"a link out by way of another", []view.Entry{dirEntry("d"), dirEntry("d/e"), linkEntry("m", "d/e"), linkEntry("l", "m/../../../x")}, 3, 1},
 		{"up from where a link leads, and a circle", []view.Entry{dirEntry("d"), dirEntry("d/e"), linkEntry("m", "d/e"), linkEntry("l", "m/../../x"), linkEntry("a", "b"), linkEntry("b", "a")}, 6, 0},
 	} {
-		if all, out := sound(c.list, "/home/me"); len(all) != c.all || len(out) != c.out {
+		if all, out := sanitizeList(c.list, "/home/me"); len(all) != c.all || len(out) != c.out {
 			t.Errorf("%s: %v, and %v lead out", c.name, all, out)
 		}
 	}
@@ -46,7 +46,7 @@ func FuzzLinks(f *testing.F) {
 	f.Add("d//e/./..", "../..", "m")
 	f.Add("d/e/", "d/n", "../m/..")
 	f.Fuzz(func(t *testing.T, m, l, n string) {
-		all, _ := sound([]view.Entry{dirEntry("d"), dirEntry("d/e"), linkEntry("m", m), linkEntry("l", l), linkEntry("d/n", n)}, "")
+		all, _ := sanitizeList([]view.Entry{dirEntry("d"), dirEntry("d/e"), linkEntry("m", m), linkEntry("l", l), linkEntry("d/n", n)}, "")
 		if len(all) < 5 {
 			return
 		}

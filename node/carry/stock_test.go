@@ -43,9 +43,9 @@ func (m meter) Write(b []byte) (int, error) {
 }
 
 // metered is a peer of a folder with a stock.
-func metered(t testing.TB, f *Folder, name byte, with *stock) (s *source, in *atomic.Int64) {
+func metered(t testing.TB, f *Folder, name byte, with *fileCache) (s *homeClient, in *atomic.Int64) {
 	s, in = sourceOf(t, f), new(atomic.Int64)
-	s.stock, s.folder = with, folderID{"home", Key{name}}
+	s.cache, s.folder = with, folderID{"home", Key{name}}
 	dial := s.dial
 	s.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		c, err := dial(ctx, key)
@@ -54,13 +54,13 @@ func metered(t testing.TB, f *Folder, name byte, with *stock) (s *source, in *at
 	return s, in
 }
 
-func newStock(t testing.TB, dir string) *stock {
+func newStock(t testing.TB, dir string) *fileCache {
 	t.Helper()
 	s, err := store.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &stock{store: s}
+	return &fileCache{store: s}
 }
 
 // TestAFileComesOnce: not again for another sandbox, for another checkout of the same files, and after a restart. What has changed comes, and no more than that.
@@ -111,7 +111,7 @@ func TestAFileComesOnce(t *testing.T) {
 func TestAHomeIsNotToldHashes(t *testing.T) {
 	text := strings.Repeat("secret", 100)
 	stock := newStock(t, t.TempDir())
-	h := stock.keep([]byte(text))
+	h := stock.storePiece([]byte(text))
 	f, _ := folder(t, map[string]string{"guess": strings.Repeat("public", 100)})
 	s, in := metered(t, f, 1, stock)
 	l, err := s.list(t.Context())
@@ -129,7 +129,7 @@ func TestAHomeIsNotToldHashes(t *testing.T) {
 	if err := s.fetch(t.Context(), l.entries[0], io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Contains(asked.Bytes(), h[:beginning]) || bytes.Contains(asked.Bytes(), h[:beginning+1]) {
+	if !bytes.Contains(asked.Bytes(), h[:hashPrefixLen]) || bytes.Contains(asked.Bytes(), h[:hashPrefixLen+1]) {
 		t.Errorf("the home was told %x of %x", asked.Bytes(), h)
 	}
 }
@@ -172,8 +172,8 @@ func TestADifferenceMakesTheList(t *testing.T) {
 // exchange asks a home with these entries, and returns the bytes of question and answer, too.
 func exchange(t testing.TB, has *listing, all []view.Entry) (*listing, int) {
 	t.Helper()
-	question := has.question()
-	groups, err := readGroups(bufio.NewReader(bytes.NewReader(question[1:])))
+	question := has.encodeRequest()
+	groups, err := readGroupSums(bufio.NewReader(bytes.NewReader(question[1:])))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,14 +189,14 @@ func exchange(t testing.TB, has *listing, all []view.Entry) (*listing, int) {
 func TestPeersGiveEachOtherLargeFiles(t *testing.T) {
 	text := strings.Repeat("0123456789abcde\n", store.PieceSize/6)
 	f, _ := folder(t, map[string]string{"large": text})
-	stocks := map[string]*stock{"one": newStock(t, t.TempDir()), "two": newStock(t, t.TempDir())}
+	stocks := map[string]*fileCache{"one": newStock(t, t.TempDir()), "two": newStock(t, t.TempDir())}
 	for _, s := range stocks {
 		s.near = func(_ context.Context, _ string, _ Key, is store.File, others []string) {
 			for _, other := range others {
 				for i, h := range is.Pieces {
 					var b bytes.Buffer
-					if ok, err := stocks[other].copyTo(&b, h, is.Piece(i).Size); ok && err == nil {
-						s.keep(b.Bytes())
+					if ok, err := stocks[other].copyPiece(&b, h, is.Piece(i).Size); ok && err == nil {
+						s.storePiece(b.Bytes())
 					}
 				}
 			}
@@ -234,7 +234,7 @@ func (q questions) Write(b []byte) (int, error) {
 
 // TestALargeFileTakesTwoQuestions: each costs a round trip.
 func TestALargeFileTakesTwoQuestions(t *testing.T) {
-	f, _ := folder(t, map[string]string{"large": strings.Repeat("x", largeFile+1)})
+	f, _ := folder(t, map[string]string{"large": strings.Repeat("x", largeFileSize+1)})
 	s, _ := metered(t, f, 1, newStock(t, t.TempDir()))
 	asked, dial := new(atomic.Int64), s.dial
 	s.dial = func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
@@ -256,7 +256,7 @@ func TestAListThatFitsTheQuestionComesAgain(t *testing.T) {
 	entries := []view.Entry{{Path: "a", Mode: 0o644, Size: 3, MTime: 5}}
 	asked := 0
 	var home sync.WaitGroup
-	s := &source{stock: &stock{}, dial: func(context.Context, Key) (io.ReadWriteCloser, error) {
+	s := &homeClient{cache: &fileCache{}, dial: func(context.Context, Key) (io.ReadWriteCloser, error) {
 		here, there := net.Pipe()
 		home.Go(func() {
 			defer there.Close()
@@ -265,14 +265,14 @@ func TestAListThatFitsTheQuestionComesAgain(t *testing.T) {
 				if _, err := r.ReadByte(); err != nil {
 					return
 				}
-				has, err := readGroups(r)
+				has, err := readGroupSums(r)
 				if err != nil {
 					return
 				}
 				if asked++; asked == 1 {
-					_, has = sumsOf(entries, 1)
+					_, has = checksums(entries, 1)
 				}
-				_, _ = there.Write(appendDifference(append(binary.AppendVarint([]byte{sayList}, time.Now().UnixNano()), 0), entries, has))
+				_, _ = there.Write(appendDifference(append(binary.AppendVarint([]byte{replyList}, time.Now().UnixNano()), 0), entries, has))
 			}
 		})
 		return here, nil

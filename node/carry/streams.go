@@ -12,14 +12,14 @@ import (
 
 // This file connects a command with the standard streams of its home: see input.go for the first one. What the command prints while it runs is shown there. On
 // the stream a question is askShow, 0 for standard output or 1 for standard error, where the text begins in that, its length and the text; the answer is
-// saySame, or sayFailed if the home wants no more. All output is in the result as well, and the home leaves out what it has shown.
-const askShow = 'o'
+// replyOK, or replyFailed if the home wants no more. All output is in the result as well, and the home leaves out what it has shown.
+const requestOutput = 'o'
 
-// maxShown bounds the text of a question, in bytes.
-const maxShown = 1 << 20
+// maxOutputChunk bounds the text of a question, in bytes.
+const maxOutputChunk = 1 << 20
 
 // Show has show called with what commands at peers print while they run: see proc.Printed.Follow. It comes before the folder is used.
-func (f *Folder) Show(show func(stream int, at int64, text []byte) error) { f.show = show }
+func (f *Folder) Show(show func(stream int, at int64, text []byte) error) { f.onOutput = show }
 
 func (f *Folder) answerShow(r *bufio.Reader, w *bufio.Writer) error {
 	var q [3]uint64
@@ -29,33 +29,33 @@ func (f *Folder) answerShow(r *bufio.Reader, w *bufio.Writer) error {
 			return err
 		}
 	}
-	if f.show == nil || q[0] > 1 || q[1] > 1<<62 || q[2] > maxShown {
-		return errCode
+	if f.onOutput == nil || q[0] > 1 || q[1] > 1<<62 || q[2] > maxOutputChunk {
+		return errProtocol
 	}
 	text := make([]byte, q[2])
 	if _, err := io.ReadFull(r, text); err != nil {
 		return err
 	}
-	if err := f.show(int(q[0]), int64(q[1]), text); err != nil {
-		return fail(w, err)
+	if err := f.onOutput(int(q[0]), int64(q[1]), text); err != nil {
+		return writeFailure(w, err)
 	}
-	return w.WriteByte(saySame)
+	return w.WriteByte(replyOK)
 }
 
-func (s *source) askShow(ctx context.Context, stream int, at int64, text []byte) error {
-	b := []byte{askShow}
+func (s *homeClient) sendOutput(ctx context.Context, stream int, at int64, text []byte) error {
+	b := []byte{requestOutput}
 	for _, n := range []uint64{uint64(stream), uint64(at), uint64(len(text))} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return s.say(ctx, append(b, text...))
+	return s.askOK(ctx, append(b, text...))
 }
 
-// say tells the home something, and returns when it has taken that in.
-func (s *source) say(ctx context.Context, b []byte) error {
-	return s.ask(ctx, func() []byte { return b }, func(t *talk) error {
-		what, err := t.says()
-		if err == nil && what != saySame {
-			err = errCode
+// askOK tells the home something, and returns when it has taken that in.
+func (s *homeClient) askOK(ctx context.Context, b []byte) error {
+	return s.ask(ctx, func() []byte { return b }, func(t *homeStream) error {
+		what, err := t.readReplyKind()
+		if err == nil && what != replyOK {
+			err = errProtocol
 		}
 		return err
 	})
@@ -69,13 +69,13 @@ func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, r
 		run(ctx, c)
 		return nil
 	}
-	home := &source{key: at.Key, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }}
+	home := &homeClient{key: at.Key, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }}
 	defer home.close()
 	if shows {
 		ctx, cancel := context.WithCancel(ctx)
 		var showing sync.WaitGroup
 		showing.Go(func() {
-			c.Printed.Follow(ctx, at.Shows, func(stream int, at int64, text []byte) error { return home.askShow(ctx, stream, at, text) })
+			c.Printed.Follow(ctx, at.Shows, func(stream int, at int64, text []byte) error { return home.sendOutput(ctx, stream, at, text) })
 		})
 		defer showing.Wait()
 		defer cancel()
@@ -84,7 +84,7 @@ func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, r
 		run(ctx, c)
 		return nil
 	}
-	if at.Short && home.withFile(ctx, c, run) {
+	if at.Short && home.withInputFile(ctx, c, run) {
 		return nil
 	}
 	return home.withInput(ctx, c, run)

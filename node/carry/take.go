@@ -42,8 +42,8 @@ func (t *Taken) Err() error {
 	return fmt.Errorf("%s%s: another command wrote the same file, and filch does not merge changes; write a separate file for each input", Printable(t.Conflict[0]), more)
 }
 
-// taking has one result taken at a time, in all folders: two of them may be one inside the other.
-var taking sync.Mutex
+// deliveryMu has one result taken at a time, in all folders: two of them may be one inside the other.
+var deliveryMu sync.Mutex
 
 // Take brings the changes of a command into the folder. succeeded: deletions count. name is added to the names of files that
 // conflict. If it fails before all is staged, nothing has changed but new folders. After any failure the caller may try the same changes again.
@@ -61,45 +61,45 @@ func (f *Folder) TakeOnce(data io.Reader, succeeded bool, name string, appending
 
 // deliver applies changes in the way that the options of d select.
 func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
-	taking.Lock()
-	defer taking.Unlock()
+	deliveryMu.Lock()
+	defer deliveryMu.Unlock()
 	r := bufio.NewReaderSize(data, 64<<10)
-	d.wins, d.workDir = isObserved(r), f.Dir()
-	d.verbatim = d.wins || f.snapshotOf() != nil
-	if !f.seenWhole(r) {
-		return f.take(r, d)
+	d.overrides, d.workDir = isObserved(r), f.Dir()
+	d.intoSnapshot = d.overrides || f.snapshotOf() != nil
+	if !f.readMachineMarker(r) {
+		return f.deliverToRoot(r, d)
 	}
 	if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil { // it was moved: it would be made anew, with nothing but these changes
 		return t, err
 	}
-	d.succeeded, d.workDir = d.succeeded || d.wins, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
-	t, err = f.top.take(r, d)
-	f.fromHere(t.Conflict)
+	d.succeeded, d.workDir = d.succeeded || d.overrides, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
+	t, err = f.machineRoot.deliverToRoot(r, d)
+	f.makeRelative(t.Conflict)
 	if conflict := new(ConflictError); errors.As(err, &conflict) {
 		near := []string{conflict.Path}
-		f.fromHere(near)
+		f.makeRelative(near)
 		conflict.Path = near[0]
 	}
 	return t, err
 }
 
-// take is deliver for the root that the changes belong to.
-func (f *Folder) take(r *bufio.Reader, d *delivery) (t Taken, err error) {
+// deliverToRoot is deliver for the root that the changes belong to.
+func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error) {
 	d.begin(f.root)
 	defer d.tx.Close()
-	defer f.lock(d)
+	defer f.restoreDirModes(d)
 	err = f.receive(r, d, &t)
-	if err = errors.Join(err, d.synced()); err == nil && len(t.Refused) == 0 && d.atomic {
-		err = f.check(d)
+	if err = errors.Join(err, d.waitSynced()); err == nil && len(t.Refused) == 0 && d.atomic {
+		err = f.checkConflicts(d)
 	}
-	if err == nil && len(t.Refused) == 0 && !d.dry {
+	if err == nil && len(t.Refused) == 0 && !d.dryRun {
 		if err = f.apply(d, &t); err == nil {
-			f.takeTimes(r, d)
+			f.applyTimes(r, d)
 			return t, nil
 		}
 	}
 	for i := range d.files {
-		f.shorten(&d.files[i])
+		f.undoAppend(&d.files[i])
 	}
 	if d.atomic {
 		return Taken{Refused: t.Refused}, f.abort(d, err)
@@ -109,10 +109,10 @@ func (f *Folder) take(r *bufio.Reader, d *delivery) (t Taken, err error) {
 
 // apply makes the changes that receive has prepared.
 func (f *Folder) apply(d *delivery, t *Taken) error {
-	if err := f.makeWay(d, t); err != nil {
+	if err := f.prepareDirs(d, t); err != nil {
 		return err
 	}
-	slices.SortStableFunc(d.files, func(a, b staged) int { return a.turn() - b.turn() })
+	slices.SortStableFunc(d.files, func(a, b stagedFile) int { return a.placementOrder() - b.placementOrder() })
 	appends := len(d.files)
 	for appends > 0 && d.files[appends-1].appends {
 		appends--
@@ -120,29 +120,29 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 	if err := f.placeAll(d, d.files[:appends], t); err != nil {
 		return err
 	}
-	if err := f.delete(d, t, false); err != nil {
+	if err := f.applyDeletions(d, t, false); err != nil {
 		return err
 	}
-	for i := range d.attributes {
-		if err := f.takeAttributes(d, &d.attributes[i]); err != nil {
+	for i := range d.attributeChanges {
+		if err := f.applyAttributes(d, &d.attributeChanges[i]); err != nil {
 			return err
 		}
 	}
-	if err := f.sync(d); err != nil { // before the displaced files are deleted
+	if err := f.syncDirs(d); err != nil { // before the displaced files are deleted
 		return err
 	}
 	if name, err := d.tx.Verify(); err != nil {
-		return about(name, err)
+		return withPath(name, err)
 	}
 	// Readers of a log must not see lines that are taken back, so appends come after everything that can conflict.
-	if err := errors.Join(f.placeAll(d, d.files[appends:], t), f.sync(d)); err != nil {
+	if err := errors.Join(f.placeAll(d, d.files[appends:], t), f.syncDirs(d)); err != nil {
 		return err
 	}
 	d.tx.Settle()
 	d.settled = true
-	f.lock(d)
-	for _, c := range slices.Backward(d.folders) {
-		if err := f.finishFolder(d, &c); err != nil {
+	f.restoreDirModes(d)
+	for _, c := range slices.Backward(d.dirs) {
+		if err := f.finishDir(d, &c); err != nil {
 			return err
 		}
 	}
@@ -151,7 +151,7 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 
 // receive reads all changes, and stages the files.
 func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
-	atHome := f.atHome()
+	atHome := f.resultFilter()
 	for {
 		c, err := readResult(r)
 		if err == io.EOF {
@@ -161,32 +161,32 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			return fmt.Errorf("the command's result files arrived incomplete: %w", err)
 		}
 		contents := c.contents(r)
-		switch c.wins = d.wins; {
+		switch c.overrides = d.overrides; {
 		case !atHome(&c):
-			if f.refuses(&c) {
+			if f.isForbidden(&c) {
 				t.Refused = append(t.Refused, "/"+c.Path)
-			} else if n := len(t.Secret); f.isMissed(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) { // a folder stands for what is in it
+			} else if n := len(t.Secret); f.isOmittedByDefault(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) { // a folder stands for what is in it
 				t.Secret = append(t.Secret, c.Path)
 			}
-			if c.isFirst() {
+			if c.isFirstLink() {
 				c.Path = filepath.Join(d.workDir, filepath.Base(c.Path))
-				err = f.stage(d, staged{result: c, nowhere: true}, contents)
+				err = f.stage(d, stagedFile{fileChange: c, onlyForLinks: true}, contents)
 			}
 		case c.Op == view.Deleted:
 			d.deleted = append(d.deleted, c)
-			d.gone[c.Path] = true
+			d.isDeleted[c.Path] = true
 		case c.Mode.IsDir():
-			err = f.planFolder(d, &c)
-			d.folders = append(d.folders, c)
+			err = f.planDir(d, &c)
+			d.dirs = append(d.dirs, c)
 			t.Changed++
 		case c.Op == view.Attributes:
-			d.attributes = append(d.attributes, c) // links to the file need it as it was
+			d.attributeChanges = append(d.attributeChanges, c) // links to the file need it as it was
 			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
 		default:
-			err = f.stage(d, staged{result: c, appends: f.appends(&c) || d.isNew(c.Path) && c.isAppend(), first: d.names[c.Link]}, contents)
+			err = f.stage(d, stagedFile{fileChange: c, appends: f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend(), firstLink: d.stagedByLink[c.Link]}, contents)
 		}
 		if err != nil {
-			return about(c.Path, err)
+			return withPath(c.Path, err)
 		}
 		if _, err := io.Copy(io.Discard, contents); err != nil {
 			return err
@@ -194,37 +194,37 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 	}
 }
 
-func (f *Folder) placeAll(d *delivery, files []staged, t *Taken) error {
+func (f *Folder) placeAll(d *delivery, files []stagedFile, t *Taken) error {
 	for i := range files {
 		s := &files[i]
-		if s.nowhere || f.isAppended(d, s) {
+		if s.onlyForLinks || f.isAlreadyAppended(d, s) {
 			continue
 		}
 		if err := f.place(d, s, t); err != nil {
-			return about(s.Path, err)
+			return withPath(s.Path, err)
 		}
-		d.unsynced[path.Dir(s.Path)] = true
+		d.unsyncedDirs[path.Dir(s.Path)] = true
 		d.stepDone()
 	}
 	return nil
 }
 
 // place gives a staged file its name. If others have written that file, it fails or uses another name.
-func (f *Folder) place(d *delivery, s *staged, t *Taken) error {
+func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 	err := fs.ErrExist
 	if s.old == nil || s.appends {
-		err = d.tx.Create(s.hidden, s.Path)
+		err = d.tx.Create(s.tempPath, s.Path)
 	}
 	switch {
 	case err == nil:
 		if t.New = append(t.New, s.Path); s.appends && !d.atomic {
-			s.after = s.Size
+			s.sizeAfter = s.Size
 		}
 	case !errors.Is(err, fs.ErrExist):
 		return err
 	case s.appends:
 		t.Changed, t.Old = t.Changed+1, append(t.Old, s.Path)
-		return f.append(s)
+		return f.appendStaged(s)
 	default:
 		switch err = f.overwrite(d, s); {
 		case err == nil:
@@ -243,43 +243,43 @@ func (f *Folder) place(d *delivery, s *staged, t *Taken) error {
 }
 
 func (f *Folder) notePlaced(at string) {
-	if !f.send.travels(at) {
-		f.placed.Store(at, true)
+	if !f.send.includes(at) {
+		f.placedUnsent.Store(at, true)
 	}
 }
 
 // overwrite puts a staged file in place of the version that the command has seen.
-func (f *Folder) overwrite(d *delivery, s *staged) error {
+func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 	info, err := d.tx.Lstat(s.Path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && (!d.atomic || d.gone[s.Path]):
-		return d.tx.Create(s.hidden, s.Path)
+	case errors.Is(err, fs.ErrNotExist) && (!d.atomic || d.isDeleted[s.Path]):
+		return d.tx.Create(s.tempPath, s.Path)
 	case err != nil:
 		return err
-	case d.beside, !f.mayReplace(&s.result):
+	case d.keepExisting, !f.mayReplace(&s.fileChange):
 		return replace.ErrChanged
-	case s.unfaithful != nil:
-		return s.unfaithful
+	case s.cannotReplace != nil:
+		return s.cannotReplace
 	case info.IsDir():
 		if d.tx.Rmdir(s.Path) != nil {
 			return replace.ErrChanged
 		}
-		delete(d.locked, s.Path)
-		return d.tx.Create(s.hidden, s.Path)
-	case d.verbatim:
-		return d.tx.Replace(s.hidden, s.Path, info, replace.Ignored)
+		delete(d.savedDirModes, s.Path)
+		return d.tx.Create(s.tempPath, s.Path)
+	case d.intoSnapshot:
+		return d.tx.Replace(s.tempPath, s.Path, info, replace.Ignored)
 	}
-	return d.tx.Replace(s.hidden, s.Path, cmp.Or(s.old, info), d.use(s.inPlace()))
+	return d.tx.Replace(s.tempPath, s.Path, cmp.Or(s.old, info), d.blockingUse(s.writtenInPlace()))
 }
 
 // placeBeside saves a file that conflicts under another name, unless the contents are there already.
-func (f *Folder) placeBeside(d *delivery, s *staged, t *Taken) error {
-	if f.alike(s) {
+func (f *Folder) placeBeside(d *delivery, s *stagedFile, t *Taken) error {
+	if f.matchesStaged(s) {
 		return nil
 	}
 	t.Conflict = append(t.Conflict, s.Path)
-	for s.Path += ".filch-" + d.suffix; !f.alike(s); s.Path += "+" { // other runs have tasks with this number, too
-		if err := d.tx.Create(s.hidden, s.Path); !errors.Is(err, fs.ErrExist) {
+	for s.Path += ".filch-" + d.suffix; !f.matchesStaged(s); s.Path += "+" { // other runs have tasks with this number, too
+		if err := d.tx.Create(s.tempPath, s.Path); !errors.Is(err, fs.ErrExist) {
 			t.Changed++
 			return err
 		}
@@ -287,9 +287,9 @@ func (f *Folder) placeBeside(d *delivery, s *staged, t *Taken) error {
 	return nil
 }
 
-// real returns the path of a file without links to folders in it: what may not come back does not come by way of a link either. A link that leads out stays, and is refused.
-func (f *Folder) real(at string) string {
-	up, rest := "", split(at)
+// resolveDirLinks returns the path of a file without links to folders in it: what may not come back does not come by way of a link either. A link that leads out stays, and is refused.
+func (f *Folder) resolveDirLinks(at string) string {
+	up, rest := "", splitPath(at)
 	for links := 0; len(rest) > 1; {
 		next := path.Join(up, rest[0])
 		to, err := f.root.Readlink(next)
@@ -299,19 +299,19 @@ func (f *Folder) real(at string) string {
 		}
 		absolute := filepath.IsAbs(to)
 		to = path.Join(up, filepath.ToSlash(to))
-		if links++; links > maxLinks || absolute || !filepath.IsLocal(to) {
+		if links++; links > maxSymlinks || absolute || !filepath.IsLocal(to) {
 			return at
 		}
-		up, rest = "", append(split(to), rest[1:]...)
+		up, rest = "", append(splitPath(to), rest[1:]...)
 	}
 	return path.Join(append([]string{up}, rest...)...)
 }
 
-// maxLinks is how many links a path may lead through, as in Linux.
-const maxLinks = 40
+// maxSymlinks is how many links a path may lead through, as in Linux.
+const maxSymlinks = 40
 
-// isStill reports whether what a command has seen is there as it was. Of a folder only that counts.
-func (f *Folder) isStill(was *view.Entry) bool {
+// checkUnchanged reports whether what a command has seen is there as it was. Of a folder only that counts.
+func (f *Folder) isUnchanged(was *view.Entry) bool {
 	if was.Path == "" {
 		return false
 	}
@@ -322,7 +322,7 @@ func (f *Folder) isStill(was *view.Entry) bool {
 	case info.IsDir():
 		return true
 	case info.Mode().IsRegular():
-		return same(info, was)
+		return matchesEntry(info, was)
 	}
 	link, err := f.root.Readlink(was.Path)
 	return err == nil && link == was.Link

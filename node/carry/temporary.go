@@ -14,15 +14,15 @@ import (
 	"time"
 )
 
-// temporary begins the names of files that are on their way into or out of a directory. The rest of a name is
+// tempPrefix begins the names of files that are on their way into or out of a directory. The rest of a name is
 // TIME-MACHINE-PID-FOLDER-NUMBER, where TIME is in seconds since 1970. Earlier releases leave out MACHINE and PID.
 //
 // A process that is killed leaves such files behind. So each Folder lists the directories in which it stages files in a
 // record in the user's cache directory, and the next Open sweeps the directories of processes that have ended.
-const temporary = ".filch-new-"
+const tempPrefix = ".filch-new-"
 
-// staleAfter is the age at which a temporary file is deleted even if its process may still exist.
-const staleAfter = 24 * time.Hour
+// tempFileTTL is the age at which a temporary file is deleted even if its process may still exist.
+const tempFileTTL = 24 * time.Hour
 
 // machineID identifies the set of processes in which this one can look up a PID.
 var machineID = sync.OnceValue(func() string {
@@ -33,11 +33,11 @@ var machineID = sync.OnceValue(func() string {
 	return strconv.FormatUint(h.Sum64(), 36)
 })
 
-// owner returns the part of a name that says which process and which Folder use a file.
-func (f *Folder) owner() string { return fmt.Sprintf("%s-%d-%s", machineID(), os.Getpid(), f.id) }
+// ownerTag returns the part of a name that says which process and which Folder use a file.
+func (f *Folder) ownerTag() string { return fmt.Sprintf("%s-%d-%s", machineID(), os.Getpid(), f.id) }
 
-// hasEnded reports whether a text begins with the owner of a process that is known not to exist any more.
-func hasEnded(owner string) bool {
+// ownerHasExited reports whether a text begins with the owner of a process that is known not to exist any more.
+func ownerHasExited(owner string) bool {
 	rest, ok := strings.CutPrefix(owner, machineID()+"-")
 	number, _, _ := strings.Cut(rest, "-")
 	pid, err := strconv.Atoi(number)
@@ -54,24 +54,24 @@ func hasEnded(owner string) bool {
 
 // isStale reports whether a name is that of a temporary file which no process can need.
 func isStale(name string) bool {
-	rest, ok := strings.CutPrefix(name, temporary)
+	rest, ok := strings.CutPrefix(name, tempPrefix)
 	at, owner, _ := strings.Cut(rest, "-")
 	began, err := strconv.ParseInt(at, 10, 64)
-	return ok && err == nil && (time.Since(time.Unix(began, 0)) > staleAfter || hasEnded(owner))
+	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || ownerHasExited(owner))
 }
 
-// temporaryIn returns a new temporary name in a directory.
-func (f *Folder) temporaryIn(d *delivery, dir string) string {
-	if _, known := f.swept.LoadOrStore(dir, true); !known {
+// newTempPath returns a new temporary name in a directory.
+func (f *Folder) newTempPath(d *delivery, dir string) string {
+	if _, known := f.sweptDirs.LoadOrStore(dir, true); !known {
 		if root, err := d.tx.Dir(dir); err == nil {
 			sweep(root)
 		}
-		if !d.verbatim {
+		if !d.intoSnapshot {
 			f.recordStaging(filepath.Join(f.dir, dir))
 		}
 	}
-	d.numbered++
-	return path.Join(dir, fmt.Sprintf("%s%d-%s-%d", temporary, time.Now().Unix(), f.owner(), d.numbered))
+	d.numTempNames++
+	return path.Join(dir, fmt.Sprintf("%s%d-%s-%d", tempPrefix, time.Now().Unix(), f.ownerTag(), d.numTempNames))
 }
 
 // sweep deletes the temporary files in a directory that no process needs.
@@ -89,9 +89,9 @@ func sweep(dir *os.Root) {
 	}
 }
 
-// stagingRecords returns the directory of the records, which are named after their owners. It is "" if the user has no
+// stagingRecordDir returns the directory of the records, which are named after their owners. It is "" if the user has no
 // cache directory: then a directory is swept only when the next results are staged in it.
-func stagingRecords() string {
+func stagingRecordDir() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return ""
@@ -101,11 +101,11 @@ func stagingRecords() string {
 
 // recordStaging adds a directory to the record of f, in which each path ends with a NUL byte.
 func (f *Folder) recordStaging(dir string) {
-	records := stagingRecords()
+	records := stagingRecordDir()
 	if records == "" || os.MkdirAll(records, 0o700) != nil {
 		return
 	}
-	if file, err := os.OpenFile(filepath.Join(records, f.owner()), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
+	if file, err := os.OpenFile(filepath.Join(records, f.ownerTag()), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600); err == nil {
 		_, _ = file.WriteString(dir + "\x00")
 		file.Close()
 	}
@@ -113,17 +113,17 @@ func (f *Folder) recordStaging(dir string) {
 
 // forgetStaging deletes the record of f.
 func (f *Folder) forgetStaging() {
-	if records := stagingRecords(); records != "" {
-		_ = os.Remove(filepath.Join(records, f.owner()))
+	if records := stagingRecordDir(); records != "" {
+		_ = os.Remove(filepath.Join(records, f.ownerTag()))
 	}
 }
 
 // sweepAbandoned deletes the temporary files that killed processes of this user have left behind.
 func sweepAbandoned() {
-	records := stagingRecords()
+	records := stagingRecordDir()
 	entries, _ := os.ReadDir(records)
 	for _, e := range entries {
-		if !hasEnded(e.Name()) {
+		if !ownerHasExited(e.Name()) {
 			continue
 		}
 		record := filepath.Join(records, e.Name())

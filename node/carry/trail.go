@@ -23,12 +23,12 @@ import (
 // together. Without it the first start of python3 takes a hundred round trips.
 
 const (
-	// maxTrail bounds the paths of a trail.
-	maxTrail = 2000
-	// maxExpected bounds what is fetched ahead because of a trail, bytes: some of it may be of no use.
-	maxExpected = 16 << 20
-	// trailFolder is in the user's cache.
-	trailFolder = "filch/programs"
+	// maxTrailPaths bounds the paths of a trail.
+	maxTrailPaths = 2000
+	// maxTrailBytes bounds what is fetched ahead because of a trail, bytes: some of it may be of no use.
+	maxTrailBytes = 16 << 20
+	// trailDir is in the user's cache.
+	trailDir = "filch/programs"
 )
 
 // programOf returns by which name a trail is kept, "" for none: a program of the project is hardly started on many nodes. Of a line for a shell it is the first word.
@@ -54,7 +54,7 @@ func Programs(argv []string, line string) (all []string) {
 	for _, part := range strings.FieldsFunc(line, func(c rune) bool { return strings.ContainsRune("|;&()`\n", c) }) {
 		all = append(all, programOf(&proc.Command{Shell: part}))
 	}
-	return slices.DeleteFunc(all, func(name string) bool { return !programName().MatchString(name) })
+	return slices.DeleteFunc(all, func(name string) bool { return !programNameRegexp().MatchString(name) })
 }
 
 // firstWord returns the program with which a command begins, as the command names it.
@@ -67,22 +67,22 @@ func firstWord(c *proc.Command) string {
 	return word
 }
 
-// programName is what programs are called. Other words of shells, as assignments, would make a file each.
-var programName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][\w.+-]{0,63}$`) })
+// programNameRegexp is what programs are called. Other words of shells, as assignments, would make a file each.
+var programNameRegexp = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][\w.+-]{0,63}$`) })
 
-// trailOf returns the trail of a program, and where it is kept; "": nowhere.
-func trailOf(program string) (trail []string, file string) {
+// loadTrail returns the trail of a program, and where it is kept; "": nowhere.
+func loadTrail(program string) (trail []string, file string) {
 	cache, err := os.UserCacheDir()
-	if err != nil || !programName().MatchString(program) {
+	if err != nil || !programNameRegexp().MatchString(program) {
 		return nil, ""
 	}
-	file = filepath.Join(cache, trailFolder, program)
+	file = filepath.Join(cache, trailDir, program)
 	text, _ := os.ReadFile(file) // else there is none yet
 	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), file
 }
 
-// above returns the folder of the commands, and those on the way there. They are in the lists of the folders above them from now on, also where these tell no other names.
-func (f *Folder) above() (all []string) {
+// workDirChain returns the folder of the commands, and those on the way there. They are in the lists of the folders above them from now on, also where these tell no other names.
+func (f *Folder) workDirChain() (all []string) {
 	for at := filepath.Join(f.dir, f.Dir()); ; at = filepath.Dir(at) {
 		all = append(all, strings.TrimSuffix(at, "/")+"/")
 		_, _ = f.machine.Look(at)
@@ -92,33 +92,33 @@ func (f *Folder) above() (all []string) {
 	}
 }
 
-// foretell returns the trail of a program: what a command will probably look into.
-func (f *Folder) foretell(program string) []string {
+// trailFor returns the trail of a program: what a command will probably look into.
+func (f *Folder) trailFor(program string) []string {
 	if s := f.snapshotOf(); s != nil {
 		return s.Trail
 	}
-	trail, _ := trailOf(program)
+	trail, _ := loadTrail(program)
 	return trail
 }
 
-// tracking has one trail written at a time.
-var tracking sync.Mutex
+// trailMu has one trail written at a time.
+var trailMu sync.Mutex
 
-// track adds to the trail of a program.
-func (f *Folder) track(program string, news []known) {
+// extendTrail adds to the trail of a program.
+func (f *Folder) extendTrail(program string, news []pathValue) {
 	if f.snapshotOf() != nil {
 		return // it has no other files than those of its trail
 	}
-	tracking.Lock()
-	defer tracking.Unlock()
-	trail, at := trailOf(program)
+	trailMu.Lock()
+	defer trailMu.Unlock()
+	trail, at := loadTrail(program)
 	has := make(map[string]bool)
 	for _, path := range trail {
 		has[path] = true
 	}
 	before := len(trail)
 	for _, k := range news {
-		if !has[k.Path] && len(trail) < maxTrail && !strings.Contains(k.Path, "\n") && path.IsAbs(k.Path) && f.machine.IsInstalled(path.Clean(k.Path)) {
+		if !has[k.Path] && len(trail) < maxTrailPaths && !strings.Contains(k.Path, "\n") && path.IsAbs(k.Path) && f.machine.IsInstalled(path.Clean(k.Path)) {
 			has[k.Path] = true
 			trail = append(trail, k.Path)
 		}
@@ -136,141 +136,141 @@ func (f *Folder) track(program string, news []known) {
 	}
 }
 
-// startsProgram is in the context of a command that begins: the name of its trail.
-type startsProgram struct{}
+// programKey is in the context of a command that begins: the name of its trail.
+type programKey struct{}
 
-// begins returns the program of a command, if the home has not sent its trail yet; else "".
-func (o *outlook) begins(ctx context.Context) string {
-	program, _ := ctx.Value(startsProgram{}).(string)
+// programNeedingTrail returns the program of a command, if the home has not sent its trail yet; else "".
+func (o *machineClient) programNeedingTrail(ctx context.Context) string {
+	program, _ := ctx.Value(programKey{}).(string)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.programs[program] {
+	if o.hasTrail[program] {
 		return ""
 	}
 	return program
 }
 
-// foresee returns the folders of a trail of which the lists are not here, and its files.
-func (o *outlook) foresee(program string, trail []string) (folders, files []string) {
+// acceptTrail returns the folders of a trail of which the lists are not here, and its files.
+func (o *machineClient) acceptTrail(program string, trail []string) (folders, files []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.programs[program] = true
+	o.hasTrail[program] = true
 	for _, at := range trail {
-		o.tracked[at] = true
+		o.trailPaths[at] = true
 		dir, isFolder := strings.CutSuffix(at, "/")
 		if dir = path.Join("/", dir); !isFolder {
 			files = append(files, at)
-		} else if _, has := o.lists[dir]; !has {
+		} else if _, has := o.listings[dir]; !has {
 			folders = append(folders, dir)
 		}
 	}
 	return folders, files
 }
 
-// expect has small files come that the command will open. Of large ones the line is busy anyway.
-func (o *outlook) expect(files []string) {
-	left := int64(maxExpected)
+// prefetchTrail has small files come that the command will open. Of large ones the line is busy anyway.
+func (o *machineClient) prefetchTrail(files []string) {
+	left := int64(maxTrailBytes)
 	files = slices.DeleteFunc(files, func(at string) bool {
-		e, ok := o.missing(at)
-		if !ok || e.Size > min(batchBytes, left) {
+		e, ok := o.missingFile(at)
+		if !ok || e.Size > min(maxBatchBytes, left) {
 			return true
 		}
 		left -= e.Size
 		return false
 	})
 	o.mu.Lock()
-	a := o.ahead
+	a := o.prefetcher
 	o.mu.Unlock()
 	if a != nil && len(files) > 0 {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.queue = append(a.queue, files...)
-		a.some.Broadcast()
+		a.queueChanged.Broadcast()
 	}
 }
 
-// uses notes that a command looks into a folder or file.
-func (o *outlook) uses(at string) {
+// addToTrail notes that a command looks into a folder or file.
+func (o *machineClient) addToTrail(at string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.tracked[at] {
-		o.tracked[at] = true
-		o.untold = append(o.untold, known{Path: at})
+	if !o.trailPaths[at] {
+		o.trailPaths[at] = true
+		o.unreported = append(o.unreported, pathValue{Path: at})
 	}
 }
 
-// track has the home add to the trail of a program what its first command here has looked into. If others run meanwhile, that may be theirs.
-func (o *outlook) track(ctx context.Context, program string) {
+// reportTrail has the home add to the trail of a program what its first command here has looked into. If others run meanwhile, that may be theirs.
+func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	o.mu.Lock()
-	news := slices.DeleteFunc(o.untold, func(k known) bool {
+	news := slices.DeleteFunc(o.unreported, func(k pathValue) bool {
 		dir, isFolder := strings.CutSuffix(k.Path, "/")
 		if !isFolder {
 			dir = path.Dir(k.Path)
 		}
-		return !o.lists[path.Join("/", dir)].installed
+		return !o.listings[path.Join("/", dir)].installed
 	})
-	o.untold = nil
+	o.unreported = nil
 	o.mu.Unlock()
 	if program != "" && len(news) > 0 {
-		_, _, _ = o.ask(ctx, look{Kind: lookTrail, Path: program, Knows: news}) // if the home is away it does without
+		_, _, _ = o.ask(ctx, machineQuery{Kind: queryTrail, Path: program, Knows: news}) // if the home is away it does without
 	}
 }
 
-// reads takes in that a command reads a file. here: it need not wait.
-func (o *outlook) reads(at string, here bool) {
+// noteOpen takes in that a command reads a file. here: it need not wait.
+func (o *machineClient) noteOpen(at string, here bool) {
 	o.mu.Lock()
-	a := o.ahead
+	a := o.prefetcher
 	o.mu.Unlock()
 	switch {
 	case a == nil:
 	case here:
-		a.passes(at)
+		a.noteHit(at)
 	default:
-		a.waits(at)
+		a.noteMiss(at)
 	}
 }
 
-// fetchAhead has files come that commands will probably open, until the caller calls end. All commands that run meanwhile share what it does.
-func (o *outlook) fetchAhead(ctx context.Context) (end func()) {
+// startPrefetch has files come that commands will probably open, until the caller calls end. All commands that run meanwhile share what it does.
+func (o *machineClient) startPrefetch(ctx context.Context) (end func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.users++; o.users == 1 {
-		o.ahead = newAhead(o, o.source, nil, nil)
-		o.endAhead = o.ahead.run(context.WithoutCancel(ctx))
+	if o.numCommands++; o.numCommands == 1 {
+		o.prefetcher = newPrefetcher(o, o.client, nil, nil)
+		o.stopPrefetch = o.prefetcher.run(context.WithoutCancel(ctx))
 	}
 	return func() {
 		o.mu.Lock()
-		o.users--
+		o.numCommands--
 		end := func() {}
-		last := o.users == 0
+		last := o.numCommands == 0
 		if last {
-			end, o.ahead = o.endAhead, nil
-			o.logs.Clear() // the next command may read these files
+			end, o.prefetcher = o.stopPrefetch, nil
+			o.appendOnly.Clear() // the next command may read these files
 		}
 		o.mu.Unlock()
 		end()
 		if last {
-			o.source.gathered.Range(func(g, _ any) bool {
-				g.(*gathering).stop()
+			o.client.downloads.Range(func(g, _ any) bool {
+				g.(*download).stop()
 				return true
 			})
 		}
 	}
 }
 
-// entryOf returns what the home is asked for to get the contents of a file. e is in the time of the home.
-func entryOf(at string, e *tree.Entry) view.Entry {
+// versionedEntry returns what the home is asked for to get the contents of a file. e is in the time of the home.
+func versionedEntry(at string, e *tree.Entry) view.Entry {
 	return view.Entry{Path: at, Mode: fs.FileMode(e.Mode & 0o777), Size: e.Size, MTime: e.MTime, Link: versionOf(e)}
 }
 
-// readable implements taker. Of a program that is installed few files are of use: see trailOf.
-func (o *outlook) readable() (all []view.Entry) {
+// knownFiles implements taker. Of a program that is installed few files are of use: see loadTrail.
+func (o *machineClient) knownFiles() (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for dir, f := range o.lists {
+	for dir, f := range o.listings {
 		for i := range f.Entries {
 			if e := &f.Entries[i]; !f.installed && e.Type() == tree.TypeFile && !e.Withheld {
-				all = append(all, entryOf(path.Join(dir, e.Name), e))
+				all = append(all, versionedEntry(path.Join(dir, e.Name), e))
 			}
 		}
 	}
@@ -278,38 +278,38 @@ func (o *outlook) readable() (all []view.Entry) {
 	return all
 }
 
-// missing implements taker.
-func (o *outlook) missing(at string) (e view.Entry, ok bool) {
+// missingFile implements taker.
+func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
 	o.mu.Lock()
-	entries := o.lists[path.Dir(at)].Entries
+	entries := o.listings[path.Dir(at)].Entries
 	o.mu.Unlock()
 	i, ok := tree.Find(entries, path.Base(at))
 	if !ok || entries[i].Type() != tree.TypeFile || entries[i].Withheld || entries[i].Size == 0 {
 		return e, false
 	}
-	e = o.request(at, &entries[i])
-	_, here := o.source.recall(&e)
-	e.MTime -= o.source.ahead
+	e = o.requestEntry(at, &entries[i])
+	_, here := o.client.knownHashes(&e)
+	e.MTime -= o.client.clockOffset
 	return e, !here
 }
 
-// take implements taker. The kernel gets what it fetches, so that the command does not ask this process. Of some files it does, which tells how far it has got.
-func (o *outlook) take(ctx context.Context, e *view.Entry) {
+// prefetchFile implements taker. The kernel gets what it fetches, so that the command does not ask this process. Of some files it does, which tells how far it has got.
+func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
 	there := *e
-	there.MTime += o.source.ahead
-	o.hasRead(e.Path)
+	there.MTime += o.client.clockOffset
+	o.noteRead(e.Path)
 	var text bytes.Buffer
-	if err := o.bring(ctx, &there, o.nameOf(&there), &text); err != nil || o.offer == nil || int64(text.Len()) != e.Size || o.offered.Add(1)%askedEach == 0 {
+	if err := o.fetchOnce(ctx, &there, o.spillPath(&there), &text); err != nil || o.offerToKernel == nil || int64(text.Len()) != e.Size || o.numOffered.Add(1)%unofferedEvery == 0 {
 		return
 	}
-	if is, err := describedBy(&there); err == nil {
-		is = o.toHere(is)
-		o.offer(e.Path, &is, text.Bytes())
+	if is, err := parseVersion(&there); err == nil {
+		is = o.toLocalTime(is)
+		o.offerToKernel(e.Path, &is, text.Bytes())
 	}
 }
 
-// askedEach is of how many files that come ahead the command asks for one.
-const askedEach = 16
+// unofferedEvery is of how many files that come ahead the command asks for one.
+const unofferedEvery = 16
 
-// isScarce implements taker: the store makes room, and drops what was not used for the longest time.
-func (o *outlook) isScarce() bool { return false }
+// isLowOnSpace implements taker: the store makes room, and drops what was not used for the longest time.
+func (o *machineClient) isLowOnSpace() bool { return false }

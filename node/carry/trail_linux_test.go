@@ -54,12 +54,12 @@ func TestAProgramBeginsWithFewQuestions(t *testing.T) {
 	run := func(what string, least, most int64) {
 		t.Helper()
 		o, _, asked := seenBy(t, f)
-		o.source.hello = appendText([]byte{askName}, what)
-		o.source.hangUp()
+		o.client.hello = appendText([]byte{requestPeerName}, what)
+		o.client.closeIdleStreams()
 		asked.Store(0)
-		end := o.fetchAhead(t.Context())
+		end := o.startPrefetch(t.Context())
 		defer end()
-		if _, err := o.Changed(context.WithValue(t.Context(), startsProgram{}, "prog")); err != nil {
+		if _, err := o.Changed(context.WithValue(t.Context(), programKey{}, "prog")); err != nil {
 			t.Fatal(err)
 		}
 		for d := range folders {
@@ -75,7 +75,7 @@ func TestAProgramBeginsWithFewQuestions(t *testing.T) {
 				}
 			}
 		}
-		o.track(t.Context(), "prog")
+		o.reportTrail(t.Context(), "prog")
 		if n := asked.Load(); n < least || n > most {
 			t.Errorf("%s: %d questions, want %d to %d", what, n, least, most)
 		}
@@ -103,7 +103,7 @@ func TestFilesOfAFolderComeTogether(t *testing.T) {
 	}
 	f, _, dir, _ := shown(t, files)
 	o, _, asked := seenBy(t, f)
-	defer o.fetchAhead(t.Context())()
+	defer o.startPrefetch(t.Context())()
 	all := make(map[string]tree.Folder)
 	for d := range 10 {
 		at := filepath.Join(dir, fmt.Sprint("d", d))
@@ -144,9 +144,9 @@ func TestATrailHasTheNameOfItsProgram(t *testing.T) {
 	} {
 		want := ""
 		if c.want != "" {
-			want = "/cache/" + trailFolder + "/" + c.want
+			want = "/cache/" + trailDir + "/" + c.want
 		}
-		if _, file := trailOf(programOf(&c.command)); file != want {
+		if _, file := loadTrail(programOf(&c.command)); file != want {
 			t.Errorf("%+v: %q, want %q", c.command, file, want)
 		}
 	}

@@ -22,16 +22,16 @@ import (
 // This file checks what a command has relied on, before its changes are committed. Apply compares the files that it
 // replaces by size and time. The premises add what the changes alone do not show.
 
-// premisesFollow precedes the changes in the results for a home with Place.Checks. The length of the premises and the
+// premisesMarker precedes the changes in the results for a home with Place.Checks. The length of the premises and the
 // premises follow it.
-const premisesFollow = 'V'
+const premisesMarker = 'V'
 
 // premises are the facts about the home that a command's results depend on. Paths are as in the changes.
 type premises struct {
-	Machine bool       // the command has seen the home's whole machine
-	Files   []seenFile // that the command has replaced, deleted or given other attributes
-	Parents []string   // directories that receive files, and that the command has not created
-	Emptied []known    // directories that the command has deleted, with the number of names that they had
+	Machine bool          // the command has seen the home's whole machine
+	Files   []filePremise // that the command has replaced, deleted or given other attributes
+	Parents []string      // directories that receive files, and that the command has not created
+	Emptied []pathValue   // directories that the command has deleted, with the number of names that they had
 	Locks   []view.Lock
 
 	Edited   string // of a command with locks: a file that it may have read, and that has changed since it began
@@ -39,8 +39,8 @@ type premises struct {
 	ReadOnly bool   // it has changed nothing, so its locks need not be held any more
 }
 
-// A seenFile is a regular file as a command has seen it. Times are the home's.
-type seenFile struct {
+// A filePremise is a regular file as a command has seen it. Times are the home's.
+type filePremise struct {
 	view.Entry
 	appended bool // the command has only appended to it, but under a lock, so the new text may depend on the old
 }
@@ -48,7 +48,7 @@ type seenFile struct {
 func (p *premises) code(c *pack.Coder) {
 	extra := c.Open(8)
 	c.Bool(&p.Machine)
-	pack.List(c, &p.Files, maxNames, 6, func(c *pack.Coder, f *seenFile) {
+	pack.List(c, &p.Files, maxNames, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
 		codePath(c, &f.Path)
 		c.I64(&f.Size)
@@ -58,7 +58,7 @@ func (p *premises) code(c *pack.Coder) {
 		c.Close(extra)
 	})
 	pack.List(c, &p.Parents, maxNames, 1, codePath)
-	pack.List(c, &p.Emptied, maxNames, 3, codeKnown)
+	pack.List(c, &p.Emptied, maxNames, 3, codePathValue)
 	pack.List(c, &p.Locks, maxNames, 4, codeLock)
 	codePath(c, &p.Edited)
 	c.Bool(&p.Guarded)
@@ -66,8 +66,8 @@ func (p *premises) code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-// versionAt returns the view.Entry.Version of a file of this machine.
-func versionAt(info fs.FileInfo) uint64 { return tree.Version(identify(info)) }
+// localVersion returns the view.Entry.Version of a file of this machine.
+func localVersion(info fs.FileInfo) uint64 { return tree.Version(inodeAndCtime(info)) }
 
 // premisesOf returns the premises of a command that has ended. edited is a file that changed at home while it ran, or
 // "". ahead is by how many nanoseconds the home's clock is ahead. version returns the version that the home had of a file.
@@ -85,9 +85,9 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 		if !appended {
 			changed[path.Join("/", c.Path)] = c
 		}
-		if was := within(c.Was); was.Path != "" && was.Mode.IsRegular() && (!appended || exclusive) {
+		if was := rootRelative(c.Was); was.Path != "" && was.Mode.IsRegular() && (!appended || exclusive) {
 			was.MTime, was.Version = was.MTime+ahead, version(&was)
-			p.Files = append(p.Files, seenFile{was, appended})
+			p.Files = append(p.Files, filePremise{was, appended})
 		}
 	}
 	if wholeMachine { // otherwise the command sees only a part of each directory
@@ -98,15 +98,15 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 		l.Path, p.Edited = l.Path[1:], strings.TrimPrefix(edited, "/")
 		p.Guarded = p.Guarded || l.Exclusive && (c == nil && !l.Record || c != nil && c.Size == 0)
 		if c != nil && !c.Mode.IsDir() {
-			l.Path = committed // Apply checks that no other process has locked it, and must not find this lock
+			l.Path = changedLockPath // Apply checks that no other process has locked it, and must not find this lock
 		}
 		p.Locks = append(p.Locks, l)
 	}
 	return p
 }
 
-// committed replaces the path of a lock on a file that the command has changed.
-const committed = "\x00"
+// changedLockPath replaces the path of a lock on a file that the command has changed.
+const changedLockPath = "\x00"
 
 func (p *premises) addDirectories(changes []view.Change, changed map[string]*view.Change, deleted map[string]uint64) {
 	parents := make(map[string]bool)
@@ -115,7 +115,7 @@ func (p *premises) addDirectories(changes []view.Change, changed map[string]*vie
 		dir := path.Dir(c.Path)
 		switch {
 		case c.Op == view.Deleted && c.Mode.IsDir():
-			p.Emptied = append(p.Emptied, known{c.Path[1:], deleted[c.Path]})
+			p.Emptied = append(p.Emptied, pathValue{c.Path[1:], deleted[c.Path]})
 		case c.Op != view.Deleted && dir != "/" && !parents[dir] && (changed[dir] == nil || changed[dir].Op == view.Attributes):
 			parents[dir] = true
 			p.Parents = append(p.Parents, dir[1:])
@@ -123,24 +123,24 @@ func (p *premises) addDirectories(changes []view.Change, changed map[string]*vie
 	}
 }
 
-// packer dates the changes of a command in directory mode, and returns a function that writes them with their premises.
-func (b *box) packer(ctx context.Context, ran *view.Result, at Place) func(io.Writer, []view.Change) error {
+// changeWriter dates the changes of a command in directory mode, and returns a function that writes them with their premises.
+func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at Place) func(io.Writer, []view.Change) error {
 	if !at.Checks {
-		return b.source.packAll
+		return b.client.writeChanges
 	}
 	first := b.firstEdit(ctx, ran)
-	first.date(ran, b.source.ahead)
-	p := premisesOf(ran, false, first.path, b.source.ahead, func(was *view.Entry) uint64 { return b.was[was.Path].Version })
+	first.backdate(ran, b.client.clockOffset)
+	p := premisesOf(ran, false, first.path, b.client.clockOffset, func(was *view.Entry) uint64 { return b.planted[was.Path].Version })
 	return func(w io.Writer, changes []view.Change) error {
 		if err := p.write(w); err != nil {
 			return err
 		}
-		return b.source.packAll(w, changes)
+		return b.client.writeChanges(w, changes)
 	}
 }
 
 func (p *premises) write(w io.Writer) error {
-	b, err := framed(premisesFollow, p.code)
+	b, err := encodeFrame(premisesMarker, p.code)
 	if err == nil {
 		_, err = w.Write(b)
 	}
@@ -149,11 +149,11 @@ func (p *premises) write(w io.Writer) error {
 
 // readPremises reads the premises at the beginning of results, if there are any.
 func readPremises(r *bufio.Reader) (p premises, err error) {
-	if first, _ := r.Peek(1); len(first) == 0 || first[0] != premisesFollow {
+	if first, _ := r.Peek(1); len(first) == 0 || first[0] != premisesMarker {
 		return p, nil
 	}
 	_, _ = r.Discard(1)
-	return p, readFramed(r, maxSight, p.code)
+	return p, readFrame(r, maxReplySize, p.code)
 }
 
 // Validated results have passed Folder.Validate. The locks of their command are held at home until Release.
@@ -162,7 +162,7 @@ type Validated struct {
 	results   func() io.Reader
 	mayRerun  bool
 	usesLocks bool
-	held      []*os.File
+	lockFiles []*os.File
 	conflict  error // what Validate has found, if the command cannot run again
 }
 
@@ -175,8 +175,8 @@ func (f *Folder) Validate(results func() io.Reader, mayRerun bool) (*Validated, 
 	if err != nil {
 		return nil, fmt.Errorf("the command's result files arrived incomplete: %w", err)
 	}
-	if p.Machine && f.top == nil {
-		return nil, errCode
+	if p.Machine && f.machineRoot == nil {
+		return nil, errProtocol
 	}
 	v := &Validated{folder: f, results: results, mayRerun: mayRerun, usesLocks: len(p.Locks) > 0}
 	if v.conflict = v.check(&p); v.conflict != nil && mayRerun {
@@ -186,9 +186,9 @@ func (f *Folder) Validate(results func() io.Reader, mayRerun bool) (*Validated, 
 	return v, nil
 }
 
-// strongest returns one lock of each kind per file: the exclusive one if there is any. Two locks on separate
+// strongestLocks returns one lock of each kind per file: the exclusive one if there is any. Two locks on separate
 // descriptors could exclude each other.
-func strongest(locks []view.Lock) (kept []view.Lock) {
+func strongestLocks(locks []view.Lock) (kept []view.Lock) {
 	index := make(map[view.Lock]int)
 	for _, l := range locks {
 		key := view.Lock{Path: l.Path, Record: l.Record}
@@ -202,14 +202,14 @@ func strongest(locks []view.Lock) (kept []view.Lock) {
 }
 
 func (v *Validated) check(p *premises) error {
-	f, locks := v.folder, strongest(p.Locks)
+	f, locks := v.folder, strongestLocks(p.Locks)
 	for i := 0; i < len(locks) && !p.ReadOnly; i++ {
 		file, conflict := f.tryLock(locks[i], p.Machine)
 		if conflict != nil {
 			return conflict
 		}
 		if file != nil {
-			v.held = append(v.held, file)
+			v.lockFiles = append(v.lockFiles, file)
 		}
 	}
 	// A node cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
@@ -220,13 +220,13 @@ func (v *Validated) check(p *premises) error {
 	}
 	for i := range p.Files {
 		seen := &p.Files[i]
-		root, at, ok := f.changeable(seen.Path, p.Machine)
+		root, at, ok := f.conflictPath(seen.Path, p.Machine)
 		if !ok || seen.appended && !v.mayRerun {
 			continue
 		}
 		// Differences in size or time are left to Apply, after which the command's version can be saved.
 		info, err := root.Lstat(at)
-		if err == nil && seen.Version != 0 && versionAt(info) != seen.Version && (seen.appended || same(info, &seen.Entry)) {
+		if err == nil && seen.Version != 0 && localVersion(info) != seen.Version && (seen.appended || matchesEntry(info, &seen.Entry)) {
 			return f.conflictAt(seen.Path, p.Machine, "was changed by another process")
 		}
 	}
@@ -235,7 +235,7 @@ func (v *Validated) check(p *premises) error {
 
 // isLockFile reports whether a locked path is a directory or an empty file, whose lock can only protect other files.
 func (f *Folder) isLockFile(box string, wholeMachine bool) bool {
-	root, at, ok := f.changeable(box, wholeMachine)
+	root, at, ok := f.conflictPath(box, wholeMachine)
 	if !ok {
 		return false
 	}
@@ -250,14 +250,14 @@ func hasResults(ran *view.Result, at Place) bool {
 
 func (f *Folder) checkDirectories(p *premises) error {
 	for _, dir := range p.Parents {
-		if root, at, ok := f.changeable(dir, p.Machine); ok {
+		if root, at, ok := f.conflictPath(dir, p.Machine); ok {
 			if info, err := root.Lstat(at); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 				return f.conflictAt(dir, p.Machine, "was moved or deleted by another process")
 			}
 		}
 	}
 	for _, dir := range p.Emptied {
-		if root, at, ok := f.changeable(dir.Path, p.Machine); ok && countNames(root, at) > dir.Is {
+		if root, at, ok := f.conflictPath(dir.Path, p.Machine); ok && countNames(root, at) > dir.Is {
 			return f.conflictAt(dir.Path, p.Machine, "received new files from another process")
 		}
 	}
@@ -266,32 +266,32 @@ func (f *Folder) checkDirectories(p *premises) error {
 
 // countNames returns how many names commands see in a directory, or 0 if it cannot be read.
 func countNames(root fileRoot, at string) uint64 {
-	dir, err := openPlain(root, at)
+	dir, err := openFileOrDir(root, at)
 	if err != nil {
 		return 0
 	}
 	defer dir.Close()
 	names, _ := dir.Readdirnames(-1)
-	return uint64(len(slices.DeleteFunc(names, ours)))
+	return uint64(len(slices.DeleteFunc(names, isFilchFile)))
 }
 
-// changeable returns where a path of a command is at home. It returns false if the path is in a cache or does not
+// conflictPath returns where a path of a command is at home. It returns false if the path is in a cache or does not
 // travel, so that it cannot conflict.
-func (f *Folder) changeable(box string, wholeMachine bool) (root fileRoot, at string, ok bool) {
+func (f *Folder) conflictPath(box string, wholeMachine bool) (root fileRoot, at string, ok bool) {
 	if wholeMachine {
-		return f.top.root, box, !f.machine.IsCache("/"+box) && f.machine.ForResult()("/"+box, 0) == nil
+		return f.machineRoot.root, box, !f.machine.IsCache("/"+box) && f.machine.ForResult()("/"+box, 0) == nil
 	}
-	at = f.send.home(box)
-	return f.root, path.Clean(at), f.send.travels(at) && !machine.HasCacheName(at)
+	at = f.send.homePath(box)
+	return f.root, path.Clean(at), f.send.includes(at) && !machine.HasCacheName(at)
 }
 
 // conflictAt returns the conflict at a path of a command.
 func (f *Folder) conflictAt(box string, wholeMachine bool, reason string) *ConflictError {
 	paths := []string{box}
 	if wholeMachine {
-		f.fromHere(paths)
+		f.makeRelative(paths)
 	} else {
-		paths[0] = path.Clean(f.send.home(box))
+		paths[0] = path.Clean(f.send.homePath(box))
 	}
 	return &ConflictError{Path: paths[0], Reason: reason}
 }
@@ -309,8 +309,8 @@ func (v *Validated) CannotWait() bool { return v.usesLocks || v.conflict != nil 
 
 // Release ends the command's locks at home, after its changes were applied or discarded.
 func (v *Validated) Release() {
-	for _, file := range v.held {
+	for _, file := range v.lockFiles {
 		file.Close()
 	}
-	v.held = nil
+	v.lockFiles = nil
 }

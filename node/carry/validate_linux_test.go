@@ -74,7 +74,7 @@ func (h *checking) try(script string, meanwhile func()) (out, rerun string) {
 	answers.Close()
 	<-over
 	h.must(asked.Close(), answer.Close())
-	defer func() { drop(&res); changes.Close() }()
+	defer func() { closeOutput(&res); changes.Close() }()
 	if why := fmt.Sprint(res.Err); strings.Contains(why, core.AtHome) {
 		return "", why
 	}
@@ -150,10 +150,10 @@ func TestAFileInUseIsNotServed(t *testing.T) {
 		h.open("log", os.O_WRONLY|os.O_APPEND)
 		h.lock("locked", unix.LOCK_EX)
 		h.lock("shared", unix.LOCK_SH)
-		h.reruns("cat db", nil, isBeingWritten)
-		h.reruns("cat locked", nil, isBeingWritten)
+		h.reruns("cat db", nil, reasonBeingWritten)
+		h.reruns("cat locked", nil, reasonBeingWritten)
 		h.prints("echo 2 >>log; cat shared", "data")
-		h.reruns("cat log", nil, isBeingWritten)
+		h.reruns("cat log", nil, reasonBeingWritten)
 		db.Close()
 		h.prints("cat db", "rows")
 		if got := fmt.Sprint(notices); got != "[db locked log]" {
@@ -191,11 +191,11 @@ func TestLocksHoldAcrossMachines(t *testing.T) {
 	}
 	inModes(t, map[string]string{"lock": "", "n": "0", "log": "1\n", "in": "old"}, mounted, func(h *checking) {
 		held := h.lock("lock", unix.LOCK_SH)
-		h.reruns("flock -n lock echo got it", nil, isLocked)
+		h.reruns("flock -n lock echo got it", nil, reasonLocked)
 		h.prints("flock -s -n lock echo got it", "got it\n")
 		held.Close()
 		const locked = "exec 9<lock; flock 9"
-		h.reruns(locked+pause+"echo 1 >n", func() { held = h.lock("lock", unix.LOCK_EX) }, isLocked)
+		h.reruns(locked+pause+"echo 1 >n", func() { held = h.lock("lock", unix.LOCK_EX) }, reasonLocked)
 		held.Close()
 		h.reruns(locked+"; wc -l <log >>log"+pause+"true", func() { write(h.t, h.dir, map[string]string{"log": "1\n2\n"}) }, "changed")
 		h.reruns(locked+"; cat in >out"+pause+"true", func() { write(h.t, h.dir, map[string]string{"in": "newer"}) }, "held a lock")

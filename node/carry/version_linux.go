@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// identify returns the inode number of a file and its ctime, in nanoseconds since 1970.
-func identify(info fs.FileInfo) (inode uint64, ctime int64) {
+// inodeAndCtime returns the inode number of a file and its ctime, in nanoseconds since 1970.
+func inodeAndCtime(info fs.FileInfo) (inode uint64, ctime int64) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return st.Ino, st.Ctim.Nano()
 	}

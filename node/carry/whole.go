@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A sandbox is where a command runs that carries its files: a shownFolder, or a whole one.
+// A sandbox is where a command runs that carries its files: a mountedSandbox, or a whole one.
 type sandbox interface {
 	Plant([]view.Entry) error                                    // has the next command see these files and nothing else
 	Fill(ctx context.Context, path string) error                 // fetches a file before the command reads it
@@ -29,25 +29,25 @@ type sandbox interface {
 }
 
 // A fetch writes the contents of a planted file to w.
-type fetch func(ctx context.Context, e view.Entry, w io.Writer) error
+type fetchFunc func(ctx context.Context, e view.Entry, w io.Writer) error
 
 // A whole sandbox is for machines on which a command cannot be followed: all files are there before it starts. Afterwards a file counts as changed if its
 // size or time is another one, or else if its stamp and its contents are.
-type whole struct {
+type copiedSandbox struct {
 	*Folder
-	fetch fetch
-	ctx   context.Context       // of the next Plant
-	was   map[string]view.Entry // that are there
-	owner *proc.User            // of the files; nil: this process's user
-	at    string                // its path at the home; "": none
-	under *shownFolder          // has the folder stand at the path of the home; nil: commands find it by relative paths
+	fetch    fetchFunc
+	ctx      context.Context       // of the next Plant
+	planted  map[string]view.Entry // that are there
+	owner    *proc.User            // of the files; nil: this process's user
+	homePath string                // its path at the home; "": none
+	mounted  *mountedSandbox       // has the folder stand at the path of the home; nil: commands find it by relative paths
 
 	stamps   map[string]store.Stamp // of the files of was, before the command
 	inUse    map[string]bool        // files that were in use at home, where they can change without a new version
 	appended bool                   // the last command was confined, and has opened a file for appending
 }
 
-func newWhole(dir string, owner *proc.User, fetch fetch) (*whole, error) {
+func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSandbox, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -55,41 +55,41 @@ func newWhole(dir string, owner *proc.User, fetch fetch) (*whole, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &whole{Folder: &Folder{root: root, dir: dir}, fetch: fetch, ctx: context.Background(), was: make(map[string]view.Entry), owner: owner}
-	return s, s.own(".")
+	s := &copiedSandbox{Folder: &Folder{root: root, dir: dir}, fetch: fetch, ctx: context.Background(), planted: make(map[string]view.Entry), owner: owner}
+	return s, s.chown(".")
 }
 
-// turnWhole has all files come before a command starts in b.
-func (s *Sandboxes) turnWhole(b *box, why error) (err error) {
+// switchToCopy has all files come before a command starts in b.
+func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	dir := filepath.Join(b.dir, "whole")
-	under, _ := b.sandbox.(*shownFolder)
+	under, _ := b.sandbox.(*mountedSandbox)
 	if under != nil && under.view != nil {
 		dir = under.view.Plain()
 	} else {
-		b.lacks, under = why, nil
+		b.pathErr, under = why, nil
 	}
-	var w *whole
-	w, err = newWhole(dir, b.user, func(ctx context.Context, e view.Entry, to io.Writer) error {
-		err := b.source.fetch(ctx, e, to)
+	var w *copiedSandbox
+	w, err = newCopiedSandbox(dir, b.user, func(ctx context.Context, e view.Entry, to io.Writer) error {
+		err := b.client.fetch(ctx, e, to)
 		if errors.Is(err, errInUse) { // the command may never read it, as with a log that the run itself writes
 			w.inUse[e.Path] = true
-			err = b.source.fetchInUse(ctx, e, to)
+			err = b.client.fetchInUse(ctx, e, to)
 		}
 		if err == nil {
-			b.inputs.has(&e)
+			b.inputs.noteFetched(&e)
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	w.under, w.at = under, b.Path
-	b.sandbox, b.listed, b.inputs = w, nil, inputs{room: &s.room}
+	w.mounted, w.homePath = under, b.Path
+	b.sandbox, b.listing, b.inputs = w, nil, inputSpace{space: &s.space}
 	return nil
 }
 
-// own gives what is at a path to the owner.
-func (s *whole) own(path string) error {
+// chown gives what is at a path to the owner.
+func (s *copiedSandbox) chown(path string) error {
 	if s.owner == nil {
 		return nil
 	}
@@ -97,30 +97,30 @@ func (s *whole) own(path string) error {
 }
 
 // Fill implements sandbox: everything is there.
-func (s *whole) Fill(context.Context, string) error { return nil }
+func (s *copiedSandbox) Fill(context.Context, string) error { return nil }
 
 // Close implements sandbox.
-func (s *whole) Close() error {
+func (s *copiedSandbox) Close() error {
 	err := errors.Join(s.Folder.Close(), os.RemoveAll(s.dir))
-	if s.under != nil {
-		err = errors.Join(err, s.under.Close())
+	if s.mounted != nil {
+		err = errors.Join(err, s.mounted.Close())
 	}
 	return err
 }
 
 // Plant implements sandbox: it fetches what is missing, or is not as it was.
-func (s *whole) Plant(all []view.Entry) error {
+func (s *copiedSandbox) Plant(all []view.Entry) error {
 	there, err := s.Entries()
 	if err != nil {
 		return err
 	}
-	there = readNames(there)
+	there = resolveHardLinks(there)
 	wanted := make(map[string]view.Entry, len(all))
 	for _, e := range all {
 		wanted[e.Path] = e
 	}
 	for _, e := range slices.Backward(there) {
-		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || w.Version != s.was[e.Path].Version || s.inUse[e.Path] || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
+		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || w.Version != s.planted[e.Path].Version || s.inUse[e.Path] || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
 			if err := s.root.RemoveAll(e.Path); err != nil {
 				return err
 			}
@@ -128,12 +128,12 @@ func (s *whole) Plant(all []view.Entry) error {
 	}
 	s.stamps, s.inUse = nil, make(map[string]bool)
 	for _, e := range all {
-		if err := s.put(&e); err != nil {
+		if err := s.createEntry(&e); err != nil {
 			return fmt.Errorf("%s: %w", e.Path, err)
 		}
 		wanted[e.Path] = e
 	}
-	s.was, s.stamps = wanted, make(map[string]store.Stamp, len(all))
+	s.planted, s.stamps = wanted, make(map[string]store.Stamp, len(all))
 	for _, e := range all {
 		if e.Mode.IsRegular() {
 			s.stamps[e.Path] = store.StampOf(filepath.Join(s.dir, e.Path))
@@ -143,24 +143,24 @@ func (s *whole) Plant(all []view.Entry) error {
 }
 
 // isTouched reports whether a command has done anything to a planted file but read it.
-func (s *whole) isTouched(path string) bool {
+func (s *copiedSandbox) isTouched(path string) bool {
 	was, ok := s.stamps[path]
 	return ok && was != store.StampOf(filepath.Join(s.dir, path))
 }
 
 // isRewritten reports whether a readable file has other contents than were planted, although it has their size.
-func (s *whole) isRewritten(ctx context.Context, e *view.Entry) bool {
-	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.begins(ctx, &view.Change{Entry: *e, Was: s.was[e.Path], File: filepath.Join(s.dir, e.Path)})
+func (s *copiedSandbox) isRewritten(ctx context.Context, e *view.Entry) bool {
+	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.startsWithOriginal(ctx, &view.Change{Entry: *e, Was: s.planted[e.Path], File: filepath.Join(s.dir, e.Path)})
 }
 
 // maxRelists is how often a command asks for a new list because files change while they are fetched.
 const maxRelists = 20
 
 // plantLatest is plant for a home whose files change meanwhile, as the results of other commands do: it goes on with a newer list.
-func (b *box) plantLatest(ctx context.Context, l *listing) error {
+func (b *pooledSandbox) plantLatest(ctx context.Context, l *listing) error {
 	err := b.plant(l)
 	for n := 0; err != nil && n < maxRelists; n++ {
-		newer, unlisted := b.source.list(beforeStart(ctx))
+		newer, unlisted := b.client.list(beforeStart(ctx))
 		if unlisted != nil || newer.sum == l.sum {
 			break
 		}
@@ -169,8 +169,8 @@ func (b *box) plantLatest(ctx context.Context, l *listing) error {
 	return err
 }
 
-// put makes an entry. A name of a file becomes a file of its own, without Link, where links cannot be made or seen.
-func (s *whole) put(e *view.Entry) error {
+// createEntry makes an entry. A name of a file becomes a file of its own, without Link, where links cannot be made or seen.
+func (s *copiedSandbox) createEntry(e *view.Entry) error {
 	if e.Mode.IsRegular() && e.Link != "" {
 		_ = s.root.Remove(e.Path)
 		if s.root.Link(e.Link, e.Path) == nil {
@@ -190,13 +190,13 @@ func (s *whole) put(e *view.Entry) error {
 		if err := s.root.Mkdir(e.Path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
-		if err := s.own(e.Path); err != nil {
+		if err := s.chown(e.Path); err != nil {
 			return err
 		}
 		return s.root.Chmod(e.Path, e.Mode.Perm()|0o700)
 	case e.Mode.Type() == fs.ModeSymlink:
-		return errors.Join(s.root.Symlink(e.Link, e.Path), s.own(e.Path))
-	case s.isStill(e):
+		return errors.Join(s.root.Symlink(e.Link, e.Path), s.chown(e.Path))
+	case s.isUnchanged(e):
 		return s.root.Chmod(e.Path, e.Mode.Perm())
 	}
 	_ = s.root.Remove(e.Path) // it may not be writable
@@ -204,7 +204,7 @@ func (s *whole) put(e *view.Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.fetch(s.ctx, *e, sparse{f}), f.Truncate(e.Size), f.Close(), s.own(e.Path)); err != nil {
+	if err := errors.Join(s.fetch(s.ctx, *e, sparseFile{f}), f.Truncate(e.Size), f.Close(), s.chown(e.Path)); err != nil {
 		return err
 	}
 	if err := s.root.Chmod(e.Path, e.Mode.Perm()); err != nil {
@@ -214,18 +214,18 @@ func (s *whole) put(e *view.Entry) error {
 }
 
 // Run implements sandbox.
-func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Result {
+func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Result {
 	var res view.Result
 	appended := func(string) bool { return false }
-	if s.under != nil {
-		res, appended = s.under.runPlain(ctx, r, c, s.was)
+	if s.mounted != nil {
+		res, appended = s.mounted.runPlain(ctx, r, c, s.planted)
 	} else {
 		c.Dir = filepath.Join(s.dir, c.Dir)
 		c.Env = withoutPWD(c.Env, "PWD="+c.Dir)
 		if c.Within != nil {
 			leave, err := s.confine(&c)
 			if err != nil {
-				return view.Result{Result: unable(err)}
+				return view.Result{Result: cannotRunResult(err)}
 			}
 			defer leave()
 		}
@@ -239,20 +239,20 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 	if err != nil {
 		res.Stdout.Close()
 		res.Stderr.Close()
-		return view.Result{Result: unable(err)}
+		return view.Result{Result: cannotRunResult(err)}
 	}
-	gone := make(map[string]bool, len(s.was))
-	for path := range s.was {
+	gone := make(map[string]bool, len(s.planted))
+	for path := range s.planted {
 		gone[path] = true
 	}
 	inherits := view.HasAttributes(filepath.Dir(s.dir)) // this machine gives all files an ACL
-	for _, e := range readNames(after) {
+	for _, e := range resolveHardLinks(after) {
 		if !inherits && view.HasAttributes(filepath.Join(s.dir, e.Path)) {
 			_ = s.root.RemoveAll(e.Path) // the next command gets it without them
-			return view.Result{Result: instead(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
+			return view.Result{Result: replaceResult(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
 		}
 		gone[e.Path] = false
-		was, ok := s.was[e.Path]
+		was, ok := s.planted[e.Path]
 		op := view.Created
 		switch {
 		case ok && e.Mode.Type() == was.Mode.Type() && e.Link == was.Link && (e.Mode.IsDir() || e.Size == was.Size && e.MTime == was.MTime && !s.isRewritten(ctx, &e) || e.Mode.Type() == fs.ModeSymlink):
@@ -266,15 +266,15 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 		res.Changes = append(res.Changes, view.Change{Entry: e, Op: op, Was: was, File: filepath.Join(s.dir, e.Path)})
 	}
 	slices.SortFunc(res.Changes, func(a, b view.Change) int { return strings.Compare(a.Path, b.Path) })
-	nameChanges(res.Changes)
-	s.nameAppended(ctx, res.Changes, appended)
+	markHardLinks(res.Changes)
+	s.markAppended(ctx, res.Changes, appended)
 	for i := range res.Changes {
-		res.Changes[i].Source = s.was[res.Changes[i].From]
+		res.Changes[i].Source = s.planted[res.Changes[i].From]
 	}
 	var deleted []view.Change
 	for path, is := range gone {
 		if is {
-			deleted = append(deleted, view.Change{Entry: s.was[path], Op: view.Deleted, Was: s.was[path]})
+			deleted = append(deleted, view.Change{Entry: s.planted[path], Op: view.Deleted, Was: s.planted[path]})
 		}
 	}
 	slices.SortFunc(deleted, func(a, b view.Change) int { return cmp.Compare(b.Path, a.Path) })
@@ -282,12 +282,12 @@ func (s *whole) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Re
 	return res
 }
 
-// nameAppended marks files to which a command has only appended. Of one with several names the text belongs to the name that the command has opened: at home the
+// markAppended marks files to which a command has only appended. Of one with several names the text belongs to the name that the command has opened: at home the
 // others may be other files by now.
-func (s *whole) nameAppended(ctx context.Context, changes []view.Change, appended func(path string) bool) {
+func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change, appended func(path string) bool) {
 	for i := range changes {
 		c := &changes[i]
-		if !c.Mode.IsRegular() || c.From != "" || c.Op != view.Created && c.Op != view.Changed || !appended(c.Path) || !s.begins(ctx, c) {
+		if !c.Mode.IsRegular() || c.From != "" || c.Op != view.Created && c.Op != view.Changed || !appended(c.Path) || !s.startsWithOriginal(ctx, c) {
 			continue
 		}
 		names := []*view.Change{c}
@@ -308,8 +308,8 @@ func (s *whole) nameAppended(ctx context.Context, changes []view.Change, appende
 	}
 }
 
-// begins reports whether a file begins with all that the home had there.
-func (s *whole) begins(ctx context.Context, c *view.Change) bool {
+// startsWithOriginal reports whether a file begins with all that the home had there.
+func (s *copiedSandbox) startsWithOriginal(ctx context.Context, c *view.Change) bool {
 	if c.Was.Size == 0 {
 		return true
 	}
@@ -318,18 +318,18 @@ func (s *whole) begins(ctx context.Context, c *view.Change) bool {
 		return false
 	}
 	defer f.Close()
-	return s.fetch(ctx, c.Was, &comparer{with: f}) == nil
+	return s.fetch(ctx, c.Was, &comparingWriter{want: f}) == nil
 }
 
 // A comparer takes what is in a file, and nothing else.
-type comparer struct {
-	with io.Reader
+type comparingWriter struct {
+	want io.Reader
 	buf  []byte
 }
 
-func (c *comparer) Write(b []byte) (int, error) {
+func (c *comparingWriter) Write(b []byte) (int, error) {
 	c.buf = slices.Grow(c.buf[:0], len(b))[:len(b)]
-	if _, err := io.ReadFull(c.with, c.buf); err != nil {
+	if _, err := io.ReadFull(c.want, c.buf); err != nil {
 		return 0, err
 	}
 	if !bytes.Equal(c.buf, b) {

@@ -27,7 +27,7 @@ func TestAWholeFolderReportsAChangeThatKeepsSizeAndTime(t *testing.T) {
 	run := func(line string) *proc.Capture {
 		t.Helper()
 		res, changes := s.Run(t.Context(), r, proc.Command{Shell: line}, Place{Home: "home"})
-		drop(&res)
+		closeOutput(&res)
 		if res.Err != nil {
 			t.Fatalf("%s: %v", line, res.Err)
 		}
@@ -51,26 +51,26 @@ func TestAWholeFolderReportsAChangeThatKeepsSizeAndTime(t *testing.T) {
 // TestAWholeFolderArrivesWhileItsFilesChange, as they do when a job replaces the results of its last run.
 func TestAWholeFolderArrivesWhileItsFilesChange(t *testing.T) {
 	f, dir := folder(t, map[string]string{"a": "1", "b": "old", "c": "gone"})
-	b := &box{source: sourceOf(t, f)}
-	w, err := newWhole(filepath.Join(t.TempDir(), "box"), nil, func(ctx context.Context, e view.Entry, w io.Writer) error {
+	b := &pooledSandbox{client: sourceOf(t, f)}
+	w, err := newCopiedSandbox(filepath.Join(t.TempDir(), "box"), nil, func(ctx context.Context, e view.Entry, w io.Writer) error {
 		switch e.Path {
 		case "a":
 			write(t, dir, map[string]string{"b": "newer"})
 		case "c":
 			os.Remove(filepath.Join(dir, "c"))
 		}
-		return b.source.fetch(ctx, e, w)
+		return b.client.fetch(ctx, e, w)
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
 	b.sandbox = w
-	list, err := b.source.list(t.Context())
+	list, err := b.client.list(t.Context())
 	if err == nil {
 		err = b.plantLatest(t.Context(), list)
 	}
-	if err != nil || textOf(w.dir, "b") != "newer" || len(w.was) != 2 {
-		t.Errorf("%v: %+v", err, w.was)
+	if err != nil || textOf(w.dir, "b") != "newer" || len(w.planted) != 2 {
+		t.Errorf("%v: %+v", err, w.planted)
 	}
 }

@@ -7,8 +7,8 @@ var carryFaults = []fault{
 	{
 		name: "a file that has changed meanwhile is overwritten",
 		file: "node/carry/take.go",
-		old:  `case d.beside, !f.mayReplace(&s.result):`,
-		new:  `case d.beside, false:`,
+		old:  `case d.keepExisting, !f.mayReplace(&s.fileChange):`,
+		new:  `case d.keepExisting, false:`,
 		test: carryTest("TestNothingOfOthersIsOverwritten"),
 		says: `Conflict:[]`,
 	},
@@ -39,7 +39,7 @@ var carryFaults = []fault{
 	{
 		name: "secrets are given out",
 		file: "node/carry/folder.go",
-		old:  "\tif !f.send.travels(at) {\n\t\treturn nil, fs.ErrPermission\n\t}\n",
+		old:  "\tif !f.send.includes(at) {\n\t\treturn nil, fs.ErrPermission\n\t}\n",
 		new:  "",
 		test: carryTest("TestAPeerGetsWhatIsInTheFolder"),
 		says: "a secret is given out",
@@ -63,7 +63,7 @@ var carryFaults = []fault{
 	{
 		name: "what is in a file is forgotten",
 		file: "node/carry/source.go",
-		old:  `s.stock.remember(s.folder, e, is)`,
+		old:  `s.cache.rememberHashes(s.folder, e, is)`,
 		new:  `_ = is`,
 		test: carryTest("TestAFileComesOnce"),
 		says: "for another sandbox: ",
@@ -72,7 +72,7 @@ var carryFaults = []fault{
 		name: "the home does not look whether the peer has a file",
 		file: "node/carry/serve.go",
 		old:  `if len(has) > 0 {`,
-		new:  `if len(has) > maxBeginnings*beginning {`,
+		new:  `if len(has) > maxHashPrefixes*hashPrefixLen {`,
 		test: carryTest("TestAFileComesOnce"),
 		says: "for another checkout: ",
 	},
@@ -95,8 +95,8 @@ var carryFaults = []fault{
 	{
 		name: "results come home by way of links",
 		file: "node/carry/choose.go",
-		old:  `c.Path = f.real(f.fetch.home(c.Path))`,
-		new:  `c.Path = f.fetch.home(c.Path)`,
+		old:  `c.Path = f.resolveDirLinks(f.fetch.homePath(c.Path))`,
+		new:  `c.Path = f.fetch.homePath(c.Path)`,
 		test: carryTest("TestNoLinkLeadsASecretHome"),
 		says: "link/new",
 	},
@@ -127,7 +127,7 @@ var carryFaults = []fault{
 	{
 		name: "half a result on a full disk is one",
 		file: "node/carry/diskwatch.go",
-		old:  `free <= fullDisk`,
+		old:  `free <= fullDiskBytes`,
 		new:  `free < 0`,
 		test: carryTest("TestHalfAResultOnAFullDiskIsNotKept"),
 		says: "room_test.go",

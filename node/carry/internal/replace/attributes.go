@@ -9,11 +9,11 @@ import (
 // Attributes are the properties of a file that a new file with the same contents and permissions would lack. They are
 // known on Linux only. Elsewhere all files have the zero Attributes.
 type Attributes struct {
-	uid, gid int
-	setgid   bool              // of a directory
-	extended map[string]string // includes the ACLs
-	partial  bool              // an extended attribute could not be read
-	umask    fs.FileMode       // set by Inherited if there is a default ACL
+	uid, gid   int
+	setgid     bool              // of a directory
+	extended   map[string]string // includes the ACLs
+	incomplete bool              // an extended attribute could not be read
+	umask      fs.FileMode       // set by Inherited if there is a default ACL
 }
 
 // The extended attributes that hold POSIX ACLs.
@@ -51,7 +51,7 @@ func splitACL(acl string) (perm fs.FileMode, rest string) {
 // AreInherited reports whether a new file would get the same group, ACL and extended attributes from a directory, of
 // which from is the result of Inherited. Security labels do not count, since the system assigns them.
 func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
-	if a.partial || a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
+	if a.incomplete || a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
 		return false
 	}
 	if isDir && (a.setgid != from.setgid || a.extended[defaultACL] != from.extended[defaultACL]) {

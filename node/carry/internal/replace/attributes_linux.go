@@ -20,7 +20,7 @@ func (tx *Tx) Attributes(name string, info fs.FileInfo) (a Attributes) {
 		a = Attributes{uid: int(st.Uid), gid: int(st.Gid), setgid: info.IsDir() && info.Mode()&fs.ModeSetgid != 0}
 	}
 	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the leases of others
-		a.extended, a.partial = readExtended(procPath(d.file) + "/" + path.Base(name))
+		a.extended, a.incomplete = readExtended(procPath(d.file) + "/" + path.Base(name))
 	}
 	return a
 }
@@ -92,7 +92,7 @@ func readValue(call func([]byte) (int, error)) (value string, ok bool) {
 // Copyable reports whether this process may give its own files these attributes, in a directory of which in is the
 // result of Inherited.
 func (a Attributes) Copyable(in Attributes) bool {
-	if a.partial {
+	if a.incomplete {
 		return false
 	}
 	if in.uid == 0 || a.uid == in.uid && (a.gid == in.gid || a.gid == os.Getegid()) {

@@ -8,24 +8,24 @@ import (
 )
 
 // A dir is an open directory. Resolving its path for each step would take most of the time of a small file.
-type dir struct {
+type openDir struct {
 	root      *os.Root
 	file      *os.File    // the same directory, for system calls that os.Root lacks
 	inherited *Attributes // nil until Inherited is called
 }
 
-// maxOpen limits the directories that a Tx keeps open.
-const maxOpen = 32
+// maxOpenDirs limits the directories that a Tx keeps open.
+const maxOpenDirs = 32
 
 // dir opens a directory. The result stays valid during one more call, so that a rename can use two directories.
-func (tx *Tx) dir(name string) (*dir, error) {
+func (tx *Tx) dir(name string) (*openDir, error) {
 	if d := tx.dirs[name]; d != nil {
-		tx.last = d
+		tx.lastDir = d
 		return d, nil
 	}
-	if len(tx.dirs) >= maxOpen {
+	if len(tx.dirs) >= maxOpenDirs {
 		for other, d := range tx.dirs {
-			if d != tx.last {
+			if d != tx.lastDir {
 				tx.closeDir(other)
 			}
 		}
@@ -38,9 +38,9 @@ func (tx *Tx) dir(name string) (*dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, root.Close())
 	}
-	tx.last = &dir{root: root, file: file}
-	tx.dirs[name] = tx.last
-	return tx.last, nil
+	tx.lastDir = &openDir{root: root, file: file}
+	tx.dirs[name] = tx.lastDir
+	return tx.lastDir, nil
 }
 
 func (tx *Tx) closeDir(name string) {

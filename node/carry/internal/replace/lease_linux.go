@@ -92,8 +92,8 @@ func isRemote(fd int) bool {
 	return kind == unix.NFS_SUPER_MAGIC || kind == unix.CIFS_SUPER_MAGIC || kind == unix.SMB2_SUPER_MAGIC
 }
 
-// broken reports whether another process is waiting to use the file.
-func (l *lease) broken() bool {
+// isBroken reports whether another process is waiting to use the file.
+func (l *lease) isBroken() bool {
 	if l == nil || l.kind == unix.F_UNLCK {
 		return false
 	}
@@ -145,8 +145,8 @@ func (tx *Tx) rename(from, to string, flags uint, fallback func(from, to string)
 	for {
 		switch err := unix.Renameat2(int(a.file.Fd()), path.Base(from), int(b.file.Fd()), path.Base(to), flags); err {
 		case nil:
-			tx.report(from)
-			tx.report(to)
+			tx.reportChange(from)
+			tx.reportChange(to)
 			return nil
 		case unix.EINTR:
 		case unix.EINVAL, unix.ENOSYS, unix.EOPNOTSUPP:

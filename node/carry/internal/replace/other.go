@@ -12,7 +12,7 @@ import (
 type lease struct{}
 
 func (*Tx) lease(string, Use) (*lease, error) { return nil, nil }
-func (*lease) broken() bool                   { return false }
+func (*lease) isBroken() bool                 { return false }
 func (*lease) covers(fs.FileInfo) bool        { return true }
 func (*lease) release()                       {}
 

@@ -50,23 +50,23 @@ type Root interface {
 // be used concurrently.
 type Tx struct {
 	root      Root
-	dirs      map[string]*dir // open directories by path
-	last      *dir            // the directory that was used last
-	temporary map[string]bool // files that Settle deletes
-	displaced []displaced
+	dirs      map[string]*openDir // open directories by path
+	lastDir   *openDir            // the directory that was used last
+	temporary map[string]bool     // files that Settle deletes
+	displaced []displacedFile
 	undo      []func() error
 }
 
 // A displaced file was replaced or removed, and has a temporary name.
-type displaced struct {
-	path, aside string
-	seen        fs.FileInfo
-	use         Use
+type displacedFile struct {
+	path, asidePath string
+	seen            fs.FileInfo
+	use             Use
 }
 
 // Begin returns an empty Tx. The caller closes it.
 func Begin(root Root) *Tx {
-	return &Tx{root: root, dirs: make(map[string]*dir), temporary: make(map[string]bool)}
+	return &Tx{root: root, dirs: make(map[string]*openDir), temporary: make(map[string]bool)}
 }
 
 // Stage has the Tx delete a temporary file at its end, unless a step has given the file its final name.
@@ -84,7 +84,7 @@ func (tx *Tx) Create(staged, name string) error {
 	delete(tx.temporary, staged)
 	tx.undo = append(tx.undo, func() error {
 		tx.temporary[staged] = true
-		return named(name, tx.moveAside(name, staged, placed, Writers))
+		return restoreError(name, tx.moveAside(name, staged, placed, Writers))
 	})
 	return nil
 }
@@ -98,7 +98,7 @@ func (tx *Tx) Replace(staged, name string, seen fs.FileInfo, use Use) error {
 	if err != nil {
 		return err
 	}
-	tx.displaced = append(tx.displaced, displaced{name, staged, seen, use})
+	tx.displaced = append(tx.displaced, displacedFile{name, staged, seen, use})
 	tx.undo = append(tx.undo, func() error { return tx.rescue(name, staged, tx.swap(staged, name, placed, Writers)) })
 	return nil
 }
@@ -109,26 +109,26 @@ func (tx *Tx) Remove(name, aside string, seen fs.FileInfo, use Use) error {
 		return err
 	}
 	tx.temporary[aside] = true
-	tx.displaced = append(tx.displaced, displaced{name, aside, seen, use})
+	tx.displaced = append(tx.displaced, displacedFile{name, aside, seen, use})
 	tx.undo = append(tx.undo, func() error { return tx.rescue(name, aside, tx.renameNew(aside, name)) })
 	return nil
 }
 
 func (tx *Tx) swap(staged, name string, seen fs.FileInfo, use Use) error {
 	exchange := func() error { return tx.exchange(staged, name) }
-	return tx.displace(displaced{name, staged, seen, use}, exchange, exchange)
+	return tx.displace(displacedFile{name, staged, seen, use}, exchange, exchange)
 }
 
 func (tx *Tx) moveAside(name, aside string, seen fs.FileInfo, use Use) error {
-	return tx.displace(displaced{name, aside, seen, use}, func() error { return tx.renameNew(name, aside) }, func() error { return tx.renameNew(aside, name) })
+	return tx.displace(displacedFile{name, aside, seen, use}, func() error { return tx.renameNew(name, aside) }, func() error { return tx.renameNew(aside, name) })
 }
 
 // beforeMove is called between the last check of a file and its rename. Tests act as another process there.
 var beforeMove = func() {}
 
 // displace calls move to take a file from its name, and moveBack if the file turns out to be changed or in use.
-func (tx *Tx) displace(d displaced, move, moveBack func() error) error {
-	l, err := tx.await(d.path, d.use)
+func (tx *Tx) displace(d displacedFile, move, moveBack func() error) error {
+	l, err := tx.awaitLease(d.path, d.use)
 	if err != nil {
 		return err
 	}
@@ -140,16 +140,16 @@ func (tx *Tx) displace(d displaced, move, moveBack func() error) error {
 	if err := move(); err != nil {
 		return err
 	}
-	switch now, bad := tx.Lstat(d.aside); {
+	switch now, bad := tx.Lstat(d.asidePath); {
 	case bad != nil || !unchanged(now, d.seen) || !l.covers(now):
 		err = ErrChanged
-	case l.broken():
+	case l.isBroken():
 		err = ErrBusy
 	default:
 		return nil
 	}
 	if bad := moveBack(); bad != nil {
-		return tx.rescue(d.path, d.aside, bad)
+		return tx.rescue(d.path, d.asidePath, bad)
 	}
 	return err
 }
@@ -173,22 +173,22 @@ func (tx *Tx) rescue(name, aside string, err error) error {
 	return fmt.Errorf("cannot restore %s (%v): its earlier contents are in %s", name, err, kept)
 }
 
-func named(name string, err error) error {
+func restoreError(name string, err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("cannot restore %s (%v)", name, err)
 }
 
-// maxPause ends the doubling pauses of await, which add up to twice as much. They outlast a short read, and a child
+// maxLeasePause ends the doubling pauses of await, which add up to twice as much. They outlast a short read, and a child
 // process that holds a descriptor between fork and exec.
-const maxPause = 64 * time.Millisecond
+const maxLeasePause = 64 * time.Millisecond
 
-// await returns a lease on a file, and waits briefly if the file is in use.
-func (tx *Tx) await(name string, use Use) (*lease, error) {
+// awaitLease returns a lease on a file, and waits briefly if the file is in use.
+func (tx *Tx) awaitLease(name string, use Use) (*lease, error) {
 	for pause := time.Millisecond; ; pause *= 2 {
 		l, err := tx.lease(name, use)
-		if err != ErrBusy || pause > maxPause {
+		if err != ErrBusy || pause > maxLeasePause {
 			return l, err
 		}
 		time.Sleep(pause)
@@ -197,14 +197,14 @@ func (tx *Tx) await(name string, use Use) (*lease, error) {
 
 // Probe returns ErrBusy if a file is in use.
 func (tx *Tx) Probe(name string, use Use) error {
-	l, err := tx.await(name, use)
+	l, err := tx.awaitLease(name, use)
 	l.release()
 	return err
 }
 
 // Mkdir creates a directory with the permissions that the umask or a default ACL gives it.
 func (tx *Tx) Mkdir(name string) error {
-	err := tx.in(name, func(dir *os.Root, base string) error { return dir.Mkdir(base, 0o777) })
+	err := tx.inDir(name, func(dir *os.Root, base string) error { return dir.Mkdir(base, 0o777) })
 	if err == nil {
 		tx.undo = append(tx.undo, func() error {
 			_ = tx.rmdir(name) // it stays if another process has put files there
@@ -225,7 +225,7 @@ func (tx *Tx) Rmdir(name string) error {
 		return err
 	}
 	tx.undo = append(tx.undo, func() error {
-		return named(name, tx.in(name, func(dir *os.Root, base string) error {
+		return restoreError(name, tx.inDir(name, func(dir *os.Root, base string) error {
 			if err := dir.Mkdir(base, 0o700); err != nil {
 				return err
 			}
@@ -244,13 +244,13 @@ func (tx *Tx) rmdir(name string) error {
 	if info, err := tx.Lstat(name); err == nil && !info.IsDir() {
 		return ErrChanged
 	}
-	return tx.in(name, (*os.Root).Remove)
+	return tx.inDir(name, (*os.Root).Remove)
 }
 
 // Touch sets the mode and the modification time of the file that seen describes. A zero time is not set.
 func (tx *Tx) Touch(name string, seen fs.FileInfo, mode fs.FileMode, mtime time.Time) error {
 	set := func(mode fs.FileMode, changesMode bool, mtime time.Time) error {
-		return tx.in(name, func(dir *os.Root, base string) (err error) {
+		return tx.inDir(name, func(dir *os.Root, base string) (err error) {
 			if changesMode {
 				err = dir.Chmod(base, mode)
 			}
@@ -266,7 +266,7 @@ func (tx *Tx) Touch(name string, seen fs.FileInfo, mode fs.FileMode, mtime time.
 	}
 	err := set(mode, changesMode, mtime)
 	if err == nil {
-		tx.undo = append(tx.undo, func() error { return named(name, set(seen.Mode(), changesMode, before)) })
+		tx.undo = append(tx.undo, func() error { return restoreError(name, set(seen.Mode(), changesMode, before)) })
 	}
 	return err
 }
@@ -275,14 +275,14 @@ func (tx *Tx) Touch(name string, seen fs.FileInfo, mode fs.FileMode, mtime time.
 // That happens if open(2) had already found the old file, but had not yet checked for leases, when the file was renamed.
 func (tx *Tx) Verify() (name string, err error) {
 	for _, d := range tx.displaced {
-		now, err := tx.Lstat(d.aside)
+		now, err := tx.Lstat(d.asidePath)
 		if err != nil || d.use == Ignored || Links(now) > 1 { // other names of the file remain in use
 			continue
 		}
-		if err := tx.Probe(d.aside, Writers); err != nil {
+		if err := tx.Probe(d.asidePath, Writers); err != nil {
 			return d.path, err
 		}
-		if now, err = tx.Lstat(d.aside); err == nil && !unchanged(now, d.seen) {
+		if now, err = tx.Lstat(d.asidePath); err == nil && !unchanged(now, d.seen) {
 			return d.path, ErrChanged
 		}
 	}
@@ -302,14 +302,14 @@ func (tx *Tx) Rollback() (err error) {
 // Keep makes the steps so far final, and deletes the files that they have displaced.
 func (tx *Tx) Keep() {
 	for _, d := range tx.displaced {
-		tx.discard(d.aside)
+		tx.discard(d.asidePath)
 	}
 	tx.undo, tx.displaced = nil, nil
 }
 
 func (tx *Tx) discard(name string) {
 	delete(tx.temporary, name)
-	_ = tx.in(name, (*os.Root).Remove)
+	_ = tx.inDir(name, (*os.Root).Remove)
 }
 
 // Settle is Keep, and also deletes the staged files that no step has used.
@@ -328,18 +328,18 @@ func (tx *Tx) Close() {
 	}
 }
 
-// in calls f, which changes a path, with its directory and its base name.
-func (tx *Tx) in(name string, f func(dir *os.Root, base string) error) error {
+// inDir calls f, which changes a path, with its directory and its base name.
+func (tx *Tx) inDir(name string, f func(dir *os.Root, base string) error) error {
 	d, err := tx.dir(path.Dir(name))
 	if err != nil {
 		return err
 	}
-	defer tx.report(name)
+	defer tx.reportChange(name)
 	return f(d.root, path.Base(name))
 }
 
-// report tells a Root that tracks its changes about one that has bypassed its methods.
-func (tx *Tx) report(name string) {
+// reportChange tells a Root that tracks its changes about one that has bypassed its methods.
+func (tx *Tx) reportChange(name string) {
 	if r, ok := tx.root.(interface{ Changed(name string) }); ok {
 		r.Changed(name)
 	}
