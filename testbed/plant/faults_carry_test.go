@@ -46,7 +46,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "what one command has made is replaced by another, if it has not travelled",
-		file: "node/carry/choose.go",
+		file: "node/carry/choice.go",
 		old:  `!info.IsDir() && !placed && info`,
 		new:  `!info.IsDir() && placed == placed && info`,
 		test: carryTest("TestACommandNamesItsFiles"),
@@ -54,7 +54,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a pattern for a folder names the secrets in it",
-		file: "node/carry/choose.go",
+		file: "node/carry/selection.go",
 		old:  `return travels && (named || !w.isSecret(at)), moved`,
 		new:  `return travels && (named || len(w.rules) > 0 || !w.isSecret(at)), moved`,
 		test: carryTest("TestPatternsChooseWhatTravels"),
@@ -62,7 +62,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "what is in a file is forgotten",
-		file: "node/carry/source.go",
+		file: "node/carry/homeclient.go",
 		old:  `s.cache.rememberHashes(s.folder, e, is)`,
 		new:  `_ = is`,
 		test: carryTest("TestAFileComesOnce"),
@@ -78,7 +78,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "what another command has reserved counts as free",
-		file: "node/carry/room.go",
+		file: "node/carry/diskspace.go",
 		old:  `return free - r.reserved, err`,
 		new:  `return free, err`,
 		test: carryTest("TestRoomIsReservedForAllInputs"),
@@ -86,7 +86,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a small disk runs nothing",
-		file: "node/carry/room.go",
+		file: "node/carry/diskspace.go",
 		old:  `if tight && !others {`,
 		new:  `if false {`,
 		test: carryTest("TestRoomIsReservedForResults"),
@@ -94,7 +94,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "results come home by way of links",
-		file: "node/carry/choose.go",
+		file: "node/carry/choice.go",
 		old:  `c.Path = f.resolveDirLinks(f.fetch.homePath(c.Path))`,
 		new:  `c.Path = f.fetch.homePath(c.Path)`,
 		test: carryTest("TestNoLinkLeadsASecretHome"),
@@ -158,7 +158,7 @@ var carryFaults = []fault{
 	},
 	{
 		name: "a home does not know which peers have a file",
-		file: "node/carry/holders.go",
+		file: "node/carry/seeders.go",
 		old:  `if peer != "" {`,
 		new:  `if peer == "" {`,
 		test: carryTest("TestPeersGiveEachOtherLargeFiles"),

@@ -28,7 +28,7 @@ var inputsFaults = []fault{
 	},
 	{
 		name: "nothing is fetched ahead of a reader",
-		file: "node/carry/ahead.go",
+		file: "node/carry/prefetch.go",
 		old:  "\tif n := a.missesByDir[folder]; n >= dirPrefetchMisses {",
 		new:  "\tif n := a.missesByDir[folder]; n < 0 {",
 		test: carryTest("TestAReaderWaitsForFewFiles"),
@@ -36,7 +36,7 @@ var inputsFaults = []fault{
 	},
 	{
 		name: "a large file is read each time that a peer asks for its pieces",
-		file: "node/carry/holders.go",
+		file: "node/carry/seeders.go",
 		old:  `d, first := of.hashes, of.hashes == nil`,
 		new:  `d, first := of.hashes, true`,
 		test: carryTest("TestALargeFileIsReadOnceForItsHashes"),

@@ -64,7 +64,7 @@ var leftFaults = []fault{
 	},
 	{
 		name: "small files of a snapshot do not get into the store",
-		file: "node/carry/copier.go",
+		file: "node/carry/snapshotcopy.go",
 		old:  `small = append(small, path)`,
 		new:  `small = append(small[:0], path)`,
 		test: check{folder: "node/carry", run: "TestASecondSnapshot"},

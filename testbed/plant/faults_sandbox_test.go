@@ -26,7 +26,7 @@ var sandboxFaults = []fault{
 	},
 	{
 		name: "a link out of the folder leads to the node's files",
-		file: "node/carry/sound.go",
+		file: "node/carry/sanitize.go",
 		old:  `if next == ".." {`,
 		new:  `if false {`,
 		test: carryTest("TestWhatOfAListIsShown"),
@@ -42,7 +42,7 @@ var sandboxFaults = []fault{
 	},
 	{
 		name: "a log that has grown at home is no file to append to",
-		file: "node/carry/outlook.go",
+		file: "node/carry/machineclient.go",
 		old:  `appends && a.err != nil &&`,
 		new:  `false && appends &&`,
 		test: carryTest("TestALogGrowsWhileACommandRuns"),
