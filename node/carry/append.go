@@ -10,7 +10,8 @@ import (
 // isAppend reports whether a command has only appended to a file.
 func (c *fileChange) isAppend() bool { return c.Mode&fs.ModeAppend != 0 && c.hasContents() }
 
-// canAppend reports whether a command has only appended to a file, so that it does not matter what others have appended meanwhile.
+// canAppend reports whether a change can be applied by appending, regardless of what other processes have appended
+// meanwhile. The command must have only appended, and the file at home must be regular or missing.
 func (f *Folder) canAppend(c *fileChange) bool {
 	if !c.isAppend() {
 		return false
@@ -19,7 +20,7 @@ func (f *Folder) canAppend(c *fileChange) bool {
 	return errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()
 }
 
-// isAlreadyAppended reports whether an earlier try has appended a staged file already.
+// isAlreadyAppended reports whether an earlier, interrupted delivery has already appended a staged file.
 func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
 	if !s.appends || d.appending == nil {
 		return false
@@ -40,7 +41,8 @@ func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
 	return f.fileMatches(s.tempPath, io.NewSectionReader(file, first, s.Size))
 }
 
-// appendStaged appends a staged file to the one that has its name. Others may have that open to append to it, so it is not replaced.
+// appendStaged appends a staged file to its destination. The destination is not replaced, because other processes may
+// have it open for appending.
 func (f *Folder) appendStaged(s *stagedFile) error {
 	from, err := f.root.Open(s.tempPath)
 	if err != nil {
@@ -55,7 +57,7 @@ func (f *Folder) appendStaged(s *stagedFile) error {
 	if err == nil && !s.keepsMode && info.Mode().Perm() != s.Mode.Perm() {
 		err = f.root.Chmod(s.Path, s.Mode.Perm())
 	}
-	buf := make([]byte, min(s.Size+1, maxAppendWrite)) // so that a line is written whole, and not into the line of another command
+	buf := make([]byte, min(s.Size+1, maxAppendWrite)) // large writes keep lines of different commands apart
 	if err == nil {
 		var n int64
 		n, err = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, buf)
@@ -64,7 +66,8 @@ func (f *Folder) appendStaged(s *stagedFile) error {
 	return errors.Join(err, to.Sync(), to.Close())
 }
 
-// undoAppend takes back what was appended to a file, since the whole result is tried again. It cannot once others have appended to it, too.
+// undoAppend truncates a file to its earlier size, so that a failed delivery can be retried. It does nothing if another
+// process has appended to the file since.
 func (f *Folder) undoAppend(s *stagedFile) {
 	if s.sizeAfter <= s.sizeBefore {
 		return
@@ -79,4 +82,5 @@ func (f *Folder) undoAppend(s *stagedFile) {
 	}
 }
 
+// maxAppendWrite is the size in bytes up to which appended text is written with a single system call.
 const maxAppendWrite = 1 << 20

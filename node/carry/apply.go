@@ -6,12 +6,12 @@ import (
 	"io"
 )
 
-// Apply validates the changes of a command, and commits all or none of them. Each call of results returns them from their
-// beginning. Results that may have been applied in part before need Take.
+// Apply validates the changes of a command, and commits all or none of them. Each call of results must return a reader
+// that starts at their beginning. For results that may have been partly applied before, use Take.
 //
-// If they conflict, the error wraps a *ConflictError. With mayRerun nothing has changed then, and the caller runs the
-// command at home. Without it, the files that conflict are saved under names that end in name, and the command has
-// failed.
+// If the changes conflict, the error wraps a *ConflictError. With mayRerun, nothing has changed in that case, and the
+// caller runs the command at home. Without it, the conflicting files are saved under names that end in name, and the
+// command has failed.
 func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, mayRerun bool) (Taken, error) {
 	v, err := f.Validate(results, mayRerun)
 	if err != nil {
@@ -37,13 +37,13 @@ func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	return t, cannotRerun(conflict)
 }
 
-// Check returns the *ConflictError that Apply would meet at this moment, and changes nothing.
+// Check returns the *ConflictError that Apply would return at this moment, and changes nothing.
 func (v *Validated) Check(succeeded bool) error {
 	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuess: !v.mayRerun})
 	return err
 }
 
-// cannotRerun returns the failure of a command whose results conflict, and that cannot be restarted at home.
+// cannotRerun returns the error for a command that has conflicting results and cannot be restarted at home.
 func cannotRerun(conflict error) error {
 	return fmt.Errorf("%w, and the command cannot be restarted on the machine that has the file: run it again", conflict)
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
-// chmodBits returns the bits of a mode that chmod(2) sets. Special ones are those of folders that a group shares: a file with them could run with the rights
-// of others.
+// chmodBits returns the bits of a mode that are applied with chmod(2). Directories keep their setgid and sticky bits,
+// which directories shared by a group need. Files lose all special bits, which could let them run with the rights of
+// another user.
 func chmodBits(m fs.FileMode) fs.FileMode {
 	if m.IsDir() {
 		return m & (fs.ModePerm | fs.ModeSetgid | fs.ModeSticky)
@@ -21,7 +22,8 @@ func chmodBits(m fs.FileMode) fs.FileMode {
 	return m.Perm()
 }
 
-// makeParentWritable lets this user write to the folder of a path, and records the folder's time before the delivery changes it.
+// makeParentWritable lets this user write to the directory that contains a path. It records the directory's mode and
+// modification time, so that they can be restored.
 func (f *Folder) makeParentWritable(d *delivery, at string) {
 	up := path.Dir(at)
 	if _, known := d.savedDirTimes[up]; known {
@@ -37,7 +39,7 @@ func (f *Folder) makeParentWritable(d *delivery, at string) {
 	}
 }
 
-// restoreDirModes ends what unlock has begun.
+// restoreDirModes restores the permissions that makeParentWritable has changed.
 func (f *Folder) restoreDirModes(d *delivery) {
 	for path, mode := range d.savedDirModes {
 		_ = f.root.Chmod(path, mode)
@@ -45,16 +47,17 @@ func (f *Folder) restoreDirModes(d *delivery) {
 	clear(d.savedDirModes)
 }
 
-// changesMode reports whether a command has left a file with other permissions than it has seen.
+// changesMode reports whether the command has changed the permissions of a file.
 func (c *fileChange) changesMode() bool { return chmodBits(c.Mode) != chmodBits(c.Was.Mode) }
 
-// writtenInPlace reports whether a command has written into the file that is at home, as far as that is known. If the file was
-// not sent, the command cannot have removed it first.
+// writtenInPlace reports whether the command wrote into the existing file instead of replacing it, as far as that is
+// known. If the file was not sent to the peer, the command cannot have removed it first.
 func (s *stagedFile) writtenInPlace() bool {
 	return s.old != nil && s.old.Mode().IsRegular() && s.hasContents() && (!s.Fresh || s.Was.Path == "")
 }
 
-// planPermissions decides which permissions and attributes a staged regular file gets in the directory dir.
+// planPermissions decides which permissions and attributes a staged regular file gets in the directory dir. It records
+// a conflict if they might differ from the ones that the command would have produced at home.
 func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	s.perm = s.Mode.Perm()
 	if d.intoSnapshot || s.onlyForLinks || !s.hasContents() || s.appends && s.old != nil {
@@ -119,7 +122,8 @@ func (f *Folder) setPermissions(d *delivery, s *stagedFile, file *os.File) error
 	return file.Chmod(s.perm)
 }
 
-// finishDir gives a folder its permissions and its time when everything is in it: it may be read-only.
+// finishDir sets the permissions and modification time of a directory. It is called after the directory's contents are
+// in place, because the directory may be read-only.
 func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 	if c.Op == 0 {
 		return nil
@@ -132,7 +136,8 @@ func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 		return &fs.PathError{Op: "mkdir", Path: c.Path, Err: syscall.ENOTDIR}
 	}
 	has, mode, made := chmodBits(info.Mode()), chmodBits(c.Mode), d.newDirs[c.Path]
-	// The times of other folders follow the changes. Earlier releases send only those that a command has set back.
+	// The times of other directories are sent after the changes (see applyTimes). Peers of earlier releases send a
+	// directory's time only if the command has set it back.
 	if at := time.Unix(0, c.MTime); made || at.Before(f.since) && c.MTime != c.Was.MTime {
 		if err := f.root.Chtimes(c.Path, time.Time{}, at); err != nil {
 			return err
@@ -140,25 +145,26 @@ func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 	}
 	switch {
 	case d.intoSnapshot:
-	case made && !c.Retouched: // the node may not have known that the parent passes on its setgid bit
+	case made && !c.Retouched: // the peer may not know that the parent passes on its setgid bit
 		mode |= has & fs.ModeSetgid
-	case !made && c.Was.Mode.IsDir(): // the node may not have seen all bits, so only those that the command has changed are set
+	case !made && c.Was.Mode.IsDir(): // the peer may not have seen all bits, so set only the changed ones
 		changed := mode ^ chmodBits(c.Was.Mode)
 		if changed.Perm() != 0 {
 			changed |= fs.ModePerm
 		}
 		mode = has&^changed | mode&changed
 	}
-	if mode == has { // chmod(2) would clear the setgid bit of a group that the user is not in
+	if mode == has { // chmod(2) would clear the setgid bit if the user is not in the directory's group
 		return nil
 	}
 	return f.root.Chmod(c.Path, mode)
 }
 
-// applyAttributes applies a change of a file's permissions or time.
+// applyAttributes applies a change of a file's permissions or modification time.
 func (f *Folder) applyAttributes(d *delivery, c *fileChange) error {
 	info, err := d.tx.Lstat(c.Path)
-	if err != nil || !f.isUnchanged(&c.Was) && !matchesEntry(info, &c.Entry) { // another name of the file may have got the time already
+	if err != nil || !f.isUnchanged(&c.Was) && !matchesEntry(info, &c.Entry) {
+		// The time may already be set through another hard link.
 		if d.atomic && c.Was.Path != "" && !f.isCache(c.Path) {
 			return withPath(c.Path, replace.ErrChanged)
 		}
@@ -177,9 +183,9 @@ func (f *Folder) applyAttributes(d *delivery, c *fileChange) error {
 	return withPath(c.Path, d.tx.Touch(c.Path, info, mode, mtime))
 }
 
-// applyTimes reads the times of directories and links that follow the changes, and sets them where that is allowed. Without them a
-// directory would be newer than a stamp file that the command has written last. A directory that others have changed
-// later than the command keeps its time.
+// applyTimes reads the modification times of directories and symbolic links, which follow the changes in r, and sets
+// them where that is allowed. Without them, a directory would be newer than a stamp file that the command wrote last. A
+// directory keeps its time if another process changed it later than the command did.
 func (f *Folder) applyTimes(r *bufio.Reader, d *delivery) {
 	atHome := f.resultFilter()
 	for {
@@ -207,8 +213,8 @@ func (f *Folder) applyTimes(r *bufio.Reader, d *delivery) {
 	}
 }
 
-// restoreDirTimes gives the directories in which a delivery has staged files their earlier times. Otherwise make could
-// take them for up to date when the command runs again.
+// restoreDirTimes resets the modification times of the directories in which a delivery has staged files. Otherwise make
+// could consider them up to date when the command runs again.
 func (f *Folder) restoreDirTimes(d *delivery) {
 	for dir, before := range d.savedDirTimes {
 		_ = f.root.Chtimes(dir, time.Time{}, before)

@@ -10,21 +10,25 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A Choice says by patterns which files travel to the nodes that run commands, and which results come back. The zero Choice is everything below the working
-// directory that is not Secret.
+// A Choice selects by patterns which files are sent to the peers that run commands, and which results are fetched back.
+// The zero Choice selects everything below the working directory that is not Secret.
 //
-// Patterns are those of .gitignore, seen from the working directory: "*.png" in any folder, "src/**/*.h", "data" with all that is in it. "!big" leaves out, and
-// the last one that fits counts. Files that travel in any case are narrowed to those that are named. Others are added: what is Secret, and what is elsewhere, as
-// "../data". "a/./b" is b in the sandbox.
+// Patterns are written as in .gitignore, relative to the working directory: "*.png" matches in any directory,
+// "src/**/*.h" at any depth below src, and "data" matches a directory with all its contents. "!big" excludes files, and
+// the last matching pattern wins.
+//
+// A pattern for files that are selected by default narrows the selection to the files that patterns name. A pattern for
+// other files, which are Secret or outside the working directory like "../data", adds to the selection. "a/./b" selects
+// a/b and places it at b in the sandbox.
 type Choice struct {
 	Send, Fetch []string
-	More        bool // Add names others later, perhaps elsewhere
+	More        bool // Folder.Add will name more files, possibly outside the working directory
 }
 
-// Nothing is the pattern after which only that travels which is named.
+// Nothing is the pattern that excludes everything, so that only files named by later patterns are selected.
 const Nothing = "!*"
 
-// Path is the pattern of a single path.
+// Path returns the pattern that matches exactly one path.
 func Path(path string) string {
 	path = escapePattern(filepath.ToSlash(path))
 	if strings.HasPrefix(path, "/") || filepath.VolumeName(path) != "" {
@@ -33,12 +37,13 @@ func Path(path string) string {
 	return "./" + path
 }
 
-// Secret reports whether a path within the folder is left out unless it is named, with everything below it.
+// Secret reports whether a path relative to the folder is excluded unless a pattern names it. The exclusion covers
+// everything below the path.
 func Secret(path string) bool { return secretIndex(strings.Split(path, "/")) >= 0 }
 
-// secretIndex returns the first part of a path that makes it Secret; -1: none does.
+// secretIndex returns the index of the first path component that makes a path Secret, or -1 if there is none.
 func secretIndex(parts []string) int {
-	git, within := -1, false // where the last repository begins, and whether this is in those of its modules
+	git, within := -1, false // the index of the last .git, and whether we are in its modules or worktrees
 	for i, p := range parts {
 		p = canonicalName(p)
 		switch {
@@ -55,7 +60,8 @@ func secretIndex(parts []string) int {
 	return -1
 }
 
-// canonicalName returns one form for all names that may be the same file on some system: without regard to case, to characters that are not seen, and to what Windows ignores at the end.
+// canonicalName returns one spelling for all names that may refer to the same file on some system. It ignores case,
+// invisible characters, and the suffixes that Windows ignores.
 func canonicalName(name string) string {
 	name, _, _ = strings.Cut(name, ":")
 	name = strings.Map(func(r rune) rune {
@@ -67,10 +73,10 @@ func canonicalName(name string) string {
 	return strings.TrimRight(name, " .")
 }
 
-// isFilchFile reports whether a name is that of a file of filch, which never travels.
+// isFilchFile reports whether a file name is one that filch uses for its own files, which are never transferred.
 func isFilchFile(name string) bool { return name == ".filch" || strings.HasPrefix(name, ".filch-") }
 
-// reachesOutside reports whether a choice may name anything that is not below the working directory.
+// reachesOutside reports whether a choice may name anything that is not below the working directory dir.
 func (c *Choice) reachesOutside(dir string) (bool, error) {
 	for _, patterns := range [][]string{c.Send, c.Fetch} {
 		w := selection{workDir: dir}
@@ -83,7 +89,8 @@ func (c *Choice) reachesOutside(dir string) (bool, error) {
 	return c.More, nil
 }
 
-// commonDir returns the deepest folder that has dir and everything in it that a choice names. Both are paths from the root of the file system.
+// commonDir returns the deepest directory that contains both dir and everything that the choice names. dir and the
+// result are relative to the root of the file system.
 func (c *Choice) commonDir(dir string) string {
 	w, all := selection{workDir: dir}, splitPath(dir)
 	for _, text := range slices.Concat(c.Send, c.Fetch) {
@@ -100,7 +107,7 @@ func (c *Choice) commonDir(dir string) string {
 	return path.Join(all...)
 }
 
-// Add has the files travel, too, that a command names by their Path, until drop.
+// Add adds the files of one command to the folder's Choice, until drop is called. Each pattern is a result of Path.
 func (f *Folder) Add(send, fetch []string) (drop func(), err error) {
 	if err = f.send.add(send); err == nil {
 		err = f.fetch.add(fetch)
@@ -108,7 +115,8 @@ func (f *Folder) Add(send, fetch []string) (drop func(), err error) {
 	return func() { f.send.remove(send); f.fetch.remove(fetch) }, err
 }
 
-// resultFilter returns a function for the changes of one result. It gives each the paths that it has at home, and reports whether it comes back.
+// resultFilter returns a function to call for each change in the results of one command. The function converts the
+// change's paths to paths at home, and reports whether the change may be applied.
 func (f *Folder) resultFilter() func(c *fileChange) bool {
 	if !f.isMachineRoot {
 		return f.mapToHome
@@ -119,6 +127,8 @@ func (f *Folder) resultFilter() func(c *fileChange) bool {
 	}
 }
 
+// mapToHome converts the paths of a change from sandbox paths to paths at home, and reports whether the Choice fetches
+// the file.
 func (f *Folder) mapToHome(c *fileChange) bool {
 	c.Path = f.resolveDirLinks(f.fetch.homePath(c.Path))
 	for _, e := range []*view.Entry{&c.Was, &c.Source} {
@@ -132,13 +142,15 @@ func (f *Folder) mapToHome(c *fileChange) bool {
 	return f.fetch.includes(c.Path)
 }
 
-// isOmittedByDefault reports whether a result that does not come back is one of which the user has not decided that.
+// isOmittedByDefault reports whether a result file is left out only because it is Secret or outside the working
+// directory, rather than because of the user's patterns.
 func (f *Folder) isOmittedByDefault(at string) bool {
 	return f.fetch != nil && !f.fetch.onlyNamed && !isFilchFile(path.Base(at)) && (f.fetch.isSecret(at) || f.fetch.isOutsideWorkDir(at))
 }
 
-// mayReplace reports whether a result may take the place of what is there: nothing else than what the command has seen. What did not travel to the command was
-// there before it, or another command has written it meanwhile.
+// mayReplace reports whether a change may replace the file that is now at its path. That file must be the version that
+// the command saw. If the file was not sent to the command, it must be older than the Folder, and must not have been
+// written by another command.
 func (f *Folder) mayReplace(c *fileChange) bool {
 	if c.overrides || f.isUnchanged(&c.Was) {
 		return true

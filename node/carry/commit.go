@@ -21,7 +21,7 @@ type ConflictError struct {
 
 func (e *ConflictError) Error() string { return fmt.Sprintf("%q %s", e.Path, e.Reason) }
 
-// Reasons of conflicts, besides those of package replace.
+// These errors are reasons for conflicts, in addition to the errors of package replace.
 var (
 	errRemoved      = errors.New("was removed by another process")
 	errForeignOwner = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
@@ -30,8 +30,8 @@ var (
 	errLinked       = errors.New("has other hard links, which the change would not reach")
 )
 
-// checkConflicts looks for conflicts before the first file changes, so that other processes rarely see a step that is undone.
-// Each step checks its file again.
+// checkConflicts looks for conflicts before the first file changes, so that other processes rarely see a step that is
+// later undone. Each step checks its own file again.
 func (f *Folder) checkConflicts(d *delivery) error {
 	for i := range d.files {
 		if s := &d.files[i]; !s.onlyForLinks && !f.isCache(s.Path) {
@@ -60,7 +60,7 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	return d.conflict
 }
 
-// noteConflict records the first reason why a delivery cannot be committed. why may be nil.
+// noteConflict records why a delivery cannot be committed, unless a reason is already recorded. why may be nil.
 func (d *delivery) noteConflict(path string, why error) {
 	if d.conflict == nil {
 		d.conflict = withPath(path, why)
@@ -82,16 +82,16 @@ func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 	case s.cannotReplace != nil:
 		return s.cannotReplace
 	case s.old.IsDir() && !d.succeeded:
-		return replace.ErrChanged // the deletions that would empty it are not applied
+		return replace.ErrChanged // the deletions that would empty the directory are not applied
 	case s.old.IsDir():
 		return f.checkEmptied(d, s.Path)
 	}
 	return d.tx.Probe(s.Path, d.blockingUse(s.writtenInPlace()))
 }
 
-// blockingUse returns which processes keep a file from being replaced or removed. A process that reads a file would see a write
-// to it, but keeps the old contents if the file is replaced. A command may have written to a file before it removed it,
-// so readers count for every file if the command can run at home.
+// blockingUse returns which processes prevent a file from being replaced or removed. A process that reads a file would
+// see a write to it, but keeps the old contents if the file is replaced. A command may have written to a file before it
+// removed it, so readers count for every file if the command can be rerun at home.
 func (d *delivery) blockingUse(inPlace bool) replace.Use {
 	switch {
 	case d.intoSnapshot:
@@ -104,7 +104,7 @@ func (d *delivery) blockingUse(inPlace bool) replace.Use {
 
 func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 	switch {
-	case c.Was.Path == "": // the file that has this name at home was not sent
+	case c.Was.Path == "": // the file with this name at home was not sent to the peer
 		return nil
 	case !f.isUnchanged(&c.Was):
 		return replace.ErrChanged
@@ -114,7 +114,8 @@ func (f *Folder) checkDeletion(d *delivery, c *fileChange) error {
 	return d.tx.Probe(c.Path, d.blockingUse(false))
 }
 
-// checkEmptied returns an error if a directory has an entry that the command would have found there, but has not deleted.
+// checkEmptied returns an error if a directory has an entry that the command would have found there, but has not
+// deleted.
 func (f *Folder) checkEmptied(d *delivery, dir string) error {
 	entries, _ := f.readDir(dir)
 	for _, e := range entries {
@@ -139,10 +140,11 @@ func (f *Folder) checkAttributes(d *delivery, c *fileChange) error {
 	return nil
 }
 
-// checkMoves objects if a command may have renamed something that has special attributes. Renamed directories, and
-// files that were both renamed and changed, arrive as a deletion and a new entry, which would lose the attributes.
+// checkMoves records a conflict if the command may have renamed a file or directory that has special attributes.
+// Renamed directories, and files that were both renamed and changed, arrive as a deletion and a new entry, which would
+// lose the attributes.
 func (f *Folder) checkMoves(d *delivery) {
-	moved := make(map[bool]map[string]bool) // directories that get such entries, by whether the entries are directories
+	moved := make(map[bool]map[string]bool) // the parents of such new entries, by whether the entries are directories
 	add := func(c *fileChange) {
 		if moved[c.Mode.IsDir()] == nil {
 			moved[c.Mode.IsDir()] = make(map[string]bool)
@@ -178,7 +180,7 @@ func (f *Folder) checkMoves(d *delivery) {
 	}
 }
 
-// isCache reports whether a path is in a cache of a tool. Such files never conflict: the version that came first stays.
+// isCache reports whether a path is in a tool's cache directory. Such files never conflict: the first version stays.
 func (f *Folder) isCache(at string) bool {
 	if f.isMachineRoot {
 		return f.machine.IsCache("/" + at)
@@ -186,7 +188,7 @@ func (f *Folder) isCache(at string) bool {
 	return machine.HasCacheName(at)
 }
 
-// abort undoes a delivery that has ended with err, which may be nil, and returns the error of Apply.
+// abort undoes a delivery that has ended with err, which may be nil, and returns the error for Apply to return.
 func (f *Folder) abort(d *delivery, err error) error {
 	if d.settled {
 		return err
@@ -214,19 +216,21 @@ func (f *Folder) abort(d *delivery, err error) error {
 	return &ConflictError{file.path, why.Error()}
 }
 
-// isConflict reports whether a file cannot be replaced because of another process, or not faithfully.
+// isConflict reports whether err means that another process has changed or is using a file, or that the file's
+// attributes cannot be preserved.
 func isConflict(err error) bool {
 	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeignOwner) ||
 		errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
-// isRefusal reports whether a step has failed for a reason that the command itself might not meet, or would have to handle.
+// isRefusal reports whether a step has failed for a reason that the command might not encounter if it ran at home, or
+// that it would have to handle itself.
 func isRefusal(err error) bool {
 	return hasChanged(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) ||
 		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV)
 }
 
-// A fileError says which file of a result an error is about. Its message is that of the error.
+// A fileError attaches the path of a result file to an error, without changing its message.
 type fileError struct {
 	path string
 	err  error
@@ -235,7 +239,7 @@ type fileError struct {
 func (e *fileError) Error() string { return e.err.Error() }
 func (e *fileError) Unwrap() error { return e.err }
 
-// withPath returns err with the path that it is about, unless it is nil or has one.
+// withPath wraps err in a fileError, unless err is nil or already has a path.
 func withPath(path string, err error) error {
 	if err == nil || errors.As(err, new(*fileError)) {
 		return err

@@ -8,10 +8,11 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// This file is for results that wait until the machine with their folder is there. What a command has moved or copied travels without its contents, and the file that has them may be
-// another one by then. So it gets them from the snapshot.
+// This file prepares results that are stored until the machine with the original files is online again. Files that a
+// command has moved or copied are sent without their contents, but their source may have changed by then. So the
+// contents are filled in from the snapshot.
 
-// NeedsFiles reports whether results are without contents that the folder has.
+// NeedsFiles reports whether the results in data refer to contents in the folder, so that they need Complete.
 func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	r := bufio.NewReaderSize(data, 64<<10)
 	f.readMachineMarker(r)
@@ -29,10 +30,11 @@ func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	}
 }
 
-// refersToHomeFile reports whether a change comes without contents that a file of the home has.
+// refersToHomeFile reports whether a change has no contents of its own, because a file of the home has them.
 func (c *fileChange) refersToHomeFile() bool { return c.From != "" && c.Mode.IsRegular() }
 
-// Complete writes results with all contents. It comes before Take.
+// Complete copies results from data to to, and fills in the contents of moved and copied files from the folder. It must
+// be called before Take, which may change those files.
 func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 	r := bufio.NewReaderSize(data, 64<<10)
 	if f.readMachineMarker(r) {
@@ -60,7 +62,7 @@ func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) er
 	contents := c.contents(r)
 	if c.refersToHomeFile() {
 		file, err := f.openUnchanged(&c.Source)
-		if err != nil && f.isUnchanged(&c.Entry) { // an earlier try has placed it
+		if err != nil && f.isUnchanged(&c.Entry) { // an earlier delivery has already moved the file
 			file, err = f.openUnchanged(&c.Entry)
 		}
 		if err != nil {

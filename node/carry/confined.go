@@ -15,8 +15,9 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// confine gives a confined command its folders: the sandbox, and an empty one beside it, which leave empties again. Both stay the same folders from command to
-// command: the kernel ties a confined process to them, and that process runs the next command, too.
+// confine gives a confined command its two directories: the sandbox, and an empty scratch directory that leave empties
+// again. Both directories are reused from one command to the next, because the kernel ties a confined process to them,
+// and that process also runs the next command.
 func (s *copiedSandbox) confine(c *proc.Command) (leave func(), err error) {
 	home := s.dir + "-home"
 	if err = os.Mkdir(home, 0o700); err == nil && s.owner != nil {
@@ -26,29 +27,32 @@ func (s *copiedSandbox) confine(c *proc.Command) (leave func(), err error) {
 		return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)
 	}
 	if c.Umask != nil {
-		c.Umask = new(*c.Umask &^ 0o700) // this node has to read and remove what the command makes
+		c.Umask = new(*c.Umask &^ 0o700) // this node has to read and remove the command's files
 	}
 	c.Within = []proc.Folder{{Path: home, As: proc.ConfinedHome}, {Path: s.dir, As: cmp.Or(s.homePath, s.dir)}}
 	return func() {
 		left, _ := os.ReadDir(home)
 		s.appended = slices.ContainsFunc(left, func(e fs.DirEntry) bool { return e.Name() == proc.ConfinedAppended })
 		for _, e := range left {
-			_ = os.RemoveAll(filepath.Join(home, e.Name())) // the rest goes with the sandbox
+			_ = os.RemoveAll(filepath.Join(home, e.Name())) // any leftovers are removed with the sandbox
 		}
 	}, nil
 }
 
-// A folder is small if to fetch it, and to look at each file before and after a command, takes less time than to load a WebAssembly program for each command.
+// A folder within these limits counts as small. Fetching all of it, and examining each file before and after a command,
+// then takes less time than loading a WebAssembly program for each command.
 const (
 	maxSmallDirEntries = 1000
 	maxSmallDirBytes   = 32 << 20
 )
 
-// runResident runs a WebAssembly program of a small folder confined, although this machine can mount files. Each command has its own mounts, so only
-// without them does the program stay loaded. A confined command has no effect but its results, so it can be repeated.
+// runResident runs a WebAssembly program confined to a full copy of a small folder, although this machine can mount
+// files. Each command has its own mounts, so the program can stay loaded only without them. A confined command has no
+// effects other than its results, so it is safe to repeat.
 //
-// ok is false if the caller has to run c with mounts, like later commands of the job: the folder is not small, or c has failed, perhaps for being
-// confined, or c has appended to a file, which only mounts can merge.
+// If ok is false, the caller has to run c with mounts, as it will for later commands of the job. That happens if the
+// folder is not small, if c has failed, possibly because it was confined, or if c has appended to a file, which can be
+// merged only with mounts.
 func (s *Sandboxes) runResident(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture, ok bool) {
 	if !at.WebAssembly || c.Within != nil || len(at.Env) > 0 || at.Input || at.Shows != [2]int64{} || proc.Confines() != nil || !s.canMount() {
 		return res, nil, false
@@ -85,7 +89,8 @@ func (s *Sandboxes) runResident(ctx context.Context, r *proc.Runner, c proc.Comm
 	return res, changes, true
 }
 
-// isSmall reports whether a folder is within maxSmallDirEntries and maxSmallDirBytes, and has no symbolic links: a whole sandbox lacks the absolute ones.
+// isSmall reports whether a listing is within maxSmallDirEntries and maxSmallDirBytes, and has no symbolic links. A
+// copiedSandbox would lack the absolute links.
 func (l *listing) isSmall() bool {
 	if len(l.entries) > maxSmallDirEntries {
 		return false
@@ -99,7 +104,7 @@ func (l *listing) isSmall() bool {
 	return true
 }
 
-// withConfinedHome returns an environment in which the scratch directory of a command is that of a confined one.
+// withConfinedHome returns a copy of env in which HOME and TMPDIR name the scratch directory of a confined command.
 func withConfinedHome(env []string) []string {
 	env = slices.Clone(env)
 	for i, kv := range env {

@@ -12,8 +12,9 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// Conflicts returns the files in results that others have written meanwhile, in other words. Take would give them other names. comes are the absolute paths of all files
-// in the results.
+// Conflicts returns the paths of the result files that another process has meanwhile written with different contents.
+// Take would save these files under other names. comes holds the absolute paths of all files that the results create or
+// change.
 func (f *Folder) Conflicts(data io.Reader) (paths, comes []string, err error) {
 	r := bufio.NewReaderSize(data, 64<<10)
 	if wins := isObserved(r); f.readMachineMarker(r) {
@@ -28,7 +29,7 @@ func (f *Folder) Conflicts(data io.Reader) (paths, comes []string, err error) {
 
 func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 	atHome := f.resultFilter()
-	here := make(map[string]string) // results that are here already, by their path in the sandbox
+	here := make(map[string]string) // the home paths of result files that are already in place, by sandbox path
 	for {
 		c, err := readResult(r)
 		if err == io.EOF {
@@ -68,7 +69,7 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 	}
 }
 
-// fileMatches reports whether a file has these contents.
+// fileMatches reports whether the regular file at path has exactly the given contents.
 func (f *Folder) fileMatches(path string, contents io.Reader) bool {
 	info, err := f.root.Lstat(path)
 	if err != nil || !info.Mode().IsRegular() {
@@ -78,7 +79,7 @@ func (f *Folder) fileMatches(path string, contents io.Reader) bool {
 	return err == nil && equalContents(file, contents)
 }
 
-// equalContents compares two files to their ends, and closes the first.
+// equalContents reports whether file and other have the same contents. It closes file.
 func equalContents(file *os.File, other io.Reader) bool {
 	defer file.Close()
 	a, b := bufio.NewReader(file), bufio.NewReader(other)
@@ -94,7 +95,7 @@ func equalContents(file *os.File, other io.Reader) bool {
 	}
 }
 
-// matchesStaged reports whether a file that others have written has the same contents.
+// matchesStaged reports whether the file at the destination already has the contents of the staged file.
 func (f *Folder) matchesStaged(s *stagedFile) bool {
 	if s.Mode.Type() == fs.ModeSymlink {
 		link, err := f.root.Readlink(s.Path)

@@ -20,30 +20,34 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A sandbox is where a command runs that carries its files: a mountedSandbox, or a whole one.
+// A sandbox is where a command runs in directory mode. It is a mountedSandbox or a copiedSandbox.
 type sandbox interface {
-	Plant([]view.Entry) error                                    // has the next command see these files and nothing else
-	Fill(ctx context.Context, path string) error                 // fetches a file before the command reads it
-	Run(context.Context, *proc.Runner, proc.Command) view.Result // the working directory is relative to the folder
+	// Plant makes the next command see exactly the given files.
+	Plant([]view.Entry) error
+	// Fill fetches a file before the command reads it.
+	Fill(ctx context.Context, path string) error
+	// Run executes a command. Its working directory is relative to the folder.
+	Run(context.Context, *proc.Runner, proc.Command) view.Result
 	Close() error
 }
 
-// A fetch writes the contents of a planted file to w.
+// A fetchFunc writes the contents of a planted file to w.
 type fetchFunc func(ctx context.Context, e view.Entry, w io.Writer) error
 
-// A whole sandbox is for machines on which a command cannot be followed: all files are there before it starts. Afterwards a file counts as changed if its
-// size or time is another one, or else if its stamp and its contents are.
+// A copiedSandbox is a sandbox in an ordinary directory, into which all files are copied before the command starts. It
+// is used where mounts are unavailable or unsuitable. After the command, a file counts as changed if its size or time
+// differs, or if both its store.Stamp and its contents differ.
 type copiedSandbox struct {
 	*Folder
 	fetch    fetchFunc
-	ctx      context.Context       // of the next Plant
-	planted  map[string]view.Entry // that are there
-	owner    *proc.User            // of the files; nil: this process's user
-	homePath string                // its path at the home; "": none
-	mounted  *mountedSandbox       // has the folder stand at the path of the home; nil: commands find it by relative paths
+	ctx      context.Context       // the context for the fetches of the next Plant
+	planted  map[string]view.Entry // the planted entries by path
+	owner    *proc.User            // the owner of the files, or nil for this process's user
+	homePath string                // the folder's path at home, or ""
+	mounted  *mountedSandbox       // mounts the copy at homePath; if nil, only relative paths work
 
-	stamps   map[string]store.Stamp // of the files of was, before the command
-	inUse    map[string]bool        // files that were in use at home, where they can change without a new version
+	stamps   map[string]store.Stamp // the stamps of the planted files before the command
+	inUse    map[string]bool        // files that were in use at home, so they can change without a new version
 	appended bool                   // the last command was confined, and has opened a file for appending
 }
 
@@ -59,7 +63,8 @@ func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSan
 	return s, s.chown(".")
 }
 
-// switchToCopy has all files come before a command starts in b.
+// switchToCopy replaces the sandbox of b with a copiedSandbox. why is the reason that is reported if commands then
+// cannot find the folder at its path at home.
 func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	dir := filepath.Join(b.dir, "whole")
 	under, _ := b.sandbox.(*mountedSandbox)
@@ -71,7 +76,7 @@ func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	var w *copiedSandbox
 	w, err = newCopiedSandbox(dir, b.user, func(ctx context.Context, e view.Entry, to io.Writer) error {
 		err := b.client.fetch(ctx, e, to)
-		if errors.Is(err, errInUse) { // the command may never read it, as with a log that the run itself writes
+		if errors.Is(err, errInUse) { // copy it anyway, since the command may never read it, as with the run's own log
 			w.inUse[e.Path] = true
 			err = b.client.fetchInUse(ctx, e, to)
 		}
@@ -88,7 +93,7 @@ func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	return nil
 }
 
-// chown gives what is at a path to the owner.
+// chown gives the file at path to the sandbox's owner.
 func (s *copiedSandbox) chown(path string) error {
 	if s.owner == nil {
 		return nil
@@ -96,7 +101,7 @@ func (s *copiedSandbox) chown(path string) error {
 	return s.root.Lchown(path, int(s.owner.UID), int(s.owner.GID))
 }
 
-// Fill implements sandbox: everything is there.
+// Fill implements sandbox. It does nothing, because Plant has fetched all files.
 func (s *copiedSandbox) Fill(context.Context, string) error { return nil }
 
 // Close implements sandbox.
@@ -108,7 +113,7 @@ func (s *copiedSandbox) Close() error {
 	return err
 }
 
-// Plant implements sandbox: it fetches what is missing, or is not as it was.
+// Plant implements sandbox. It fetches the files that are missing or have changed, and removes all others.
 func (s *copiedSandbox) Plant(all []view.Entry) error {
 	there, err := s.Entries()
 	if err != nil {
@@ -142,21 +147,23 @@ func (s *copiedSandbox) Plant(all []view.Entry) error {
 	return nil
 }
 
-// isTouched reports whether a command has done anything to a planted file but read it.
+// isTouched reports whether a command has done anything to a planted file other than read it.
 func (s *copiedSandbox) isTouched(path string) bool {
 	was, ok := s.stamps[path]
 	return ok && was != store.StampOf(filepath.Join(s.dir, path))
 }
 
-// isRewritten reports whether a readable file has other contents than were planted, although it has their size.
+// isRewritten reports whether the contents of a readable file differ from the planted ones, although the size is the
+// same.
 func (s *copiedSandbox) isRewritten(ctx context.Context, e *view.Entry) bool {
 	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.startsWithOriginal(ctx, &view.Change{Entry: *e, Was: s.planted[e.Path], File: filepath.Join(s.dir, e.Path)})
 }
 
-// maxRelists is how often a command asks for a new list because files change while they are fetched.
+// maxRelists is how often a new listing is requested because files change while they are fetched.
 const maxRelists = 20
 
-// plantLatest is plant for a home whose files change meanwhile, as the results of other commands do: it goes on with a newer list.
+// plantLatest is like plant, but retries with a newer listing if files change at home meanwhile, as they do when the
+// results of other commands arrive.
 func (b *pooledSandbox) plantLatest(ctx context.Context, l *listing) error {
 	err := b.plant(l)
 	for n := 0; err != nil && n < maxRelists; n++ {
@@ -169,7 +176,8 @@ func (b *pooledSandbox) plantLatest(ctx context.Context, l *listing) error {
 	return err
 }
 
-// createEntry makes an entry. A name of a file becomes a file of its own, without Link, where links cannot be made or seen.
+// createEntry creates a file, directory or link in the sandbox. If hard links cannot be created or detected, it creates
+// a separate copy instead, and clears e.Link.
 func (s *copiedSandbox) createEntry(e *view.Entry) error {
 	if e.Mode.IsRegular() && e.Link != "" {
 		_ = s.root.Remove(e.Path)
@@ -199,7 +207,7 @@ func (s *copiedSandbox) createEntry(e *view.Entry) error {
 	case s.isUnchanged(e):
 		return s.root.Chmod(e.Path, e.Mode.Perm())
 	}
-	_ = s.root.Remove(e.Path) // it may not be writable
+	_ = s.root.Remove(e.Path) // the old file may not be writable
 	f, err := s.root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -245,10 +253,10 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 	for path := range s.planted {
 		gone[path] = true
 	}
-	inherits := view.HasAttributes(filepath.Dir(s.dir)) // this machine gives all files an ACL
+	inherits := view.HasAttributes(filepath.Dir(s.dir)) // a default ACL on this machine gives every file attributes
 	for _, e := range resolveHardLinks(after) {
 		if !inherits && view.HasAttributes(filepath.Join(s.dir, e.Path)) {
-			_ = s.root.RemoveAll(e.Path) // the next command gets it without them
+			_ = s.root.RemoveAll(e.Path) // so that the next command gets the file without attributes
 			return view.Result{Result: replaceResult(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
 		}
 		gone[e.Path] = false
@@ -282,8 +290,9 @@ func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command)
 	return res
 }
 
-// markAppended marks files to which a command has only appended. Of one with several names the text belongs to the name that the command has opened: at home the
-// others may be other files by now.
+// markAppended sets fs.ModeAppend on the changes of files to which a command has only appended. For a file with several
+// hard links, the text belongs to the path that the command opened, since at home the other paths may be different
+// files by now.
 func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change, appended func(path string) bool) {
 	for i := range changes {
 		c := &changes[i]
@@ -297,7 +306,7 @@ func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change,
 			}
 		}
 		if len(names) > 1 && slices.ContainsFunc(names, func(c *view.Change) bool { return c.Op == view.Created }) {
-			continue // the command has given it a name
+			continue // the command has created one of the hard links
 		}
 		for _, n := range names {
 			n.Mode |= fs.ModeAppend
@@ -308,7 +317,7 @@ func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change,
 	}
 }
 
-// startsWithOriginal reports whether a file begins with all that the home had there.
+// startsWithOriginal reports whether a changed file begins with the complete contents that it had at home.
 func (s *copiedSandbox) startsWithOriginal(ctx context.Context, c *view.Change) bool {
 	if c.Was.Size == 0 {
 		return true
@@ -321,7 +330,7 @@ func (s *copiedSandbox) startsWithOriginal(ctx context.Context, c *view.Change) 
 	return s.fetch(ctx, c.Was, &comparingWriter{want: f}) == nil
 }
 
-// A comparer takes what is in a file, and nothing else.
+// A comparingWriter fails as soon as the bytes that are written to it differ from the bytes that it reads from want.
 type comparingWriter struct {
 	want io.Reader
 	buf  []byte

@@ -17,46 +17,51 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A room is the free space of the disk with the sandboxes. Before a command starts, that for its inputs and results is reserved, as far as they are known. So of two
-// commands that do not fit one starts, and the other waits or goes elsewhere (Sandboxes.reserve). Its methods may be called concurrently.
+// A diskSpace tracks the free space on the disk that holds the sandboxes. Before a command starts, space is reserved
+// for its inputs and results, as far as they are known. If two commands do not fit together, one starts, and the other
+// waits or goes to another node (see Sandboxes.reserve). Its methods may be called concurrently.
 type diskSpace struct {
-	statDisk func(dir string) (total, free int64, err error) // bytes
+	statDisk func(dir string) (total, free int64, err error) // returns sizes in bytes
 	dir      string
 
-	mu            sync.Mutex         // guards the rest
-	reserved      int64              // bytes
-	running       int                // commands that have reserved some
-	maxResultSize map[folderID]int64 // what the largest results of a command in this folder took, bytes
+	mu            sync.Mutex         // guards the fields below
+	reserved      int64              // in bytes
+	running       int                // how many commands have a reservation
+	maxResultSize map[folderID]int64 // the size in bytes of the largest results so far, for each folder
 }
 
-// An input is what a command will fetch.
+// An inputSpace accounts for the disk space that the input files of one sandbox take. space.mu guards its fields.
 type inputSpace struct {
 	space     *diskSpace
-	reserved  int64                 // bytes that are reserved; guarded by room.mu
-	fetched   map[string]view.Entry // files that are in the sandbox, as they were fetched; guarded by room.mu
-	dataBytes map[view.Entry]int64  // bytes without the holes, of files that measure has asked for; guarded by room.mu
+	reserved  int64                 // the bytes that are reserved for files not yet fetched
+	fetched   map[string]view.Entry // the files in the sandbox, as they were when they were fetched
+	dataBytes map[view.Entry]int64  // the sizes of sparse files without their holes; see measureSparseFiles
 }
 
 const (
-	// defaultResultSpace is how much room the results of a command get when no command of its folder has ended here, bytes.
+	// defaultResultSpace is how many bytes are reserved for a command's results until a command of the same folder has
+	// ended on this node.
 	defaultResultSpace = 16 << 20
-	// resultSpaceMargin is how much larger they may be than the largest so far.
+	// resultSpaceMargin is how many bytes are reserved beyond the space that the largest results so far needed.
 	resultSpaceMargin = 1 << 20
 )
 
-// A shortage says that there is no room for a command.
+// A noSpaceError means that the disk has too little free space for a command.
 type noSpaceError struct {
-	need, have    int64  // bytes
-	disk          string // the disk
-	othersRunning bool   // commands run here, and leave room when they end
+	need, have    int64  // in bytes
+	disk          string // the disk's name for messages
+	othersRunning bool   // other commands are running, and will free space when they end
 }
 
 func (s *noSpaceError) Error() string {
 	return fmt.Sprintf("the files and results need about %d MB, but %s has only %d MB free", (s.need+1e6-1)/1e6, s.disk, s.have/1e6)
 }
 
-// reserve takes room for the missing ones of these files, and for the results of a command in folder. release gives back what was not needed. Without room the
-// error is a *shortage. How large the results will be is a guess. With tight a command that is the only one here starts if its files fit, and has all that is free.
+// reserve reserves disk space for the given files, unless they are already fetched, and for the results of a command in
+// folder. release cancels the unused part of the reservation. If space is short, the error is a *noSpaceError.
+//
+// The size of the results is only a guess. So if tight is set and no other command is running, it is enough that the
+// files fit, and the command gets all the free space.
 func (i *inputSpace) reserve(dir string, folder folderID, files map[string]view.Entry, tight bool) (release func(), err error) {
 	r := i.space
 	r.mu.Lock()
@@ -69,7 +74,7 @@ func (i *inputSpace) reserve(dir string, folder folderID, files map[string]view.
 	}
 	results := int64(defaultResultSpace)
 	if made, ok := r.maxResultSize[folder]; ok {
-		results = 2*made + resultSpaceMargin // in the sandbox, and on their way home
+		results = 2*made + resultSpaceMargin // one copy in the sandbox, and one in the spool for the home
 	}
 	if have, err := r.available(dir); err == nil && have < missing+results {
 		others := r.running > 0
@@ -93,7 +98,7 @@ func (i *inputSpace) reserve(dir string, folder folderID, files map[string]view.
 	}, nil
 }
 
-// spaceFor returns how much room a file needs. The caller has room.mu.
+// spaceFor returns how many bytes of disk space a file needs. The caller holds space.mu.
 func (i *inputSpace) spaceFor(e *view.Entry) int64 {
 	if n, ok := i.dataBytes[*e]; ok {
 		return n
@@ -101,12 +106,13 @@ func (i *inputSpace) spaceFor(e *view.Entry) int64 {
 	return e.Size
 }
 
-// measureSparseFiles finds out how much room these files need of which the home says that they may have holes. The home reads them for that, as it does when they are fetched.
+// measureSparseFiles finds out how much disk space the given files really need, if the listing says that they may have
+// holes. The home has to hash the files for this, as it would when they are fetched.
 func (b *pooledSandbox) measureSparseFiles(ctx context.Context, files map[string]view.Entry) {
 	if len(files) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, homeTimeout) // later the home knows it
+	ctx, cancel := context.WithTimeout(ctx, homeTimeout) // if this times out, a later request may find the hashes ready
 	defer cancel()
 	data := make(map[view.Entry]int64)
 	for _, more := range b.client.cache.lastListing(b.client.folder).entries {
@@ -118,7 +124,8 @@ func (b *pooledSandbox) measureSparseFiles(ctx context.Context, files map[string
 		there.MTime += b.client.clockOffset
 		is, known := b.client.knownHashes(&there)
 		if !known {
-			_, _ = b.client.askPieceHashes(ctx, &there, "", func(_ []string, i int, h store.Hash) { is.Pieces = append(is.Pieces[:i], h) }) // after an error some are missing
+			// After an error, some hashes are missing.
+			_, _ = b.client.askPieceHashes(ctx, &there, "", func(_ []string, i int, h store.Hash) { is.Pieces = append(is.Pieces[:i], h) })
 		}
 		data[e] = e.Size
 		for _, h := range is.Pieces {
@@ -132,7 +139,7 @@ func (b *pooledSandbox) measureSparseFiles(ctx context.Context, files map[string
 	b.inputs.dataBytes = data
 }
 
-// noteResultSize notes how many bytes the results of a command take.
+// noteResultSize records how many bytes the results of a command have taken.
 func (r *diskSpace) noteResultSize(folder folderID, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -148,7 +155,7 @@ func (r *diskSpace) noteResultSize(folder folderID, size int64) {
 	r.maxResultSize[folder] = max(r.maxResultSize[folder], size)
 }
 
-// isLowOnSpace reports whether files that a command has not asked for could take the room of others.
+// isLowOnSpace reports whether so little space is left that prefetched files could displace files that are needed.
 func (r *diskSpace) isLowOnSpace() bool {
 	if r.statDisk == nil {
 		return false
@@ -159,30 +166,33 @@ func (r *diskSpace) isLowOnSpace() bool {
 	return err == nil && have < defaultResultSpace
 }
 
-// available returns how many bytes are free and not reserved. The caller has mu.
+// available returns how many bytes are free and not reserved. The caller holds mu.
 func (r *diskSpace) available(dir string) (int64, error) {
 	_, free, err := r.statDisk(dir)
 	return free - r.reserved, err
 }
 
-// Later says that a command has no outcome, since others take the room that it needs, or a file of the home has changed. It may start here later, and on
-// another node now.
+// A Later is the error of a command that has no outcome yet and should be started again, for example because other
+// commands take the disk space that it needs, or because a file has changed at home. The command may start on another
+// node at once, or on this node later.
 type Later struct{ why error }
 
 func (l *Later) Error() string { return l.why.Error() }
 
-// laterForSpace is the error of a command that others leave no room.
+// laterForSpace returns the error for a command that has to wait until disk space is freed.
 func laterForSpace(why error) *Later { return &Later{fmt.Errorf("%s: %w", core.NoRoom, why)} }
 
 const (
-	// spaceTimeout is how long a command waits for room before another node gets it, and idleSpaceTimeout how long if no command here takes the room.
+	// spaceTimeout is how long a command waits for disk space before it is given to another node. idleSpaceTimeout
+	// applies instead if no other command is running on this node.
 	spaceTimeout, idleSpaceTimeout = 2 * time.Second, 200 * time.Millisecond
-	// minSpacePollInterval and maxSpacePollInterval are the pauses between two looks at the disk.
+	// minSpacePollInterval and maxSpacePollInterval bound the pause between two checks of the free space.
 	minSpacePollInterval, maxSpacePollInterval = 10 * time.Millisecond, 200 * time.Millisecond
 )
 
-// reserve reserves room for a command in b. If there is none it removes sandboxes that no command uses, and waits for a while. Then the error is a *Later, or a *proc.Failure if
-// no command here takes the room, and the files alone do not fit.
+// reserve reserves disk space for a command in b. If space is short, it removes idle sandboxes and waits for a while.
+// After that, the error is a *Later, or a *proc.Failure if the input files do not fit although no other command is
+// running.
 func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[string]view.Entry) (release func(), err error) {
 	begun, measured := time.Now(), false
 	for pause := minSpacePollInterval; ; pause = min(2*pause, maxSpacePollInterval) {
@@ -214,7 +224,8 @@ func (s *Sandboxes) reserve(ctx context.Context, b *pooledSandbox, files map[str
 	}
 }
 
-// dropIdle removes the sandbox that waits for a command for the longest time, or else such a scene; false: there is none.
+// dropIdle removes the sandbox that has been idle for the longest time or, if there is none, an idle view. It reports
+// whether it has removed anything.
 func (s *Sandboxes) dropIdle() bool {
 	s.mu.Lock()
 	i := slices.IndexFunc(s.idle, func(b *pooledSandbox) bool { return b.idleTimer.Stop() })
@@ -234,7 +245,8 @@ func (s *Sandboxes) dropIdle() bool {
 	return true
 }
 
-// initDiskSpace begins to look at the disk with the sandboxes. The caller has mu, and has made room.
+// initDiskSpace points the space accounting at the directory of the sandboxes. The caller holds mu, and has called
+// ensureDir.
 func (s *Sandboxes) initDiskSpace() {
 	s.space.mu.Lock()
 	defer s.space.mu.Unlock()
@@ -243,24 +255,24 @@ func (s *Sandboxes) initDiskSpace() {
 	}
 }
 
-// isDiskFull reports whether an error says that a disk has no room, or none for this user.
+// isDiskFull reports whether err means that a disk is full or the user's quota is exhausted.
 func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// diskName names the disk with the sandboxes in messages.
+// diskName describes the disk that holds the sandboxes, for messages.
 func (s *Sandboxes) diskName() string {
 	return fmt.Sprintf("the disk of node %s that holds %s", s.Name, s.directory())
 }
 
-// unreserve notes that bytes which were reserved are on the disk, or not needed. The caller has room.mu.
+// unreserve releases up to n reserved bytes, which are now on the disk or no longer needed. The caller holds space.mu.
 func (i *inputSpace) unreserve(n int64) {
 	n = min(n, i.reserved)
 	i.reserved -= n
 	i.space.reserved -= n
 }
 
-// noteFetched notes that a file is in the sandbox.
+// noteFetched records that a file is in the sandbox, and releases its reservation.
 func (i *inputSpace) noteFetched(e *view.Entry) {
 	i.space.mu.Lock()
 	defer i.space.mu.Unlock()
@@ -271,14 +283,15 @@ func (i *inputSpace) noteFetched(e *view.Entry) {
 	i.fetched[e.Path] = *e
 }
 
-// isFetched reports whether a file is in the sandbox.
+// isFetched reports whether this version of a file is in the sandbox.
 func (i *inputSpace) isFetched(e *view.Entry) bool {
 	i.space.mu.Lock()
 	defer i.space.mu.Unlock()
 	return i.fetched[e.Path] == *e
 }
 
-// likelyInputs returns the files that a command will probably open: those that its words name, and those that the last one in this sandbox has opened.
+// likelyInputs returns the files that a command will probably open: the files that its command line names, and the
+// files that earlier commands in this sandbox have opened.
 func (b *pooledSandbox) likelyInputs(c *proc.Command, at Place) map[string]view.Entry {
 	files := make(map[string]view.Entry)
 	add := func(path string) {

@@ -12,8 +12,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file finds out whether a command may have run into a full disk. Many programs ignore a failed write, and a script that deletes its scratch
-// files leaves no trace of it. The kernel does not report ENOSPC to other processes, so the free space is sampled while the command runs.
+// This file finds out whether a command may have run into a full disk. Many programs ignore a failed write, and a
+// script that deletes its scratch files leaves no trace of it. The kernel does not report ENOSPC to other processes, so
+// the free space is sampled while the command runs.
 
 const (
 	// fullDiskBytes is the free space, in bytes, at or below which a disk counts as full.
@@ -37,8 +38,9 @@ func (s diskSample) timeToFill() time.Duration {
 	return time.Duration(s.free/maxFillRate) * time.Microsecond
 }
 
-// mayHaveFilled reports whether the disk is full, or may have been full since the previous sample. The second case needs a sample that came too
-// late to rule it out, and the release of more space than was left, as when a command deletes the file that filled the disk.
+// mayHaveFilled reports whether the disk is full, or may have been full since the previous sample. The second case
+// needs a sample that came too late to rule it out, and the release of more space than was left, as when a command
+// deletes the file that filled the disk.
 func (s diskSample) mayHaveFilled(previous diskSample) bool {
 	return s.free <= fullDiskBytes || max(s.at.Sub(previous.at), minSampleGap) > previous.timeToFill() && s.free > 2*previous.free
 }
@@ -52,8 +54,8 @@ func (r *diskSpace) sample(dir string) (diskSample, bool) {
 	return diskSample{free, time.Now()}, err == nil
 }
 
-// watch samples the disk that holds dir, more often the fuller it is, until stop is called. stop returns the free space in bytes, and whether the
-// disk may have been full at any time. If the disk cannot be measured, free is negative.
+// watch samples the disk that holds dir, more often the fuller it is, until stop is called. stop returns the free space
+// in bytes, and whether the disk may have been full at any time. If the disk cannot be measured, free is negative.
 func (r *diskSpace) watch(dir string) (stop func() (free int64, filled bool)) {
 	last, ok := r.sample(dir)
 	if !ok {
@@ -85,7 +87,8 @@ func (r *diskSpace) watch(dir string) (stop func() (free int64, filled bool)) {
 	}
 }
 
-// runWatchingDisk calls run, which executes a command in a sandbox, and discards the command's changes if the disk was full meanwhile.
+// runWatchingDisk calls run, which executes a command in a sandbox, and discards the command's changes if the disk was
+// full meanwhile.
 func (s *Sandboxes) runWatchingDisk(run func() view.Result) view.Result {
 	stop := s.space.watch(s.directory())
 	ran := run()
@@ -95,9 +98,10 @@ func (s *Sandboxes) runWatchingDisk(run func() view.Result) view.Result {
 	return ran
 }
 
-// failIfDiskFull reports whether a command may have run out of disk space, so that its files and its output may be truncated. It then replaces the outcome
-// with a failure of this node, and another node runs the command. It does the same if a command fails on a disk with little free space, because
-// programs remove the files that they could not write. If there is no other node, that failure is the task's outcome.
+// failIfDiskFull reports whether a command may have run out of disk space, so that its files and its output may be
+// truncated. In that case it replaces the outcome with a failure of this node, and another node runs the command. It
+// also replaces the outcome if a command fails on a disk with little free space, because programs remove the files that
+// they could not write. If there is no other node, that failure is the task's outcome.
 func (s *Sandboxes) failIfDiskFull(ran *view.Result, free int64, filled bool) bool {
 	var exit *proc.ExitError
 	switch own := errors.As(ran.Err, &exit) && !errors.As(ran.Err, new(*proc.Failure)); {
@@ -110,7 +114,7 @@ func (s *Sandboxes) failIfDiskFull(ran *view.Result, free int64, filled bool) bo
 	case ran.State != task.Failed || !own:
 	case filled:
 		ran.Err = &proc.Failure{Op: "the command failed", Err: fmt.Errorf("%v, and %s was full, so the command's result files were discarded", exit, s.diskName())}
-	case exit.Signal != 0 && exit.Signal != syscall.SIGBUS: // SIGBUS: a mapped file has no room
+	case exit.Signal != 0 && exit.Signal != syscall.SIGBUS: // SIGBUS can mean that a mapped file ran out of space
 	case exit.Code == proc.ExitNotExecutable || exit.Code == proc.ExitNotFound:
 	case 0 <= free && free < defaultResultSpace:
 		ran.Err = &proc.Failure{Op: "the command failed", Err: fmt.Errorf("%v, and %s has only %d MB free", exit, s.diskName(), free/1e6)}

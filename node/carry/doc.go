@@ -1,92 +1,132 @@
-// Package carry lets a command that runs on another node use the files of the folder in which it was submitted, and brings back what it makes
-// there. The user lists no files: each comes when the command reads it.
+// Package carry runs a command on another node with the files of the machine on which it was submitted, and copies the
+// command's changes back. The user does not have to list any files: each one is fetched when the command reads it.
+// docs/files.md describes the feature for users.
 //
-//	home    a Folder, where the command was submitted. It tells what is there, gives out contents, and takes results
-//	peer    a Sandboxes, where commands run. It asks the home over streams, and packs the changes of each command as one more output of its task
+// The package has two sides:
 //
-// On most machines commands see all of the home's machine (views.go, and package exec/view). Others get the folder alone (shown.go), among the files of the peer: if the
-// home is of an earlier release or for another processor, if the user chooses files, and if only the peer has the program. A machine that cannot show files fetches the
-// whole folder first (whole.go). So does a command that has done what works in an ordinary folder only: it runs again. WebAssembly programs get a small
-// folder whole, too, so that they stay loaded (confined.go).
+//   - A Folder is the home's side. It lists the files, serves their contents, and applies results.
+//   - Sandboxes is the side of the peer that runs the command. It requests files from the home over streams, and
+//     encodes the changes of each command, its results, as one more output of the task.
 //
-// So results take the way of every long output: they are kept until the home has them, however long it is away.
+// Results therefore travel like any other long output: the peer retains them until the home has them, however long the
+// home is unreachable.
 //
-// # Which files
+// # Modes
 //
-// Everything below the folder, but for what usually holds secrets or starts programs at home: see Secret. The folder must not be the root of the file system or
-// a home directory: that is more than a job can mean. A Choice names others (choose.go). If any of them may be elsewhere, the folder is the root of the file
-// system, and what travels of it are the chosen files; the sandbox has them, and the working directory, where they are at home.
+// In machine mode, which is the usual one, a command sees the home's whole machine (machineview.go and package
+// exec/view). In directory mode, it sees only the folder, among the peer's own files (mountedsandbox.go). Directory
+// mode is used if the home runs an earlier release or has another platform, if the user chooses the files, or if only
+// the peer has the program.
 //
-// # What travels
+// A peer that cannot mount files copies the whole folder before the command starts (copiedsandbox.go). A command in
+// directory mode that does something which works only in an ordinary directory is run again in such a copy. WebAssembly
+// programs also get a copy if the folder is small, so that they can stay loaded (confined.go).
 //
-// A peer keeps contents in its store, those that its commands have made included (stock.go), so a file comes once for each node. Which contents a file has is known
-// by its path and version, which is made of its inode and ctime; with a home of an earlier release, by its path, size and time. If they are new to the peer, it names what it has of this size when it asks for the file, and the home
-// answers that it is one of these. So another checkout, another home or a restart costs some bytes for each file, and no home has to keep hashes: with exec each
-// command has a home of its own.
+// To plant a listing means to make a sandbox show exactly the files in it.
 //
-// Of a large file the home names the pieces while it reads them, and the peers that have asked for them. So peers that need the same file together take most of
-// it from each other (gather.go), and each piece is checked. Commands that see all of the home's machine read what is there while the rest is on its way.
+// # Which files are sent
 //
-// Holes of files do not travel, and stay holes (holes.go).
+// By default, a folder includes everything below it, except files that usually hold secrets or start programs at home
+// (see Secret). It must not be the root of the file system or a home directory, since no job needs all of that.
 //
-// Names of one file (hard links) stay that, both ways (links.go). In the list each name is an entry with the size and time of the file. A second entry of the same path, of the kind
-// that names what does not travel, has the first name: peers of earlier releases drop it. Of results the first name brings the contents, and the others say which name that is,
-// if the home has asked for it. A name that the command has given to a file of the home comes without contents, and is linked there.
+// A Choice selects other files (choice.go and selection.go). If some of them are outside the working directory, the
+// folder is rooted higher up, possibly at the root of the file system, and only the chosen files are sent. The sandbox
+// has them, and the working directory, at the same paths as the home.
 //
-// Of the list of files the home sends what differs from the last one (listing.go).
+// # Caching and transfer
 //
-// # Results
+// A peer caches contents in its store, including the files that its own commands have written (filecache.go), so each
+// node fetches a file only once. It recognizes a file by its path and its version, which is derived from the inode and
+// ctime. With a home of an earlier release, it uses the path, size and time.
 //
-// Folder.Apply writes the contents of all changed files beside their destinations first, and syncs them. So there is
-// never half a file under its own name, and a full disk changes nothing. It then checks that each file is as the command
-// saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace). Deletions
-// follow, so that a moved file has one of its names at any moment (moves.go). They are applied only if the command
-// succeeded. After a conflict nothing has changed, and the command can run at home. Folder.Take is for commands that
-// cannot: it applies what it can, and saves a file that conflicts under another name.
+// When a peer requests a file that it does not recognize, it offers the hashes of cached files of the same size, and
+// the home replies with the hash if one of them matches. So a second checkout, another home or a restart costs only a
+// few bytes for each file. It also means that homes need not store hashes, which matters because with filch exec each
+// command has its own home.
 //
-// Text that a command has only appended, as to a log, travels alone and is appended in place, because others may have
-// the file open (append.go). If the home is killed between that and the record of it, the text is appended again.
+// For a large file, the home sends the hash of each piece while it reads the file, along with the other peers that have
+// requested it. Peers that need a file at the same time thus fetch most of it from each other, and verify each piece
+// (download.go). In machine mode, a command can read the pieces that have arrived while the rest is in transit.
 //
-// Nodes see neither ACLs nor extended attributes. The home copies them to a rewritten file, and reports a conflict where
-// they might have made the command behave differently (attributes.go).
+// The holes of sparse files are not transferred, and remain holes (holes.go). When a peer updates its listing of the
+// folder, the home sends only the difference (listing.go).
 //
-// A try that is repeated (--retries) brings nothing home. Its partial files would take the place of good ones, and the next try, on any node, would run on its own result.
+// Hard links are preserved in both directions (links.go). In a listing, each link has an ordinary entry. Every link but
+// the first also has an extra entry with modeOmitted that names the first, and that peers of earlier releases drop. In
+// results, the first link carries the contents and the others refer to it, if the home supports that. A new link to a
+// file of the home is sent without contents, and is created as a link there.
+//
+// # Applying results
+//
+// Folder.Apply first stages the contents of all changed files next to their destinations, and syncs them. So a file is
+// never half written under its final name, and a full disk changes nothing. Apply then checks that each file is as the
+// command saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace).
+// Deletions come afterwards, so that a moved file always exists under one of its names (moves.go). They are applied
+// only if the command succeeded. After a conflict nothing has changed, and the command can run at home. Folder.Take is
+// for commands that cannot: it applies what it can, and saves a conflicting file under another name.
+//
+// If a command has only appended to a file, such as a log, only the new text is sent. It is appended in place, because
+// other processes may have the file open (append.go). If the home is killed after appending the text and before
+// recording that, the text is appended again.
+//
+// Peers see neither ACLs nor extended attributes. The home copies them to a rewritten file, and reports a conflict
+// where they might have made the command behave differently (attributes.go).
+//
+// The results of an attempt that is retried (--retries) are discarded. Otherwise its partial files would replace good
+// ones, and the next attempt, on any node, would read the output of the failed one.
 //
 // # Commands as transactions
 //
-// A command reads at its start and writes at its end, and the files at home must end up as they could have after running it there. The home therefore refuses files and
-// locks that are in use (inuse.go), checks cached files at each start (edits.go), and validates a command's premises before it commits the changes (validate.go). After a
-// conflict the attempt is discarded and the command runs at home. An edit of a file that the command has only read is no conflict, or a long build might never
-// finish elsewhere: the results are dated before the edit.
+// A command reads at its start and writes at its end, and the files at home must end up as they could have if it had
+// run there. The home therefore refuses files and locks that are in use (inuse.go), checks cached files at each start
+// (edits.go), and validates a command's premises before it commits the changes (validate.go). After a conflict, the
+// attempt is discarded and the command runs at home.
+//
+// An edit to a file that the command has only read is not a conflict, because a long build might then never finish on a
+// peer. Instead, the results are dated before the edit.
 //
 // # Standard streams
 //
-// Those of filch exec are the command's: its input is read where it is, as far as the command reads it (input.go), and what it prints is shown while it runs (streams.go).
+// With filch exec, a command uses the standard streams of its home. Its input is forwarded only as far as the command
+// reads it (input.go), and its output is displayed while it runs (streams.go).
 //
-// # Ahead of the command
+// # Prefetching
 //
-// An open that has to wait costs a round trip. So files go ahead that the command names, that the last one has opened, and that come next when the command reads a folder (ahead.go). The
-// home keeps which folders and files make up a program, and a node that begins with that program asks for all of them together (trail.go).
+// Each open that has to wait for the home costs a round trip. So the peer prefetches the files that the command line
+// names, the files that earlier commands opened, and the next files when a command reads through a directory
+// (prefetch.go). The home also records each program's trail, the directories and files that the program accesses. A
+// peer that starts the program requests all of them at once (trail.go).
 //
-// # Room
+// # Disk space
 //
-// Before a command starts, room for its inputs and results is reserved, as far as they are known (room.go): results take twice their size, in the sandbox and on their way home.
-// If large files seem not to fit and the home's list says that they may have holes, the peer asks which pieces they have, and pieces of zeros do not count. Without room sandboxes that no command uses go first. Then the command waits for others to end, and soon its task goes back to its home, which gives it to any node. How large
-// results will be is a guess, so on a small disk a command runs by itself if its files fit. A node without room for these, though nothing runs there, is named as the reason, and does
-// not get that task again. If the disk is full at any time while a command runs, the command has no results, because they may be truncated (diskwatch.go). That, and a failure on a disk with little room, counts against the node:
-// another one runs the command. Without another one it is the outcome, and names the disk.
+// Before a command starts, the peer reserves disk space for its inputs and results, as far as they are known
+// (diskspace.go). Results take twice their size: once in the sandbox, and once in the spool for the home. If large
+// files do not seem to fit and the listing says that they may have holes, the peer requests their piece hashes, and
+// does not count pieces of zeros.
 //
-// # Failures of the machinery
+// If space is short, idle sandboxes are removed first. Then the command waits briefly for other commands to end, after
+// which its task returns to the home, which may give it to any node. The size of the results is only a guess, so on a
+// small disk a command runs alone as long as its input files fit. If they do not fit although nothing else is running,
+// the node is named as the reason, and does not get that task again.
 //
-// A command restarts if its home does not answer, or if the directory with the sandboxes is cleaned (restart.go). The home is told of each command that has to
-// run there (returns.go). A command that the user interrupts sends its files on a stream of its own (interrupt.go).
+// If the disk is full at any time while a command runs, the results are discarded, because they may be truncated
+// (diskwatch.go). That counts as a failure of the node, as does a failed command on a nearly full disk, and another
+// node runs the command. If there is no other node, the failure is the task's outcome, and names the disk.
 //
-// # Where commands run
+// # Failures and interrupts
 //
-// A peer says with its questions which large files it has. The home passes that on to its scheduler, with the tasks that name these files (Locator), so that work goes
-// where its files are. What a command reads without being told so in its arguments is not known before it runs.
+// A command restarts if its home does not answer, or if the directory with the sandboxes is cleaned (restart.go). The
+// home is told why each command that is sent back has to run there (returns.go). If the user interrupts a command, the
+// peer sends its files on a separate stream (interrupt.go).
 //
-// # Times
+// # Locality
 //
-// make compares them. So each side sees times by its own clock, if the clocks differ by more than a second.
+// A peer reports to the home which large files it has cached. The home passes that on to its scheduler, together with
+// the tasks that name these files (see Locator), so that tasks go to the nodes that have their files. Files that a
+// command reads but does not name in its arguments are unknown before it runs.
+//
+// # Clocks
+//
+// Tools such as make compare modification times. So if the clocks of the home and the peer differ by more than a
+// second, times are converted, and each side sees them by its own clock.
 package carry

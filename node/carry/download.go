@@ -16,31 +16,32 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A gathering brings a large file into the store, and commands read it meanwhile. Its pieces come from other peers that have them, and the rest from the home. As long as no
-// other peer asks for the file they come in order. Else they come in any order, so that peers that begin together have different ones for each other.
+// A download fetches a large file into the store, while commands already read it. It takes pieces from other peers that
+// have them, and the rest from the home. As long as no other peer wants the file, the pieces are fetched in order.
+// Otherwise they are fetched in random order, so that peers that start together have different pieces to exchange.
 //
-// It is a files.Arriving. Its methods may be called concurrently.
+// It implements files.Arriving. Its methods may be called concurrently.
 type download struct {
 	*homeClient
-	entry  view.Entry // in the time of the home
+	entry  view.Entry // the file, with times by the home's clock
 	reader *store.Reader
 
-	runMu  sync.Mutex // guards the next two
+	runMu  sync.Mutex // guards cancel and done
 	cancel context.CancelFunc
-	done   chan struct{} // closed when run has returned; nil: start comes first
-	pin    *store.Pin    // run's, and else that of stop
+	done   chan struct{} // closed when run has returned; nil while the download is stopped
+	pin    *store.Pin    // keeps the pieces in the store; owned by run, and by stop after run returns
 
-	mu          sync.Mutex    // guards the rest
-	changed     chan struct{} // closed and replaced when any of it changes
-	file        store.File    // with the hashes that the home has named
-	numHashes   int           // how many these are
-	pinned      bool          // these are all, and pinned
+	mu          sync.Mutex    // guards the fields below
+	changed     chan struct{} // closed and replaced whenever these fields change
+	file        store.File    // holds the piece hashes that the home has sent
+	numHashes   int           // how many hashes have arrived
+	pinned      bool          // all hashes have arrived, and their pieces are pinned
 	states      []pieceState
-	numFromHome int   // pieces that have come from the home
-	nextPiece   int   // with which piece the search for the next one begins
-	isOnlyPeer  bool  // no other peer asks for the file
-	fetchQuota  int   // how many pieces the home is asked for, if other peers ask for the file, too
-	err         error // why no more come
+	numFromHome int   // how many pieces were fetched from the home
+	nextPiece   int   // the piece at which claimPiece starts its search
+	isOnlyPeer  bool  // no other peer has requested the file
+	fetchQuota  int   // how many more pieces may be requested from the home, unless isOnlyPeer
+	err         error // the error that has ended the download
 }
 
 type pieceState uint8
@@ -52,13 +53,16 @@ const (
 )
 
 const (
-	// firstRoundPieces is how many pieces come before other peers are looked for again, if there were none. Then it is twice as many, and so on: most begin together.
+	// firstRoundPieces is how many pieces are fetched before the download looks for other peers again, if it found
+	// none. The number doubles with each round, because most peers start at about the same time.
 	firstRoundPieces = 3
-	// maxPieceFetches is how many of them are under way at a time, so that the line is busy while others are written.
+	// maxPieceFetches is how many pieces are requested at a time, so that the network stays busy while pieces are
+	// written to disk.
 	maxPieceFetches = 3
 )
 
-// newDownload returns a file in the time of the home, of which nothing comes before start. The caller closes it, and has a store.
+// newDownload returns a download for the file e, which has times by the home's clock. Nothing is fetched before start.
+// The node must have a store, and the caller closes the download.
 func (s *homeClient) newDownload(e *view.Entry) *download {
 	n := (e.Size + store.PieceSize - 1) / store.PieceSize
 	is := store.File{Size: e.Size, Pieces: make([]store.Hash, n)}
@@ -67,7 +71,8 @@ func (s *homeClient) newDownload(e *view.Entry) *download {
 	return g
 }
 
-// start has all pieces come, and stay, until stop.
+// start starts the download, unless it is running. The pieces stay pinned in the store until stop is called. The
+// channel is closed when the download has finished or failed.
 func (g *download) start() (ended <-chan struct{}) {
 	g.runMu.Lock()
 	defer g.runMu.Unlock()
@@ -85,7 +90,7 @@ func (g *download) start() (ended <-chan struct{}) {
 	return g.done
 }
 
-// stop ends what start has begun. From then on the store may drop pieces to make room.
+// stop cancels the download and waits for it. From then on, the store may evict the pieces.
 func (g *download) stop() {
 	g.runMu.Lock()
 	defer g.runMu.Unlock()
@@ -99,7 +104,7 @@ func (g *download) stop() {
 	g.update(func() { g.pinned, g.err = false, nil })
 }
 
-// update changes the state, and wakes all that wait for that.
+// update calls do with mu held, and wakes all goroutines in wait.
 func (g *download) update(do func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -107,13 +112,13 @@ func (g *download) update(do func()) {
 	g.broadcast()
 }
 
-// broadcast is for a change with the lock held.
+// broadcast wakes all goroutines in wait. The caller holds mu.
 func (g *download) broadcast() {
 	close(g.changed)
 	g.changed = make(chan struct{})
 }
 
-// wait returns nil when ready is true, which it calls with the lock held, and else why no more pieces come.
+// wait blocks until ready returns true, the download fails or ctx ends. It calls ready with mu held.
 func (g *download) wait(ctx context.Context, ready func() bool) error {
 	for {
 		g.mu.Lock()
@@ -130,7 +135,7 @@ func (g *download) wait(ctx context.Context, ready func() bool) error {
 	}
 }
 
-// run brings all pieces into the store.
+// run fetches all pieces into the store.
 func (g *download) run(ctx context.Context) error {
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
@@ -141,7 +146,7 @@ func (g *download) run(ctx context.Context) error {
 	}
 	if is, known := g.knownHashes(&g.entry); known {
 		for i, h := range is.Pieces {
-			g.setPieceHash(nil, i, h) // as the home has done before
+			g.setPieceHash(nil, i, h) // the hashes are known from an earlier download
 		}
 		if left, err := g.pinPieces(); err != nil || left == 0 {
 			return err
@@ -164,7 +169,7 @@ func (g *download) run(ctx context.Context) error {
 				fruitless = 0
 			} else {
 				fruitless++
-				skip = 1 << min(fruitless, 6) // others are asked less and less often for what they lack
+				skip = 1 << min(fruitless, 6) // back off from peers that had no useful pieces
 			}
 		}
 		if err == nil && left > 0 {
@@ -185,11 +190,11 @@ func (g *download) run(ctx context.Context) error {
 	}
 }
 
-// setPieceHash takes in what the home says of a piece.
+// setPieceHash records the hash that the home has sent for piece i. others are the peers that have requested the file.
 func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	p := store.Piece{Number: i, Hash: h, Size: min(store.PieceSize, g.entry.Size-int64(i)*store.PieceSize)}
 	if h == store.ZeroPiece() && g.lacksPiece(&p) {
-		g.cache.storePiece(make([]byte, store.PieceSize)) // so that none comes
+		g.cache.storePiece(make([]byte, store.PieceSize)) // a piece of zeros need not be fetched
 	}
 	here := !g.lacksPiece(&p)
 	g.update(func() {
@@ -206,12 +211,13 @@ func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	})
 }
 
-// lacksPiece reports whether the store does not have a piece.
+// lacksPiece reports whether a piece is missing from the store.
 func (g *download) lacksPiece(p *store.Piece) bool {
 	return len(g.cache.store.Missing(store.File{Size: p.Size, Pieces: []store.Hash{p.Hash}})) > 0
 }
 
-// pinPieces has the pieces that are here stay, and returns how many are missing. The home has named all.
+// pinPieces pins the file's pieces in the store, updates their states, and returns how many are missing. All hashes
+// must have arrived.
 func (g *download) pinPieces() (left int, err error) {
 	if g.pin == nil {
 		if g.pin, err = g.cache.store.Pin(g.file); err != nil {
@@ -225,7 +231,7 @@ func (g *download) pinPieces() (left int, err error) {
 		}
 		for i, state := range g.states {
 			if missing[i] && state == pieceStored {
-				g.states[i] = pieceMissing // the store has made room
+				g.states[i] = pieceMissing // the store has evicted it
 			} else if !missing[i] && state == pieceMissing {
 				g.states[i] = pieceStored
 			}
@@ -236,7 +242,7 @@ func (g *download) pinPieces() (left int, err error) {
 	return left, nil
 }
 
-// countMissing returns how many pieces are not here. The caller has mu.
+// countMissing returns how many pieces are not stored yet. The caller holds mu.
 func (g *download) countMissing() (n int) {
 	for _, state := range g.states {
 		if state != pieceStored {
@@ -246,7 +252,8 @@ func (g *download) countMissing() (n int) {
 	return n
 }
 
-// fetchMore waits until so many more pieces have come from the home, and returns how many are still missing.
+// fetchMore allows the given number of further pieces to be fetched from the home, and waits for them. It returns how
+// many pieces are still missing.
 func (g *download) fetchMore(ctx context.Context, more int) (left int, err error) {
 	g.update(func() {
 		g.fetchQuota = more
@@ -259,7 +266,7 @@ func (g *download) fetchMore(ctx context.Context, more int) (left int, err error
 	return left, err
 }
 
-// fetchPieces asks the home for one piece after the other.
+// fetchPieces fetches one piece after another from the home, until the download fails or ctx ends.
 func (g *download) fetchPieces(ctx context.Context) {
 	buf := make([]byte, min(store.PieceSize, g.entry.Size))
 	for {
@@ -295,11 +302,11 @@ func (g *download) fetchPieces(ctx context.Context) {
 	}
 }
 
-// claimPiece returns the piece for which the home is asked next. The caller has mu.
+// claimPiece chooses the next piece to fetch from the home, and marks it as in flight. The caller holds mu.
 func (g *download) claimPiece() (p store.Piece, ok bool) {
 	n, from := g.numHashes, g.nextPiece
 	if !g.pinned {
-		n-- // the last one comes on the stream on which the home has named it
+		n-- // hold back the last piece, so that it can reuse the stream that delivers the hashes
 	}
 	if n < 1 || !g.isOnlyPeer && g.fetchQuota <= 0 {
 		return p, false
@@ -317,13 +324,14 @@ func (g *download) claimPiece() (p store.Piece, ok bool) {
 			g.fetchQuota--
 			return p, true
 		}
-		g.states[i] = pieceStored // another part of the file has the same contents
+		g.states[i] = pieceStored // another piece of the file has the same contents
 		g.broadcast()
 	}
 	return p, false
 }
 
-// waitAll returns the pieces of the file when they are here, or when the home has named them and there is no room.
+// waitAll runs the download to its end, and returns the file's piece hashes. A full disk is not an error if all hashes
+// have arrived, so the caller must be prepared for missing pieces.
 func (g *download) waitAll(ctx context.Context) (store.File, error) {
 	select {
 	case <-g.start():
@@ -354,7 +362,7 @@ func (g *download) Lacks(at, size int64) (wait func(context.Context) error) {
 		g.nextPiece = first
 	}
 	return func(ctx context.Context) (err error) {
-		for is := false; !is && err == nil; ended = g.start() { // again if it was stopped
+		for is := false; !is && err == nil; ended = g.start() { // restart the download if it was stopped
 			err = g.wait(ctx, func() bool {
 				is = here()
 				return is || isClosed(ended)
@@ -373,7 +381,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// ReadAt implements files.Arriving. A piece that was dropped or damaged since it came is missing again.
+// ReadAt implements files.Arriving. A piece that was evicted or damaged since it arrived counts as missing again.
 func (g *download) ReadAt(b []byte, at int64) (int, error) {
 	n, err := g.reader.ReadAt(b, at)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -384,12 +392,12 @@ func (g *download) ReadAt(b []byte, at int64) (int, error) {
 				}
 			}
 		})
-		g.stop() // Lacks starts it again
+		g.stop() // Lacks restarts the download
 	}
 	return n, err
 }
 
-// Seek implements files.Contents. Pieces of zeros are holes.
+// Seek implements files.Contents. Pieces of zeros count as holes.
 func (g *download) Seek(at int64, whence int) (int64, error) {
 	if whence == io.SeekEnd {
 		return g.entry.Size + at, nil
@@ -414,8 +422,9 @@ func (g *download) Close() error {
 	return g.reader.Close()
 }
 
-// askPieceHashes asks which pieces a file has, and which peers have it. These learn that the peer self has it soon; "": it may not. found gets each piece as soon as the home has
-// named it.
+// askPieceHashes asks the home for the piece hashes of a file, and for the other peers that have requested it. It calls
+// found with each hash as soon as that arrives. Unless self is "", the home tells later peers that this one will have
+// the file soon.
 func (s *homeClient) askPieceHashes(ctx context.Context, e *view.Entry, self string, found func(others []string, i int, h store.Hash)) (others []string, err error) {
 	err = s.ask(ctx, func() []byte { return appendText(appendEntry([]byte{requestPieceHashes}, e), self) }, func(t *homeStream) error {
 		b, err := t.readReplyKind()

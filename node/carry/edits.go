@@ -14,21 +14,22 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file handles files that are edited at home while a command runs. The command goes on with the text that the file
-// had when it began. If its results were newer than the edit, make would consider them up to date for good, so they
-// are dated before the edit.
+// This file handles files that are edited at home while a command runs. The command continues with the contents that
+// the file had when the command began. If its results were newer than the edit, make would consider them up to date
+// forever, so they are dated before the edit.
 //
-// The kernel serves cached files without telling the node, so the node knows only which files any of its commands has
+// The kernel serves cached files without telling the peer, so the peer knows only which files any of its commands has
 // read. A false alarm makes results a little older, but not older than the start of their command.
 
-// The kinds of looks that concern files which are in use or edited. All but queryEdits are for both modes.
+// These kinds of machineQuery concern files that are in use or edited. queryEdits is used only in directory mode, and
+// the other two in both modes.
 const (
-	queryInUse = iota + 32 // nothing: a command has read a file that is in use, and will run at home
-	queryLocks             // which of these locks are held at home
-	queryEdits             // which of the files that were read in directory mode has changed first
+	queryInUse = iota + 32 // notifies the home that a command has read a file in use, and will run at home
+	queryLocks             // asks which of the given locks are held at home
+	queryEdits             // asks which of the files that a command has read changed first
 )
 
-// A start is the state of the home with which a command began. A context has one under the key startStateKey.
+// A startState is the state of the home when a command began. The command's context holds it under startStateKey.
 type startState struct {
 	changeCursor
 	clock int64 // the home's time, in nanoseconds since 1970
@@ -36,15 +37,16 @@ type startState struct {
 
 type startStateKey struct{}
 
-// An edit is the first change at home to a file that a command may have read.
+// A homeEdit is the first change at home to a file that a command may have read.
 type homeEdit struct {
-	path string // "": there was none
-	at   int64  // by the home's clock, in nanoseconds since 1970. Without an edit it is the present time
+	path string // "" if there was no edit
+	at   int64  // the time of the edit, or else of the check, in Unix nanoseconds by the home's clock
 }
 
-// keepEarliest makes e the earlier one of itself and the change of a file with these times. began is when the command did.
+// keepEarliest replaces e by the edit of a file with the given times, if that edit is earlier. began is the time at
+// which the command started.
 func (e *homeEdit) keepEarliest(path string, mtime, ctime, began int64) {
-	at := ctime // the file has got an old or a future mtime, or has kept it
+	at := ctime // used if the edit kept the mtime, or set an old or a future one
 	if ctime == 0 || mtime <= ctime && (mtime > began || ctime-mtime < int64(store.Settled)) {
 		at = mtime
 	}
@@ -53,22 +55,22 @@ func (e *homeEdit) keepEarliest(path string, mtime, ctime, began int64) {
 	}
 }
 
-// noteReadLocked notes that this node has the contents of a file.
+// noteRead records that this node has the contents of a file, so that commands may read it without notice.
 func (o *machineClient) noteRead(at string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.noteReadLocked(at)
 }
 
-// noteReadLocked is noteRead for a caller that holds mu.
+// noteReadLocked is like noteRead, but the caller holds mu.
 func (o *machineClient) noteReadLocked(at string) {
 	if !o.isCached[at] && !o.listings[path.Dir(at)].installed {
 		o.isCached[at], o.cached = true, append(o.cached, at)
 	}
 }
 
-// noteCachedFiles notes the files of a directory whose contents this node has from earlier commands, because it will not ask
-// the home for them. The caller holds mu.
+// noteCachedFiles records as read the files of a directory that are cached from earlier commands, because this node
+// will not ask the home for them. The caller holds mu.
 func (o *machineClient) noteCachedFiles(f *dirUpdate) {
 	if f.Installed || f.Part {
 		return
@@ -83,8 +85,8 @@ func (o *machineClient) noteCachedFiles(f *dirUpdate) {
 	}
 }
 
-// askWithReads is ask for a question that also lists the cached files of which the home's process of does not know yet.
-// complete is false if another process has answered that lacks some of them.
+// askWithReads is like ask, but adds to the query the cached files that the home process with the ID of does not know
+// about yet. complete is false if a different process has answered, and does not know about all of them.
 func (o *machineClient) askWithReads(ctx context.Context, of uint64, l machineQuery) (s queryReply, news map[string]tree.Folder, complete bool, err error) {
 	o.mu.Lock()
 	n := len(o.cached)
@@ -104,7 +106,8 @@ func (o *machineClient) askWithReads(ctx context.Context, of uint64, l machineQu
 	return s, news, by.numReads >= n, nil
 }
 
-// registerReads registers the cached files that a question lists. Before a command starts it checks all of them.
+// registerReads tells the machine which files a peer has cached. For queryChanged, which precedes each command, it also
+// checks all of these files for changes.
 func registerReads(shown servedMachine, l *machineQuery) {
 	m, ok := shown.(*machine.Machine)
 	if !ok {
@@ -118,7 +121,8 @@ func registerReads(shown servedMachine, l *machineQuery) {
 	}
 }
 
-// answerCheck answers the kinds of looks that are also asked in directory mode. It returns false for the others.
+// answerCheck answers the queries about locks, edits and files in use, which also occur in directory mode. It returns
+// false for other kinds of query.
 func (f *Folder) answerCheck(l *machineQuery) (s queryReply, ok bool) {
 	switch l.Kind {
 	case queryInUse:
@@ -133,7 +137,7 @@ func (f *Folder) answerCheck(l *machineQuery) (s queryReply, ok bool) {
 	return s, true
 }
 
-// answerMayChange answers queryMayChange, which a node asks when a command has ended.
+// answerMayChange answers queryMayChange, which a peer sends when a command has ended.
 func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err error) {
 	mayChange := shown.ForResult()
 	for _, k := range l.Knows {
@@ -141,14 +145,14 @@ func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err er
 			s.Paths = append(s.Paths, k.Path)
 		}
 	}
-	m, ok := shown.(*machine.Machine) // nobody edits a snapshot
+	m, ok := shown.(*machine.Machine) // a snapshot is never edited
 	if !ok || l.Began == 0 || len(l.Since) != 1 {
 		return s, nil
 	}
 	first := homeEdit{at: time.Now().UnixNano()}
 	edited, err := m.Edited(l.Since[0].Now, time.Unix(0, l.Began))
 	for _, k := range l.Knows {
-		delete(edited, k.Path) // the command has appended to it, or its results conflict
+		delete(edited, k.Path) // the command has appended to the file, or its results conflict
 	}
 	for at, e := range edited {
 		first.keepEarliest(at, e.MTime, e.CTime, l.Began)
@@ -174,7 +178,7 @@ func (f *Folder) answerEdits(l *machineQuery) (s queryReply) {
 	return s
 }
 
-// versionOrTime tells the states of a file apart, also if its home knows no versions.
+// versionOrTime returns a number that identifies a state of a file: its version, or its mtime if it has no version.
 func versionOrTime(version uint64, mtime int64) uint64 {
 	if version == 0 {
 		return uint64(mtime)
@@ -210,8 +214,8 @@ func (b *pooledSandbox) firstEdit(ctx context.Context, ran *view.Result) homeEdi
 	return editFromReply(&s, err, l.Began)
 }
 
-// editFromReply returns the edit that the home has reported. If the home did not answer, a file may have been edited at any
-// time after the command began.
+// editFromReply returns the edit that the home has reported. If the home did not answer, it assumes that a file was
+// edited as soon as the command began.
 func editFromReply(s *queryReply, err error, began int64) homeEdit {
 	if err != nil && !errors.As(err, new(*remoteError)) {
 		return homeEdit{at: began}
@@ -219,7 +223,7 @@ func editFromReply(s *queryReply, err error, began int64) homeEdit {
 	return homeEdit{s.Edited, s.Clock}
 }
 
-// dateBefore makes the changes that a command has written at or after a time older than that, and keeps their order.
+// dateBefore moves the modification times between before and end to just before that interval, and keeps their order.
 // Times after end were set on purpose and stay. All times are in nanoseconds since 1970 by this node's clock.
 func dateBefore(changes []view.Change, before, end int64) {
 	isLate := func(c *view.Change) bool {
@@ -241,7 +245,7 @@ func dateBefore(changes []view.Change, before, end int64) {
 	}
 }
 
-// backdate applies dateBefore to the results of a command that has just ended.
+// backdate dates the results of a command that has just ended before the edit. ahead is the home's clock offset.
 func (e homeEdit) backdate(ran *view.Result, ahead int64) {
 	if e.at != 0 {
 		all := slices.Concat(ran.Changes, ran.Times)

@@ -41,8 +41,8 @@ func appendEntry(b []byte, e *view.Entry) []byte {
 	return b
 }
 
-// hasVersion is set in the encoded mode of an entry that ends with its version. Only nodes that have asked with
-// requestVersionedList get such entries, and send them back.
+// hasVersion is set in the encoded mode of an entry that ends with its version. Only peers that have sent
+// requestVersionedList receive such entries and send them back.
 const hasVersion fs.FileMode = 1 << 15
 
 func readText(r *bufio.Reader, most int) (string, error) {
@@ -62,7 +62,8 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 	if e.Path, err = readText(r, maxPathLen); err != nil {
 		return e, err
 	}
-	if e.Path != "" && path.Clean(filepath.ToSlash(e.Path)) != e.Path { // it would not be seen that ".git/./hooks" is Secret
+	if e.Path != "" && path.Clean(filepath.ToSlash(e.Path)) != e.Path {
+		// Otherwise ".git/./hooks" would not be recognized as Secret.
 		return e, fmt.Errorf("%w: the path %q has redundant parts, such as ./ or a doubled slash", errProtocol, e.Path)
 	}
 	mode, err := binary.ReadUvarint(r)
@@ -87,12 +88,12 @@ func readEntry(r *bufio.Reader) (e view.Entry, err error) {
 	return e, err
 }
 
-// A failure is what the home says instead of an answer.
+// A remoteError is an error that the home has sent instead of an answer.
 type remoteError struct{ text string }
 
 func (f *remoteError) Error() string { return f.text }
 
-// Is tells a file that the home may not read, one that has changed, and one that does not travel.
+// Is recognizes by their text the errors for a file that is unreadable, changed, in use or withheld.
 func (f *remoteError) Is(target error) bool {
 	switch target {
 	case files.ErrUnreadable:
@@ -104,8 +105,8 @@ func (f *remoteError) Is(target error) bool {
 	return strings.HasSuffix(f.text, target.Error())
 }
 
-// protocolTexts holds the texts that stand for errors between nodes. Released nodes recognize these errors by the end of
-// a failure's text, so the texts must not change.
+// protocolTexts holds the texts that stand for errors between nodes. Released nodes recognize these errors by the end
+// of a remoteError's text, so the texts must not change.
 var protocolTexts = map[error]string{
 	errChanged:          "it has changed since the command began",
 	machine.ErrChanged:  "it has changed since it was listed",

@@ -16,27 +16,29 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A stock is what a node has of the folders of others: contents in its store, and what it knows of their files. So a file comes once, whatever sandboxes, jobs and
-// checkouts there are. Without a store each sandbox fetches its own. Its methods may be called concurrently.
+// A fileCache is a node's cache of files from homes. The contents are in the node's store, and the cache maps paths to
+// their hashes. All sandboxes, jobs and checkouts share it, so a file is fetched only once. Without a store, each
+// sandbox fetches its own files. Its methods may be called concurrently.
 type fileCache struct {
-	store  *store.Store // nil: there is none
-	near   Near         // nil: there are no other peers
-	hashes store.Places // by folder and path
+	store  *store.Store // nil if the node has no store
+	near   Near         // nil if pieces cannot be fetched from other peers
+	hashes store.Places // the piece hashes of files, by cacheKey
 
 	mu       sync.Mutex
-	listings map[folderID]*listing // what the homes said last
+	listings map[folderID]*listing // the latest listing of each folder
 }
 
-// A Near brings what it can of a file into the store: from those of others that are not farther than the home. From now on it gives members that know key what is there.
+// A Near fetches as many pieces of f as it can into the store, from the peers in others that are not farther away than
+// the home. From then on, it also serves the stored pieces of f to members that know key.
 type Near func(ctx context.Context, home string, key Key, f store.File, others []string)
 
-// A folderID names a folder of a home.
+// A folderID identifies a folder of a home.
 type folderID struct {
 	home   string
 	folder Key
 }
 
-// maxCachedListings bounds the folders of which a node keeps the list.
+// maxCachedListings limits the folders for which a node caches the listing.
 const maxCachedListings = 16
 
 func (s *fileCache) lastListing(id folderID) *listing {
@@ -60,7 +62,8 @@ func (s *fileCache) setListing(id folderID, l *listing) {
 	s.listings[id] = l
 }
 
-// cacheKey returns the name by which the contents of a file are known. Those of the home's machine, which have absolute paths, are versions: see versionOf.
+// cacheKey returns the key under which a file's hashes are cached. It includes the file's version, which for the
+// absolute paths of machine mode is in Link (see versionedEntry).
 func cacheKey(id folderID, e *view.Entry) string {
 	name := id.home + string(id.folder[:]) + e.Path
 	if path.IsAbs(e.Path) {
@@ -71,12 +74,12 @@ func cacheKey(id folderID, e *view.Entry) string {
 	return name
 }
 
-// knownHashes returns what is in a file, if that is known. Its time is the home's.
+// knownHashes returns the piece hashes of a file, if they are known. The times of e are by the home's clock.
 func (s *fileCache) knownHashes(id folderID, e *view.Entry) (store.File, bool) {
 	return s.hashes.Recall(cacheKey(id, e), e.Size, e.MTime)
 }
 
-// largeCachedFiles returns the large files of a folder that are here.
+// largeCachedFiles returns the large files of a folder that this node has cached.
 func (s *fileCache) largeCachedFiles(id folderID) (all []view.Entry) {
 	l := s.lastListing(id)
 	if l == nil {
@@ -94,14 +97,15 @@ func (s *fileCache) largeCachedFiles(id folderID) (all []view.Entry) {
 	return all
 }
 
-// rememberHashes notes what is in a file; its time is the home's.
+// rememberHashes records the piece hashes of a file. The times of e are by the home's clock.
 func (s *fileCache) rememberHashes(id folderID, e *view.Entry, is store.File) {
 	if s.store != nil {
 		s.hashes.Remember(cacheKey(id, e), e.MTime, is)
 	}
 }
 
-// candidates returns pieces that may be a file, the most probable one first. To name them costs less than to fetch it.
+// candidates returns the cached pieces that may be the contents of a file, with the most likely one first. It returns
+// so few that sending their hash prefixes costs less than fetching the file.
 func (s *fileCache) candidates(id folderID, e *view.Entry) []store.Hash {
 	most := int(min(maxHashPrefixes, e.Size/(2*hashPrefixLen)))
 	if s.store == nil || most == 0 {
@@ -109,23 +113,24 @@ func (s *fileCache) candidates(id folderID, e *view.Entry) []store.Hash {
 	}
 	all := s.store.OfSize(e.Size, most)
 	result := view.Entry{Path: strings.TrimPrefix(e.Path, "/"), Size: e.Size, MTime: e.MTime}
-	if is, ok := s.knownHashes(id, &result); ok && len(is.Pieces) == 1 { // a command has made it here, and the home's version of it is new
+	if is, ok := s.knownHashes(id, &result); ok && len(is.Pieces) == 1 {
+		// A command on this node wrote the file, which has a new version at home.
 		all = slices.DeleteFunc(all, func(h store.Hash) bool { return h == is.Pieces[0] })
 		all = slices.Insert(all, 0, is.Pieces[0])
 	}
 	return all[:min(len(all), most)]
 }
 
-// storePiece puts a piece into the store, if there is room.
+// storePiece puts a piece into the store, if there is space, and returns its hash.
 func (s *fileCache) storePiece(data []byte) store.Hash {
 	if s.store == nil {
 		return store.HashOf(data)
 	}
-	h, _ := s.store.Keep(data) // else it is fetched again
+	h, _ := s.store.Keep(data) // after an error, the piece is fetched again when it is needed
 	return h
 }
 
-// copyPiece writes a piece that is here to w; false: it is not.
+// copyPiece writes a cached piece to w. It returns false if the piece is not cached.
 func (s *fileCache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, error) {
 	if size == store.PieceSize && h == store.ZeroPiece() {
 		return true, writeZeros(w, size)
@@ -140,10 +145,10 @@ func (s *fileCache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, erro
 	return err == nil, err
 }
 
-// copyFile writes what a command has made to w, so many bytes of a file, and keeps it. Holes are skipped in w.
+// copyFile copies size bytes of a result file, starting at offset from, to w, and caches them. It preserves holes.
 func (s *fileCache) copyFile(w io.Writer, path string, from, size int64) (is store.File, err error) {
 	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrPermission) { // the command has made it so that not even its owner reads it
+	if errors.Is(err, fs.ErrPermission) { // the command has made the file unreadable even for its owner
 		if info, bad := os.Lstat(path); bad == nil && os.Chmod(path, info.Mode()|0o400) == nil {
 			f, err = os.Open(path)
 		}

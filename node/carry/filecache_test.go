@@ -42,7 +42,7 @@ func (m meter) Write(b []byte) (int, error) {
 	return m.ReadWriteCloser.Write(b)
 }
 
-// metered is a peer of a folder with a stock.
+// metered is a peer of a folder with a file cache.
 func metered(t testing.TB, f *Folder, name byte, with *fileCache) (s *homeClient, in *atomic.Int64) {
 	s, in = sourceOf(t, f), new(atomic.Int64)
 	s.cache, s.folder = with, folderID{"home", Key{name}}

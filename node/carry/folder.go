@@ -20,7 +20,8 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A fileRoot is an *os.Root, or that of results which belong anywhere on a machine.
+// A fileRoot is the directory tree to which results are applied. It is an *os.Root, or the root of a whole machine for
+// results that can be anywhere on it.
 type fileRoot interface {
 	Chmod(name string, mode fs.FileMode) error
 	Chtimes(name string, atime, mtime time.Time) error
@@ -40,39 +41,41 @@ type fileRoot interface {
 	Symlink(to, name string) error
 }
 
-// A Folder is what is carried. Its methods may be called concurrently.
+// A Folder is the home's side of a job with carried commands. It serves the files of a directory to peers, and applies
+// the results that come back. Its methods may be called concurrently.
 type Folder struct {
 	root     fileRoot
-	dir      string
-	givenDir string // dir as its user has said it
-	id       string // that no other Folder has, for temporary names
+	dir      string // the absolute path of root
+	givenDir string // dir as the user gave it, with symbolic links unresolved
+	id       string // a random ID that makes temporary names unique
 
-	send, fetch   *selection // what travels to peers, and what comes back; nil: everything
-	since         time.Time
-	sweptDirs     sync.Map     // folders in which results were staged: see newTempPath
-	placedUnsent  sync.Map     // paths that Take has written, of those that peers have not seen
-	pieceHashes   store.Places // what is in the files that peers have asked for
+	send, fetch   *selection   // the files that go to peers, and that come back; nil selects all
+	since         time.Time    // when the commands began; see mayReplace
+	sweptDirs     sync.Map     // directories that newTempPath has swept
+	placedUnsent  sync.Map     // paths that results have written and that are not sent to peers
+	pieceHashes   store.Places // the piece hashes of files that peers have requested
 	locator       *Locator
-	machine       servedMachine                  // what peers may see of this machine; nil: only the folder
-	sharesMachine bool                           // machine is not for this folder alone
+	machine       servedMachine                  // what peers may see of the machine; nil in directory mode
+	sharesMachine bool                           // other Folders use machine too, so Close leaves it open
 	onSent        func(string, int, time.Time)   // see WhenSent
 	onReturned    func(Return)                   // see WhenReturned
 	onInUse       func(*ConflictError)           // see WhenInUse; may be nil
-	machineRoot   *Folder                        // with machine: the root of its file system, for results
-	isMachineRoot bool                           // this one is such a root
-	input         *input.Source                  // what commands read as their standard input; nil: nothing
-	inputCtx      context.Context                // ends when it is needed no more
-	onOutput      func(int, int64, []byte) error // see Show; nil: nothing is shown
+	machineRoot   *Folder                        // a Folder at the root of machine, to which results are applied
+	isMachineRoot bool                           // this Folder is the machineRoot of another one
+	input         *input.Source                  // the standard input of commands, or nil
+	inputCtx      context.Context                // ends when input is no longer needed
+	onOutput      func(int, int64, []byte) error // see Show; may be nil
 	seeders       seederTable
 	scan          sharedScan
 
 	onInterrupted func(uint64, func() (*proc.Capture, error)) // see WhenInterrupted
 }
 
-// maxEntries bounds the files of a folder. Each costs some hundred bytes on every node that runs commands there.
+// maxEntries limits the files in a folder. Each costs a few hundred bytes on every peer that runs its commands.
 const maxEntries = 500_000
 
-// Open returns the folder in which commands run that are started in dir, with what a choice names. The caller closes it.
+// Open returns the Folder for commands that are started in dir, with the files that choice selects. The caller closes
+// it.
 func Open(dir string, choice Choice) (*Folder, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -92,7 +95,7 @@ func Open(dir string, choice Choice) (*Folder, error) {
 		top, within, above = dir, "", within
 	} else if choice.More {
 		given = top
-	} else { // a folder that is not the root of the file system can have its path on other nodes, too
+	} else { // unlike the root of the file system, this directory can keep its path on peers
 		above = choice.commonDir(within)
 		top = filepath.Join(top, filepath.FromSlash(above))
 		given, within = top, strings.TrimPrefix(strings.TrimPrefix(within, above), "/")
@@ -115,7 +118,7 @@ func Open(dir string, choice Choice) (*Folder, error) {
 	return f, err
 }
 
-// TooMuch reports whether a folder is the root of the file system or this user's home directory, which no command means as a whole.
+// TooMuch reports whether a directory is too broad to carry: the root of the file system, or the user's home directory.
 func TooMuch(dir string) bool {
 	home, _ := os.UserHomeDir()
 	if real, err := filepath.EvalSymlinks(home); err == nil {
@@ -124,20 +127,21 @@ func TooMuch(dir string) bool {
 	return dir == home || filepath.Dir(dir) == dir
 }
 
-// Root is the absolute path of the folder.
+// Root returns the absolute path of the folder.
 func (f *Folder) Root() string { return f.givenDir }
 
-// Dir is where commands run, relative to the folder; "" is the folder.
+// Dir returns the working directory of commands, relative to Root. It is "" if they run in Root itself.
 func (f *Folder) Dir() string { return filepath.FromSlash(f.send.workDir) }
 
-// Since is for a folder that is opened again: its commands began at a time before. The caller has told no other goroutine of the folder yet.
+// Since sets the time at which the folder's commands began, for a folder that is reopened. It must be called before the
+// folder is shared with other goroutines.
 func (f *Folder) Since(at time.Time) {
 	if f.since = at; f.machineRoot != nil {
 		f.machineRoot.since = at
 	}
 }
 
-// Close frees what the folder holds.
+// Close releases the folder's resources.
 func (f *Folder) Close() error {
 	f.forgetStaging()
 	if f.machineRoot == nil {
@@ -150,15 +154,16 @@ func (f *Folder) Close() error {
 	return err
 }
 
-// Entries returns what of the folder travels, each folder before its contents. What cannot be read, or is neither file, folder nor link, is left out.
+// Entries lists the files that are sent to peers, with each directory before its contents. It skips entries that cannot
+// be read, and entries other than regular files, directories and symbolic links.
 func (f *Folder) Entries() ([]view.Entry, error) {
 	l := listBuilder{Folder: f, seen: make(map[string]bool), namesByInode: make(map[store.Inode][]string)}
 	starts := []string{""}
 	if f.send != nil {
 		starts = f.send.roots()
-		l.addParents(path.Join(f.send.workDir, "x")) // the command runs there
+		l.addParents(path.Join(f.send.workDir, "x")) // the working directory must exist
 		for _, start := range f.fetchRoots() {
-			if info, err := f.root.Lstat(path.Dir(start)); err == nil && info.IsDir() { // else the command makes it
+			if info, err := f.root.Lstat(path.Dir(start)); err == nil && info.IsDir() { // otherwise the command creates it
 				l.addParents(f.fetch.sandboxPath(start))
 			}
 			starts = append(starts, start)
@@ -181,7 +186,7 @@ func (f *Folder) Entries() ([]view.Entry, error) {
 				return nil, err
 			}
 			for _, d := range found {
-				if info, err := d.Info(); err == nil { // else it has just gone
+				if info, err := d.Info(); err == nil { // otherwise the file was just deleted
 					l.add(path.Join(at, d.Name()), info)
 				}
 			}
@@ -193,10 +198,12 @@ func (f *Folder) Entries() ([]view.Entry, error) {
 	return appendHardLinks(l.entries, l.namesByInode), nil
 }
 
-// maxLookupsPerDir is from how many results of a folder on that its list tells which of them are there: each command asks.
+// maxLookupsPerDir is how many named result files in one directory are looked up one by one. If there are more,
+// fetchRoots reads the directory instead, because every command requests a listing.
 const maxLookupsPerDir = 16
 
-// fetchRoots are the starts of what comes back, without files that are one of many in a folder: only the folders that they are in matter.
+// fetchRoots returns the roots of the selection of results. If a directory has many named results, it returns only one
+// of them and the ones that are directories, since the listing needs only their parent.
 func (f *Folder) fetchRoots() (few []string) {
 	groups := f.fetch.groupedRoots()
 	few = slices.Clone(groups.others)
@@ -215,17 +222,17 @@ func (f *Folder) fetchRoots() (few []string) {
 	return few
 }
 
-// A list is made by Entries.
+// A listBuilder collects the result of Entries.
 type listBuilder struct {
 	*Folder
 	entries      []view.Entry
-	pendingDirs  []string        // to read
-	seen         map[string]bool // folders that are in the list; if there are many starts, files too
+	pendingDirs  []string        // directories that remain to be read
+	seen         map[string]bool // the listed directories and, with hasManyRoots, the listed files
 	hasManyRoots bool
-	namesByInode map[store.Inode][]string // of files that may have several in the list
+	namesByInode map[store.Inode][]string // the listed paths of files that have several hard links
 }
 
-// add lists what is at a path, if it travels.
+// add lists the file at a path, if it is selected. It queues a directory for reading.
 func (l *listBuilder) add(at string, info fs.FileInfo) {
 	travels, moved := l.send.match(at)
 	box := l.send.stripPrefix(at, moved)
@@ -259,14 +266,16 @@ func (l *listBuilder) add(at string, info fs.FileInfo) {
 	l.seen[box] = info.IsDir() || l.hasManyRoots
 	l.entries = append(l.entries, e)
 	if holes := store.Holes(info); e.Mode.IsRegular() && holes >= store.PieceSize {
-		l.entries = append(l.entries, view.Entry{Path: box, Mode: modeOmitted, Size: holes}) // see measure
+		l.entries = append(l.entries, view.Entry{Path: box, Mode: modeOmitted, Size: holes}) // see measureSparseFiles
 	}
 	if several {
 		l.namesByInode[inode] = append(l.namesByInode[inode], box)
 	}
 }
 
-// modeOmitted is the mode of entries that do not travel because they are Secret. Peers get their names to explain why a command has failed.
+// modeOmitted is the mode of an entry for a Secret file, which is not sent. Peers get the name so that they can explain
+// why a command has failed. An entry with this mode and a Link or a Size is instead a note on the regular entry with
+// the same path: it gives the file's first hard link, or the size of its holes.
 const modeOmitted = fs.ModeIrregular
 
 func (l *listBuilder) addOmitted(at string) {
@@ -275,7 +284,8 @@ func (l *listBuilder) addOmitted(at string) {
 	}
 }
 
-// addParents lists the folders that a path in the sandbox is in, if they are not there yet. Of those only the names travel.
+// addParents lists the parent directories of a sandbox path, unless they are already listed. Only their names are sent,
+// not their modes and times.
 func (l *listBuilder) addParents(box string) {
 	if up := path.Dir(box); up != "." && !l.seen[up] {
 		l.addParents(up)
@@ -296,15 +306,15 @@ func (f *Folder) readDir(at string) ([]os.DirEntry, error) {
 	return d.ReadDir(-1)
 }
 
-// errChanged says that a file is not the one any more that a command has seen.
+// errChanged means that a file is no longer the version that a command has seen.
 var errChanged = errors.New("the file has changed since the command started")
 
-// openUnchanged returns a file if it is still as e says.
+// openUnchanged opens the file that e describes. It fails if peers may not read the file, or if it no longer matches e.
 func (f *Folder) openUnchanged(e *view.Entry) (*os.File, error) {
 	if path.IsAbs(e.Path) && f.machine != nil {
 		return f.openMachineFile(e)
 	}
-	if f.isMachineRoot { // a result that is a copy
+	if f.isMachineRoot { // the source of a copied or renamed result file
 		file, err := f.machine.Open("/"+e.Path, nil)
 		if err != nil {
 			return nil, err
@@ -330,9 +340,9 @@ func (f *Folder) openUnchanged(e *view.Entry) (*os.File, error) {
 	return file, nil
 }
 
-// checkUnchanged returns an error if an open file is not as e says.
+// checkUnchanged returns an error if an open file no longer matches e.
 func (f *Folder) checkUnchanged(file *os.File, e *view.Entry) error {
-	if path.IsAbs(e.Path) { // of the home's machine
+	if path.IsAbs(e.Path) { // machine mode
 		if is, err := parseVersion(e); err != nil || !f.machine.IsStill(file, &is) {
 			return errors.Join(err, fmt.Errorf("%s: %w", e.Path, errChanged))
 		}
@@ -345,6 +355,7 @@ func (f *Folder) checkUnchanged(file *os.File, e *view.Entry) error {
 	return err
 }
 
+// matchesEntry reports whether info describes a regular file with the size and modification time of e.
 func matchesEntry(info fs.FileInfo, e *view.Entry) bool {
 	return info.Mode().IsRegular() && info.Size() == e.Size && info.ModTime().UnixNano() == e.MTime
 }

@@ -12,9 +12,11 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// This file tells the user of files that a command has wanted and did not have, because they do not travel unless they are named.
+// This file explains to the user why a command failed in directory mode: it looked for a file that is sent only if the
+// user names it, or it used an absolute path that does not exist on the peer.
 
-// noteOmitted notes that an entry of the folder is not in the sandbox, and which flag helps.
+// noteOmitted records that an entry of the folder is not in the sandbox, along with the reason and the flag that would
+// send it.
 func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	name, why := e.Path, "which is not sent to other nodes by default"
 	if e.Mode&fs.ModeSymlink != 0 {
@@ -25,16 +27,17 @@ func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	}
 	if rest, ok := strings.CutPrefix(name, b.Place.Dir+"/"); ok && b.Place.Dir != "" {
 		name = rest
-	} else if !path.IsAbs(name) { // seen from the working directory
+	} else if !path.IsAbs(name) { // make it relative to the working directory
 		name = path.Join(strings.Repeat("../", len(splitPath(b.Place.Dir))), name)
 	}
 	b.omitted[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
 }
 
-// Named begins what to do about a file that a command has wanted.
+// Named begins the advice for a file that a command needed and that was not sent. The file's name follows it.
 const Named = "add --send "
 
-// explainOmitted adds to the failure of a command that it has looked for a file which is not here, but at home.
+// explainOmitted extends the error of a failed command if the command has looked for a file that exists at home but was
+// not sent. missed holds the paths that it looked for.
 func (b *pooledSandbox) explainOmitted(r *proc.Result, missed []string) {
 	var ran *proc.ExitError
 	if len(b.omitted) == 0 || !errors.As(r.Err, &ran) || ran.Signal != 0 || errors.As(r.Err, new(*proc.Failure)) {
@@ -50,7 +53,8 @@ func (b *pooledSandbox) explainOmitted(r *proc.Result, missed []string) {
 	}
 }
 
-// explainAbsolutePath explains the failure of a command that names its files by a path which it does not find here.
+// explainAbsolutePath extends the error of a failed command if its command line contains the folder's absolute path,
+// and the sandbox could not be placed at that path.
 func (b *pooledSandbox) explainAbsolutePath(r *proc.Result, argv []string, line string) {
 	var ran *proc.ExitError
 	names := func(arg string) bool { return strings.Contains(arg, b.Path) }

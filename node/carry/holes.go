@@ -13,18 +13,20 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file has files with holes, such as images of disks, keep them. Holes of results neither travel nor take room at home. Of files that a command reads, whole pieces
-// of zeros are holes in its sandbox.
+// This file preserves the holes of sparse files, such as disk images. Holes in result files are not transferred and
+// take no space at home. In files that a command reads, pieces that consist entirely of zeros become holes in the
+// sandbox.
 
-// modeSparse is a mode of results on their way: the contents come as sparseEncoder writes them. Only a home that has asked for it gets that (wantsSparse).
+// modeSparse is set in the encoded mode of a change if its contents are in the format of sparseEncoder. It is sent only
+// to a home that has announced wantsSparse.
 const modeSparse = fs.ModeTemporary
 
-// A skipper is a writer that can leave a hole in place of zeros.
+// A holeWriter is a writer that can leave a hole instead of writing zeros.
 type holeWriter interface{ Skip(n int64) error }
 
 var zeros [64 << 10]byte
 
-// writeZeros writes n zeros, or a hole where w can have one.
+// writeZeros writes n zeros to w, or leaves a hole if w is a holeWriter.
 func writeZeros(w io.Writer, n int64) error {
 	if s, ok := w.(holeWriter); ok {
 		return s.Skip(n)
@@ -39,10 +41,10 @@ func writeZeros(w io.Writer, n int64) error {
 	return nil
 }
 
-// minHoleSize is the size of the smallest hole.
+// minHoleSize is the size of the smallest hole, in bytes.
 const minHoleSize = 4 << 10
 
-// writeSkippingZeros writes b to w, and skips blocks of zeros.
+// writeSkippingZeros writes b to w, and turns blocks of zeros into holes.
 func writeSkippingZeros(w io.Writer, b []byte) (err error) {
 	for at := 0; at < len(b) && err == nil; {
 		hole, end := false, at
@@ -65,7 +67,8 @@ func writeSkippingZeros(w io.Writer, b []byte) (err error) {
 	return err
 }
 
-// copyPieces writes so many bytes of a file to w, but for its holes, and hands over each piece that it has read.
+// copyPieces copies size bytes of f, starting at offset from, to w and preserves holes. It calls take with each piece
+// that it has read.
 func copyPieces(w io.Writer, f *os.File, from, size int64, take func(piece []byte)) error {
 	holes, buf := store.HasHoles(f), make([]byte, min(size, store.PieceSize))
 	for at := int64(0); at < size; at += int64(len(buf)) {
@@ -87,7 +90,8 @@ func copyPieces(w io.Writer, f *os.File, from, size int64, take func(piece []byt
 	return nil
 }
 
-// copyUnchanged copies a file that is still as e says, and returns how many bytes that were.
+// copyUnchanged copies the file that e describes to w, provided that it still matches e. It returns the number of bytes
+// copied.
 func (f *Folder) copyUnchanged(w sparseFile, e *view.Entry) (int64, error) {
 	from, err := f.openUnchanged(e)
 	if err != nil {
@@ -97,7 +101,7 @@ func (f *Folder) copyUnchanged(w sparseFile, e *view.Entry) (int64, error) {
 	return copySparse(w, from, e.Size)
 }
 
-// copySparse copies a file of so many bytes with its holes.
+// copySparse copies a file of the given size and preserves its holes.
 func copySparse(w sparseFile, from *os.File, size int64) (int64, error) {
 	if store.HasHoles(from) {
 		return size, copyPieces(w, from, 0, size, func([]byte) {})
@@ -105,7 +109,7 @@ func copySparse(w sparseFile, from *os.File, size int64) (int64, error) {
 	return io.Copy(w.File, from) // the kernel may share the blocks
 }
 
-// A sparse file is new, and has holes where it was skipped.
+// A sparseFile is a newly created file in which Skip leaves holes.
 type sparseFile struct{ *os.File }
 
 // Skip implements skipper.
@@ -114,7 +118,7 @@ func (s sparseFile) Skip(n int64) error {
 	return err
 }
 
-// contents reads those of a result; the caller has read what is before them.
+// contents returns a reader for the file contents that follow the change in r. The caller has just read the change.
 func (c *fileChange) contents(r *bufio.Reader) io.Reader {
 	switch {
 	case !c.hasContents():
@@ -125,10 +129,11 @@ func (c *fileChange) contents(r *bufio.Reader) io.Reader {
 	return io.LimitReader(r, c.Size)
 }
 
-// A sparseEncoder writes contents without their holes: how many zeros come, how many bytes follow, and these, again and again.
+// A sparseEncoder encodes file contents without their holes. The encoding is a series of segments, each of which has
+// the length of a hole, the length of the data after it, and that data.
 type sparseEncoder struct {
 	io.Writer
-	pendingHole int64 // not written yet
+	pendingHole int64 // the length of the hole that precedes the next data
 }
 
 // Skip implements skipper.
@@ -146,7 +151,7 @@ func (p *sparseEncoder) Write(b []byte) (int, error) {
 	return p.Writer.Write(b)
 }
 
-// flush writes the hole at the end, if there is one.
+// flush writes the hole at the end of the file, if there is one.
 func (p *sparseEncoder) flush() (err error) {
 	if p.pendingHole > 0 {
 		_, err = p.Write(nil)
@@ -154,14 +159,14 @@ func (p *sparseEncoder) flush() (err error) {
 	return err
 }
 
-// A sparseDecoder reads the contents that a sparseEncoder has written, holes as zeros. io.Copy skips them.
+// A sparseDecoder decodes the output of a sparseEncoder. Read returns holes as zeros, and WriteTo skips them.
 type sparseDecoder struct {
 	r          *bufio.Reader
-	remaining  int64 // of the file
-	hole, data int64 // of the present part
+	remaining  int64 // the bytes of the file after the current segment
+	hole, data int64 // the unread bytes of the current segment
 }
 
-// nextSegment has a part begin, if the last one is over; io.EOF: there is none.
+// nextSegment reads the header of the next segment if the current one is exhausted. It returns io.EOF after the last.
 func (p *sparseDecoder) nextSegment() error {
 	if p.hole+p.data > 0 {
 		return nil

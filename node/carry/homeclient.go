@@ -16,51 +16,55 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A source is the peer's view of a Folder. Its methods may be called concurrently.
+// A homeClient is a peer's client for a Folder at a home. It sends requests over a pool of streams, retries them, and
+// caches the contents that it fetches. Its methods may be called concurrently.
 type homeClient struct {
 	dial   func(context.Context, Key) (io.ReadWriteCloser, error)
-	self   string // this node
-	hello  []byte // the first that is said on a stream
+	self   string // this node's ID
+	hello  []byte // sent at the start of each new stream
 	cache  *fileCache
 	folder folderID
-	// unstocked, unless nil, is called with small files that have come, and sees to it that they get into the stock.
+	// cacheLater, unless it is nil, is called with each small file that has arrived in a batch. It takes over the job
+	// of putting the file into the store.
 	cacheLater func(path string)
 
 	mu              sync.Mutex
-	key             Key // of the present job
+	key             Key // the key of the current job
 	idle            []*homeStream
-	inFlight        sync.Map     // channels that are closed when fetchBatch has fetched a file, or cannot, by Entry
-	batched         sync.Map     // what fetchBatch has fetched, by Entry: contents, or the Hash of one that is here
-	unreported      []view.Entry // files that are here, in the time of the home, which does not know it yet
-	needsFullReport bool         // the home has not been told of what was here before its job
-	wantsReport     bool         // it wants to know
-	sendAppends     bool         // it wants only the ends of files to which a command has appended
-	sendSparse      bool         // it wants no holes
-	sendHardLinks   bool         // of results that are one file it wants the contents once
+	inFlight        sync.Map     // by view.Entry, a channel that is closed when fetchBatch is done with the file
+	batched         sync.Map     // by view.Entry, what fetchBatch received: contents, or the Hash of a cached piece
+	unreported      []view.Entry // cached large files that the home does not know about, with its times
+	needsFullReport bool         // the home has not been told which files were cached before its job
+	wantsReport     bool         // the home wants to be told about cached files
+	sendAppends     bool         // see wantsAppends
+	sendSparse      bool         // see wantsSparse
+	sendHardLinks   bool         // see wantsHardLinks
 	closed          bool
 
 	homeValidates atomic.Bool  // Place.Checks of the latest command
-	downloads     sync.Map     // each *gathering that is not closed
-	recentHashes  store.Places // as stock.known, for files that have just changed
+	downloads     sync.Map     // the set of each *download that is not closed
+	recentHashes  store.Places // like fileCache.hashes, for files that are not settled
 
 	clockOnce   sync.Once
-	clockOffset int64 // by how much the home's clock is, in nanoseconds
+	clockOffset int64 // how far the home's clock is ahead of this node's, in nanoseconds
 }
 
-// A talk is a stream on which the peer asks.
+// A homeStream is a stream on which a peer sends requests to a home.
 type homeStream struct {
 	io.ReadWriteCloser
 	r *bufio.Reader
 }
 
 const (
-	// maxIdleStreams is how many streams wait for the next question.
+	// maxIdleStreams is how many streams stay open for later requests.
 	maxIdleStreams = 4
-	// maxClockSkew is how much clocks may differ without notice: files are compared by what one machine says.
+	// maxClockSkew is the difference between the clocks that is ignored. A small skew is harmless, because a file's
+	// time is only compared with times from the same machine.
 	maxClockSkew = time.Second
 )
 
-// switchJob has another job's home answer from now on: the former one may end at any time.
+// switchJob sends future requests to the home of another job in the same folder, because the previous job's home may
+// end at any time.
 func (s *homeClient) switchJob(key Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -71,7 +75,7 @@ func (s *homeClient) switchJob(key Key) {
 	}
 }
 
-// noteCached notes that a file is here, for the home: see Locator.
+// noteCached records that a file is cached. If it is large, reportCached tells the home's Locator about it.
 func (s *homeClient) noteCached(e view.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,8 +84,9 @@ func (s *homeClient) noteCached(e view.Entry) {
 	}
 }
 
-// reportCached tells the home what is here, if it wants to know: it has more commands, and would like to send them where their files are. before returns what was here
-// before the job.
+// reportCached tells the home which large files this node has cached, if the home wants to know. The home uses that to
+// send further commands to the nodes that have their files. For the first report of a job, before returns all such
+// files.
 func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entry) {
 	s.mu.Lock()
 	wanted, fresh, news := s.wantsReport, s.needsFullReport, s.unreported
@@ -106,7 +111,7 @@ func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entr
 	}
 }
 
-// maxReportedFiles bounds the files of which a peer tells its home at once that it has them.
+// maxReportedFiles limits the files in one report of cached files.
 const maxReportedFiles = 4096
 
 func (s *homeClient) jobKey() Key {
@@ -122,7 +127,7 @@ func (s *homeClient) close() {
 	s.closeIdleStreams()
 }
 
-// closeIdleStreams closes the idle streams. The caller has mu.
+// closeIdleStreams closes the streams in the pool. The caller holds mu.
 func (s *homeClient) closeIdleStreams() {
 	for _, t := range s.idle {
 		t.Close()
@@ -130,8 +135,9 @@ func (s *homeClient) closeIdleStreams() {
 	s.idle = nil
 }
 
-// ask runs f on a stream, again and again until the home has answered, or ctx is done. A home that is away comes back, or the command that waits here is
-// ended.
+// ask sends the request that question returns, and calls f to read the reply. It retries with backoff until the home
+// has answered or ctx is done, since an unreachable home either comes back or the waiting command is stopped. See also
+// beforeStart.
 func (s *homeClient) ask(ctx context.Context, question func() []byte, f func(*homeStream) error) error {
 	var firstFailure time.Time
 	for pause := minRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
@@ -156,13 +162,13 @@ func (s *homeClient) ask(ctx context.Context, question func() []byte, f func(*ho
 	}
 }
 
-// The pauses between questions that get no answer.
+// These constants bound the backoff between attempts that get no answer.
 const (
 	minRetryDelay = 10 * time.Millisecond
 	maxRetryDelay = 2 * time.Second
 )
 
-// askOnce asks on a stream. If f fails the stream is of no more use.
+// askOnce makes one attempt of ask. answered reports whether any reply has arrived. If f fails, the stream is closed.
 func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeStream) error) (answered bool, err error) {
 	s.mu.Lock()
 	var t *homeStream
@@ -181,7 +187,7 @@ func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeS
 	}
 	stop := context.AfterFunc(ctx, func() { t.Close() })
 	sent := make(chan struct{})
-	go func() { // the home answers the first of many questions before it reads the last one
+	go func() { // write concurrently, since the home answers the first request of a batch before it reads the last
 		defer close(sent)
 		if _, err := t.Write(question); err != nil {
 			t.Close()
@@ -211,7 +217,7 @@ func (s *homeClient) releaseStream(t *homeStream) {
 	s.idle = append(s.idle, t)
 }
 
-// readReplyKind reads the first byte of an answer.
+// readReplyKind reads the first byte of a reply. For replyFailed, it returns the home's error as a *remoteError.
 func (t *homeStream) readReplyKind() (byte, error) {
 	b, err := t.r.ReadByte()
 	if err == nil && b == replyFailed {
@@ -224,10 +230,10 @@ func (t *homeStream) readReplyKind() (byte, error) {
 	return b, err
 }
 
-// maxFullLists is how often a whole list is asked for.
+// maxFullLists is how often list requests the full listing after a difference has failed to produce it.
 const maxFullLists = 4
 
-// list returns the files of the folder.
+// list returns the folder's current listing. It requests only the difference from the cached one.
 func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
 	has := s.cache.lastListing(s.folder)
 	for whole := 0; ; {
@@ -277,7 +283,8 @@ func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
 	return l, err
 }
 
-// fetch writes the contents of a file to w. What this node has it does not ask for.
+// fetch writes the contents of a file to w, and requests only the pieces that are not cached. The times of e are by
+// this node's clock.
 func (s *homeClient) fetch(ctx context.Context, e view.Entry, w io.Writer) error {
 	e.MTime += s.clockOffset
 	is, known := s.knownHashes(&e)
@@ -343,7 +350,8 @@ func (s *homeClient) fetch(ctx context.Context, e view.Entry, w io.Writer) error
 	return nil
 }
 
-// rememberHashes notes what is in a file. If that could still change without another time, it holds for this source only, as do the files of its commands.
+// rememberHashes records the piece hashes of a file. If the file could still change without getting a new time, they
+// are recorded only for this client, not for the whole node.
 func (s *homeClient) rememberHashes(e *view.Entry, is store.File) {
 	if s.isSettled(e) {
 		s.cache.rememberHashes(s.folder, e, is)
@@ -353,7 +361,7 @@ func (s *homeClient) rememberHashes(e *view.Entry, is store.File) {
 	}
 }
 
-// knownHashes returns what is in a file, if that is known. Its time is the home's.
+// knownHashes returns the piece hashes of a file, if they are known. The times of e are by the home's clock.
 func (s *homeClient) knownHashes(e *view.Entry) (store.File, bool) {
 	if is, ok := s.cache.knownHashes(s.folder, e); ok {
 		return is, ok
@@ -361,12 +369,12 @@ func (s *homeClient) knownHashes(e *view.Entry) (store.File, bool) {
 	return s.recentHashes.Recall(cacheKey(s.folder, e), e.Size, e.MTime)
 }
 
-// isSettled reports whether a file would have another time if it changed now.
+// isSettled reports whether a file is old enough that a change now would give it a different modification time.
 func (s *homeClient) isSettled(e *view.Entry) bool {
 	return time.Now().UnixNano()+s.clockOffset-e.MTime > int64(store.Settled)
 }
 
-// appendReadRequest asks for a part of a file, or which of these hashes it has.
+// appendReadRequest appends a requestRead for a byte range of a file. has lists cached pieces that may be the file.
 func appendReadRequest(b []byte, e *view.Entry, from, size int64, has []store.Hash) []byte {
 	b = appendEntry(append(b, requestRead), e)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(from)), uint64(size))
@@ -377,7 +385,8 @@ func appendReadRequest(b []byte, e *view.Entry, from, size int64, has []store.Ha
 	return b
 }
 
-// readPart reads the answer to appendReadRequest: so many bytes of buf have come. here: none has, since the peer has the file under the hash h, one of those that it has offered.
+// readPart reads the reply to a requestRead into buf, and returns how many bytes have arrived. offered says whether the
+// request had hash prefixes. If here is true, the home has sent no data, because the file is the cached piece h.
 func (t *homeStream) readPart(buf []byte, offered bool) (n int, here bool, h store.Hash, err error) {
 	b, err := t.readReplyKind()
 	switch {
@@ -398,8 +407,9 @@ func (t *homeStream) readPart(buf []byte, offered bool) (n int, here bool, h sto
 	return n, false, h, err
 }
 
-// fetchPiece fetches a part of a file into buf, writes it to w and keeps it. Of a small file it first tells the home what it has of this size, so that the home
-// sends nothing if the file is here. After a break it goes on where it was.
+// fetchPiece fetches a byte range of a file into buf, writes it to w, and caches it. For a small file, it offers the
+// hashes of cached pieces of the same size, so that the home need not send a file that is cached. If the stream breaks,
+// it resumes where it stopped.
 func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, buf []byte, w io.Writer) (h store.Hash, err error) {
 	var has []store.Hash
 	if e.Size < largeFileSize {
@@ -422,7 +432,7 @@ func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, 
 		if here, err = s.cache.copyPiece(w, h, int64(len(buf))); here || err != nil {
 			return h, err
 		}
-		has = nil // it has just gone
+		has = nil // the piece was just evicted
 		err = s.ask(ctx, question, answer)
 	}
 	if err != nil {

@@ -7,20 +7,22 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file has what the processes of a home have told a node of. With filch exec there are many, and each tells only of changes in what it was asked for.
+// This file tracks which directories each home process watches for a peer. With filch exec there are many such
+// processes, and each reports changes only in the directories that the peer has requested from it.
 
-// What a process of the home has told of: it reports changes in these folders from then on.
+// A homeProcess is what a peer knows about one process at the home: the paths for which it reports changes.
 type homeProcess struct {
 	changeCursor
 	watchedDirs  map[string]bool
-	watchedPaths map[string]bool // and of these paths, in folders that are not listed
-	numReads     int             // it knows so many of outlook.cached
+	watchedPaths map[string]bool // single names that were looked up in directories that may not be listed
+	numReads     int             // how many elements of machineClient.cached the process knows about
 }
 
-// maxHomeProcesses bounds the processes of a home that are told apart. With recursive makefiles each folder has one.
+// maxHomeProcesses limits the home processes that a peer tracks. With recursive makefiles, each directory has its own.
 const maxHomeProcesses = 32
 
-// process returns what a process has told of. The caller has mu.
+// process returns the record of the home process with the given ID, which it creates if necessary, and marks it as the
+// most recent one. The caller holds mu.
 func (o *machineClient) process(of uint64) *homeProcess {
 	i := slices.IndexFunc(o.processes, func(t *homeProcess) bool { return t.Of == of })
 	t := &homeProcess{changeCursor: changeCursor{Of: of}, watchedDirs: make(map[string]bool), watchedPaths: make(map[string]bool)}
@@ -33,7 +35,9 @@ func (o *machineClient) process(of uint64) *homeProcess {
 	return t
 }
 
-// changedQuery returns the question what has changed. of is the process that probably answers, 0: the last one. The question has what that one has not told of.
+// changedQuery returns a queryChanged for the home process with the ID of, which is expected to answer. 0 stands for
+// the most recent process, and by is the ID that was used. The query lists the cached directories that this process
+// does not watch.
 func (o *machineClient) changedQuery(of uint64) (l machineQuery, by uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -56,9 +60,10 @@ func (o *machineClient) changedQuery(of uint64) (l machineQuery, by uint64) {
 	return l, of
 }
 
-// noteLookup notes what a process of the home has said of a name in a folder that is not listed. From now on this process tells of changes of the name. So it stays known when
-// others in the folder change: else the kernel would forget the name each time, with all contents below it. Other processes do not know that the node has the name, and are asked
-// for the folder again.
+// noteLookup records the reply to a lookup in a directory that may not be listed. The answering process watches the
+// name from now on. The name is added to the cached listing, so that it survives changes to other names in the
+// directory. Otherwise the kernel would forget it each time, along with all cached contents below it. Other home
+// processes do not know that the peer has the name, so they are asked for the directory again.
 func (o *machineClient) noteLookup(at string, s *queryReply) {
 	dir := path.Dir(at)
 	o.mu.Lock()

@@ -14,31 +14,35 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file passes the standard input of the home on to a command: see package input. On the stream a question is askInput, how much the command has read, how
-// much it was sent, the most that is to come, and 1 if the command waits; an answer is replyInput, a byte for what it says, its length and the data.
+// This file forwards the home's standard input to a command on a peer (see package input). A request is requestInput
+// and four numbers: how much the command has read, how much the peer has received, the maximum size of the reply, and 1
+// if the command is waiting. A reply is replyInput, a status byte, the length of the data, and the data.
 const (
 	requestInput = 'i'
 	replyInput   = 'I'
 )
 
-// What an answer says.
+// These are the values of the status byte in a replyInput.
 const (
 	inputData = iota
 	inputEnd
 	inputHidden
 )
 
-// inputPollTimeout is how long a question waits for input. Then it is asked again: the home learns only by its answers that a peer is gone.
+// inputPollTimeout is how long the home waits for input before it replies without any, after which the peer asks again.
+// Sending a reply is the only way for the home to find out that a peer is gone.
 const inputPollTimeout = 5 * time.Second
 
-// A short file is sent as a whole (input.Source.Short). The question is askFile. The answer is replyInput, inputEnd for another kind of input or inputData, the length, and
-// the data: the position in the file, and all of its text. When the command has moved the position, requestInputSeek tells the home the new one; the answer is replyOK.
+// If the standard input is a short file (see input.Source.Short), the peer fetches all of it with requestInputFile. The
+// reply is a replyInput with the status inputData, and its data is the file offset followed by the contents. For any
+// other kind of input, the status is inputEnd. If the command has moved the offset, the peer sends the new one with
+// requestInputSeek, and the reply is replyOK.
 const (
 	requestInputFile = 'f'
 	requestInputSeek = 'm'
 )
 
-// Give has commands at peers read s as their standard input, until ctx is done. It comes before the folder is used.
+// Give makes s the standard input of commands on peers, until ctx is done. It must be called before the folder is used.
 func (f *Folder) Give(ctx context.Context, s *input.Source) { f.input, f.inputCtx = s, ctx }
 
 func (f *Folder) answerInput(r *bufio.Reader, w *bufio.Writer) error {
@@ -76,7 +80,7 @@ func writeInput(w *bufio.Writer, says byte, data []byte) error {
 	return err
 }
 
-// readInput reads what writeInput has written.
+// readInput reads a reply that writeInput has written. most limits the length of its data.
 func (t *homeStream) readInput(most int) (says byte, data []byte, err error) {
 	what, err := t.readReplyKind()
 	if err == nil && what != replyInput {
@@ -97,7 +101,7 @@ func (t *homeStream) readInput(most int) (says byte, data []byte, err error) {
 	return says, data, err
 }
 
-// askInput asks the home for what follows in the standard input of a command.
+// askInput asks the home for the next part of a command's standard input.
 func (s *homeClient) askInput(ctx context.Context, q input.Question) (part input.Part, err error) {
 	waits := uint64(0)
 	if q.Waits {
@@ -115,7 +119,8 @@ func (s *homeClient) askInput(ctx context.Context, q input.Question) (part input
 	return part, err
 }
 
-// withInput has run execute c with the standard input of its home. It returns nil, or why the command has no result: it could not read on.
+// withInput calls run to execute c with the home's standard input. It returns nil, unless forwarding the input has
+// failed. In that case it returns a result that replaces the command's own.
 func (s *homeClient) withInput(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -134,7 +139,7 @@ func (s *homeClient) withInput(ctx context.Context, c proc.Command, run func(con
 	}
 	ran.Stdout.Close()
 	ran.Stderr.Close()
-	res := notStartedResult(&proc.Failure{Op: core.AtHome, Err: err}) // there the command finds out itself what is wrong with it
+	res := notStartedResult(&proc.Failure{Op: core.AtHome, Err: err}) // at home, the command sees the input's error itself
 	return &res
 }
 
@@ -160,7 +165,8 @@ func (f *Folder) answerInputSeek(r *bufio.Reader, w *bufio.Writer) error {
 	return w.WriteByte(replyOK)
 }
 
-// askInputFile returns a copy of a short file, and the position in it; nil: the input is something else.
+// askInputFile returns a local copy of the home's standard input and the offset in it. The file is nil if the input is
+// not a short file.
 func (s *homeClient) askInputFile(ctx context.Context) (copied *os.File, at int64, err error) {
 	err = s.ask(ctx, func() []byte { return []byte{requestInputFile} }, func(t *homeStream) error {
 		says, data, err := t.readInput(binary.MaxVarintLen64 + input.MaxShort)
@@ -178,7 +184,8 @@ func (s *homeClient) askInputFile(ctx context.Context) (copied *os.File, at int6
 	return copied, at, err
 }
 
-// withInputFile is withInput for a short file. It returns false if the home has none any more.
+// withInputFile is like withInput for an input that is a short file. It returns false, without calling run, if it
+// cannot get such a file from the home.
 func (s *homeClient) withInputFile(ctx context.Context, c proc.Command, run func(context.Context, proc.Command) *proc.Result) bool {
 	file, from, err := s.askInputFile(ctx)
 	if err != nil || file == nil {
@@ -188,7 +195,8 @@ func (s *homeClient) withInputFile(ctx context.Context, c proc.Command, run func
 	c.Stdin = file
 	run(ctx, c)
 	if at, err := file.Seek(0, io.SeekCurrent); err == nil && at != from && ctx.Err() == nil {
-		_ = s.askOK(ctx, binary.AppendUvarint([]byte{requestInputSeek}, uint64(at))) // an error: the home is gone, and its input with it
+		// An error means that the home is gone, and its input too.
+		_ = s.askOK(ctx, binary.AppendUvarint([]byte{requestInputSeek}, uint64(at)))
 	}
 	return true
 }

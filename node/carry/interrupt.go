@@ -14,25 +14,27 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// This file brings home the files of a command that the user has interrupted, such as its checkpoints. A cancelled task has no outcome that could
-// carry them, and the node does not know why the task was cancelled. So the node offers the files on a stream of their own, and the home decides:
+// This file sends home the files of a command that the user has interrupted, such as its checkpoints. A cancelled task
+// has no outcome that could carry them, and the peer does not know why the task was cancelled. So the peer offers the
+// files on a separate stream, and the home decides:
 //
-//	node   requestInterrupted and the index of the task, as soon as the command is told to stop
+//	peer   requestInterrupted and the index of the task, as soon as the command is told to stop
 //	home   replyOK if it wants the files; otherwise it ends the stream, as earlier releases do
-//	node   the length of the changes and the changes, when the command has ended
+//	peer   the length of the changes and the changes, when the command has ended
 //	home   ends the stream when the files are in place
 const requestInterrupted = 'x'
 
-// offerTimeout is how long a node waits for the home to accept an offer. The home may be gone.
+// offerTimeout is how long a peer waits for the home to accept its files. The home may be gone.
 const offerTimeout = 4 * time.Second
 
-// WhenInterrupted has offered called for each command that is being stopped on another node. To accept the command's files, offered calls
-// receive, which waits for the command to end. Its result is for Apply, and the caller closes it. WhenInterrupted must be called before Serve.
+// WhenInterrupted sets a function that is called for each command that is being stopped on a peer. To accept the
+// command's files, offered calls receive, which waits for the command to end. The caller passes the result of receive
+// to Apply, and closes it. WhenInterrupted must be called before Serve.
 func (f *Folder) WhenInterrupted(offered func(index uint64, receive func() (*proc.Capture, error))) {
 	f.onInterrupted = offered
 }
 
-// answerInterrupted returns an error in any case, because the stream ends with the answer.
+// answerInterrupted handles requestInterrupted. It always returns an error, so that Serve ends the stream.
 func (f *Folder) answerInterrupted(r *bufio.Reader, w *bufio.Writer) error {
 	index, err := binary.ReadUvarint(r)
 	if err != nil {
@@ -66,9 +68,10 @@ func receiveChanges(r *bufio.Reader, w *bufio.Writer) (*proc.Capture, error) {
 	return changes, nil
 }
 
-// runInterruptible calls run, which executes a command. If ctx is cancelled meanwhile and the home wants the command's files, it sends them.
+// runInterruptible calls run, which executes a command. If ctx is cancelled meanwhile and the home wants the command's
+// files, it sends them.
 func (s *Sandboxes) runInterruptible(ctx context.Context, at Place, run func(context.Context) (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
-	wanted, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // lasts as long as anybody may want the changes
+	wanted, giveUp := context.WithCancel(context.WithoutCancel(ctx)) // lasts as long as the home may want the changes
 	accepted := make(chan io.Writer, 1)
 	var offering sync.WaitGroup
 	defer offering.Wait()
@@ -92,7 +95,7 @@ func (s *Sandboxes) runInterruptible(ctx context.Context, at Place, run func(con
 				<-wanted.Done() // closing the stream earlier would drop what is in transit
 			}
 		}
-		res.State, res.Err = task.Cancelled, context.Cause(ctx) // an outcome would bring the files a second time
+		res.State, res.Err = task.Cancelled, context.Cause(ctx) // an outcome would deliver the files a second time
 	case <-wanted.Done():
 	}
 	if res.State != task.Cancelled {
@@ -102,7 +105,8 @@ func (s *Sandboxes) runInterruptible(ctx context.Context, at Place, run func(con
 	return res, nil
 }
 
-// offerChanges offers the files of a command to its home. If the home wants them, the stream is sent to accepted. offer returns when the stream has ended.
+// offerChanges offers the files of a command to its home. If the home wants them, it sends the stream to accepted. It
+// returns when the stream has ended.
 func (s *Sandboxes) offerChanges(ctx context.Context, at Place, accepted chan<- io.Writer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -22,7 +22,7 @@ import (
 // This file keeps commands on other nodes away from files that processes at home are using. A command that reads such a
 // file, or takes a lock that is held at home, is stopped and runs at home.
 
-// The reasons of a ConflictError for a file that is in use.
+// These are the reasons of a ConflictError for a file that is in use.
 const (
 	reasonBeingWritten = "is locked or open for writing in another process"
 	reasonLocked       = "is locked by another process"
@@ -33,11 +33,12 @@ var (
 	errLocked = errors.New("the file " + reasonLocked)
 )
 
-// modeOnlyIfIdle is set in the mode of a requested file that the home is to refuse while it is in use. Snapshots, commands
-// that only append, and nodes of earlier releases do not set it.
+// modeOnlyIfIdle is set in the mode of a requested file if the home should refuse the file while it is in use.
+// Snapshots, commands that only append, and peers of earlier releases do not set it.
 const modeOnlyIfIdle = fs.ModeExclusive
 
-// needsIdle reports whether the home refuses a requested file while it is in use. In directory mode the version says so.
+// needsIdle reports whether the home should refuse a requested file while it is in use. In directory mode, that is
+// implied by a request with a version.
 func needsIdle(e *view.Entry) bool { return e.Mode&modeOnlyIfIdle != 0 || e.Version != 0 }
 
 // evenInUse returns a request for the same file that the home does not refuse for being in use.
@@ -46,7 +47,8 @@ func evenInUse(e view.Entry) view.Entry {
 	return e
 }
 
-// requestEntry returns what the home is asked for when a command reads a file of its machine. e is in the time of the home.
+// requestEntry returns the entry with which a peer requests a file that a command reads in machine mode. The times of e
+// are by the home's clock.
 func (o *machineClient) requestEntry(at string, e *tree.Entry) view.Entry {
 	is := versionedEntry(at, e)
 	if _, appends := o.appendOnly.Load(at); !appends {
@@ -55,7 +57,8 @@ func (o *machineClient) requestEntry(at string, e *tree.Entry) view.Entry {
 	return is
 }
 
-// openIdle is open for a file that a command wants to read.
+// openIdle is like openUnchanged, but returns errInUse if the request needsIdle and a process at home is using the
+// file.
 func (f *Folder) openIdle(e *view.Entry) (*os.File, error) {
 	file, err := f.openUnchanged(e)
 	if err != nil || !needsIdle(e) || f.snapshotOf() != nil {
@@ -72,7 +75,8 @@ func (f *Folder) openIdle(e *view.Entry) (*os.File, error) {
 	return file, nil
 }
 
-// fetchInUse writes the present contents of a file that is in use to w. They are not remembered as those of its version.
+// fetchInUse writes the current contents of a file that is in use to w. It does not record them as the contents of the
+// file's version.
 func (s *homeClient) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) error {
 	e = evenInUse(e)
 	e.MTime += s.clockOffset
@@ -86,25 +90,26 @@ func (s *homeClient) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) 
 }
 
 // WhenInUse sets a function that is called when a command has to run at home because it needs a file that is in use.
-// It may be called concurrently. WhenInUse is called before the folder is used.
+// The function may be called concurrently. WhenInUse must be called before the folder is used.
 func (f *Folder) WhenInUse(call func(*ConflictError)) { f.onInUse = call }
 
-// notifyInUse passes on that a command was stopped for a path, which is absolute if the command sees the whole machine.
+// notifyInUse calls the function of WhenInUse, if there is one. The path at is absolute in machine mode.
 func (f *Folder) notifyInUse(at, reason string) {
 	if box, wholeMachine := strings.CutPrefix(at, "/"); f.onInUse != nil {
 		f.onInUse(f.conflictAt(box, wholeMachine, reason))
 	}
 }
 
-// resultIfInUse returns the end of a command that was stopped because a file is in use at home. It returns false if the
-// command was stopped for another reason. at is the path by which the home knows the file.
+// resultIfInUse returns the result that sends a command back home, if the command was stopped because a file is in use
+// there. It returns false if the command was stopped for another reason. at is the path by which the home knows the
+// file.
 func (o *machineClient) resultIfInUse(ctx context.Context, r *proc.Result, n *view.Need, at string) (proc.Result, bool) {
 	reason := reasonLocked
 	if errors.Is(n.Why, errInUse) {
 		reason = reasonBeingWritten
 		ctx, cancel := context.WithTimeout(ctx, homeAwayTimeout)
 		defer cancel()
-		_, _, _ = o.ask(ctx, machineQuery{Kind: queryInUse, Path: at}) // only the notice depends on it
+		_, _, _ = o.ask(ctx, machineQuery{Kind: queryInUse, Path: at}) // only the notice to the user depends on this query
 	} else if !errors.Is(n.Why, errLocked) {
 		return proc.Result{}, false
 	}
@@ -129,7 +134,7 @@ func (s *mountedSandbox) MayLock(ctx context.Context, l view.Lock) error {
 	return s.remote.MayLock(ctx, l)
 }
 
-// answerLock returns the paths of the locks that a command cannot have now.
+// answerLock returns the paths of the locks that are held at home, so that a command cannot take them.
 func (f *Folder) answerLock(locks []view.Lock) (refused []string) {
 	for _, l := range locks {
 		at, wholeMachine := l.Path, false
@@ -146,7 +151,8 @@ func (f *Folder) answerLock(locks []view.Lock) (refused []string) {
 	return refused
 }
 
-// tryLock takes a command's lock at home, until the file is closed. The file is nil if there is nothing to lock.
+// tryLock takes a command's lock at home. The lock is held until the returned file is closed. The file is nil if there
+// is nothing to lock.
 func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictError) {
 	root, at, ok := f.conflictPath(l.Path, wholeMachine)
 	if !ok || l.Path == changedLockPath {
@@ -163,7 +169,8 @@ func (f *Folder) tryLock(l view.Lock, wholeMachine bool) (*os.File, *ConflictErr
 	return file, nil
 }
 
-// openFileOrDir opens a regular file or a directory for reading. It does not open pipes and devices, on which that has effects.
+// openFileOrDir opens a regular file or a directory for reading. It refuses pipes and devices, since opening them has
+// side effects.
 func openFileOrDir(root fileRoot, at string) (*os.File, error) {
 	info, err := root.Lstat(at)
 	if err != nil {

@@ -15,22 +15,24 @@ import (
 	"github.com/filchsched/filch/node/snapshot"
 )
 
-// A growing snapshot gets what it lacks from its machine while that is there.
+// A lazySnapshot is a snapshot that fetches missing files on demand from its origin, the machine from which it was
+// taken, if that machine is online.
 type lazySnapshot struct {
 	*snapshot.Snapshot
 	sandboxes *Sandboxes
 	origin    Place
-	ctx       context.Context // ends with Close
+	ctx       context.Context // cancelled by Close
 	cancel    context.CancelFunc
 
-	mu      sync.Mutex // held while something comes
-	retryAt time.Time  // the machine is not asked before
+	mu      sync.Mutex // held during a fetch from the origin
+	retryAt time.Time  // the origin is not contacted before this time
 }
 
 const (
-	// originTimeout is how long the machine of a snapshot may take to answer the first question, and originRetryDelay how long it is not asked after that was in vain.
+	// originTimeout is how long the origin may take to answer the first request. originRetryDelay is how long it is not
+	// contacted after a request has failed.
 	originTimeout, originRetryDelay = 3 * time.Second, 2 * time.Second
-	// originFileTimeout is how long a file may take.
+	// originFileTimeout is how long the transfer of one file may take.
 	originFileTimeout = 10 * time.Minute
 )
 
@@ -66,7 +68,8 @@ func (g *lazySnapshot) Open(at string, e *tree.Entry) (f *os.File, err error) {
 	return f, err
 }
 
-// fetchIfMissing calls look, and, if only the machine has what that needs, once more after it was asked for a path, or the contents of a file.
+// fetchIfMissing calls look. If that fails because only the origin has the data, it fetches the path at, and the
+// contents of file unless that is "", and calls look again.
 func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error {
 	err := look()
 	if !errors.Is(err, snapshot.ErrAway) {
@@ -74,7 +77,8 @@ func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error 
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err = look(); !errors.Is(err, snapshot.ErrAway) || time.Now().Before(g.retryAt) { // else another caller has waited for the same
+	if err = look(); !errors.Is(err, snapshot.ErrAway) || time.Now().Before(g.retryAt) {
+		// Another caller may have fetched it meanwhile.
 		return err
 	}
 	if why := g.fetch(at, file); why != nil {
@@ -87,7 +91,8 @@ func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error 
 	return look()
 }
 
-// fetch adds to the snapshot what the machine has at a path, and the contents of a file. The caller has mu.
+// fetch adds the origin's listings of at and its parent to the snapshot, and the contents of file unless that is "".
+// The caller holds mu.
 func (g *lazySnapshot) fetch(at, file string) error {
 	source, done, err := g.sandboxes.openClient(g.origin)
 	if err != nil {
@@ -130,21 +135,22 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	return c.copyFile(within, to, &snapshotFile{file, all[i]}, versionedEntry(file, &all[i]))
 }
 
-// reportMissing has the machine remember what was missing, so that the next snapshot has it.
+// reportMissing asks the origin to add the missing paths to the trail, so that the next snapshot includes them.
 func (g *lazySnapshot) reportMissing(ctx context.Context, source *homeClient, dir, file string) {
 	news := []pathValue{{Path: strings.TrimSuffix(dir, "/") + "/"}}
 	if file != "" {
 		news = append(news, pathValue{Path: file})
 	}
-	if len(g.Programs) > 0 { // the first one stands for what its line starts
-		_, _, _ = newMachineClient(source, "").ask(ctx, machineQuery{Kind: queryTrail, Path: g.Programs[0], Knows: news}) // else it is missing once more
+	if len(g.Programs) > 0 { // the first program stands for the whole command line
+		// After an error, the next snapshot lacks them too.
+		_, _, _ = newMachineClient(source, "").ask(ctx, machineQuery{Kind: queryTrail, Path: g.Programs[0], Knows: news})
 	}
 }
 
-// addDir makes those entries of a folder that the snapshot does not have.
+// addDir creates the entries of a directory that the snapshot does not have yet.
 func (g *lazySnapshot) addDir(to *snapshot.Maker, f *snapshotDir) error {
 	if known, err := g.Snapshot.List(f.Path); f.Missing || err == nil && !known.Partial {
-		return nil // what has changed on the machine since is no matter of the snapshot's
+		return nil // the snapshot ignores later changes at the origin
 	}
 	if err := to.Folder(f.Path); err != nil {
 		return err

@@ -7,10 +7,11 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file has files with several names (hard links) stay what they are, on both sides.
+// This file preserves hard links, both in the files that are sent to a peer and in the results.
 
-// appendHardLinks adds to the list of a folder which names are those of one file: for each but the first an entry with the mode modeOmitted and the first name as its Link. Peers
-// of earlier releases ignore it, and get a file for each name. So do all peers if the list became longer than they read.
+// appendHardLinks adds to a listing which paths are hard links to the same file. Every path but the first gets an extra
+// entry with modeOmitted, and with the first path as its Link. Peers of earlier releases ignore these entries, and
+// create a separate file for each path. The entries are left out if the listing would exceed maxEntries.
 func appendHardLinks(all []view.Entry, names map[store.Inode][]string) []view.Entry {
 	more := 0
 	for _, paths := range names {
@@ -28,7 +29,8 @@ func appendHardLinks(all []view.Entry, names map[store.Inode][]string) []view.En
 	return all
 }
 
-// resolveHardLinks returns the entries of a list without those that say more of a file. Files have the first of their names as Link instead.
+// resolveHardLinks returns a copy of list without the extra entries that describe hard links and holes. Instead, each
+// further hard link has the file's first path as its Link.
 func resolveHardLinks(list []view.Entry) []view.Entry {
 	first := make(map[string]string)
 	all := slices.DeleteFunc(slices.Clone(list), func(e view.Entry) bool {
@@ -45,7 +47,7 @@ func resolveHardLinks(list []view.Entry) []view.Entry {
 	return all
 }
 
-// plantedEntry returns the file that was planted with a name, under its first one.
+// plantedEntry returns the entry of a path in the sandbox. For a hard link, it returns the entry of the first path.
 func (b *pooledSandbox) plantedEntry(path string) (view.Entry, bool) {
 	e, ok := b.planted[path]
 	if first, linked := b.planted[e.Link]; ok && linked && e.Mode.IsRegular() {
@@ -54,15 +56,16 @@ func (b *pooledSandbox) plantedEntry(path string) (view.Entry, bool) {
 	return e, ok
 }
 
-// isExtraLink reports whether a result is another name of a file that comes before it.
+// isExtraLink reports whether a change is a further hard link to a file that occurs earlier in the results.
 func (c *fileChange) isExtraLink() bool {
 	return c.Mode.IsRegular() && c.Link != "" && c.Link != c.sandboxPath
 }
 
-// isFirstLink reports whether other names of the file may follow.
+// isFirstLink reports whether a change carries the contents of a file to which further hard links may follow.
 func (c *fileChange) isFirstLink() bool { return c.hasContents() && c.Link != "" }
 
-// markHardLinks says of files that a command left with several names, as resolveHardLinks has them, what view.Change says.
+// markHardLinks converts the Link fields of regular files from the convention of resolveHardLinks to that of
+// view.Change. There, Link names the path that carries the contents, and From names a file that the home already has.
 func markHardLinks(changes []view.Change) {
 	first := make(map[string]*view.Change)
 	for i := range changes {
@@ -81,7 +84,8 @@ func markHardLinks(changes []view.Change) {
 	}
 }
 
-// tryLink has a staged file be one that is here: at home, if the command has given that another name, or another staged one; false: it has to be a copy.
+// tryLink stages a file as a hard link, either to a file at home that the command has renamed or linked, or to another
+// staged file. It returns false if the contents have to be copied instead.
 func (f *Folder) tryLink(d *delivery, s *stagedFile) bool {
 	at := s.firstLink
 	if s.From != "" {
@@ -97,25 +101,25 @@ func (f *Folder) tryLink(d *delivery, s *stagedFile) bool {
 	return f.root.Link(at, s.tempPath) == nil
 }
 
-// linkTarget returns the file at home that a staged one is; "": it has to be a copy.
+// linkTarget returns the file at home to which a staged file can be hard-linked, or "" if it has to be a copy.
 func (f *Folder) linkTarget(d *delivery, s *stagedFile) string {
 	at := s.Source.Path
 	info, err := f.root.Lstat(at)
 	if err != nil || s.Size != s.Source.Size || !f.send.includes(at) || !f.isUnchanged(&s.Source) {
-		return "" // copyUnchanged says why
+		return "" // copyUnchanged reports the error
 	}
-	if file, err := f.openUnchanged(&s.Source); err != nil { // a name gives out the contents
+	if file, err := f.openUnchanged(&s.Source); err != nil { // a link must not expose a file that peers may not read
 		return ""
 	} else {
 		file.Close()
 	}
 	if d.isDeleted[at] && (!d.succeeded || info.Mode().Perm() != s.Mode.Perm() || info.ModTime().UnixNano() != s.MTime) {
-		return "" // the former name stays after all, or the file would change before all results are here
+		return "" // the old name is not deleted after all, or the file would change before the commit
 	}
 	return at
 }
 
-// copyStaged copies what is staged under another name, where the file system has no links.
+// copyStaged copies another staged file to w. It is the fallback for file systems without hard links.
 func (f *Folder) copyStaged(w sparseFile, hidden string, size int64) (int64, error) {
 	from, err := f.root.Open(hidden)
 	if err != nil {

@@ -13,19 +13,22 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A listing is what a home has said of its folder. It does not change, so sandboxes of one folder share it.
+// A listing is the list of a folder's files that a peer has received from the home. It is immutable, so the sandboxes
+// of one folder share it.
 //
-// Its entries are divided into groups by their paths. A peer asks with a short sum of each group, and the home sends the groups that differ. So a command costs
-// a few hundred bytes in a folder of a thousand files, and some ten thousand in one of a hundred thousand, and the home keeps nothing of what its peers have.
+// The entries are divided into groups by a hash of their paths. To update a listing, the peer sends a short checksum of
+// each group, and the home sends the groups that differ. So a command costs a few hundred bytes in a folder of a
+// thousand files, and some ten thousand bytes in a folder of a hundred thousand files. The home keeps no state about
+// its peers.
 type listing struct {
-	entries   []view.Entry // in the time of the home, sorted by path
-	sum       uint64       // of all
-	groupSums []uint16     // their sums
+	entries   []view.Entry // sorted by path, with times by the home's clock
+	sum       uint64       // the checksum of all entries
+	groupSums []uint16     // the checksum of each group
 }
 
 const (
-	// groupsPerSqrt times the root of the number of entries is the number of groups. Then the sums of the groups and the contents of the few that differ
-	// take about as many bytes.
+	// groupsPerSqrt times the square root of the number of entries is the number of groups. With that many, the
+	// checksums take about as many bytes as the contents of the few groups that differ.
 	groupsPerSqrt = 10
 	maxGroups     = 1 << 16
 )
@@ -36,7 +39,7 @@ func newListing(entries []view.Entry) *listing {
 	return l
 }
 
-// groupOf divides paths evenly: FNV-1a.
+// groupOf returns the group of a path. It uses FNV-1a to spread paths evenly.
 func groupOf(path string, groups int) int {
 	h := uint32(2166136261)
 	for i := range len(path) {
@@ -45,7 +48,8 @@ func groupOf(path string, groups int) int {
 	return int(h % uint32(groups))
 }
 
-// checksums does not depend on the order of the entries.
+// checksums returns the checksum of all entries, and that of each group. They do not depend on the order of the
+// entries.
 func checksums(entries []view.Entry, groups int) (sum uint64, by []uint16) {
 	by = make([]uint16, groups)
 	var b []byte
@@ -58,8 +62,8 @@ func checksums(entries []view.Entry, groups int) (sum uint64, by []uint16) {
 	return sum, by
 }
 
-// encodeRequest asks for what differs from l; nil: for all. There is no sum that no list has, so now and then a question for all gets nothing: the next one has another
-// sum.
+// encodeRequest returns a request for the differences from l. If l is nil, it requests the full list by sending one
+// random checksum. That checksum occasionally matches by chance, and the caller then retries with a new one.
 func (l *listing) encodeRequest() []byte {
 	if l == nil {
 		return binary.LittleEndian.AppendUint16([]byte{requestList, 1}, uint16(rand.Uint32()))
@@ -71,7 +75,7 @@ func (l *listing) encodeRequest() []byte {
 	return b
 }
 
-// readGroupSums reads a question behind its first byte.
+// readGroupSums reads the checksums of a list request, after its first byte.
 func readGroupSums(r *bufio.Reader) ([]uint16, error) {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && (n < 1 || n > maxGroups) {
@@ -84,7 +88,8 @@ func readGroupSums(r *bufio.Reader) ([]uint16, error) {
 	return groups, binary.Read(r, binary.LittleEndian, groups)
 }
 
-// appendDifference adds what a peer with these groups lacks: the sum of all entries, the numbers of the groups that differ, and what is in them.
+// appendDifference appends the reply for a peer that has the group checksums in has. The reply holds the checksum of
+// all entries, the numbers of the groups that differ, and the entries of these groups.
 func appendDifference(b []byte, entries []view.Entry, has []uint16) []byte {
 	sum, groups := checksums(entries, len(has))
 	b = binary.LittleEndian.AppendUint64(b, sum)
@@ -109,10 +114,12 @@ func appendDifference(b []byte, entries []view.Entry, has []uint16) []byte {
 	return append(binary.AppendUvarint(b, n), list...)
 }
 
-// errListMismatch says that a difference has not led to the home's list: two groups have the same short sum.
+// errListMismatch means that applying a difference did not produce the home's list, because a changed group had the
+// same short checksum as before.
 var errListMismatch = errors.New("the updated file list differs from the sender's list, so the full list is needed")
 
-// readDifference returns the home's listing. l is what the peer has, or nil.
+// readDifference reads the output of appendDifference, and returns the listing that results from applying it to l. l
+// may be nil.
 func (l *listing) readDifference(r *bufio.Reader) (*listing, error) {
 	var sum uint64
 	if err := binary.Read(r, binary.LittleEndian, &sum); err != nil {

@@ -10,34 +10,37 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Locator tells the scheduler of a job which files its tasks read, as far as their arguments name them, and which peers have these already: see
-// core.Files. Peers tell it when a command of theirs begins, if there are more. Its methods may be called concurrently.
+// A Locator tells a job's scheduler which large files each task reads, and which peers have already cached them (see
+// core.Files). It knows only the files that a task's arguments name. Peers report their cached files when they run a
+// command, if the job has more tasks to place. Its methods may be called concurrently.
 type Locator struct {
 	folder *Folder
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below, up to peers
 	notify      func([]core.Files)
-	filesByTask map[uint64][]fileVersion // by task
-	tasksByFile map[fileVersion][]uint64 // tasks
+	filesByTask map[uint64][]fileVersion
+	tasksByFile map[fileVersion][]uint64
 	peersByFile map[fileVersion]map[core.PeerID]bool
-	peers       []core.PeerID // in the order in which they came, so that lists of them have one
+	peers       []core.PeerID // in the order of their first report, which keeps lists of peers deterministic
 
-	endedMu sync.Mutex // guards ended; held for a moment only
-	ended   []uint64   // tasks that are to be forgotten
+	endedMu sync.Mutex // guards ended, and is only held briefly
+	ended   []uint64   // tasks that removeEnded has yet to remove
 }
 
-// A version of a file is what a peer has.
+// A fileVersion identifies a version of a file that a peer may have cached.
 type fileVersion struct {
 	path        string
 	size, mtime int64
 }
 
 const (
-	// minLocatedSize is from how many bytes on it matters where a file is: less travels in the time of a few questions.
+	// minLocatedSize is the size in bytes from which a file's location affects scheduling. A smaller file is
+	// transferred in the time of a few round trips.
 	minLocatedSize = 64 << 10
-	// maxLocated bounds the tasks that a Locator knows, and the files. Others go anywhere.
+	// maxLocated limits the tasks, and the files, that a Locator tracks. Further tasks are placed regardless of their
+	// files.
 	maxLocated = 100_000
-	// maxPeers bounds those of one job that are told apart.
+	// maxPeers limits the peers that a Locator tracks.
 	maxPeers = 256
 )
 
@@ -45,7 +48,8 @@ func newLocator(f *Folder) *Locator {
 	return &Locator{folder: f, filesByTask: make(map[uint64][]fileVersion), tasksByFile: make(map[fileVersion][]uint64), peersByFile: make(map[fileVersion]map[core.PeerID]bool)}
 }
 
-// Locate returns the folder's Locator. tell gets what has changed of tasks without an outcome, one call after the other. It may block, and must not call Add.
+// Locate returns the folder's Locator, which calls tell with updates about unfinished tasks. The calls are never
+// concurrent. tell may block, but must not call Add.
 func (f *Folder) Locate(tell func([]core.Files)) *Locator {
 	f.locator.mu.Lock()
 	defer f.locator.mu.Unlock()
@@ -53,7 +57,8 @@ func (f *Folder) Locate(tell func([]core.Files)) *Locator {
 	return f.locator
 }
 
-// Add tells of a task before it can start. words are its arguments, or parts of them; those that name no file have no meaning.
+// Add registers a task before it can start. words are its arguments, or parts of them. Words that do not name a file
+// are ignored.
 func (l *Locator) Add(task uint64, words []string) {
 	l.mu.Lock()
 	full := len(l.filesByTask) >= maxLocated
@@ -81,7 +86,8 @@ func (l *Locator) Add(task uint64, words []string) {
 	l.notify([]core.Files{l.taskFiles(task)})
 }
 
-// Again tells another scheduler, which gets the tasks anew, which peers have said what they have.
+// Again repeats which peers have reported their cached files. It is for a new scheduler, to which the caller adds the
+// tasks again.
 func (l *Locator) Again() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,7 +96,7 @@ func (l *Locator) Again() {
 	}
 }
 
-// lookUp looks a file up.
+// lookUp returns the current version of the file that word names, if that is a large file in the folder.
 func (l *Locator) lookUp(word string) (v fileVersion, ok bool) {
 	path := word
 	if filepath.IsAbs(path) {
@@ -111,7 +117,8 @@ func (l *Locator) lookUp(word string) (v fileVersion, ok bool) {
 	return fileVersion{filepath.ToSlash(path), info.Size(), info.ModTime().UnixNano()}, true
 }
 
-// relativePath returns where in the folder a peer's path is. Peers that see all of this machine say where it is there.
+// relativePath converts a path that a peer has reported to a path relative to the folder. In machine mode, peers report
+// paths from the root of the file system.
 func (l *Locator) relativePath(path string) string {
 	if l.folder.machine == nil {
 		return path
@@ -122,14 +129,14 @@ func (l *Locator) relativePath(path string) string {
 	return path
 }
 
-// Ended forgets a task that has its outcome. It does not block.
+// Ended removes a task that has its outcome. It does not block.
 func (l *Locator) Ended(task uint64) {
 	l.endedMu.Lock()
 	defer l.endedMu.Unlock()
 	l.ended = append(l.ended, task)
 }
 
-// removeEnded carries that out. The caller has mu.
+// removeEnded removes the tasks that Ended has queued. The caller holds mu.
 func (l *Locator) removeEnded() {
 	l.endedMu.Lock()
 	ended := l.ended
@@ -149,7 +156,7 @@ func (l *Locator) removeTask(task uint64) {
 	delete(l.filesByTask, task)
 }
 
-// taskFiles says what is known of a task. The caller has mu.
+// taskFiles returns the total size of a task's files, and the peers that have all of them. The caller holds mu.
 func (l *Locator) taskFiles(task uint64) core.Files {
 	f := core.Files{Span: core.Span{Lo: task, Hi: task + 1}}
 	for _, v := range l.filesByTask[task] {
@@ -163,7 +170,8 @@ func (l *Locator) taskFiles(task uint64) core.Files {
 	return f
 }
 
-// wantsFlag is 1 if there are tasks to place. A single one is where it is.
+// wantsFlag returns wantsCachedFiles if there are several tasks to place, and otherwise 0. A single task is already
+// running by the time its peer could report.
 func (l *Locator) wantsFlag() byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,7 +181,8 @@ func (l *Locator) wantsFlag() byte {
 	return 0
 }
 
-// recordCached records that a peer has files, also such as have yet to come home.
+// recordCached records that a peer has cached some files, and tells the scheduler about the tasks that read them. The
+// files may include results that have not arrived at home yet.
 func (l *Locator) recordCached(p core.PeerID, files []view.Entry) {
 	if p == "" || strings.ContainsAny(string(p), " \n") {
 		return
@@ -206,7 +215,8 @@ func (l *Locator) recordCached(p core.PeerID, files []view.Entry) {
 	for _, t := range slices.Compact(tasks) {
 		news = append(news, l.taskFiles(t))
 	}
-	news = append(news, core.Files{At: []core.PeerID{p}}) // what comes before may reach the scheduler bit by bit
+	// Marks the end of the report, which may reach the scheduler in parts.
+	news = append(news, core.Files{At: []core.PeerID{p}})
 	if l.notify != nil && len(l.filesByTask) > 0 {
 		l.notify(news)
 	}

@@ -10,13 +10,15 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file has commands append to a log that others append to meanwhile. The kernel copies the log from the home before it is written, and the version that the
-// command has seen is gone by then. What it began with is still there, if the log was only appended to. Only the end of the copy goes home.
+// This file lets a command append to a log to which other processes append at the same time. The kernel copies the log
+// from the home before the first write, and by then the version that the command saw may be gone. If the log was only
+// appended to, its beginning is still that version, so the peer fetches just this prefix. Only the text that the
+// command appends is sent back.
 
 // Appends implements files.Appender.
 func (o *machineClient) Appends(path string) { o.appendOnly.Store(path, true) }
 
-// currentEntry returns how the home describes a file at this moment, in its time.
+// currentEntry asks the home for the current state of a regular file. The times are by the home's clock.
 func (o *machineClient) currentEntry(ctx context.Context, path string) (view.Entry, error) {
 	e, err := o.Look(ctx, path)
 	if err == nil && e.Type() != tree.TypeFile {
@@ -26,13 +28,14 @@ func (o *machineClient) currentEntry(ctx context.Context, path string) (view.Ent
 }
 
 const (
-	// maxLogChunk is how many bytes of a log are asked for at once, and minLogChunk to how many that falls as long as it changes while they travel.
+	// maxLogChunk is how many bytes of a log are requested at once. The size is halved, down to minLogChunk, each time
+	// the log changes during the transfer of a chunk.
 	maxLogChunk, minLogChunk = store.PieceSize, 4 << 10
-	// maxLogRetries is how many parts may come in vain, one after the other.
+	// maxLogRetries is how many chunks in a row may fail.
 	maxLogRetries = 50
 )
 
-// fetchLogPrefix brings what a log began with, that has f.Size bytes, and keeps it under a name.
+// fetchLogPrefix fetches the first f.Size bytes of a log that may have grown, and stores them in the local file name.
 func (o *machineClient) fetchLogPrefix(ctx context.Context, f *view.Entry, name string) error {
 	file, err := os.CreateTemp(o.spillDir, "part")
 	if err != nil {

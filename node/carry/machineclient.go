@@ -22,46 +22,51 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// An outlook is a node's way to a home's machine: it asks the home for folders and contents, and keeps contents in the node's store. It is a
-// files.Home. Its methods may be called concurrently.
+// A machineClient gives a peer access to the home's machine. It requests directory listings and file contents, caches
+// the listings in memory, and caches the contents in the node's store. It implements files.Home. Its methods may be
+// called concurrently.
 type machineClient struct {
 	client   *homeClient
-	spillDir string // a folder for contents that are not one piece of the store
+	spillDir string // a directory for contents that are not a single piece in the store
 
-	describe   func(context.Context, string) (view.Entry, error) // describes a file as it is now, in the time of the home
-	appendOnly sync.Map                                          // paths of files that commands have opened only to append to them
+	// describe returns the current state of a file, with times by the home's clock.
+	describe func(context.Context, string) (view.Entry, error)
+	// appendOnly is the set of paths that commands have opened only for appending.
+	appendOnly sync.Map
 
 	changedMu      sync.Mutex             // held by Changed
-	pendingChanges map[string]tree.Folder // what it has found before an error
+	pendingChanges map[string]tree.Folder // changes that Changed has received and not yet returned
 
-	mu             sync.Mutex               // guards the rest
-	listings       map[string]cachedListing // the folders that the home has told of; times are the home's
-	processes      []*homeProcess           // by processes of the home, the last one first
+	mu             sync.Mutex               // guards the fields below
+	listings       map[string]cachedListing // by directory, with times by the home's clock
+	processes      []*homeProcess           // the home processes that have answered, the most recent first
 	pendingFetches map[string]*pendingFetch
 
-	cached   []string        // the files whose contents this node has, except installed ones; only appended to
-	isCached map[string]bool // the same
+	cached   []string        // the files with contents on this node, except installed ones; it only grows
+	isCached map[string]bool // the elements of cached, as a set
 
-	changedAt    map[string]time.Time // files that have changed before a command could read them, and when it wanted to
-	hasTrail     map[string]bool      // of which the home has sent the trail
-	trailPaths   map[string]bool      // the paths of all trails
-	unreported   []pathValue          // of these, what the home does not know of
-	numCommands  int                  // commands that run
-	prefetcher   *prefetcher          // nil: no command runs
+	changedAt    map[string]time.Time // when a command last found that a file had changed; see isFirstChange
+	hasTrail     map[string]bool      // the programs for which the home has sent the trail
+	trailPaths   map[string]bool      // the paths in all trails
+	unreported   []pathValue          // the paths in trailPaths that the home does not know yet
+	numCommands  int                  // how many commands are running
+	prefetcher   *prefetcher          // nil while no command runs
 	stopPrefetch func()
 
-	offerToKernel func(path string, e *tree.Entry, contents []byte) // see view.View.Offer; set before there is a command. nil: commands ask
+	// offerToKernel passes prefetched contents to the kernel (see view.View.Offer). It is set before the first command.
+	// If it is nil, the kernel requests the contents when a command reads them.
+	offerToKernel func(path string, e *tree.Entry, contents []byte)
 	numOffered    atomic.Int64
 }
 
-// A remembered folder is never written to again.
+// A cachedListing is a directory listing from the home. Its entries are never modified in place.
 type cachedListing struct {
 	tree.Folder
 	sum       uint64
 	installed bool
 }
 
-// An arrival is a file that is fetched, for all that wait for it.
+// A pendingFetch is a fetch in progress, on which other callers that need the same file wait.
 type pendingFetch struct {
 	done chan struct{}
 	err  error
@@ -75,7 +80,8 @@ func newMachineClient(s *homeClient, kept string) *machineClient {
 	return o
 }
 
-// ask returns the home's answer, and notes what it says of folders: news are those that are other than before. Times in both are the node's.
+// ask sends a query to the home, and caches the directory listings in the reply. news holds the listings that have
+// changed. The times in news and in s.Entry are by this node's clock.
 func (o *machineClient) ask(ctx context.Context, l machineQuery) (s queryReply, news map[string]tree.Folder, err error) {
 	if s, err = askFramed(ctx, o.client, requestQuery, l.code, replyQuery, (*queryReply).code); err != nil {
 		return s, nil, err
@@ -89,7 +95,7 @@ func (o *machineClient) ask(ctx context.Context, l machineQuery) (s queryReply, 
 	return s, o.storeListings(s.Of, s.Folders), nil
 }
 
-// largeCachedFiles returns the large files below a folder that are here.
+// largeCachedFiles returns the large files below dir that this node has cached.
 func (o *machineClient) largeCachedFiles(dir string) (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -110,13 +116,13 @@ func (o *machineClient) largeCachedFiles(dir string) (all []view.Entry) {
 	return all
 }
 
-// toLocalTime turns the times of an entry into those of this node's clock.
+// toLocalTime converts the times of an entry from the home's clock to this node's.
 func (o *machineClient) toLocalTime(e tree.Entry) tree.Entry {
 	e.MTime, e.CTime = e.MTime-o.client.clockOffset, e.CTime-o.client.clockOffset
 	return e
 }
 
-// dirToLocalTime is toLocalTime for a folder, of which it makes a copy if need be.
+// dirToLocalTime applies toLocalTime to a directory and its entries. It does not modify the entries of f.
 func (o *machineClient) dirToLocalTime(f tree.Folder) tree.Folder {
 	if o.client.clockOffset == 0 {
 		return f
@@ -134,14 +140,14 @@ func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, erro
 	o.mu.Lock()
 	known, has := o.listings[dir]
 	o.mu.Unlock()
-	if has { // the home has sent it ahead, and tells of changes
+	if has { // the home reports changes to the listings that it has sent
 		return o.dirToLocalTime(known.Folder), nil
 	}
 	s, _, err := o.ask(ctx, machineQuery{Kind: queryDir, Path: dir})
 	if err == nil && (len(s.Folders) != 1 || s.Folders[0].Part) {
 		err = errProtocol
 	}
-	if err == nil && s.Folders[0].Missing { // the command has seen that it is there, and would take it for empty
+	if err == nil && s.Folders[0].Missing { // the command saw that it exists, and would take it for empty
 		err = fmt.Errorf("%s: %w", dir, errChanged)
 	}
 	if err != nil {
@@ -150,7 +156,8 @@ func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, erro
 	return o.dirToLocalTime(s.Folders[0].Folder), nil
 }
 
-// storeListings notes what a process of the home has said of folders, and returns those that are other than before.
+// storeListings caches the directory updates that the home process with the ID of has sent, and returns the listings
+// that have changed.
 func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string]tree.Folder {
 	if len(folders) == 0 {
 		return nil
@@ -162,14 +169,14 @@ func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string
 		f := &folders[i]
 		was, known := o.listings[f.Path]
 		if f.Part && !known {
-			continue // it was gone meanwhile
+			continue // the directory was deleted meanwhile
 		}
 		now := cachedListing{Folder: f.Folder, installed: f.Installed}
 		if f.Part {
 			now.Folder = f.applyTo(&was.Folder)
 		}
 		now.sum = dirChecksum(&now.Folder)
-		unsure := f.Partial && !by.watchedDirs[f.Path] // names in it that another process has told of are looked up again
+		unsure := f.Partial && !by.watchedDirs[f.Path] // names that another home process resolved must be looked up again
 		if by.watchedDirs[f.Path] = true; f.Missing {
 			delete(o.listings, f.Path)
 			delete(by.watchedDirs, f.Path)
@@ -198,11 +205,12 @@ func (o *machineClient) Look(ctx context.Context, path string) (tree.Entry, erro
 	return s.Entry, err
 }
 
-// Changed implements files.Home. The process that answers may be another one than before: it is asked about the folders that it has not told of.
+// Changed implements files.Home. The home process that answers may be a different one than before. In that case,
+// Changed also asks it about the cached directories that it is not watching yet.
 func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, error) {
 	o.changedMu.Lock()
 	defer o.changedMu.Unlock()
-	var unseen, expected []string // folders and files into which the command will look
+	var unseen, expected []string // directories and files that the trail predicts
 	for of := uint64(0); ; {
 		l, by := o.changedQuery(of)
 		for _, dir := range unseen {
@@ -238,7 +246,7 @@ func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, er
 	}
 }
 
-// askOwner asks for the user that runs commands at home, and learns by how much the home's clock is ahead.
+// askOwner asks for the user that runs commands at home. It also measures the offset of the home's clock.
 func (o *machineClient) askOwner(ctx context.Context) (files.Owner, error) {
 	asked := time.Now()
 	s, _, err := o.ask(ctx, machineQuery{Kind: queryOwner})
@@ -250,7 +258,8 @@ func (o *machineClient) askOwner(ctx context.Context) (files.Owner, error) {
 	return files.Owner{UID: s.UID, GID: s.GID, Groups: s.Groups, All: os.Geteuid() == 0}, err
 }
 
-// setClockOffset takes in the time at the home, in nanoseconds since 1970, which it said after it was asked. The first one counts.
+// setClockOffset computes the offset of the home's clock from at, the home's time in nanoseconds since 1970, which was
+// requested at the time asked. Only the first call has an effect.
 func (s *homeClient) setClockOffset(asked time.Time, at int64) {
 	s.clockOnce.Do(func() {
 		now := time.Now()
@@ -260,7 +269,7 @@ func (s *homeClient) setClockOffset(asked time.Time, at int64) {
 	})
 }
 
-// writeChanges writes what a command changed.
+// writeChanges encodes the changes of a command that ran in machine mode.
 func (o *machineClient) writeChanges(w io.Writer, changes []view.Change) error {
 	if _, err := w.Write([]byte{machineResults}); err != nil {
 		return err
@@ -268,7 +277,7 @@ func (o *machineClient) writeChanges(w io.Writer, changes []view.Change) error {
 	return o.client.writeChanges(w, changes)
 }
 
-// rootRelative has the paths of an entry begin at the root of the file system, without a slash.
+// rootRelative returns e with its paths relative to the root of the file system, without the leading slash.
 func rootRelative(e view.Entry) view.Entry {
 	e.Path = strings.TrimPrefix(e.Path, "/")
 	if e.Mode.IsRegular() {
@@ -277,8 +286,9 @@ func rootRelative(e view.Entry) view.Entry {
 	return e
 }
 
-// askMayChange returns those of the paths that no command may change from here, and the first edit since the command began. If the home is away until the
-// deadline of ctx the results wait for it, and it refuses them itself.
+// askMayChange returns the changed paths that the home does not allow peers to change, and the first edit at home since
+// the command began. If the home does not answer by the deadline of ctx, it returns no paths. The results then wait for
+// the home, which rejects forbidden changes itself.
 func (o *machineClient) askMayChange(ctx context.Context, changes []view.Change, began startState) ([]string, homeEdit, error) {
 	l := machineQuery{Kind: queryMayChange, Since: []changeCursor{began.changeCursor}, Began: began.clock}
 	for i := range changes {
@@ -308,7 +318,7 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	o.cacheLocalTwin(&f)
 	g := o.client.newDownload(&f)
 	g.start()
-	if e.Blocks*512 < e.Size { // programs look for its holes
+	if e.Blocks*512 < e.Size { // the file is sparse, and Seek needs all hashes to find its holes
 		if err := g.wait(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
 			g.Close()
 			return nil, err
@@ -317,20 +327,21 @@ func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (f
 	return g, nil
 }
 
-// homeEntry returns a file of the home's machine as the home is asked for it, in its time.
+// homeEntry converts e to the home's clock, and returns the entry with which the file is requested.
 func (o *machineClient) homeEntry(path string, e *tree.Entry) view.Entry {
 	at := *e
 	at.MTime, at.CTime = e.MTime+o.client.clockOffset, e.CTime+o.client.clockOffset
 	return o.requestEntry(path, &at)
 }
 
-// open returns a local file with the contents of f, which is in the time of the home.
+// open returns a local file with the contents of f, which it fetches if necessary. The times of f are by the home's
+// clock.
 func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, error) {
 	name := o.spillPath(f)
 	for first := true; ; first = false {
 		file := o.openPiece(f)
 		if file == nil {
-			file, _ = os.Open(name) // else it is not here
+			file, _ = os.Open(name) // nil if the file has not been fetched
 		}
 		if first {
 			o.noteOpen(f.Path, file != nil)
@@ -344,22 +355,23 @@ func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, erro
 	}
 }
 
-// spillPath returns where contents are that are not one piece of the store.
+// spillPath returns the local path for the contents of f, if they are not a single piece in the store.
 func (o *machineClient) spillPath(f *view.Entry) string {
 	return filepath.Join(o.spillDir, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime, f.Version)).String())
 }
 
-// openPiece opens contents that are one piece of the store; nil: they are not there.
+// openPiece opens the contents of f if they are a single piece in the store. Otherwise it returns nil.
 func (o *machineClient) openPiece(f *view.Entry) *os.File {
 	is, ok := o.client.knownHashes(f)
 	if !ok || len(is.Pieces) != 1 || o.client.cache.store == nil {
 		return nil
 	}
-	piece, _ := o.client.cache.store.OpenPiece(is.Pieces[0]) // an error says that it has just gone
+	piece, _ := o.client.cache.store.OpenPiece(is.Pieces[0]) // an error means that it was just evicted
 	return piece
 }
 
-// fetchOnce has contents come here, or waits until another call has done so. small gets those that this call has fetched, if they will be one piece of the store.
+// fetchOnce fetches the contents of f, or waits for a call that is already doing so. If this call fetches the contents
+// and they fit into one piece of the store, it also writes them to small.
 func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
 	o.mu.Lock()
 	a := o.pendingFetches[name]
@@ -384,7 +396,7 @@ func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name strin
 	case <-a.done:
 		_, appends := o.appendOnly.Load(f.Path)
 		if ctx.Err() != nil || errors.Is(a.err, context.Canceled) || appends && errors.Is(a.err, errInUse) {
-			return context.Cause(ctx) // nil: the other call was given up, and this one tries again
+			return context.Cause(ctx) // nil if only the other call has failed, so the caller retries
 		}
 		return a.err
 	case <-ctx.Done():
@@ -392,18 +404,18 @@ func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name strin
 	}
 }
 
-// fetch brings contents here: into the store if they will be one piece of it, else under a name.
+// fetch fetches the contents of f into the store if they fit into one piece, and otherwise into the local file name.
 func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
 	o.cacheLocalTwin(f)
 	asked := *f
-	asked.MTime -= o.client.clockOffset // fetch adds it
+	asked.MTime -= o.client.clockOffset // homeClient.fetch adds the offset back
 	if o.client.cache.store != nil && f.Size > 0 && f.Size <= store.PieceSize {
 		if err := o.client.fetch(ctx, asked, small); err != nil {
 			return fmt.Errorf("%s: %w", f.Path, err)
 		}
 		if is, ok := o.client.knownHashes(f); ok && len(o.client.cache.store.Missing(is)) == 0 {
 			return nil
-		} // else there is no room in the store
+		} // otherwise the store is full
 	}
 	file, err := os.CreateTemp(o.spillDir, "part")
 	if err != nil {
@@ -411,7 +423,7 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 	}
 	err = o.client.fetch(ctx, asked, sparseFile{file})
 	if err == nil {
-		err = file.Truncate(f.Size) // there may be a hole at its end
+		err = file.Truncate(f.Size) // the file may end with a hole
 	}
 	if err = errors.Join(err, file.Close()); err == nil {
 		err = os.Rename(file.Name(), name)
@@ -423,8 +435,8 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 	return nil
 }
 
-// cacheLocalTwin puts a file of this machine into the store if it is probably the same as that of the home, as programs of one release are: the home is asked
-// only whether it is.
+// cacheLocalTwin puts this machine's own file at the path of f into the store if it has the same size and time, as
+// programs from the same release of a distribution do. The home then only has to confirm the hashes.
 func (o *machineClient) cacheLocalTwin(f *view.Entry) {
 	if o.client.cache.store == nil || f.Size == 0 || !path.IsAbs(f.Path) {
 		return
@@ -438,5 +450,6 @@ func (o *machineClient) cacheLocalTwin(f *view.Entry) {
 		return
 	}
 	defer file.Close()
-	_ = copyPieces(io.Discard, file, 0, f.Size, func(piece []byte) { o.client.cache.storePiece(piece) }) // else it is fetched
+	// After an error, the file is fetched.
+	_ = copyPieces(io.Discard, file, 0, f.Size, func(piece []byte) { o.client.cache.storePiece(piece) })
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// answerQuery answers a question about the home's machine.
+// answerQuery reads a machineQuery and writes the reply.
 func (f *Folder) answerQuery(r *bufio.Reader, w *bufio.Writer) error {
 	var l machineQuery
 	if err := readFrame(r, maxQuerySize, l.code); err != nil {
@@ -90,7 +90,7 @@ func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err err
 }
 
 func answerChanged(m servedMachine, l *machineQuery) (s queryReply, err error) {
-	since := uint64(0) // the node has nothing from this process yet
+	since := uint64(0) // the peer has no cursor from this process yet
 	if i := slices.IndexFunc(l.Since, func(c changeCursor) bool { return c.Of == m.ID() }); i >= 0 {
 		since = l.Since[i].Now
 	}
@@ -111,19 +111,20 @@ func answerChanged(m servedMachine, l *machineQuery) (s queryReply, err error) {
 		if err != nil {
 			return s, err
 		}
-		if f.Partial || dirChecksum(&f) != k.Is { // this process has not told of the names that the node has looked up
+		if f.Partial || dirChecksum(&f) != k.Is { // this process is not watching the names that the peer looked up
 			s.Folders = append(s.Folders, dirUpdate{Path: k.Path, Folder: f})
 		}
 	}
 	return s, nil
 }
 
-// versionOf tells a file's contents from all others that were or are at its path. Its times are the home's.
+// versionOf returns a string that distinguishes a file's contents from all others that were ever at its path. The times
+// of e must be by the home's clock.
 func versionOf(e *tree.Entry) string {
 	return fmt.Sprintf("%x-%x-%x", e.Dev, e.Ino, e.CTime)
 }
 
-// parseVersion returns the file of the home's machine that e is: its link is the version.
+// parseVersion is the inverse of versionedEntry. It reads the device, inode and ctime from the version in e.Link.
 func parseVersion(e *view.Entry) (is tree.Entry, err error) {
 	is = tree.Entry{Size: e.Size, MTime: e.MTime}
 	dev, rest, _ := strings.Cut(e.Link, "-")
@@ -138,7 +139,7 @@ func parseVersion(e *view.Entry) (is tree.Entry, err error) {
 	return is, err
 }
 
-// openMachineFile opens a file of the home's machine that is still as e says.
+// openMachineFile opens a file of the home's machine, provided that it still matches e.
 func (f *Folder) openMachineFile(e *view.Entry) (*os.File, error) {
 	is, err := parseVersion(e)
 	if err != nil {
@@ -147,29 +148,31 @@ func (f *Folder) openMachineFile(e *view.Entry) (*os.File, error) {
 	return f.machine.Open(e.Path, &is)
 }
 
-// ViewVariable says in the environment of a run or job what its commands see elsewhere: "folder" is their folder, with the programs of the other machine. Else
-// it is all of this machine that they may.
+// ViewVariable is the environment variable of a run or job that selects what its commands see on peers. With the value
+// "folder", they see only their folder, and use the peer's programs. Otherwise they see everything on the home's
+// machine that they are allowed to.
 const ViewVariable = "FILCH_VIEW"
 
-// Views reports whether commands with an environment see their home's machine elsewhere.
+// Views reports whether commands with the environment env should see the home's whole machine on peers.
 func Views(env []string) bool { return !slices.Contains(env, ViewVariable+"=folder") }
 
-// See has peers show commands this machine as m gives it out. The folder closes m, unless others share it.
-// See is for a folder without a Choice, before it is used.
+// See enables machine mode, in which commands on peers see this machine as m presents it. Close closes m, unless shared
+// is set. See must be called before the folder is used, and only for a folder without a Choice.
 func (f *Folder) See(m *machine.Machine, shared bool) {
 	f.sharesMachine = shared
 	f.setMachine(m, m.Root())
 }
 
-// setMachine is See for any machine with a root for its results.
+// setMachine enables machine mode for m, which may be a snapshot. Results are applied below root.
 func (f *Folder) setMachine(m servedMachine, root fileRoot) {
 	f.machine, f.machineRoot = m, &Folder{root: root, dir: string(filepath.Separator), id: f.id, since: f.since, machine: m, isMachineRoot: true}
 }
 
-// machineResults begins the results of commands that have seen all of the home's machine. Their paths are from the root of its file system.
+// machineResults is the first byte of the results of a command that ran in machine mode. The paths in such results are
+// relative to the root of the file system.
 const machineResults = 'M'
 
-// readMachineMarker reports whether results are of such a command, and reads what says so.
+// readMachineMarker reports whether the results in r are for the whole machine. If so, it consumes their first byte.
 func (f *Folder) readMachineMarker(r *bufio.Reader) bool {
 	b, err := r.Peek(1)
 	if err != nil || b[0] != machineResults && b[0] != observedResults || f.machineRoot == nil {
@@ -179,7 +182,8 @@ func (f *Folder) readMachineMarker(r *bufio.Reader) bool {
 	return true
 }
 
-// makeRelative makes paths from the root relative to the folder in which the commands run.
+// makeRelative converts paths in place, from being relative to the root of the file system to being relative to the
+// working directory of the commands.
 func (f *Folder) makeRelative(paths []string) {
 	for i, p := range paths {
 		if near, err := filepath.Rel(filepath.Join(f.dir, f.Dir()), "/"+p); err == nil {
@@ -188,12 +192,13 @@ func (f *Folder) makeRelative(paths []string) {
 	}
 }
 
-// isForbidden reports whether a change that does not come back makes the whole result void. Files in caches stay where they were made.
+// isForbidden reports whether a change that the home does not accept invalidates all results of its command. That is
+// the case in machine mode, except for files in cache directories, which are silently dropped.
 func (f *Folder) isForbidden(c *fileChange) bool {
 	return f.isMachineRoot && !f.machine.IsCache("/"+c.Path)
 }
 
-// statMode is the mode of what a change leaves, as stat(2) has it; 0: nothing.
+// statMode converts the mode that a change leaves behind to the format of stat(2). It returns 0 for a deletion.
 func statMode(left fs.FileMode, deleted bool) uint32 {
 	if deleted {
 		return 0

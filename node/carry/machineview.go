@@ -21,38 +21,41 @@ import (
 	"github.com/filchsched/filch/exec/view/files"
 )
 
-// A scene is a home's machine as commands of one user see it on this node. Commands that know the same folder of the home share it.
+// A machineView is the home's machine, mounted on this node for the commands of one user. Commands with the same home,
+// folder key and user share it.
 type machineView struct {
 	place  Place
 	user   *proc.User
 	dir    string
 	remote *machineClient
 
-	openOnce sync.Once // makes what follows
+	openOnce sync.Once // sets view and openErr
 	view     *view.View
-	openErr  error // the home could not be asked, or this machine cannot show it
+	openErr  error // the home did not answer, or this machine cannot mount its files
 
-	retired       bool        // its mounts are: the next command gets another scene; guarded by Sandboxes.mu, like the rest
-	commandsByJob map[Key]int // of the jobs whose commands run in it
+	retired       bool        // new commands get another view; Sandboxes.mu guards this and the fields below
+	commandsByJob map[Key]int // how many commands of each job are running in the view
 	numCommands   int
-	totalCommands int         // all that have used it
-	idleTimer     *time.Timer // closes it when no command has come for a while; nil: it has users
+	totalCommands int         // how many commands have ever used the view
+	idleTimer     *time.Timer // closes the view after viewIdleTimeout; nil while commands use it
 }
 
-// homeAwayTimeout is how long a command that has ended waits for a home that is away. Then its results do.
+// homeAwayTimeout is how long a command that has ended waits for an unreachable home to answer its final queries. After
+// that, the results are stored until the home returns.
 const homeAwayTimeout = 2 * time.Second
 
-// viewIdleTimeout is how long a scene waits for the next command: to list the folders of a home again takes some seconds.
+// viewIdleTimeout is how long an idle view is retained. It is long, because listing the home's directories again takes
+// several seconds.
 const viewIdleTimeout = 10 * time.Minute
 
-// canMount reports whether commands can see all of their home's machine here.
+// canMount reports whether this machine can mount the files of a home, which machine mode requires.
 func (s *Sandboxes) canMount() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.closed && s.ensureDir() == nil && !s.cannotMount
 }
 
-// acquireView returns the scene for a command. The caller leaves it.
+// acquireView returns the view for a command, and creates it if necessary. The caller calls releaseView.
 func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,7 +80,7 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	}
 	c := s.views[i]
 	if c.idleTimer != nil {
-		c.idleTimer.Stop() // if it is too late, close finds the user
+		c.idleTimer.Stop() // if the timer has already fired, closeView sees that the view is in use
 		c.idleTimer = nil
 	}
 	c.numCommands++
@@ -88,8 +91,8 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	return c, nil
 }
 
-// markViewLost has later commands run in another scene: the process with the mounts of this one was killed. It is false for a command that has no use of
-// another one: mounts are lost again and again.
+// markViewLost retires a view after the process that holds its mounts was killed. It reports whether the command should
+// retry in a new view, which is false once more than maxLostViews views were lost.
 func (s *Sandboxes) markViewLost(c *machineView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,8 +101,8 @@ func (s *Sandboxes) markViewLost(c *machineView) bool {
 	return s.lostViews <= maxLostViews
 }
 
-// retireView has later commands run in another scene, and this one closed after its last command, with all that it keeps on the disk. It returns false if that
-// makes no room for the only command that it had.
+// retireView makes later commands use a new view. This one is closed after its last command, which frees its disk
+// space. retireView reports whether that may help, which is the case if more than one command has used the view.
 func (s *Sandboxes) retireView(c *machineView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,17 +110,17 @@ func (s *Sandboxes) retireView(c *machineView) bool {
 	return c.totalCommands > 1
 }
 
-// maxLostViews is how many scenes a node makes anew.
+// maxLostViews is how many views with lost mounts a node replaces.
 const maxLostViews = 100
 
-// releaseView ends the use of a scene by a command.
+// releaseView ends a command's use of a view. After the last command, it starts the timer that closes the view.
 func (s *Sandboxes) releaseView(c *machineView, at Place) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.commandsByJob[at.Key]--; c.commandsByJob[at.Key] == 0 {
 		delete(c.commandsByJob, at.Key)
 		for key := range c.commandsByJob {
-			c.remote.client.switchJob(key) // the other jobs are of the same home
+			c.remote.client.switchJob(key) // the remaining jobs have the same home
 			break
 		}
 	}
@@ -131,7 +134,7 @@ func (s *Sandboxes) releaseView(c *machineView, at Place) {
 	c.idleTimer = time.AfterFunc(patience, func() { s.closeView(c) })
 }
 
-// closeView closes a scene that has no users.
+// closeView unmounts and removes a view, unless a command is using it or it is already closed.
 func (s *Sandboxes) closeView(c *machineView) {
 	s.mu.Lock()
 	i := slices.Index(s.views, c)
@@ -144,18 +147,18 @@ func (s *Sandboxes) closeView(c *machineView) {
 	defer s.live.Done()
 	c.remote.client.close()
 	if c.view != nil {
-		_ = c.view.Close() // what is left of it is in a folder for such things
+		_ = c.view.Close() // any leftovers are in a temporary directory
 	}
 	_ = os.RemoveAll(c.dir)
 }
 
-// open asks the home for its user, and mounts its machine.
+// open asks the home for its user and mounts its machine, once.
 func (c *machineView) open(ctx context.Context) error {
 	c.openOnce.Do(func() {
 		var owner files.Owner
 		if owner, c.openErr = c.remote.askOwner(beforeStart(ctx)); c.openErr == nil {
 			c.openErr = os.MkdirAll(c.remote.spillDir, 0o700)
-		} else if ctx.Err() != nil { // other commands wait for this scene, too
+		} else if ctx.Err() != nil { // other commands that wait for this view must not fail too
 			c.openErr = &Later{c.openErr}
 		}
 		if c.openErr == nil {
@@ -167,7 +170,8 @@ func (c *machineView) open(ctx context.Context) error {
 	return c.openErr
 }
 
-// runInView executes c so that it sees its home's machine. changes are for Folder.Take there; the caller closes them. nil: there are none.
+// runInView executes c in machine mode. It falls back to directory mode if the home's machine cannot be mounted, or if
+// only this machine has the program. Its results are as for Run.
 func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	sc, err := s.acquireView(at, c.User)
 	if err != nil {
@@ -229,8 +233,9 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 	return s.collectViewChanges(soon, sc, &ran, at, began)
 }
 
-// isProgramLocalOnly reports whether the home does not have the program with which a command begins, and this machine does. What the command starts later is looked for at
-// home alone: else it would run for a second time, with the files of the folder only.
+// isProgramLocalOnly reports whether the program with which a command begins exists on this machine but not at home. It
+// ignores programs that the command starts later, because falling back to directory mode then would run the command a
+// second time.
 func (o *machineClient) isProgramLocalOnly(ctx context.Context, c *proc.Command, env []string) bool {
 	program := firstWord(c)
 	if _, err := exec.LookPath(program); err != nil || strings.Contains(program, "/") && !filepath.IsAbs(program) {
@@ -252,7 +257,8 @@ func (o *machineClient) isProgramLocalOnly(ctx context.Context, c *proc.Command,
 	return true
 }
 
-// collectViewChanges packs what a command in a scene has made, if it may change that.
+// collectViewChanges returns the result of a command in machine mode, and its encoded changes. If the home forbids any
+// of the changes, the result sends the command back home instead.
 func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran *view.Result, at Place, began startState) (res proc.Result, changes *proc.Capture) {
 	if !hasResults(ran, at) {
 		return ran.Result, nil
@@ -274,7 +280,7 @@ func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran 
 	})
 }
 
-// closeOutput closes the output of a command that another one replaces.
+// closeOutput discards the output of a result that is about to be replaced.
 func closeOutput(r *proc.Result) {
 	r.Stdout.Close()
 	r.Stderr.Close()

@@ -19,27 +19,28 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A mountedSandbox has a command see this machine with the folder of its home in it, by the list that the home has sent. Contents come when they are read. It is a
-// files.Home, of which the folder is the root.
+// A mountedSandbox is a sandbox for directory mode that fetches contents when they are read. A command sees this
+// machine's own files, with the home's folder mounted among them according to the home's listing. It implements
+// files.Home, with the folder as the root.
 type mountedSandbox struct {
 	dir        string
-	mountPoint string // where commands find the folder
+	mountPoint string // the path at which commands find the folder
 	user       *proc.User
 	remote     *machineClient
 	open       func(context.Context, view.Entry) (*os.File, error) // returns a local file with the contents
 
-	mountOnce sync.Once // makes what follows
+	mountOnce sync.Once // sets view and mountErr
 	view      *view.View
-	mountErr  error // this machine shows no files
+	mountErr  error
 
-	mu          sync.Mutex             // guards the rest
-	planted     map[string]view.Entry  // what was planted, by path
-	omitted     map[string]string      // what of the folder is not shown, by path
-	dirs        map[string]tree.Folder // the same as was, by absolute path
-	changedDirs map[string]tree.Folder // those that are other than the view was told
-	opened      []string               // files that commands have read, each once
-	isOpened    map[string]bool        // the same
-	missed      []string               // what of left the command has looked for
+	mu          sync.Mutex             // guards the fields below
+	planted     map[string]view.Entry  // the planted entries by path
+	omitted     map[string]string      // the paths of the folder that were not sent
+	dirs        map[string]tree.Folder // the planted entries as listings, by absolute path
+	changedDirs map[string]tree.Folder // listings that have changed since the last call of Changed
+	opened      []string               // the files that commands have read, without duplicates
+	isOpened    map[string]bool        // the elements of opened, as a set
+	missed      []string               // the omitted paths that the last command has looked for
 }
 
 func newMountedSandbox(dir, at string, user *proc.User, from *machineClient, open func(context.Context, view.Entry) (*os.File, error)) *mountedSandbox {
@@ -51,10 +52,10 @@ func newMountedSandbox(dir, at string, user *proc.User, from *machineClient, ope
 	return s
 }
 
-// fallbackMountPoint is where commands find a folder that has no path at its home which is one here.
+// fallbackMountPoint is where commands find the folder if its path at home is not an absolute path on this machine.
 const fallbackMountPoint = "/filch"
 
-// mount makes the view. The error wraps errors.ErrUnsupported if this machine shows no files.
+// mount creates the view, once. The error wraps errors.ErrUnsupported if this machine cannot mount files.
 func (s *mountedSandbox) mount() error {
 	s.mountOnce.Do(func() {
 		if s.view, s.mountErr = view.New(s.dir, s, s.owner(), s.user); s.mountErr == nil {
@@ -64,7 +65,7 @@ func (s *mountedSandbox) mount() error {
 	return s.mountErr
 }
 
-// owner is the user that has all files.
+// owner returns the user that appears to own all files.
 func (s *mountedSandbox) owner() files.Owner {
 	if s.user != nil {
 		return files.Owner{UID: s.user.UID, GID: s.user.GID, Groups: s.user.Groups}
@@ -112,6 +113,7 @@ func (s *mountedSandbox) Plant(all []view.Entry) error {
 	return nil
 }
 
+// firstName returns the first path of a file that may have several hard links (see resolveHardLinks).
 func firstName(e *view.Entry) string {
 	if e.Link != "" {
 		return e.Link
@@ -119,7 +121,7 @@ func firstName(e *view.Entry) string {
 	return e.Path
 }
 
-// inodeOf returns what a path has as its inode.
+// inodeOf derives an inode number from a path.
 func inodeOf(path string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(path))
@@ -135,7 +137,7 @@ func (s *mountedSandbox) List(_ context.Context, dir string) (tree.Folder, error
 	return f, nil
 }
 
-// Look implements files.Home: no folder is partial.
+// Look implements files.Home. It never finds anything, because all listings are complete.
 func (s *mountedSandbox) Look(_ context.Context, path string) (tree.Entry, error) {
 	return tree.Entry{}, &fs.PathError{Op: "look up", Path: path, Err: fs.ErrNotExist}
 }
@@ -165,7 +167,7 @@ func (s *mountedSandbox) Open(ctx context.Context, path string, is *tree.Entry) 
 	return s.open(ctx, e)
 }
 
-// setOmitted says what of the folder is not shown.
+// setOmitted sets the paths of the folder that were not sent.
 func (s *mountedSandbox) setOmitted(left map[string]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,7 +177,7 @@ func (s *mountedSandbox) setOmitted(left map[string]string) {
 // Appends implements files.Appender.
 func (s *mountedSandbox) Appends(path string) { s.remote.Appends(path[1:]) }
 
-// currentEntry returns how the home describes a file at this moment, in its time.
+// currentEntry asks the home for the current state of a regular file. The times are by the home's clock.
 func (s *mountedSandbox) currentEntry(ctx context.Context, path string) (view.Entry, error) {
 	l, err := s.remote.client.list(ctx)
 	if err != nil {
@@ -233,13 +235,14 @@ func (s *mountedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command
 	return res
 }
 
-// withMountPaths returns c with the paths that it has here.
+// withMountPaths returns c with its working directory below the mount point, and without the home's PWD.
 func (s *mountedSandbox) withMountPaths(c proc.Command) proc.Command {
 	c.Dir, c.Env = filepath.Join(s.mountPoint, c.Dir), withoutPWD(c.Env)
 	return c
 }
 
-// withoutPWD returns an environment without the working directory of the home; nil is that of this process.
+// withoutPWD returns a copy of env without PWD, followed by more. A nil env, which stands for the environment of this
+// process, stays nil.
 func withoutPWD(env []string, more ...string) []string {
 	if env == nil {
 		return nil
@@ -247,7 +250,8 @@ func withoutPWD(env []string, more ...string) []string {
 	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }), more...)
 }
 
-// runPlain executes c with an ordinary folder in place of this one.
+// runPlain executes c with an ordinary directory at the mount point, for a copiedSandbox. The returned function reports
+// whether the command has only appended to a path.
 func (s *mountedSandbox) runPlain(ctx context.Context, r *proc.Runner, c proc.Command, was map[string]view.Entry) (view.Result, func(path string) bool) {
 	res, appended := s.view.RunPlain(ctx, r, s.withMountPaths(c), was)
 	if len(res.Needs) > 0 {
@@ -258,7 +262,8 @@ func (s *mountedSandbox) runPlain(ctx context.Context, r *proc.Runner, c proc.Co
 	return res, appended
 }
 
-// needsPlainDir reports whether a command has done what works in an ordinary folder only.
+// needsPlainDir reports whether a command was stopped because it linked or renamed files in a way that works only in an
+// ordinary directory.
 func needsPlainDir(res *view.Result) bool {
 	return slices.ContainsFunc(res.Needs, func(n view.Need) bool { return errors.Is(n.Why, view.ErrNames) || errors.Is(n.Why, view.ErrRename) })
 }
@@ -272,7 +277,8 @@ func (s *mountedSandbox) Close() error {
 	return s.view.Close()
 }
 
-// accessedPaths returns which files commands have read here, and what the last one has looked for in vain.
+// accessedPaths returns the files that commands have read in this sandbox, and the omitted paths that the last command
+// has looked for.
 func (s *mountedSandbox) accessedPaths() (opened, missed []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,11 +12,12 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
-// This file has files that a command has moved keep one of their names, the former or the new one, while a result is placed: the home may be killed, and a try may fail. So what
-// the command has deleted goes when the new files are there, unless it is in their way.
+// This file orders the steps of a delivery so that a file which the command has moved always exists under its old or
+// its new name, even if the home is killed or the delivery fails. Deletions are therefore applied after the new files
+// are in place, unless the deleted files are in their way.
 
-// planDir decides how a folder of a result comes into being. New folders are made only when all files are staged and
-// checked, so that other processes do not start to use a folder that is then taken back.
+// planDir decides how to apply a change that creates or modifies a directory. New directories are created only after
+// all files are staged and checked, so that other processes do not start to use a directory that is then rolled back.
 func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	if err := f.prepareStagingDir(d, c.Path); err != nil {
 		return err
@@ -30,7 +31,7 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	case err != nil:
 		return err
 	case info.IsDir() || !f.isMachineRoot && !f.isUnchanged(&c.Was) && d.isDir(c.Path):
-		if !c.Was.Mode.IsDir() && !d.overrides || !info.IsDir() { // another command has made it, too
+		if !c.Was.Mode.IsDir() && !d.overrides || !info.IsDir() { // another command has created it too
 			c.Op = 0
 		} else if !d.intoSnapshot && !d.tx.Attributes(c.Path, info).Owned() {
 			d.noteConflict(c.Path, errForeignOwner)
@@ -40,8 +41,9 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 		d.noteConflict(c.Path, replace.ErrChanged)
 		return nil
 	case info.Mode().IsRegular() || d.dryRun:
-		d.isDeleted[c.Path], d.displaced[c.Path] = true, info // it stays for now: the command may have moved it into the folder
-	default: // paths that follow must not lead through the link
+		// The command may have moved the file into the directory, so it stays for now.
+		d.isDeleted[c.Path], d.displaced[c.Path] = true, info
+	default: // later paths must not be resolved through the symbolic link
 		if err := f.removeFile(d, c.Path, info); err != nil {
 			return err
 		}
@@ -56,21 +58,23 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	return nil
 }
 
-// prepareStagingDir prepares the directory in which a path is staged. Directories that are missing above the path are made later.
+// prepareStagingDir opens the directory in which a path is staged, and makes it writable. Missing parents of the path
+// are recorded in newDirs, and created later.
 func (f *Folder) prepareStagingDir(d *delivery, at string) error {
 	for up := d.stagingDir(at); ; up = path.Dir(up) {
 		f.makeParentWritable(d, path.Join(up, "x"))
 		if _, err := d.tx.Dir(up); !errors.Is(err, fs.ErrNotExist) || up == "." {
 			return err
 		}
-		// If the directory comes back and the command had made it, it would be among the changes.
+		// If the command had created this directory, it would be among the changes, provided that it is selected. So
+		// another process has removed it.
 		if d.newDirs[up] = true; f.fetch.includes(up) && f.send.includes(up) && !f.isCache(up) {
 			d.noteConflict(up, errRemoved)
 		}
 	}
 }
 
-// prepareDirs removes what is in the way of new files and folders, and makes the folders.
+// prepareDirs removes the files that are in the way of new files and directories, and creates the new directories.
 func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 	if err := f.applyDeletions(d, t, true); err != nil {
 		return err
@@ -91,7 +95,8 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 	return nil
 }
 
-// applyDeletions deletes what the command has deleted, if it succeeded, once: what is in the way of new files, or the rest.
+// applyDeletions applies the command's deletions, if the command succeeded. With inTheWay, it applies the ones that
+// must precede the new files, and otherwise the rest.
 func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 	for i := range d.deleted {
 		c := &d.deleted[i]
@@ -110,7 +115,7 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 		default:
 			if err = d.tx.Rmdir(c.Path); err == nil {
 				delete(d.savedDirModes, c.Path)
-			} else if errors.Is(err, fs.ErrExist) { // it is not empty, and stays if that is as it should be
+			} else if errors.Is(err, fs.ErrExist) { // the directory is not empty, which may be legitimate
 				err = f.checkEmptied(d, c.Path)
 			}
 		}
@@ -123,7 +128,8 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 	return nil
 }
 
-// removeFile removes a file or link. Until the delivery ends, it has a temporary name in a directory that stays.
+// removeFile removes a file or symbolic link. So that this can be undone, the file keeps a temporary name until the
+// delivery ends, in a directory that is not itself removed.
 func (f *Folder) removeFile(d *delivery, name string, seen fs.FileInfo) error {
 	up := path.Dir(name)
 	for d.atomic && up != "." && (d.isDeleted[up] || d.incoming[strings.ToLower(up)]) {
@@ -134,7 +140,8 @@ func (f *Folder) removeFile(d *delivery, name string, seen fs.FileInfo) error {
 	return d.tx.Remove(name, f.newTempPath(d, up), seen, d.blockingUse(false))
 }
 
-// isInTheWay reports whether a file comes in place of a folder that this path is in, or under a name that the file system may take for this one.
+// isInTheWay reports whether a path has to be deleted before the new files are placed. That is the case if a new file
+// replaces one of its parent directories, or has a name that the file system may treat as the same name.
 func (d *delivery) isInTheWay(at string) bool {
 	if runtime.GOOS == "darwin" || runtime.GOOS == "windows" {
 		return true
@@ -147,8 +154,9 @@ func (d *delivery) isInTheWay(at string) bool {
 	return false
 }
 
-// placementOrder is when a file is placed: first what the command has moved to a new name, since a new file may come under the former one (mv log log.1; echo >log); last what
-// it has appended, so that readers of a log see no lines that go again because something else has failed.
+// placementOrder returns the sort key that orders staged files. Files that were moved to a new name come first, since a
+// new file may take the old name (mv log log.1; echo >log). Appends come last, so that readers of a log never see lines
+// that are removed again because another step has failed.
 func (s *stagedFile) placementOrder() int {
 	switch {
 	case s.appends:
@@ -159,10 +167,10 @@ func (s *stagedFile) placementOrder() int {
 	return 1
 }
 
-// isInNewDir reports whether a path is in a folder that does not exist yet.
+// isInNewDir reports whether a path is in a directory that does not exist yet.
 func (d *delivery) isInNewDir(at string) bool { return d.stagingDir(at) != path.Dir(at) }
 
-// lstat describes the file at a path. There is none in a folder that does not exist yet.
+// lstat describes the file at a path. It returns fs.ErrNotExist for a path in a directory that is yet to be created.
 func (d *delivery) lstat(at string) (fs.FileInfo, error) {
 	if d.isInNewDir(at) {
 		return nil, fs.ErrNotExist
@@ -175,7 +183,7 @@ func (d *delivery) isDir(at string) bool {
 	return err == nil
 }
 
-// stagingDir returns the folder in which a file is staged: its own, or the nearest one that exists already.
+// stagingDir returns the directory in which a file is staged: its parent, or the nearest ancestor that already exists.
 func (d *delivery) stagingDir(at string) string {
 	up := path.Dir(at)
 	if len(d.newDirs) > 0 {

@@ -15,9 +15,11 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// This file is for commands of a job with a snapshot that run on the machine which has the files. What they change there has to come into the snapshot, for later commands.
+// This file handles commands that belong to a job with a snapshot but run on the machine with the original files. Their
+// changes have to be copied into the snapshot, so that later commands see them.
 
-// observedResults begins such changes, in place of machineResults. They are as the machine has them, so they replace whatever the snapshot has, and do not go back.
+// observedResults is the first byte of such changes, in place of machineResults. The changes describe the original
+// machine, so they override whatever the snapshot has, and are not sent back to that machine.
 const observedResults = 'O'
 
 // IsObserved reports whether results were written by Observe.
@@ -28,8 +30,9 @@ func isObserved(r *bufio.Reader) bool {
 	return err == nil && first[0] == observedResults
 }
 
-// Observe calls run, and writes as results what has changed meanwhile of all that a snapshot of this machine has whole. It leaves out what members may not read or change.
-// It writes nothing if nothing has changed.
+// Observe calls run, and writes to to, in the format of results, the changes made meanwhile in the trees that a
+// snapshot of this machine includes completely. It leaves out files that peers may not read or change. It writes
+// nothing if nothing has changed.
 func (f *Folder) Observe(to io.Writer, run func()) error {
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
@@ -52,7 +55,7 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 		return nil
 	}
 	w := bufio.NewWriterSize(to, 64<<10)
-	_ = w.WriteByte(observedResults) // Flush has the error
+	_ = w.WriteByte(observedResults) // Flush returns its error
 	for _, c := range changes {
 		if err := packObserved(m, &fileChange{Change: c}, w); err != nil {
 			return err
@@ -62,9 +65,10 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 	return w.Flush()
 }
 
-// scanSnapshotTrees returns the files, folders and links that a snapshot of a machine has with their contents, by their paths from the root.
+// scanSnapshotTrees returns the files, directories and symbolic links in the trees that a snapshot of m includes
+// completely. The keys are paths relative to the root of the file system.
 func scanSnapshotTrees(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, error) {
-	if _, err := m.Changed(0); err != nil { // so that no list is older than this call
+	if _, err := m.Changed(0); err != nil { // refreshes the machine's cached listings
 		return nil, err
 	}
 	all := make(map[string]view.Entry)
@@ -105,7 +109,8 @@ func scanSnapshotTrees(m *machine.Machine, kept *machine.Kept) (map[string]view.
 	return all, nil
 }
 
-// diffTrees returns the changes from one state to another: first what is gone, the innermost first, then the rest, each folder before what is in it.
+// diffTrees returns the changes that lead from before to after. Deletions come first, with the innermost path first.
+// The other changes follow, with each directory before its contents.
 func diffTrees(before, after map[string]view.Entry) (changes []view.Change) {
 	for _, at := range slices.Backward(slices.Sorted(maps.Keys(before))) {
 		if _, there := after[at]; !there {

@@ -12,30 +12,35 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// An ahead fetches files before a command opens them: those that its arguments name, those that the last command has opened, and, when the command
-// reads one file after the other, what probably comes next. Without it each open costs a round trip. Its methods may be called concurrently.
+// A prefetcher fetches files before a command opens them, because otherwise each open costs a round trip to the home.
+// It fetches the files that the command's arguments name and the files that earlier commands opened. When the command
+// reads files in the order of their paths, it also reads ahead. Its methods may be called concurrently.
 type prefetcher struct {
 	target prefetchTarget
 	client *homeClient
 
-	mu           sync.Mutex   // guards what follows
-	files        []view.Entry // that there are, sorted by path
-	queueChanged sync.Cond    // there is something in the queue, or over
-	queue        []string     // paths
+	mu           sync.Mutex   // guards the fields below
+	files        []view.Entry // the home's files, sorted by path
+	queueChanged sync.Cond    // signalled when the queue grows or stopped is set
+	queue        []string     // paths that are waiting to be fetched
 	stopped      bool
-	nextIndex    int             // behind what was queued last because of the order of paths
-	windowShift  int             // how often the command has gone on there
-	missesByDir  map[string]int  // files that the command had to wait for, by folder
-	queued       map[string]bool // what waits has put into the queue
+	nextIndex    int             // the index in files at which readahead continues, or -1
+	windowShift  int             // how often the readahead window has doubled
+	missesByDir  map[string]int  // how many files the command had to wait for in each directory
+	queued       map[string]bool // files that enqueueFrom has queued
 	started      map[string]bool // files that are in a batch, or that the command has opened
 }
 
-// A taker is where files come that are fetched ahead.
+// A prefetchTarget is the place into which a prefetcher fetches files.
 type prefetchTarget interface {
-	missingFile(path string) (e view.Entry, ok bool) // a file that is not here
-	prefetchFile(ctx context.Context, e *view.Entry) // has a file come here. After an error the command asks for it
-	isLowOnSpace() bool                              // whether such files could take the room of others
-	knownFiles() []view.Entry                        // the files that there are by now, sorted by path; nil: those of the beginning
+	// missingFile returns the entry of a file if its contents still have to be fetched.
+	missingFile(path string) (e view.Entry, ok bool)
+	// prefetchFile fetches a file. It ignores errors, since the file is requested again if the command opens it.
+	prefetchFile(ctx context.Context, e *view.Entry)
+	// isLowOnSpace reports whether prefetched files could take disk space that other files need.
+	isLowOnSpace() bool
+	// knownFiles returns the files that are known by now, sorted by path, or nil if the initial list is complete.
+	knownFiles() []view.Entry
 }
 
 func (b *pooledSandbox) missingFile(path string) (view.Entry, bool) {
@@ -50,16 +55,18 @@ func (b *pooledSandbox) knownFiles() []view.Entry                        { retur
 const (
 	// maxPrefetchBatches is how many batches are fetched at a time.
 	maxPrefetchBatches = 4
-	// maxBatchFiles and maxBatchBytes bound the small files that are asked for together.
+	// maxBatchFiles and maxBatchBytes bound a batch, a group of small files that are requested together.
 	maxBatchFiles, maxBatchBytes = 64, 1 << 20
-	// minReadahead is how many files are fetched when the command opens the second one in a row; each time it goes on behind them there are twice as many, up to
-	// maxReadahead.
+	// minReadahead is how many files are prefetched when the command opens two consecutive files. The window doubles
+	// each time the command continues in order, up to maxReadahead.
 	minReadahead, maxReadahead = 8, 512
-	// dirPrefetchMisses is from how many files on that the command has waited for in a folder others of that folder are fetched, too: twice as many.
+	// dirPrefetchMisses is the number of files that a command must wait for in one directory before other files of that
+	// directory are prefetched. Each further miss prefetches twice as many files as were missed so far.
 	dirPrefetchMisses = 3
 )
 
-// startPrefetch begins with these files. The caller calls end when the command has ended.
+// startPrefetch starts prefetching with the files in first, and reports the cached large files to the home. The caller
+// calls end when the command has ended.
 func (b *pooledSandbox) startPrefetch(ctx context.Context, first []string) (end func()) {
 	a := newPrefetcher(b, b.client, b.listing.entries, first)
 	b.prefetcher.Store(a)
@@ -77,7 +84,7 @@ func (b *pooledSandbox) startPrefetch(ctx context.Context, first []string) (end 
 	}
 }
 
-// run fetches what comes into the queue, until end.
+// run starts the goroutines that fetch the queued files. end stops them and waits for them.
 func (a *prefetcher) run(ctx context.Context) (end func()) {
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, prefetchKey{}, true))
 	var all sync.WaitGroup
@@ -111,10 +118,11 @@ func newPrefetcher(to prefetchTarget, s *homeClient, files []view.Entry, first [
 	return a
 }
 
-// prefetchKey is in the context of a fetch for which no command waits.
+// prefetchKey is the context key that marks a prefetch, as opposed to a fetch for which a command is waiting.
 type prefetchKey struct{}
 
-// nextBatch waits for something to fetch; nil: nothing comes any more. If the command opens one of several files it waits until the caller has called came.
+// nextBatch waits for queued files and returns the next batch, or nil once the prefetcher has stopped. If the batch has
+// several files, a command that opens one of them waits until the caller calls came.
 func (a *prefetcher) nextBatch() (batch []view.Entry, came func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -143,7 +151,7 @@ func (a *prefetcher) nextBatch() (batch []view.Entry, came func()) {
 	return batch, a.client.markInFlight(batch)
 }
 
-// noteMiss takes in that the command waits for a file.
+// noteMiss records that the command is waiting for a file, and queues the files that it will probably open next.
 func (a *prefetcher) noteMiss(file string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -152,7 +160,7 @@ func (a *prefetcher) noteMiss(file string) {
 	if !ok {
 		return
 	}
-	if a.queued[file] { // it is on its way, and the command is quick
+	if a.queued[file] { // the command has caught up with the prefetcher
 		a.extendReadahead(at)
 		return
 	}
@@ -171,7 +179,7 @@ func (a *prefetcher) noteMiss(file string) {
 	}
 }
 
-// noteHit takes in that the command reads a file that is here.
+// noteHit records that the command reads a file that is cached. If the file was prefetched, readahead continues.
 func (a *prefetcher) noteHit(file string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -180,14 +188,16 @@ func (a *prefetcher) noteHit(file string) {
 	}
 }
 
-// extendReadahead has more files come when the command has got to a position in the row of those that it reads. The caller has mu.
+// extendReadahead queues more files when the command has reached index at in files, unless the readahead is already
+// maxReadahead files in front. The caller holds mu.
 func (a *prefetcher) extendReadahead(at int) {
 	if a.nextIndex-at < maxReadahead {
 		a.nextIndex = a.enqueueFrom(a.nextIndex, a.nextWindow(), "")
 	}
 }
 
-// findOrRefresh returns where a file is in files, to which it adds those that are new. The caller has mu.
+// findOrRefresh returns the index of a file in files. If the file is not there, it first reloads files from the target.
+// The caller holds mu.
 func (a *prefetcher) findOrRefresh(file string) (at int, ok bool) {
 	if at, ok = a.find(file); ok {
 		return at, ok
@@ -207,19 +217,19 @@ func (a *prefetcher) findOrRefresh(file string) (at int, ok bool) {
 	return a.find(file)
 }
 
-// find returns where a path is, or would be, in files.
+// find returns the index at which a path is, or would be, in files.
 func (a *prefetcher) find(path string) (at int, ok bool) {
 	return slices.BinarySearchFunc(a.files, path, func(e view.Entry, path string) int { return strings.Compare(e.Path, path) })
 }
 
-// nextWindow returns how many files are fetched now that the command goes on in a row. The caller has mu.
+// nextWindow returns how many files to read ahead now, and doubles that number for the next call. The caller holds mu.
 func (a *prefetcher) nextWindow() int {
 	n := min(minReadahead<<a.windowShift, maxReadahead)
 	a.windowShift = min(a.windowShift+1, 16)
 	return n
 }
 
-// shouldPrefetch reports whether a file is small, and neither here nor on its way. The caller has mu.
+// shouldPrefetch reports whether a file is small, and neither cached nor queued. The caller holds mu.
 func (a *prefetcher) shouldPrefetch(e view.Entry) bool {
 	if !e.Mode.IsRegular() || e.Size > maxBatchBytes/4 || a.queued[e.Path] {
 		return false
@@ -228,10 +238,11 @@ func (a *prefetcher) shouldPrefetch(e view.Entry) bool {
 	return ok
 }
 
-// enqueueFrom queues up to n small files that are not here, from a position on, and returns where it has stopped. folder: only those of it; "": all. The caller has mu.
+// enqueueFrom queues up to n small, missing files, starting at index from, and returns the index at which it stopped.
+// If folder is not empty, only files of that directory are queued. The caller holds mu.
 func (a *prefetcher) enqueueFrom(from, n int, folder string) int {
 	if a.target.isLowOnSpace() {
-		return from // the command asks for what it needs
+		return from // files are fetched only on demand
 	}
 	for ; from < len(a.files) && n > 0; from++ {
 		e := &a.files[from]
@@ -248,7 +259,7 @@ func (a *prefetcher) enqueueFrom(from, n int, folder string) int {
 	return from
 }
 
-// markInFlight has fetch wait for files that fetchBatch will fetch, until the caller calls came.
+// markInFlight makes fetch wait for the given files, which fetchBatch is about to fetch, until the caller calls came.
 func (s *homeClient) markInFlight(files []view.Entry) (came func()) {
 	over := make(chan struct{})
 	for _, e := range files {
@@ -264,11 +275,12 @@ func (s *homeClient) markInFlight(files []view.Entry) (came func()) {
 	}
 }
 
-// fetchBatch asks for small files together. fetch gets them then, and asks itself for those that have not come.
+// fetchBatch requests several small files in one round trip, and leaves them in batched for fetch. If a file does not
+// arrive, fetch requests it again.
 func (s *homeClient) fetchBatch(ctx context.Context, files []view.Entry) {
 	type missing struct {
 		view.Entry
-		like []store.Hash // what is here of its size
+		like []store.Hash // cached pieces that have the size of the file
 	}
 	var all []missing
 	for _, e := range files {
@@ -291,7 +303,7 @@ func (s *homeClient) fetchBatch(ctx context.Context, files []view.Entry) {
 			buf := make([]byte, all[0].Size)
 			_, here, h, err := t.readPart(buf, len(all[0].like) > 0)
 			switch {
-			case errors.As(err, new(*remoteError)): // it has changed: the command will hear of it
+			case errors.As(err, new(*remoteError)): // the file has changed, which the command learns if it opens it
 			case err != nil:
 				return err
 			case here:

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// Printable returns a message with control characters and invalid UTF-8 escaped as in a Go string. Any command can choose the names of
-// files, and a name must not be able to control the user's terminal or to forge a line.
+// Printable returns a message with control characters and invalid UTF-8 escaped as in a Go string. Any command can
+// choose the names of files, and a name must not be able to control the user's terminal or to forge a line.
 func Printable(message string) string {
 	var b strings.Builder
 	for len(message) > 0 {

@@ -15,79 +15,88 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file has the questions of a node that shows its commands their home's machine, and the form of the answers. On the stream a question is
-// requestQuery, its length and itself, and an answer replyQuery, its length and itself.
+// This file defines the queries that a peer sends about the home's machine, and their replies. On the stream, a query
+// is requestQuery, a length and an encoded machineQuery. A reply is replyQuery, a length and an encoded queryReply.
 const (
 	requestQuery = 's'
 	replyQuery   = 'S'
 )
 
-// platform is what programs are made for: on another one a command has the node's own.
+// platform is this node's operating system and architecture. If the home has a different one, commands run in directory
+// mode with this node's programs.
 const platform = runtime.GOOS + "/" + runtime.GOARCH
 
-// A look is a question about the home's machine.
+// A machineQuery is a peer's question about the home's machine. Kind determines which other fields are used.
 type machineQuery struct {
-	Kind  uint8
-	Path  string         // absolute; of queryDir and queryEntry. Of queryChanged: the program that begins, if the node wants its trail
-	Since []changeCursor // for queryChanged: what processes of the home have said last
-	Knows []pathValue    // for queryChanged: folders that the node has from other processes, and their sums; for queryMayChange: paths that a command has changed, and their modes
+	Kind uint8
+	// Path is the absolute path for queryDir and queryEntry. For queryChanged, it is the program that is about to
+	// start, if the peer wants its trail. For queryTrail, it is the program that the trail belongs to.
+	Path string
+	// Since holds the last cursor from each home process, for queryChanged. For queryMayChange, it holds the cursor
+	// with which the command began.
+	Since []changeCursor
+	// Knows holds, for queryChanged, the directories that the peer has from other home processes, with their checksums.
+	// For queryMayChange, it holds the paths that a command has changed, with their modes.
+	Knows []pathValue
 
-	Reads []string    // for queryChanged and queryMayChange: further files that the node has cached
-	Began int64       // for queryMayChange and queryEdits: when the command began, by the home's clock, in nanoseconds since 1970
+	Reads []string    // for queryChanged and queryMayChange: files that the peer has newly cached
+	Began int64       // for queryMayChange and queryEdits: the command's start, in Unix nanoseconds at home
 	Locks []view.Lock // for queryLocks
 }
 
-// The kinds of looks.
+// These are the values of machineQuery.Kind. There are more in edits.go and returns.go.
 const (
-	queryOwner     = iota + 1 // the user that runs commands at home
-	queryDir                  // what is in a folder
-	queryEntry                // one name in a folder that may not be listed
-	queryChanged              // which of the listed folders have changed
-	queryMayChange            // which paths may not be changed from elsewhere
-	queryNeeds                // what to pass to --show: a command has needed a path that does not travel, and will run at home (returns.go)
-	queryTrail                // nothing: these paths belong to the trail of a program
+	queryOwner     = iota + 1 // asks for the user that runs commands at home
+	queryDir                  // asks for the listing of a directory
+	queryEntry                // looks up one name in a directory that may not be listed
+	queryChanged              // asks which of the listed directories have changed
+	queryMayChange            // asks which of the given paths peers may not change
+	queryNeeds                // asks what to pass to --show for a withheld path (see returns.go)
+	queryTrail                // adds paths to the trail of a program
 )
 
-// A cursor says up to which change a process of the home has told the node of changes: with filch exec each command has a home of its own.
+// A changeCursor is a position in the changes that one home process reports. Of is the ID of the process, and Now is
+// the position. There can be many such processes, because with filch exec each command has its own home.
 type changeCursor struct{ Of, Now uint64 }
 
-// A known path is what a node says of one.
+// A pathValue is a path with a number, such as a checksum, a mode or a version, depending on where it is used.
 type pathValue struct {
 	Path string
 	Is   uint64
 }
 
-// A sight is the answer to a look.
+// A queryReply is the home's answer to a machineQuery.
 type queryReply struct {
-	Missing      bool     // there is no such path
-	UID, GID     uint32   // of queryOwner
-	Groups       []uint32 // likewise
-	Clock        int64    // likewise: the time at home, nanoseconds since 1970
-	System       string   // likewise: system and processor
-	Wants        bool     // of queryChanged: the home would like to know which large files the node has (Locator)
-	changeCursor          // of the process that answers, for queryChanged; else only Of
+	Missing      bool     // the path does not exist
+	UID, GID     uint32   // for queryOwner
+	Groups       []uint32 // for queryOwner
+	Clock        int64    // the time at home or, with Edited, of the edit, in Unix nanoseconds
+	System       string   // for queryOwner: the home's platform
+	Wants        bool     // for queryChanged: the home wants a report of cached large files (see Locator)
+	changeCursor          // Of identifies the answering process; Now is set only for queryChanged
 	Entry        tree.Entry
 	Folders      []dirUpdate
-	Paths        []string // of queryMayChange; of queryChanged: the trail
-	Edited       string   // of queryMayChange and queryEdits: the cached file that has changed first, at the time Clock
+	Paths        []string // the forbidden paths for queryMayChange; the trail for queryChanged
+	Edited       string   // for queryMayChange and queryEdits: the cached file that changed first
 }
 
-// A dirUpdate is what is in a folder of the home. If it is a part, its entries are those that have changed, and the names that are gone are with it.
+// A dirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and
+// Gone holds the names that were removed.
 type dirUpdate struct {
 	Path string
 	tree.Folder
 	Part      bool
 	Gone      []string
-	Installed bool // it is no work of the user's, but the system or a program
+	Installed bool // the directory belongs to the system or to a program, not to the user's work
 }
 
 const (
-	// maxQuerySize and maxReplySize bound questions and answers, bytes.
+	// maxQuerySize and maxReplySize limit the encoded size of queries and replies, in bytes.
 	maxQuerySize = 64 << 20
 	maxReplySize = 256 << 20
-	// maxNames bounds the names in one folder, and the folders of one answer.
+	// maxNames limits the names in one directory, and the length of every other list in a message.
 	maxNames = 10_000_000
-	// minEntrySize is the least that an entry takes, bytes.
+	// minEntrySize is the smallest encoded size of a tree.Entry, in bytes.
 	minEntrySize = 15
 )
 
@@ -177,7 +186,7 @@ func codeTreeEntry(c *pack.Coder, e *tree.Entry) {
 	c.Close(extra)
 }
 
-// encodeFrame returns a value behind a byte and its length.
+// encodeFrame returns a frame: the byte b, the length of the value that code writes, and that value.
 func encodeFrame(b byte, code func(*pack.Coder)) ([]byte, error) {
 	var c pack.Coder
 	c.Write(nil)
@@ -185,7 +194,7 @@ func encodeFrame(b byte, code func(*pack.Coder)) ([]byte, error) {
 	return append(binary.AppendUvarint([]byte{b}, uint64(len(c.B))), c.B...), c.Err
 }
 
-// readFrame reads a value behind its first byte.
+// readFrame decodes a frame after its first byte. most limits its length.
 func readFrame(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && n > most {
@@ -194,7 +203,7 @@ func readFrame(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
 	if err != nil {
 		return err
 	}
-	b, err := io.ReadAll(io.LimitReader(r, int64(n))) // it grows with what comes, not with what is announced
+	b, err := io.ReadAll(io.LimitReader(r, int64(n))) // allocates for the bytes that arrive, not for the announced length
 	if err == nil && uint64(len(b)) < n {
 		err = io.ErrUnexpectedEOF
 	}
@@ -214,7 +223,8 @@ func readFrame(r *bufio.Reader, most uint64, code func(*pack.Coder)) error {
 	return nil
 }
 
-// askFramed asks the home a question that begins with a byte, and returns the answer, which begins with another one.
+// askFramed sends the home a frame that begins with the byte ask, and decodes the reply, a frame that begins with the
+// byte say.
 func askFramed[A any](ctx context.Context, s *homeClient, ask byte, question func(*pack.Coder), say byte, code func(*A, *pack.Coder)) (answer A, err error) {
 	b, err := encodeFrame(ask, question)
 	if err != nil {
@@ -226,7 +236,7 @@ func askFramed[A any](ctx context.Context, s *homeClient, ask byte, question fun
 			err = errProtocol
 		}
 		if err == nil {
-			answer = *new(A) // part of it may be there from a stream that was lost
+			answer = *new(A) // an attempt on a broken stream may have filled part of it
 			err = readFrame(t.r, maxReplySize, func(c *pack.Coder) { code(&answer, c) })
 		}
 		return err
@@ -234,7 +244,8 @@ func askFramed[A any](ctx context.Context, s *homeClient, ask byte, question fun
 	return answer, err
 }
 
-// dirChecksum tells a folder from others. Its times are the home's. It is a sum over the entries, so that it changes with each of them in a moment.
+// dirChecksum returns the checksum of a directory listing, which must have times by the home's clock. It is the sum of
+// the entries' checksums, so a change to any entry changes it.
 func dirChecksum(f *tree.Folder) uint64 {
 	sum := entryChecksum(&f.Own)
 	if f.Partial {
@@ -254,7 +265,7 @@ func entryChecksum(e *tree.Entry) uint64 {
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// partialUpdate returns what has changed in a folder: these names.
+// partialUpdate returns the update for a directory in which only the given names have changed.
 func partialUpdate(path string, f *tree.Folder, names []string) dirUpdate {
 	p := dirUpdate{Path: path, Folder: tree.Folder{Own: f.Own, Partial: f.Partial}, Part: true}
 	slices.Sort(names)
@@ -268,7 +279,7 @@ func partialUpdate(path string, f *tree.Folder, names []string) dirUpdate {
 	return p
 }
 
-// applyTo returns the whole folder of which was is the former state. Entries of was stay as they are.
+// applyTo returns the full listing that results from applying a partial update to was. It does not modify was.
 func (f *dirUpdate) applyTo(was *tree.Folder) tree.Folder {
 	whole := tree.Folder{Own: f.Own, Partial: f.Partial, Entries: make([]tree.Entry, 0, len(was.Entries)+len(f.Entries))}
 	news := f.Entries

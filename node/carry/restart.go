@@ -11,34 +11,39 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// This file keeps passing faults of the machinery from becoming the outcome of a command. The command restarts instead.
+// This file keeps transient failures of filch itself from becoming the outcome of a command. The command restarts
+// instead.
 
 const (
-	// homeTimeout is how long a command that has not started keeps trying to reach its home. An answer that is merely slow, such as the list of a
-	// large directory, has no time limit. A command that has started waits for as long as its lease lasts.
+	// homeTimeout is how long a command that has not started keeps trying to reach its home. An answer that is merely
+	// slow, such as the listing of a large directory, has no time limit. A command that has started waits for as long
+	// as its lease lasts.
 	homeTimeout = 30 * time.Second
-	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts against the node.
+	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts
+	// against the node.
 	maxRestarts = 2
 	// maxRestartedJobs bounds the jobs whose restarts are counted.
 	maxRestartedJobs = 1024
 )
 
-// errHomeSilent means that a command could not start because its home did not answer, perhaps because the machine is asleep.
+// errHomeSilent means that a command could not start because its home did not answer, perhaps because the machine is
+// asleep.
 var errHomeSilent = errors.New("the node that has the files does not answer")
 
 type beforeStartKey struct{}
 
-// beforeStart returns a context in which source.ask gives up with errHomeSilent after its attempts have failed for homeTimeout.
+// beforeStart returns a context in which homeClient.ask gives up with errHomeSilent once its attempts have failed for
+// homeTimeout.
 func beforeStart(ctx context.Context) context.Context {
 	return context.WithValue(ctx, beforeStartKey{}, true)
 }
 
-// shouldGiveUp reports whether a question should be given up whose first attempt failed at the given time.
+// shouldGiveUp reports whether to stop retrying a request that first failed at the given time.
 func shouldGiveUp(ctx context.Context, firstFailure time.Time) bool {
 	return ctx.Value(beforeStartKey{}) != nil && time.Since(firstFailure) > homeTimeout
 }
 
-// restartCounter counts the restarts of each job. Its methods may be called concurrently.
+// A restartCounter counts the consecutive restarts of each job. Its methods may be called concurrently.
 type restartCounter struct {
 	mu    sync.Mutex
 	byJob map[Key]restartCount
@@ -49,7 +54,8 @@ type restartCount struct {
 	last time.Time
 }
 
-// allow reports whether a command that began at the given time may restart. All commands that one fault hits count as one restart.
+// allow reports whether a command that began at the given time may restart. All commands that one fault hits count as
+// one restart.
 func (r *restartCounter) allow(job Key, began time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,14 +70,15 @@ func (r *restartCounter) allow(job Key, began time.Time) bool {
 	return count.n <= maxRestarts
 }
 
-// reset notes that a command of a job has ended without a fault.
+// reset clears a job's count, because one of its commands has ended without a fault.
 func (r *restartCounter) reset(job Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.byJob, job)
 }
 
-// runRestarting calls run, which executes a command of a job, and replaces its result if the machinery has failed in a way that will probably pass.
+// runRestarting calls run, which executes a command of a job. If filch itself has failed in a way that is probably
+// transient, it replaces the result with one that restarts the command.
 func (s *Sandboxes) runRestarting(ctx context.Context, job Key, run func() (proc.Result, *proc.Capture)) (proc.Result, *proc.Capture) {
 	began, cleanups := time.Now(), s.checkCleaned()
 	res, changes := run()

@@ -11,17 +11,18 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A result is a change on its way home: see append. Contents follow it if it hasContents.
+// A fileChange is one change in the results of a command, in the form in which it is sent home (see appendTo). If
+// hasContents is true, the file's contents follow it in the stream.
 type fileChange struct {
 	view.Change
-	sandboxPath string // its path in the sandbox
-	isSparse    bool   // its contents come without their holes
-	overrides   bool   // it replaces whatever is there: see observedResults
+	sandboxPath string // the path in the sandbox, before Path was converted to a path at home
+	isSparse    bool   // the contents are in the format of sparseEncoder
+	overrides   bool   // the change replaces any existing file; see observedResults
 
 	keepsMode bool // the command has appended to the file and has not changed its permissions
 }
 
-// These bits of a mode carry fields of a result. Earlier releases ignore them.
+// These bits of the encoded mode carry boolean fields of a fileChange. Earlier releases ignore them.
 const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
@@ -30,14 +31,14 @@ const (
 	resultFlags = modeFresh | modeRetouched | modeKeepsMode
 )
 
-// flags yields the fields of a result that travel as bits of its mode.
+// flags yields each field that is encoded as a bit of the mode, together with that bit.
 func (c *fileChange) flags() iter.Seq2[fs.FileMode, *bool] {
 	return func(yield func(fs.FileMode, *bool) bool) {
 		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode)
 	}
 }
 
-// hasContents reports whether a change brings contents of its own.
+// hasContents reports whether the contents of a file follow the change in the stream.
 func (c *fileChange) hasContents() bool {
 	return c.Mode.IsRegular() && c.From == "" && !c.isExtraLink() && (c.Op == view.Created || c.Op == view.Changed)
 }
@@ -53,17 +54,17 @@ func (c *fileChange) appendTo(b []byte) []byte {
 	return appendEntry(appendEntry(appendText(b, c.From), &c.Was), &c.Source)
 }
 
-// endOfResults is where the next change would begin.
+// endOfResults is the byte that ends a list of changes. It takes the place of the next change's operation.
 const endOfResults = 0
 
-// readResult returns io.EOF behind the last one.
+// readResult reads the next change, without its contents. It returns io.EOF after the last one.
 func readResult(r *bufio.Reader) (c fileChange, err error) {
 	op, err := r.ReadByte()
 	if err == nil && op == endOfResults {
 		return c, io.EOF
 	}
 	c.Op = view.Op(op)
-	read := func(e *view.Entry) { // after an error it does nothing
+	read := func(e *view.Entry) { // does nothing after an error
 		if err == nil {
 			*e, err = readEntry(r)
 		}
@@ -87,7 +88,7 @@ func readResult(r *bufio.Reader) (c fileChange, err error) {
 	return c, err
 }
 
-// writeChanges writes what a command changed.
+// writeChanges encodes a command's changes with their contents, followed by endOfResults.
 func (s *homeClient) writeChanges(w io.Writer, changes []view.Change) error {
 	for _, change := range changes {
 		file := change.File
@@ -101,7 +102,8 @@ func (s *homeClient) writeChanges(w io.Writer, changes []view.Change) error {
 	return err
 }
 
-// writeTimes writes the new times of directories and links behind the changes, where earlier releases have stopped reading.
+// writeTimes encodes the new times of directories and symbolic links. They follow the end of the changes, where homes
+// of earlier releases stop reading.
 func (s *homeClient) writeTimes(w io.Writer, times []view.Change) error {
 	if len(times) == 0 {
 		return nil
@@ -109,10 +111,11 @@ func (s *homeClient) writeTimes(w io.Writer, times []view.Change) error {
 	return s.writeChanges(w, times)
 }
 
-// writeChange writes a change, of which file has the contents. They also go into the stock, for the next command that needs them here.
+// writeChange encodes one change, with the contents of the local file. It also caches the contents, since a later
+// command on this node may need them.
 func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error {
 	if c.isExtraLink() && c.Mode&fs.ModeAppend != 0 {
-		return nil // the home appends to the file once
+		return nil // the home must append to the file only once
 	}
 	if c.Mode.IsRegular() && !s.sendHardLinks {
 		c.Link = ""
@@ -121,7 +124,7 @@ func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error 
 		if e.Path != "" {
 			e.MTime += s.clockOffset
 		}
-		e.Version = 0 // it travels in the premises
+		e.Version = 0 // versions are sent in the premises
 	}
 	from := int64(0)
 	if c.Mode&fs.ModeAppend != 0 && s.sendAppends {

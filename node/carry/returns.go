@@ -14,15 +14,17 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file tells the home why a node has sent a command back to run there, so that the user hears of it. The node sends one of two looks:
+// This file tells the home why a peer has sent a command back to run there, so that the user can be informed. The peer
+// sends one of two queries:
 //
-//	queryNeeds      Path is the withheld path. Knows is empty if the command wanted to read it, and otherwise lists the paths that it wanted to change.
-//	               The answer has what to pass to --show in Paths, or Missing if nothing can be advised. Earlier releases answer with neither.
-//	queryReturned   Path is any other reason, as text. Earlier releases refuse it.
+//   - In queryNeeds, Path is a withheld path. Knows is empty if the command wanted to read it, and otherwise lists
+//     the paths that the command wanted to change. The reply has the arguments for --show in Paths, or sets Missing
+//     if there is no advice. Earlier releases set neither.
+//   - In queryReturned, Path is the text of any other reason. Earlier releases reject this query.
 const queryReturned = 16
 
 const (
-	// returnTimeout is how long a node tries to tell the home. The command goes back in any case.
+	// returnTimeout is how long a peer tries to tell the home. The command is sent back in any case.
 	returnTimeout = 5 * time.Second
 	// maxNeeds bounds the paths that are reported for one command.
 	maxNeeds = 64
@@ -34,13 +36,15 @@ type Return struct {
 	Reason string         // any other reason; it usually begins with a path and a colon
 }
 
-// WhenReturned has returned called for each command that a node sends back. It must be called before Serve.
+// WhenReturned sets a function that is called for each command that a peer sends back. It must be called before Serve.
 func (f *Folder) WhenReturned(returned func(Return)) { f.onReturned = returned }
 
-// The reason of a command that needs a withheld path ends with advice, which nodes of all releases recognize by these texts.
+// If a command needs a withheld path, the reason for sending it back ends with advice about --show. Nodes of all
+// releases recognize the advice by these texts.
 const advicePrefix, adviceReadSuffix, adviceChangeSuffix = "; --show ", " lets others read it", " gives it to others"
 
-// WithoutAdvice returns such a reason without the advice if that names a private path, which no user should be led to show.
+// WithoutAdvice removes the advice about --show from a reason if the advice names a private path, because the user
+// should not be encouraged to share it.
 func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
 	why, rest, _ := strings.Cut(reason, advicePrefix)
 	for _, end := range []string{adviceReadSuffix, adviceChangeSuffix} {
@@ -73,7 +77,7 @@ func (e *withheldError) Error() string {
 func withheldResult(r *proc.Result, paths []string, change bool) proc.Result {
 	e := &withheldError{wantsChange: change}
 	dirs := make(map[string]bool)
-	for _, at := range paths { // one path stands for its directory
+	for _, at := range paths { // report only one path for each directory
 		if dir := path.Dir(at); !dirs[dir] && len(e.paths) < maxNeeds {
 			e.paths = append(e.paths, at)
 			dirs[dir] = true
@@ -91,7 +95,7 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 	}
 	reason := back.Err.Error()
 	if strings.HasSuffix(reason, reasonBeingWritten) || strings.HasSuffix(reason, reasonLocked) {
-		return // the home knows already: see WhenInUse
+		return // the home already knows; see WhenInUse
 	}
 	l := machineQuery{Kind: queryReturned, Path: reason[:min(len(reason), maxPathLen)]}
 	var needs *withheldError
@@ -103,7 +107,7 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 	defer cancel()
-	// The streams of a sandbox may lead to another run in the same project.
+	// Use a new client, because the streams of a sandbox may lead to another run in the same project.
 	home := &homeClient{key: at.Key, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) { return s.Dial(ctx, at.Home, key) }}
 	defer home.close()
 	answer, err := askFramed(ctx, home, requestQuery, l.code, replyQuery, (*queryReply).code)

@@ -10,7 +10,8 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// This file manages the directory that holds the sandboxes. A node recovers when that directory is cleaned, as cron jobs and administrators do with /tmp.
+// This file manages the directory that holds the sandboxes. A node recovers when that directory is cleaned, as cron
+// jobs and administrators do with /tmp.
 
 // A canary is a file or directory that only a cleanup removes.
 type canary struct {
@@ -18,8 +19,9 @@ type canary struct {
 	info fs.FileInfo
 }
 
-// placeCanaries creates an empty file and an empty directory in dir, and returns them together with dir. They are the oldest entries, so a cleanup
-// by age or by type removes one of them, too. A canary that cannot be created, as on a full disk, is left out.
+// placeCanaries creates an empty file and an empty directory in dir, and returns them together with dir. They are the
+// oldest entries, so a cleanup by age or by type removes one of them, too. A canary that cannot be created, as on a
+// full disk, is left out.
 func placeCanaries(dir string) (all []canary) {
 	file, empty := filepath.Join(dir, "canary"), filepath.Join(dir, "canary.d")
 	_ = os.WriteFile(file, nil, 0o600)
@@ -37,7 +39,8 @@ func (c canary) isGone() bool {
 	return os.IsNotExist(err) || err == nil && !os.SameFile(info, c.info)
 }
 
-// ensureDir makes the folder for all sandboxes. The caller has mu.
+// ensureDir creates the directory that holds the sandboxes, unless it exists, and finds out whether this machine can
+// mount the files of a home. The caller holds mu.
 func (s *Sandboxes) ensureDir() (err error) {
 	if s.dir != "" {
 		return nil
@@ -83,8 +86,9 @@ func (s *Sandboxes) directory() string {
 	return s.dir
 }
 
-// checkCleaned gives up all sandboxes if their directory has been cleaned, so that the next command creates a new one. It returns how often that has
-// happened so far. If the number grows while a command runs, some of the command's files may have been removed.
+// checkCleaned gives up all sandboxes if their directory has been cleaned, so that the next command creates a new one.
+// It returns how often that has happened so far. If the number grows while a command runs, some of the command's files
+// may have been removed.
 func (s *Sandboxes) checkCleaned() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -22,27 +22,31 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// Sandboxes are where a node runs commands with the files of other nodes. Its methods may be called concurrently.
+// Sandboxes is a peer's side of this package: it runs commands with the files of other nodes. Its methods may be called
+// concurrently.
 type Sandboxes struct {
-	// Rooms make a folder for them. The first is taken with a file system that can have sandboxes. They are called when there is a first command.
+	// Rooms are functions that each create a candidate directory for the sandboxes. They are called in order when the
+	// first command arrives, and the first directory on a suitable file system is used.
 	Rooms []func() (dir string, remove func(), err error)
-	Self  string // the name of this node among its peers
-	Name  string // of this node, for messages
-	// Dial opens a stream to the folder of a key, which a home serves (Folder.Serve).
+	Self  string // this node's ID among its peers
+	Name  string // this node's name, for messages
+	// Dial opens a stream to the Folder that a home serves under a key (see Folder.Serve).
 	Dial func(ctx context.Context, home string, key Key) (io.ReadWriteCloser, error)
-	// Store returns the node's store, which keeps the files for later commands. It is called when there is a first command; nil: there is none.
+	// Store returns the node's store, which caches files for later commands. It is called when the first command
+	// arrives. If it is nil, nothing is cached.
 	Store func() (*store.Store, error)
-	// Near fetches large files from other peers; nil: the home sends them.
+	// Near fetches pieces of large files from other peers. If it is nil, all pieces come from the home.
 	Near Near
-	// Plain has commands run in ordinary folders, with all files of their homes, also where this machine could show them others.
+	// Plain makes commands run in ordinary directories with a full copy of their folder, even if this machine could
+	// mount the files.
 	Plain bool
-	// Notice is told what works less well here than elsewhere, and why; nil: it is dropped.
+	// Notice, unless it is nil, is called when a feature is not available on this node, with the reason.
 	Notice func(what string, why error)
 
 	mu          sync.Mutex
 	dir         string
 	removeDir   func()     // removes dir
-	cannotMount bool       // this machine cannot show files of another one
+	cannotMount bool       // this machine cannot mount the files of a home
 	cache       *fileCache // nil before the first command
 	space       diskSpace
 	numCreated  int
@@ -51,65 +55,69 @@ type Sandboxes struct {
 	closed      bool
 
 	views     []*machineView
-	lostViews int // scenes whose mounts were lost
+	lostViews int // how many views have lost their mounts
 
-	canaries []canary // in dir
+	canaries []canary // files in dir that reveal a cleanup
 	cleanups int      // how often dir has been cleaned
 	restarts restartCounter
 }
 
-// A Key is a secret name. Only nodes that have a command of the job know it.
+// A Key is a secret that identifies a folder. Only nodes that have a command of the job know it.
 type Key [16]byte
 
-// A Place is where a command runs: in a folder of a home.
+// A Place describes where a command runs: in which folder of which home, and how it is connected to that home.
 type Place struct {
 	Home   string
-	Folder Key      // the folder: its files are used again for the next job that knows this name
-	Key    Key      // where the home serves it for this job
+	Folder Key      // identifies the folder, so that later jobs with this key reuse its cached files
+	Key    Key      // the key under which the home serves the folder for this job
 	Dir    string   // the working directory, relative to the folder
-	Path   string   // the folder, at the home; absolute. Commands find it there, if this machine lets them; "": anywhere
-	Env    []string // the whole environment at home, if that shows commands all of its machine
+	Path   string   // the folder's absolute path at home, which commands also see if possible; "" for any path
+	Env    []string // the complete environment at home; set only if the home offers machine mode
 	Task   uint64   // the index of the command in its job
 	Input  bool     // the home has a standard input for the command
-	Short  bool     // that is a short file
-	Shows  [2]int64 // from how many bytes on the home shows standard output and error while the command runs; 0: it does not
+	Short  bool     // that input is a short file
+	// Shows holds, for standard output and standard error, from how many bytes on the home displays the output while
+	// the command runs. Zero means never.
+	Shows [2]int64
 
-	// Checks is set if the home has the original files and validates commands against them: see validate.go. Homes of
+	// Checks is set if the home has the original files and validates commands against them (see validate.go). Homes of
 	// earlier releases and homes with a snapshot do not.
 	Checks bool
 
-	WebAssembly bool // the command is such a program; in a box: the box is for runResident
+	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
 }
 
-// A box is a sandbox, and what is known of its folder.
+// A pooledSandbox is a sandbox for directory mode, together with what the peer knows about its folder. It runs one
+// command at a time, and is reused for later commands of the same folder and user.
 type pooledSandbox struct {
 	sandbox
 	Place
-	dir        string     // has all files of the box
-	user       *proc.User // owner of the files; nil: the node's user
+	dir        string     // the local directory that holds all files of the sandbox
+	user       *proc.User // the owner of the files, or nil for the node's user
 	client     *homeClient
 	inputs     inputSpace
-	listing    *listing              // that was planted last; nil: none
-	entries    []view.Entry          // what was planted of it, folders before their contents
-	planted    map[string]view.Entry // the same, by path
-	opened     []string              // files that commands have read here
+	listing    *listing              // the listing that was planted last, or nil
+	entries    []view.Entry          // the planted entries, with directories before their contents
+	planted    map[string]view.Entry // the planted entries by path
+	opened     []string              // the files that commands have read in this sandbox
 	prefetcher atomic.Pointer[prefetcher]
 	idleTimer  *time.Timer
-	epoch      int // Sandboxes.cleanups when it was created
+	epoch      int // Sandboxes.cleanups when the sandbox was created
 
-	omitted        map[string]string // what the folder has and the sandbox not: why, and what to do
-	pathErr        error             // why commands do not find the folder at its Path; nil: they do
-	nonResidentJob *Key              // the job that runResident leaves to sandboxes with mounts; nil: none
+	omitted        map[string]string // for each path that was not sent, the reason and the remedy
+	pathErr        error             // why commands do not find the folder at Path, or nil if they do
+	nonResidentJob *Key              // the job for which runResident falls back to mounts, or nil
 }
 
 const (
-	// sandboxIdleTimeout is how long a sandbox waits for the next command of its job.
+	// sandboxIdleTimeout is how long an idle sandbox is retained for the next command.
 	sandboxIdleTimeout = time.Minute
-	// maxResultMemory is how much of a command's results stays in memory on their way into a file.
+	// maxResultMemory is how many bytes of a command's results are buffered in memory before they spill to a file.
 	maxResultMemory = 64 << 10
 )
 
-// Run executes c with the files of another node. changes are for Folder.Take there; the caller closes them. nil: there are none.
+// Run executes c with the files of another node. changes holds the command's results for Folder.Take or Folder.Apply at
+// the home, or is nil if there are none. The caller closes it.
 func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	res, changes = s.runInterruptible(ctx, at, func(ctx context.Context) (proc.Result, *proc.Capture) {
 		return s.runRestarting(ctx, at.Key, func() (proc.Result, *proc.Capture) { return s.run(ctx, r, c, at) })
@@ -119,7 +127,7 @@ func (s *Sandboxes) Run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	return res, changes
 }
 
-// run chooses the kind of sandbox for a command, and executes it there.
+// run chooses the kind of sandbox for a command, and executes the command in it.
 func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	if res, changes, ok := s.runResident(ctx, r, c, at); ok {
 		return res, changes
@@ -131,9 +139,9 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	return s.runInDirMode(ctx, r, c, at)
 }
 
-// runInDirMode executes c in a sandbox with the files of the home's folder.
+// runInDirMode executes c in a sandbox that has only the files of the home's folder.
 func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
-	if len(at.Env) > 0 { // all folders of the home's machine have one name, and their files have paths that begin at the folder
+	if len(at.Env) > 0 { // in machine mode, all directories share one key, but in directory mode each needs its own
 		sum := sha256.Sum256(append(at.Folder[:], at.Path+"/./"+at.Dir...))
 		copy(at.Folder[:], sum[:])
 	}
@@ -153,7 +161,7 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	}
 	c.Dir = at.Dir
 	ran, release, err := s.runInSandbox(ctx, b, list, r, c, at)
-	if err == nil && len(ran.Needs) > 0 { // it works in an ordinary folder only
+	if err == nil && len(ran.Needs) > 0 { // the command needs an ordinary directory, so rerun it in a copy
 		release()
 		ran.Stdout.Close()
 		ran.Stderr.Close()
@@ -169,7 +177,8 @@ func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Com
 	return s.collectChanges(ctx, b, &ran, at)
 }
 
-// runInSandbox brings a sandbox up to date and executes c there. The caller calls release when the results are on their way.
+// runInSandbox brings a sandbox up to date and executes c in it. The caller calls release, which frees the reserved
+// disk space, after it has collected the results.
 func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listing, r *proc.Runner, c proc.Command, at Place) (ran view.Result, release func(), err error) {
 	known, release, err := s.prepare(ctx, b, l, &c)
 	if err != nil {
@@ -197,7 +206,7 @@ func (s *Sandboxes) runInSandbox(ctx context.Context, b *pooledSandbox, l *listi
 	return ran, release, nil
 }
 
-// collectChanges packs what a command has made.
+// collectChanges returns the result of a command in directory mode, and its encoded changes if the home wants them.
 func (s *Sandboxes) collectChanges(ctx context.Context, b *pooledSandbox, ran *view.Result, at Place) (res proc.Result, changes *proc.Capture) {
 	ctx, wanted := view.Collection(ctx, ran.State)
 	if !wanted {
@@ -212,7 +221,8 @@ func (s *Sandboxes) collectChanges(ctx context.Context, b *pooledSandbox, ran *v
 	return s.spoolChanges(ran, b.client, b.changeWriter(ctx, ran, at))
 }
 
-// spoolChanges has pack write what a command in a folder has changed, on its way home.
+// spoolChanges encodes a command's changes with pack, and buffers them until they are sent home. If that fails, the
+// command fails.
 func (s *Sandboxes) spoolChanges(ran *view.Result, from *homeClient, pack func(io.Writer, []view.Change) error) (res proc.Result, changes *proc.Capture) {
 	spool := proc.NewSpool(maxResultMemory)
 	err := pack(spool, ran.Changes)
@@ -232,10 +242,11 @@ func (s *Sandboxes) spoolChanges(ran *view.Result, from *homeClient, pack func(i
 	return ran.Result, nil
 }
 
-// prepare brings a sandbox up to date, and reserves room for a command. known are the files that the command will probably open.
+// prepare brings a sandbox up to date, and reserves disk space for a command. known holds the files that the command
+// will probably open.
 func (s *Sandboxes) prepare(ctx context.Context, b *pooledSandbox, l *listing, c *proc.Command) (known []string, release func(), err error) {
 	w, fetches := b.sandbox.(*copiedSandbox)
-	if fetches { // all files
+	if fetches { // a copied sandbox needs space for all files
 		w.ctx = ctx
 		files := make(map[string]view.Entry, len(l.entries))
 		for _, e := range resolveHardLinks(l.entries) {
@@ -262,14 +273,15 @@ func (s *Sandboxes) prepare(ctx context.Context, b *pooledSandbox, l *listing, c
 	return slices.Sorted(maps.Keys(files)), release, err
 }
 
-// cannotRunResult is the result of a command that was not started here: another node may do better.
+// cannotRunResult returns the result of a command that this node could not start, and that another node should try.
 func cannotRunResult(err error) proc.Result {
 	return notStartedResult(&proc.Failure{Op: opCannotRun, Err: err})
 }
 
 const opCannotRun = "cannot run a command with the files of another node"
 
-// notStartedResult is the same with a Failure. After a *Later the command has no outcome.
+// notStartedResult returns the result of a command that did not start because of err. If err is a *Later, the command
+// counts as cancelled and has no outcome. Otherwise it has failed.
 func notStartedResult(err error) proc.Result {
 	if errors.As(err, new(*Later)) {
 		return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Cancelled, Err: err}}
@@ -277,12 +289,12 @@ func notStartedResult(err error) proc.Result {
 	return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}}
 }
 
-// plant has the next command see what a home has listed.
+// plant makes the sandbox match a listing from the home, for the next command.
 func (b *pooledSandbox) plant(l *listing) error {
 	shown, isShown := b.sandbox.(*mountedSandbox)
 	if b.listing != nil && b.listing.sum == l.sum {
 		if isShown {
-			return nil // no command has changed it
+			return nil // commands never modify the mounted files
 		}
 		return b.Plant(b.entries)
 	}
@@ -301,7 +313,7 @@ func (b *pooledSandbox) plant(l *listing) error {
 		at = ""
 	}
 	all, out := sanitizeList(all, at)
-	for _, e := range out { // links that lead out have no meaning here
+	for _, e := range out { // links that lead outside the folder would point to the peer's own files
 		b.noteOmitted(&e)
 	}
 	b.listing, b.entries, b.planted = l, all, make(map[string]view.Entry, len(all))
@@ -314,10 +326,11 @@ func (b *pooledSandbox) plant(l *listing) error {
 	return b.Plant(all)
 }
 
-// sameUser compares two users, of which nil is the node's.
+// sameUser reports whether two users are the same. nil stands for the node's user.
 func sameUser(a, b *proc.User) bool { return a == b || a != nil && b != nil && a.UID == b.UID }
 
-// acquireSandbox returns a sandbox for a command of a user: one in which a command of the same folder and user has run, or a new one.
+// acquireSandbox returns an idle sandbox of the same folder and user, or creates a new one. The caller returns it with
+// releaseSandbox.
 func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -340,7 +353,7 @@ func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, erro
 	s.initDiskSpace()
 	b.inputs.space = &s.space
 	b.dir = filepath.Join(s.dir, strconv.Itoa(s.numCreated))
-	if u != nil { // it enters a folder of root's
+	if u != nil { // the user has to traverse a directory that root owns
 		if err := os.Chmod(s.dir, 0o711); err != nil {
 			return nil, err
 		}
@@ -369,14 +382,14 @@ func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, erro
 	return b, nil
 }
 
-// noteMiss notes that a command waits for a file, unless that is fetched ahead of it.
+// noteMiss tells the prefetcher that a command is waiting for a file, unless ctx belongs to a prefetch.
 func (b *pooledSandbox) noteMiss(ctx context.Context, e *view.Entry) {
 	if a := b.prefetcher.Load(); a != nil && ctx.Value(prefetchKey{}) == nil {
 		a.noteMiss(e.Path)
 	}
 }
 
-// mount has b show the folder of its home to commands, or fetch all of it where that is not possible.
+// mount mounts the home's folder in b. If this machine does not support that, it switches b to a full copy.
 func (s *Sandboxes) mount(b *pooledSandbox) error {
 	shown, ok := b.sandbox.(*mountedSandbox)
 	if !ok {
@@ -389,14 +402,15 @@ func (s *Sandboxes) mount(b *pooledSandbox) error {
 	return err
 }
 
-// newClient returns the way to the files of a home. The caller has mu, and has opened the stock.
+// newClient returns a client for the files of a home. The caller holds mu, and has called openCache.
 func (s *Sandboxes) newClient(at Place) *homeClient {
 	return &homeClient{self: s.Self, cache: s.cache, folder: folderID{at.Home, at.Folder}, dial: func(ctx context.Context, key Key) (io.ReadWriteCloser, error) {
 		return s.Dial(ctx, at.Home, key)
 	}}
 }
 
-// openCache has the store opened. Commands run without one, too. The caller has mu.
+// openCache creates the file cache and opens the node's store, once. Commands can also run without a store. The caller
+// holds mu.
 func (s *Sandboxes) openCache() {
 	if s.cache != nil {
 		return
@@ -413,6 +427,7 @@ func (s *Sandboxes) openCache() {
 	}
 }
 
+// releaseSandbox returns a sandbox to the pool, from which it is removed after sandboxIdleTimeout.
 func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -432,10 +447,10 @@ func (s *Sandboxes) releaseSandbox(b *pooledSandbox) {
 func (s *Sandboxes) destroy(b *pooledSandbox) {
 	defer s.live.Done()
 	b.client.close()
-	_ = errors.Join(b.sandbox.Close(), os.RemoveAll(b.dir)) // what is left of it is in a folder for such things
+	_ = errors.Join(b.sandbox.Close(), os.RemoveAll(b.dir)) // any leftovers are in a temporary directory
 }
 
-// Close removes the sandboxes. No command may run any more.
+// Close removes the sandboxes. It must not be called while a command is running.
 func (s *Sandboxes) Close() {
 	s.mu.Lock()
 	s.closed = true

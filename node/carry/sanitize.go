@@ -9,11 +9,13 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A planting is the part of a home's list that a sandbox can have, by path.
+// An entryIndex holds the accepted entries of a listing by path.
 type entryIndex map[string]view.Entry
 
-// sanitizeList returns what a sandbox can have of a home's list, which has folders before their contents, and the links that lead out of the folder: here they would lead to
-// something else. at is the absolute path under which commands find the folder. What no home sends is left out, too.
+// sanitizeList returns the entries of a home's listing that are safe to put into a sandbox, and drops malformed ones.
+// Symbolic links that lead outside the folder are returned in out instead, because on this machine they would point to
+// other files. list must have directories before their contents. at is the absolute path at which commands find the
+// folder.
 func sanitizeList(list []view.Entry, at string) (all, out []view.Entry) {
 	p := make(entryIndex, len(list))
 	var taken []view.Entry
@@ -37,7 +39,7 @@ func sanitizeList(list []view.Entry, at string) (all, out []view.Entry) {
 	return all, out
 }
 
-// accepts reports whether an entry can stand behind those that are there.
+// accepts reports whether an entry is well formed, is not a duplicate, and is in a directory that was accepted before.
 func (p entryIndex) accepts(e *view.Entry) bool {
 	if _, twice := p[e.Path]; twice || !filepath.IsLocal(e.Path) || path.Clean(e.Path) != e.Path || e.Path == "." || strings.IndexByte(e.Path+e.Link, 0) >= 0 {
 		return false
@@ -48,7 +50,7 @@ func (p entryIndex) accepts(e *view.Entry) bool {
 	return e.Mode.IsRegular() || e.Mode.IsDir() || e.Mode.Type() == fs.ModeSymlink && e.Link != ""
 }
 
-// isValidHardLink reports whether a file can be the one that is said to be its first name.
+// isValidHardLink reports whether e matches the entry that its Link names as the file's first path.
 func (p entryIndex) isValidHardLink(e view.Entry) bool {
 	first, ok := p[e.Link]
 	isFirst := ok && first.Link == ""
@@ -56,8 +58,9 @@ func (p entryIndex) isValidHardLink(e view.Entry) bool {
 	return isFirst && first == e
 }
 
-// leadsOut reports whether a symbolic link leads out of the folder, alone or by way of others. What is not in the list counts as a folder without links. The
-// kernel does not follow a circle, so that leads nowhere.
+// leadsOut reports whether a symbolic link leads outside the folder, directly or through other links. A path that is
+// not in the index counts as a directory without links. A loop does not lead outside, since the kernel refuses to
+// follow it.
 func (p entryIndex) leadsOut(link *view.Entry, root string) bool {
 	at, rest := path.Dir(link.Path), link.Link
 	for followed := 0; rest != ""; {

@@ -7,22 +7,23 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A sharedScan lets commands that start together share one walk of the home's directory. Otherwise the work at home would grow with the number
-// of files times the number of cores in the cluster. Its methods may be called concurrently.
+// A sharedScan lets commands that start together share one walk of the home's directory. Otherwise the work at home
+// would grow with the number of files times the number of cores in the cluster. Its methods may be called concurrently.
 type sharedScan struct {
-	numStarted atomic.Uint64 // the number of walks that have begun; written with mu held
+	numStarted atomic.Uint64 // how many walks have started; written with mu held
 
 	mu      sync.Mutex // held during a walk; guards the result of the last one
 	entries []view.Entry
 	err     error
 }
 
-// fresh returns the result of a walk that began after the call, so it has every change made before the call. The caller must not modify it.
+// fresh returns the result of a walk that began after the call, so it has every change made before the call. The caller
+// must not modify it.
 func (s *sharedScan) fresh(walk func() ([]view.Entry, error)) ([]view.Entry, error) {
 	return s.walkAfter(s.numStarted.Load(), walk)
 }
 
-// walkAfter returns the result of a later walk than the one with the number before.
+// walkAfter returns the result of a walk with a higher number than before, and starts one if there has been none.
 func (s *sharedScan) walkAfter(before uint64, walk func() ([]view.Entry, error)) ([]view.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

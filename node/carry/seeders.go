@@ -9,40 +9,44 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// seederTable are the peers of a home that have asked for large files. They have them, or soon will, and give them to others. It is safe for concurrent use.
+// A seederTable records at the home which peers have requested each large file. These seeders have the file or will
+// have it soon, and can pass it on to other peers. It is safe for concurrent use.
 type seederTable struct {
 	mu     sync.Mutex
-	byPath map[string]*seededFile // by path
+	byPath map[string]*seededFile
 }
 
+// A seededFile is one version of a large file in a seederTable.
 type seededFile struct {
-	view.Entry                // which version
-	peers      []string       // the latest last
-	hashes     *pieceHashList // nil: no peer has asked for it yet
+	view.Entry                // identifies the version
+	peers      []string       // the seeders, with the most recent one last
+	hashes     *pieceHashList // nil until a peer requests the hashes
 }
 
 const (
-	// maxSeeders bounds how many peers are known for a file.
+	// maxSeeders limits the peers that are remembered for one file.
 	maxSeeders = 16
-	// maxPeerNameLen is how long the name of a peer may be, in bytes.
+	// maxPeerNameLen is the maximum length of a peer's name, in bytes.
 	maxPeerNameLen = 128
 )
 
-// A description is what is in a large file, piece by piece as the home reads it. It is safe for concurrent use.
+// A pieceHashList holds the piece hashes of a large file, and grows while the home reads the file. It is safe for
+// concurrent use.
 type pieceHashList struct {
-	mu        sync.Mutex // guards the rest
-	changed   sync.Cond  // there are more pieces, or it is over
+	mu        sync.Mutex // guards the fields below
+	changed   sync.Cond  // signalled when pieces grows or done is set
 	pieces    []store.Hash
-	listeners int // peers that want to know
+	listeners int // how many peers are receiving the hashes
 	done      bool
 	err       error
 }
 
-// errNoListeners ends the reading of a file that no peer wants any more.
+// errNoListeners stops the hashing of a file that no peer wants any more.
 var errNoListeners = errors.New("the transfer was stopped because no node needs the file any more")
 
-// streamHashes hands over the pieces of a large file, each as soon as it is known. It has read called once for each version, which finds them: should the file change without
-// another time, the peer notices it by the hash of a piece.
+// streamHashes passes the piece hashes of a large file to tell, each as soon as it is known. It calls read, which
+// computes the hashes, only once for each version of the file. If the file changes and keeps its time, the peer notices
+// that when a piece does not match its hash.
 func (h *seederTable) streamHashes(e *view.Entry, read func(found func(store.Hash) error) error, tell func([]store.Hash) error) error {
 	h.mu.Lock()
 	of := h.fileFor(e)
@@ -63,7 +67,7 @@ func (h *seederTable) streamHashes(e *view.Entry, read func(found func(store.Has
 			err := read(d.add)
 			if err != nil {
 				h.mu.Lock()
-				of.hashes = nil // the next peer has it read again
+				of.hashes = nil // the next request reads the file again
 				h.mu.Unlock()
 			}
 			d.finish(err)
@@ -109,7 +113,7 @@ func (d *pieceHashList) removeListener() {
 	d.listeners--
 }
 
-// waitAfter waits for the pieces behind the first n; none: that were all.
+// waitAfter waits for hashes beyond the first n, and returns them. It returns none when the list has ended.
 func (d *pieceHashList) waitAfter(n int) ([]store.Hash, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -122,7 +126,7 @@ func (d *pieceHashList) waitAfter(n int) ([]store.Hash, error) {
 	return d.pieces[n:], nil
 }
 
-// fileFor returns the entry of a file, a new one if that is another version. The caller has mu.
+// fileFor returns the record of a file, and replaces it first if it is for another version. The caller holds mu.
 func (h *seederTable) fileFor(e *view.Entry) *seededFile {
 	of := h.byPath[e.Path]
 	if of == nil || of.Entry != *e {
@@ -135,7 +139,8 @@ func (h *seederTable) fileFor(e *view.Entry) *seededFile {
 	return of
 }
 
-// addPeer notes that a peer asks for a file, and returns others that did before. A peer without a name is not noted.
+// addPeer records that a peer has requested a file, and returns the other peers that did so before. It does not record
+// an empty name.
 func (h *seederTable) addPeer(e *view.Entry, peer string) (others []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

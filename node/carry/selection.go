@@ -11,30 +11,33 @@ import (
 	"sync"
 )
 
-// A rule is a pattern, read. Its parts are those of a path from the root of the folder.
+// A patternRule is a parsed pattern of a Choice.
 type patternRule struct {
-	parts       []string // as for path.Match; "**" is any number of folders
+	// parts are the pattern's path components, relative to the folder's root. Each is a pattern for path.Match, or "**"
+	// for any number of directories.
+	parts       []string
 	negated     bool
-	isLiteral   bool // it is a path
-	namesSecret bool // it names something that is Secret
-	isOutside   bool // of the working directory
-	stripped    int  // so many parts are not in the path in the sandbox
+	isLiteral   bool // the pattern is a path without wildcards, and is not negated
+	namesSecret bool // the pattern names a Secret path
+	isOutside   bool // the pattern leads outside the working directory
+	stripped    int  // how many leading components are dropped from the path in the sandbox
 }
 
-// A way is what travels in one direction. Its methods may be called concurrently.
+// A selection decides which files are transferred in one direction, to the peers or back. Paths are relative to the
+// folder's root. Its methods may be called concurrently.
 type selection struct {
-	rootParts []string // the absolute path of the folder's root
-	workDir   string   // where the commands run, from that root; "" is the root
+	rootParts []string // the components of the absolute path of the folder's root
+	workDir   string   // the directory in which commands run, or "" for the root
 
 	mu        sync.RWMutex
-	onlyNamed bool // of dir only that travels which is named
+	onlyNamed bool // files in workDir are included only if a pattern names them
 	rules     []patternRule
-	names     map[string]*namedPath // paths from the root that are named behind the rules
-	homePaths map[string]string     // the paths of those that are elsewhere in the sandbox, by where
-	groups    *rootGroups           // nil: to be made anew
+	names     map[string]*namedPath // literal paths, which take precedence over rules
+	homePaths map[string]string     // for names with a stripped prefix: the home path by sandbox path
+	groups    *rootGroups           // the cached result of groupedRoots, or nil
 }
 
-// A name is a path that some commands have named.
+// A namedPath is a literal path in a selection, with the number of times that it was added.
 type namedPath struct {
 	patternRule
 	refs int
@@ -45,7 +48,7 @@ func newSelection(top, dir string, patterns []string) (*selection, error) {
 	return w, w.add(patterns)
 }
 
-// add has files travel, those with a path of their own until they are dropped as often as they were added.
+// add adds patterns to the selection. A literal path stays selected until it is removed as often as it was added.
 func (w *selection) add(patterns []string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -98,7 +101,7 @@ func (w *selection) remove(paths []string) {
 	}
 }
 
-// parseRule reads a pattern.
+// parseRule parses a pattern.
 func (w *selection) parseRule(given string) (r patternRule, err error) {
 	text, not := strings.CutPrefix(given, "!")
 	if text == "" || strings.IndexByte(text, 0) >= 0 {
@@ -108,13 +111,13 @@ func (w *selection) parseRule(given string) (r patternRule, err error) {
 		text = "**/" + text
 	}
 	dir := splitPath(escapePattern(w.workDir))
-	parts := func(text string) []string { // from the root
+	parts := func(text string) []string { // returns the components relative to the root
 		text = text[len(filepath.VolumeName(text)):]
 		if !path.IsAbs(text) {
 			text = "/" + path.Join(slices.Concat(w.rootParts, dir)...) + "/" + text
 		}
 		all := splitPath(path.Clean(text)[1:])
-		return all[min(len(w.rootParts), len(all)):] // the root is above all that is named
+		return all[min(len(w.rootParts), len(all)):] // the root contains every path that a pattern names
 	}
 	r = patternRule{parts: parts(text), negated: not}
 	if i := strings.LastIndex(text, "/./"); i >= 0 {
@@ -144,19 +147,19 @@ func splitPath(path string) []string {
 	return strings.Split(path, "/")
 }
 
-// escapePattern makes a pattern of a path.
+// escapePattern escapes the wildcard characters in a path, so that it can be used as a pattern.
 func escapePattern(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }
 
 var escapeRegexp = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\(.)`) })
 
-// literalPath returns the path that parts without patterns are.
+// literalPath joins pattern components that have no wildcards into a path, and removes their escapes.
 func literalPath(parts []string) string {
 	return escapeRegexp().ReplaceAllString(path.Join(parts...), "$1")
 }
 
-// countLiteralParts is how many parts there are before the first that is a pattern.
+// countLiteralParts returns how many components precede the first one with a wildcard.
 func countLiteralParts(parts []string) int {
 	n := slices.IndexFunc(parts, func(p string) bool { return strings.ContainsAny(escapeRegexp().ReplaceAllString(p, ""), "*?[") })
 	if n < 0 {
@@ -165,7 +168,7 @@ func countLiteralParts(parts []string) int {
 	return n
 }
 
-// stripPrefix is where a path without its first parts is in the sandbox.
+// stripPrefix returns the sandbox path of at: its first moved components are replaced by the working directory.
 func (w *selection) stripPrefix(at string, moved int) string {
 	if moved == 0 || w == nil {
 		return at
@@ -173,7 +176,7 @@ func (w *selection) stripPrefix(at string, moved int) string {
 	return path.Join(w.workDir, path.Join(splitPath(at)[moved:]...))
 }
 
-// matchesPath reports whether a path, or a folder that it is in, fits the parts of a rule.
+// matchesPath reports whether the components of a rule match the path at, or a directory that contains it.
 func matchesPath(parts, at []string) bool {
 	switch {
 	case len(parts) == 0:
@@ -189,7 +192,7 @@ func matchesPath(parts, at []string) bool {
 	return fits && matchesPath(parts[1:], at[1:])
 }
 
-// mayMatchBelow reports whether anything in the folder at may fit the parts of a rule.
+// mayMatchBelow reports whether the components of a rule may match anything in the directory at.
 func mayMatchBelow(parts, at []string) bool {
 	if len(at) == 0 || len(parts) > 0 && parts[0] == "**" {
 		return true
@@ -201,12 +204,13 @@ func mayMatchBelow(parts, at []string) bool {
 	return fits && mayMatchBelow(parts[1:], at[1:])
 }
 
-// isOutsideWorkDir reports whether a path from the root is outside of the working directory.
+// isOutsideWorkDir reports whether a path is outside the working directory.
 func (w *selection) isOutsideWorkDir(path string) bool {
 	return w.workDir != "" && path != w.workDir && !strings.HasPrefix(path, w.workDir+"/")
 }
 
-// match reports whether a path from the root travels, and how many of its parts are not in its path in the sandbox. A nil way takes everything.
+// match reports whether a path is selected, and how many of its leading components are dropped in the sandbox. A nil
+// selection includes everything.
 func (w *selection) match(at string) (travels bool, moved int) {
 	if w == nil {
 		return true, 0
@@ -244,19 +248,19 @@ func (w *selection) isSecret(at string) bool {
 	return Secret(at)
 }
 
-// includes is judge for callers that need no place.
+// includes reports whether a path is selected.
 func (w *selection) includes(at string) bool {
 	travels, _ := w.match(at)
 	return travels
 }
 
-// sandboxPath returns where a path is in the sandbox.
+// sandboxPath returns the path that a file of the home has in the sandbox.
 func (w *selection) sandboxPath(at string) string {
 	_, moved := w.match(at)
 	return w.stripPrefix(at, moved)
 }
 
-// mayIncludeBelow reports whether anything in a folder may travel.
+// mayIncludeBelow reports whether anything in a directory may be selected.
 func (w *selection) mayIncludeBelow(at string) bool {
 	if w.includes(at) {
 		return true
@@ -267,7 +271,7 @@ func (w *selection) mayIncludeBelow(at string) bool {
 	})
 }
 
-// homePath returns where a path in the sandbox is in the folder.
+// homePath returns the path that a file of the sandbox has at home. It is the inverse of sandboxPath.
 func (w *selection) homePath(box string) string {
 	if w == nil {
 		return box
@@ -291,14 +295,15 @@ func (w *selection) homePath(box string) string {
 	return box
 }
 
-// roots are the folders and files in which everything is that travels, in any order, and some of them twice.
+// roots returns the directories and files from which a walk finds all selected files. They are in no particular order,
+// and may contain duplicates.
 func (w *selection) roots() []string {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
 	return w.rootsLocked()
 }
 
-// rootsLocked is starts with the lock of w held.
+// rootsLocked is like roots, but the caller holds mu.
 func (w *selection) rootsLocked() []string {
 	all := slices.Collect(maps.Keys(w.names))
 	if !w.onlyNamed {
@@ -312,13 +317,14 @@ func (w *selection) rootsLocked() []string {
 	return all
 }
 
-// A grouping is the starts of a way: the names in each folder, and the others. It is only read.
+// A rootGroups holds the roots of a selection: the literal paths grouped by their parent directory, and the other
+// roots. It is never modified after it is built.
 type rootGroups struct {
 	byDir  map[string][]string
 	others []string
 }
 
-// groupedRoots returns the starts by folder.
+// groupedRoots returns the roots of the selection, grouped by directory.
 func (w *selection) groupedRoots() *rootGroups {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -337,7 +343,7 @@ func (w *selection) groupedRoots() *rootGroups {
 	return g
 }
 
-// hasName reports whether a path is named.
+// hasName reports whether a path was added as a literal path.
 func (w *selection) hasName(at string) bool {
 	w.mu.RLock()
 	defer w.mu.RUnlock()

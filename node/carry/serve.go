@@ -18,20 +18,22 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// What a peer asks on a stream, one question after the other, and how the home answers:
+// A peer sends a series of requests on a stream, and the home answers them in order. Each message begins with one of
+// the bytes below. The home can answer with replyFailed and an error text instead of the replies that are listed. If
+// the stream ends in the middle of a reply, the request counts as unanswered.
 //
-//	list      the sums of the groups that the peer has     list, the time, what the home wants (see wantsCachedFiles), the difference: see listing; or failed, why
-//	versions  as list                                      as list, with the version of each file. Only for a home with Place.Checks
-//	has       the name of the peer, large files there       same
-//	describe  an entry, the name of the peer               pieces, the names of other peers that have them, their hashes; or failed, why
-//	read      an entry, a part of it, and the beginnings   bytes, those of the part, same; or have, the hash, if the file is one of these; or failed, why.
-//	          of hashes that the peer has                  A stream that ends has no answer
-//	seen      see seen.go                                  likewise
-//	copy      see snapshot.go                              likewise
-//	name      that of the peer, for the user               none: a peer that sees all of the home's machine begins each stream with it
-//	input     see input.go                                 likewise
-//	show      see streams.go                               likewise
-//	interrupted, see interrupt.go
+//   - requestList has the checksums of the peer's listing. The answer is replyList, the home's time, a byte of
+//     flags such as wantsCachedFiles, and the difference (see listing).
+//   - requestVersionedList is like requestList, but the entries include file versions. It requires Place.Checks.
+//   - requestCachedFiles has the peer's ID and the large files that it has cached. The answer is replyOK.
+//   - requestPieceHashes has an entry and the peer's ID. The answer is replyPieceHashes, the other peers that have
+//     requested the file, and the hashes.
+//   - requestRead has an entry, a byte range, and prefixes of hashes that the peer has cached. The answer is
+//     replyBytes, the data and replyOK. If the file has one of those hashes, it is replyCached and the full hash.
+//   - requestPeerName has the peer's name for messages to the user, and gets no answer. In machine mode, a peer
+//     begins each stream with it.
+//
+// The other requests are described in query.go, snapshot.go, input.go, streams.go and interrupt.go.
 const (
 	requestList          = 'l'
 	requestVersionedList = 'v'
@@ -47,27 +49,28 @@ const (
 	replyFailed          = '!'
 )
 
-// What the home says with a list, in one byte.
+// These flags in a replyList tell the peer what the home wants and understands.
 const (
-	wantsCachedFiles = 1 << iota // it wants to know which large files the peer has
-	wantsAppends                 // of a file to which a command has only appended it wants what is new
-	wantsSparse                  // of results it wants no holes
-	wantsHardLinks               // of results that are one file it wants the contents once
+	wantsCachedFiles = 1 << iota // the peer should report which large files it has cached
+	wantsAppends                 // if a command has only appended to a file, send only the new text
+	wantsSparse                  // send result files without their holes
+	wantsHardLinks               // send the contents of hard-linked result files only once
 )
 
 const (
-	// largeFileSize is from which size on, in bytes, a peer asks for the pieces of a file before it fetches them.
+	// largeFileSize is the size in bytes from which a peer requests a file's piece hashes before it fetches the pieces.
 	largeFileSize = 1 << 20
 
-	// hashPrefixLen is how many bytes of a hash a peer tells its home. The home answers with all of it, which it can know only if it has the file. So
-	// no home gets at what others have in the store of the peer.
+	// hashPrefixLen is how many bytes of a cached hash a peer reveals to a home. The home answers with the full hash,
+	// which it can know only if it has the file. So a home cannot get at files that other homes have left in the peer's
+	// store.
 	hashPrefixLen = 8
 
-	// maxHashPrefixes bounds how many a peer tells.
+	// maxHashPrefixes limits the hash prefixes in one requestRead.
 	maxHashPrefixes = 32
 )
 
-// Serve answers a peer until the stream ends. The caller closes the stream.
+// Serve answers the requests of a peer until the stream ends. The caller closes the stream.
 func (f *Folder) Serve(s io.ReadWriter) error {
 	sent, peer := &countingWriter{Writer: s}, ""
 	r, w := bufio.NewReader(s), bufio.NewWriterSize(sent, 64<<10)
@@ -111,7 +114,7 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 		default:
 			err = errProtocol
 		}
-		if err == nil && r.Buffered() == 0 { // else answers to the next questions follow
+		if err == nil && r.Buffered() == 0 { // if more requests are waiting, their replies share one flush
 			err = w.Flush()
 		}
 		if err != nil {
@@ -120,7 +123,7 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 	}
 }
 
-// countingWriter counts the bytes that are written.
+// A countingWriter counts the bytes that are written through it.
 type countingWriter struct {
 	io.Writer
 	n int
@@ -132,7 +135,8 @@ func (c *countingWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// WhenSent has call called when a part of a program has gone to a peer: with the name of the peer, how many bytes, and when that began. It comes before Serve.
+// WhenSent sets a function that is called after part of an installed program was sent to a peer. It gets the peer's
+// name, the number of bytes, and the time at which sending began. WhenSent must be called before Serve.
 func (f *Folder) WhenSent(call func(peer string, bytes int, from time.Time)) { f.onSent = call }
 
 func (f *Folder) notifySent(peer, at string, bytes int, from time.Time) {
@@ -152,7 +156,7 @@ func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) err
 	if err != nil {
 		return err
 	}
-	if f.snapshotOf() != nil { // else programs of the other node would run with them
+	if f.snapshotOf() != nil { // in directory mode, the peer's programs would replace the snapshot's
 		return writeFailure(w, errors.New("the job uses a snapshot of another machine's files, so it can run only on Linux nodes that have permission to mount that snapshot"))
 	}
 	all, err := f.scan.fresh(f.Entries)
@@ -169,7 +173,7 @@ func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) err
 	return err
 }
 
-// readCachedFiles takes in what a peer has.
+// readCachedFiles reads a peer's report of its cached files, and passes it to the Locator.
 func (f *Folder) readCachedFiles(r *bufio.Reader) error {
 	peer, err := readText(r, maxPathLen)
 	if err != nil {
@@ -222,10 +226,10 @@ func (f *Folder) answerPieceHashes(r *bufio.Reader, w *bufio.Writer) error {
 	if !answered {
 		return writeFailure(w, cmp.Or(err, errProtocol))
 	}
-	return err // in the middle of the answer: the stream ends
+	return err // an error in the middle of a reply has to end the stream
 }
 
-// hashPieces finds the pieces of a file that is still as e says.
+// hashPieces calls found with the hash of each piece of a file. It fails if the file no longer matches e.
 func (f *Folder) hashPieces(e *view.Entry, found func(store.Hash) error) error {
 	file, err := f.openIdle(e)
 	if err != nil {
@@ -239,7 +243,7 @@ func (f *Folder) hashPieces(e *view.Entry, found func(store.Hash) error) error {
 }
 
 func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) error {
-	var part [2]uint64 // where it begins, and its length
+	var part [2]uint64 // the offset and the length
 	for i := range part {
 		n, err := binary.ReadUvarint(r)
 		if err != nil {
@@ -274,7 +278,7 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 		return err
 	}
 	if _, err := io.CopyN(w, file, int64(part[1])); err != nil {
-		return err // in the middle of the answer: the stream ends
+		return err // an error in the middle of a reply has to end the stream
 	}
 	if err := f.checkUnchanged(file, e); err != nil {
 		return writeFailure(w, err)
@@ -282,7 +286,7 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 	return w.WriteByte(replyOK)
 }
 
-// answerSmallRead sends a whole file, or which one it is of those that the peer has.
+// answerSmallRead sends a whole small file, or only its hash if that matches one of the peer's hash prefixes in has.
 func (f *Folder) answerSmallRead(w *bufio.Writer, file *os.File, e *view.Entry, has []byte) error {
 	data := make([]byte, e.Size)
 	_, err := io.ReadFull(file, data)

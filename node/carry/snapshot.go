@@ -17,7 +17,8 @@ import (
 	"github.com/filchsched/filch/node/snapshot"
 )
 
-// A servedMachine is this one, or the snapshot of one that may be off.
+// A servedMachine is the machine that a home serves in machine mode: either this machine, or a snapshot of a machine
+// that may be offline.
 type servedMachine interface {
 	ID() uint64
 	List(dir string) (tree.Folder, error)
@@ -37,7 +38,7 @@ var (
 	_ servedMachine = (*lazySnapshot)(nil)
 )
 
-// aboutOf returns what is known of a machine, without what only a snapshot needs.
+// aboutOf returns the user and platform of a machine. For a snapshot, it returns the complete description.
 func aboutOf(m servedMachine) (a snapshot.About) {
 	if g, ok := m.(*lazySnapshot); ok {
 		return g.About
@@ -50,8 +51,9 @@ func aboutOf(m servedMachine) (a snapshot.About) {
 	return a
 }
 
-// OpenSnapshot returns the folder dir of the machine of which a snapshot is at a path, as of a time. Results are laid over the snapshot. from is where the machine serves its files
-// when it is there: what the snapshot lacks comes from it. The caller closes the folder.
+// OpenSnapshot returns the Folder for the directory dir in the snapshot that is stored at the path at. since is the
+// time at which the folder's commands began. Results are applied to the snapshot. Files that the snapshot lacks are
+// fetched from the original machine at from, if it is online. The caller closes the folder.
 func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*Folder, error) {
 	kept, err := snapshot.Open(at)
 	if err != nil {
@@ -69,7 +71,7 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 	return f, nil
 }
 
-// snapshotOf returns the snapshot that a folder is in; nil: it is one of this machine.
+// snapshotOf returns the snapshot that contains the folder, or nil if the folder has this machine's own files.
 func (f *Folder) snapshotOf() *snapshot.Snapshot {
 	if g, ok := f.machine.(*lazySnapshot); ok {
 		return g.Snapshot
@@ -77,17 +79,18 @@ func (f *Folder) snapshotOf() *snapshot.Snapshot {
 	return nil
 }
 
-// The question of a node that makes a snapshot of the home's machine is askCopy, its length and the folders that it wants. The answer is replySnapshot, its length and the folders, or,
-// if none was named, what a snapshot keeps of the machine.
+// A node that takes a snapshot of the home's machine sends requestSnapshot, a length and a snapshotRequest. The answer
+// is replySnapshot, a length and a snapshotReply.
 const (
 	requestSnapshot = 'k'
 	replySnapshot   = 'K'
 )
 
-// A copying is such a question.
+// A snapshotRequest asks for the listings of some directories. If it names none, it asks what a snapshot should
+// include.
 type snapshotRequest struct {
 	Folders  []string
-	Programs []string // that the job starts, if no folder is named
+	Programs []string // the programs that the job starts; used only if Folders is empty
 }
 
 func (q *snapshotRequest) code(c *pack.Coder) {
@@ -97,14 +100,14 @@ func (q *snapshotRequest) code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-// A copied is the answer.
+// A snapshotReply is the home's answer to a snapshotRequest.
 type snapshotReply struct {
 	About   snapshot.About
-	Clock   int64 // the time at home, nanoseconds since 1970
+	Clock   int64 // the time at home, in nanoseconds since 1970
 	Folders []snapshotDir
 }
 
-// A snapshotDir has the hashes of its names if it may not be listed.
+// A snapshotDir is a directory in a snapshotReply. If peers may not list it, Hashes holds the hashes of its names.
 type snapshotDir struct {
 	dirUpdate
 	Hashes []uint64
@@ -124,7 +127,7 @@ func (a *snapshotReply) code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-// answerSnapshot answers a node that makes a snapshot.
+// answerSnapshot reads a snapshotRequest and writes the reply.
 func (f *Folder) answerSnapshot(r *bufio.Reader, w *bufio.Writer) error {
 	var q snapshotRequest
 	if err := readFrame(r, maxQuerySize, q.code); err != nil {
@@ -156,7 +159,7 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 		}
 		return a, nil
 	}
-	for _, dir := range q.Folders { // first, so that the folders around them have their names
+	for _, dir := range q.Folders { // look up all ancestors first, so that they appear in partial listings
 		for at := dir; at != "/" && path.IsAbs(at); at = path.Dir(at) {
 			if _, err := m.Look(at); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return a, err
@@ -166,7 +169,7 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 	for _, dir := range q.Folders {
 		one := snapshotDir{dirUpdate: dirUpdate{Path: dir}}
 		if one.Folder, err = m.List(dir); err == nil && one.Partial {
-			one.Hashes, _ = m.Names(dir) // else the user may not list it either, and a snapshot knows nothing of it
+			one.Hashes, _ = m.Names(dir) // if the user cannot list it either, the snapshot knows no names
 		}
 		if err != nil {
 			return a, err

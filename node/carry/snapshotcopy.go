@@ -19,43 +19,45 @@ import (
 	"github.com/filchsched/filch/node/snapshot"
 )
 
-// A copier brings files of a home's machine into a snapshot.
+// A snapshotCopier copies files from the home's machine into a snapshot.
 type snapshotCopier struct {
 	client *homeClient
 	maker  *snapshot.Maker
 	about  snapshot.About
 
-	extraFiles    map[string]bool // files outside of what is whole, and folders, that programs have looked into
-	requestedDirs map[string]bool // folders
+	extraFiles    map[string]bool // settings and files from trails, which lie outside the fully copied trees
+	requestedDirs map[string]bool // directories that are already requested or queued
 	firstNames    map[[2]uint64]string
-	hardLinks     [][2]string // further names of files, and the first of each
+	hardLinks     [][2]string // pairs of a further hard link and the file's first name
 	files         []snapshotFile
-	totalBytes    int64 // of files, bytes
+	totalBytes    int64 // the total size of files
 
-	copiedBytes atomic.Int64 // bytes that are in the snapshot
+	copiedBytes atomic.Int64 // how much has been written to the snapshot
 }
 
-// A snapshotFile is one of which the contents belong to the snapshot. Its times are the home's.
+// A snapshotFile is a file that is copied into the snapshot with its contents. Its times are by the home's clock.
 type snapshotFile struct {
 	path  string
 	entry tree.Entry
 }
 
 const (
-	// maxDirsPerRequest is for how many folders a copier asks together.
+	// maxDirsPerRequest is how many directories a snapshotCopier requests at once.
 	maxDirsPerRequest = 200
-	// maxSnapshotBatches is how many batches of small files come at a time.
+	// maxSnapshotBatches is how many batches of files are fetched at a time.
 	maxSnapshotBatches = 8
 )
 
-// A Copying is how far a snapshot is: bytes.
+// A Copying reports the progress of a snapshot: its total size and the part that is done, in bytes.
 type Copying struct{ Size, Done int64 }
 
-// Snapshot makes one of the machine of a home, for a job that starts some programs. dir is a new folder, which the caller removes after an error. tell learns how far it is; if it
-// returns an error that ends the snapshot.
+// Snapshot takes a snapshot of the home's machine for a job that starts the given programs. dir is a new directory,
+// which the caller removes after an error. tell is called with the progress, and can abort the snapshot by returning an
+// error.
 //
-// stock puts its small files into the store as well, so that the next snapshot fetches only what has changed. That is a fifth of the work, for which no user has to wait:
-// the caller calls it later, while dir is there. It returns early if the Sandboxes are closed.
+// The returned function stock also puts the snapshot's small files into the store, so that the next snapshot fetches
+// only the files that have changed. That is a fifth of the work, and the user should not wait for it, so the caller
+// calls stock later, while dir still exists. stock returns early if the Sandboxes are closed.
 func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string, dir string, tell func(Copying) error) (stock func(), err error) {
 	var mu sync.Mutex
 	var small []string
@@ -67,7 +69,8 @@ func (s *Sandboxes) Snapshot(ctx context.Context, from Place, programs []string,
 	return func() { s.cacheSnapshotFiles(dir, small) }, err
 }
 
-// cacheSnapshotFiles puts small files of a snapshot into the store. One that a result has changed meanwhile is fetched again by the next snapshot.
+// cacheSnapshotFiles puts the listed small files of a snapshot into the store. If a command's results have changed one
+// of them meanwhile, the next snapshot fetches that file again.
 func (s *Sandboxes) cacheSnapshotFiles(dir string, small []string) {
 	source, done, err := s.openClient(Place{})
 	if err != nil {
@@ -147,7 +150,7 @@ func (s *Sandboxes) makeSnapshot(ctx context.Context, from Place, programs []str
 	return to.End(&c.about)
 }
 
-// openClient returns the way to the files of a home. The caller calls done.
+// openClient returns a client for the files of a home. The caller calls done to close it.
 func (s *Sandboxes) openClient(from Place) (c *homeClient, done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,12 +164,13 @@ func (s *Sandboxes) openClient(from Place) (c *homeClient, done func(), err erro
 	return c, func() { c.close(); s.live.Done() }, nil
 }
 
-// askSnapshot asks the home for folders, or for what a snapshot keeps of its machine.
+// askSnapshot asks the home for directory listings or, if q names no directory, for what a snapshot should include.
 func (s *homeClient) askSnapshot(ctx context.Context, q *snapshotRequest) (snapshotReply, error) {
 	return askFramed(ctx, s, requestSnapshot, q.code, replySnapshot, (*snapshotReply).code)
 }
 
-// copyTree finds out what belongs to the snapshot, and makes all of it but contents.
+// copyTree finds out which files belong to the snapshot, and creates everything except the files with contents, which
+// it collects in files.
 func (c *snapshotCopier) copyTree(ctx context.Context, starts []string) error {
 	asked := time.Now()
 	a, err := c.client.askSnapshot(ctx, &snapshotRequest{Programs: starts})
@@ -191,7 +195,7 @@ func (c *snapshotCopier) copyTree(ctx context.Context, starts []string) error {
 		want(at)
 	}
 	programs, settings := c.about.Kept.Known()
-	for _, at := range programs { // else a look for a program that is not there would wait for the machine
+	for _, at := range programs { // otherwise a lookup of a missing program would wait for the original machine
 		want(at)
 	}
 	for _, at := range settings {
@@ -225,12 +229,12 @@ func (c *snapshotCopier) copyTree(ctx context.Context, starts []string) error {
 	return nil
 }
 
-// isFullyCopied reports whether all of a path belongs to the snapshot.
+// isFullyCopied reports whether a path is in one of the trees that the snapshot includes completely.
 func (c *snapshotCopier) isFullyCopied(at string) bool {
 	return slices.ContainsFunc(c.about.Kept.Whole, func(in string) bool { return at == in || strings.HasPrefix(at, in+"/") })
 }
 
-// addDir makes a folder with what is in it, and returns the folders in it that belong to the snapshot, too.
+// addDir creates a directory with its entries, and returns the subdirectories that also belong to the snapshot.
 func (c *snapshotCopier) addDir(f *snapshotDir) (more []string, err error) {
 	if f.Missing {
 		return nil, nil
@@ -270,7 +274,7 @@ func (c *snapshotCopier) addDir(f *snapshotDir) (more []string, err error) {
 	return more, c.maker.Listed(f.Path, &f.Own, f.Partial, f.Hashes)
 }
 
-// copyContents fetches the contents of all files: small ones in batches, and several at a time.
+// copyContents fetches the contents of all files. It fetches small files in batches, and several batches at a time.
 func (c *snapshotCopier) copyContents(ctx context.Context) error {
 	var mu sync.Mutex
 	next := func() (some []snapshotFile) {
@@ -302,7 +306,7 @@ func (c *snapshotCopier) copyContents(ctx context.Context) error {
 		})
 	}
 	all.Wait()
-	for _, err := range errs { // the first one has ended the others
+	for _, err := range errs { // the first error has cancelled the other goroutines
 		if err != nil && !errors.Is(err, context.Canceled) {
 			return err
 		}
@@ -310,12 +314,12 @@ func (c *snapshotCopier) copyContents(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// copyBatch brings some files.
+// copyBatch copies some files into the snapshot. It retries files that change while they are read.
 func (c *snapshotCopier) copyBatch(ctx context.Context, to *snapshot.Maker, some []snapshotFile) error {
 	asked := make([]view.Entry, len(some))
 	for i := range some {
 		asked[i] = versionedEntry(some[i].path, &some[i].entry)
-		asked[i].MTime -= c.client.clockOffset // fetch adds it
+		asked[i].MTime -= c.client.clockOffset // homeClient.fetch adds the offset back
 	}
 	if len(some) > 1 {
 		c.client.fetchBatch(ctx, asked)
@@ -329,7 +333,8 @@ func (c *snapshotCopier) copyBatch(ctx context.Context, to *snapshot.Maker, some
 				err = c.copyFile(ctx, to, &some[i], e)
 			}
 		}
-		if errors.As(err, new(*remoteError)) || errors.Is(err, os.ErrNotExist) { // the home does not give it out, it is gone, or changes all the time
+		if errors.As(err, new(*remoteError)) || errors.Is(err, os.ErrNotExist) {
+			// The file is withheld, deleted or keeps changing.
 			err = to.Entry(some[i].path, &some[i].entry)
 		}
 		if err != nil {
@@ -339,10 +344,10 @@ func (c *snapshotCopier) copyBatch(ctx context.Context, to *snapshot.Maker, some
 	return nil
 }
 
-// maxCopyRetries is how often a file is fetched again that has changed meanwhile.
+// maxCopyRetries is how often a file that has changed meanwhile is fetched again.
 const maxCopyRetries = 5
 
-// refreshEntry has a file described as it is now. The error is os.ErrNotExist if it is gone.
+// refreshEntry updates f to the file's current state at home. It returns os.ErrNotExist if the file is gone.
 func (c *snapshotCopier) refreshEntry(ctx context.Context, f *snapshotFile) error {
 	a, err := c.client.askSnapshot(ctx, &snapshotRequest{Folders: []string{path.Dir(f.path)}})
 	if err != nil {
@@ -365,7 +370,7 @@ func (c *snapshotCopier) copyFile(ctx context.Context, to *snapshot.Maker, f *sn
 	})
 }
 
-// A progress counts what is written.
+// A progressWriter counts the bytes that are written to a sparse file, including holes.
 type progressWriter struct {
 	sparseFile
 	written *atomic.Int64

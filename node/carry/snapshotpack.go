@@ -15,20 +15,21 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file packs files of a snapshot into one, from which another node makes the snapshot again. It begins with the number of its format. Then each path has one of the
-// bytes below and an entry, and endOfResults ends it.
+// This file packs the files of a snapshot into an archive, from which another node can rebuild the snapshot. The
+// archive begins with its format number. Each path is then encoded as one of the kinds below and an entry, and
+// endOfResults marks the end.
 const (
 	packedFormat = 1
 
 	packedDir      = 'd'
 	packedLink     = 'l'
-	packedFile     = 'f' // its contents follow, as a sparseEncoder writes them
-	packedHollow   = 'h' // a file without its contents
-	packedHardLink = 'n' // another name of the file in Link
+	packedFile     = 'f' // the contents follow, in the format of sparseEncoder
+	packedHollow   = 'h' // a placeholder for a file without its contents
+	packedHardLink = 'n' // a hard link to the file in Link
 	packedDeleted  = 'x'
 )
 
-// PackSnapshot writes all of the snapshot in a folder, before any result is laid over it.
+// PackSnapshot writes an archive of the whole snapshot in dir. It must be called before any results are applied to it.
 func PackSnapshot(dir string, to io.Writer) error {
 	paths, err := snapshot.All(dir)
 	if err != nil {
@@ -37,7 +38,9 @@ func PackSnapshot(dir string, to io.Writer) error {
 	return packPaths(dir, paths, to)
 }
 
-// PackGrown calls keep if the folder's snapshot, which is in dir, has got more from its machine since an earlier call returned from. pack writes what that is, for UnpackSnapshot.
+// PackGrown calls keep if the folder's snapshot, which is stored in dir, has fetched more files from its machine since
+// the position from. It returns the position for the next call. The function pack writes an archive of the new files
+// for UnpackSnapshot.
 func (f *Folder) PackGrown(dir string, from int64, keep func(pack func(io.Writer) error) error) (to int64, err error) {
 	return f.snapshotOf().Grown(from, func(paths []string) error {
 		return keep(func(w io.Writer) error { return packPaths(dir, paths, w) })
@@ -51,7 +54,7 @@ func packPaths(dir string, paths []string, to io.Writer) error {
 	}
 	defer root.Close()
 	w, first := bufio.NewWriterSize(to, 256<<10), make(map[store.Inode]string)
-	_ = w.WriteByte(packedFormat) // Flush has the error
+	_ = w.WriteByte(packedFormat) // Flush returns its error
 	for _, at := range paths {
 		if err := packPath(root, at, first, w); err != nil {
 			return err
@@ -61,7 +64,7 @@ func packPaths(dir string, paths []string, to io.Writer) error {
 	return w.Flush()
 }
 
-// packPath writes one path. first has the first names of files with several.
+// packPath writes one path to the archive. first holds the first path of each file that has several hard links.
 func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Writer) error {
 	e, kind := view.Entry{Path: at}, byte(packedDeleted)
 	info, err := root.Lstat(at)
@@ -102,13 +105,14 @@ func packPath(root *os.Root, at string, first map[store.Inode]string, w io.Write
 	return writeSparse(w, file, e.Size)
 }
 
-// writeSparse writes so many bytes of a file as a sparseDecoder reads them.
+// writeSparse writes the first size bytes of a file in the format of sparseEncoder.
 func writeSparse(w io.Writer, file *os.File, size int64) error {
 	parts := &sparseEncoder{Writer: w}
 	return errors.Join(copyPieces(parts, file, 0, size, func([]byte) {}), parts.flush())
 }
 
-// UnpackSnapshot adds to a folder what PackSnapshot or PackGrown has written. Nothing is made outside of the folder, and nothing is synced.
+// UnpackSnapshot extracts an archive of PackSnapshot or PackGrown into dir. It creates nothing outside dir, and does
+// not sync any file.
 func UnpackSnapshot(dir string, from io.Reader) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {

@@ -17,56 +17,56 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
-// A staged file waits under another name until all of a result is here.
+// A stagedFile is a result file that is stored under a temporary name until all results of its command have arrived.
 type stagedFile struct {
 	fileChange
-	tempPath     string // the other name
-	appends      bool   // only what the command has appended, for the end of the file
-	onlyForLinks bool   // it does not come back, but other names of it may
-	firstLink    string // where another name of it is staged
+	tempPath     string // the temporary name
+	appends      bool   // it holds only the text to append to the destination
+	onlyForLinks bool   // it is not placed itself, but other hard links to it may be
+	firstLink    string // for a further hard link, the temporary name of the first one
 
-	old           fs.FileInfo         // the file that had its name when it was staged; nil: none
+	old           fs.FileInfo         // the file at the destination when this one was staged, or nil
 	perm          fs.FileMode         // the permissions that it gets
-	attributes    *replace.Attributes // the attributes that it gets; nil: those of a new file
-	cannotReplace error               // why it cannot take the place of the old file; nil: it can
+	attributes    *replace.Attributes // the attributes that it gets, or nil for those of a new file
+	cannotReplace error               // why replacing old would lose attributes, or nil
 
-	sizeBefore, sizeAfter int64 // the size of that file, before and after it was appended
+	sizeBefore, sizeAfter int64 // the size of the destination before and after appending
 }
 
-// A delivery is the result of a command on its way into the folder.
+// A delivery holds the options and the state for applying the results of one command to a folder.
 type delivery struct {
-	succeeded     bool      // the command
-	atomic        bool      // all changes are applied or none: see Apply
-	dryRun        bool      // nothing is written: see Check
-	mayGuess      bool      // the command cannot run at home, so the likeliest attributes are better than a conflict
-	afterConflict bool      // Apply has reported a conflict, and the file in question must stay as it is
-	keepExisting  bool      // Validate has reported a conflict, so no existing file is replaced
-	suffix        string    // ends the names of files that conflict
-	appending     Appending // nil: no earlier try has appended anything
-	overrides     bool      // as of each result
-	intoSnapshot  bool      // the files go into a snapshot, which no process uses and which keeps no attributes
-	workDir       string    // where the command has run
+	succeeded     bool      // the command has succeeded, so its deletions are applied
+	atomic        bool      // all changes are applied or none; see Apply
+	dryRun        bool      // nothing is written; see Check
+	mayGuess      bool      // the command cannot run at home, so guessed attributes are better than a conflict
+	afterConflict bool      // an earlier delivery found a conflict, and the file in question must not change
+	keepExisting  bool      // Validate has found a conflict, so no existing file is replaced
+	suffix        string    // is added to the names of conflicting files
+	appending     Appending // nil if no earlier delivery can have appended anything
+	overrides     bool      // the changes replace any existing file; see observedResults
+	intoSnapshot  bool      // the files go into a snapshot, which no process uses and which has no attributes
+	workDir       string    // the directory in which the command ran
 
 	tx           *replace.Tx
-	conflict     error // the first reason why the result cannot be committed
-	settled      bool  // the changes cannot be undone any more
-	numTempNames int   // how many temporary names were given out
+	conflict     error // the first reason why the results cannot be committed
+	settled      bool  // the changes can no longer be undone
+	numTempNames int   // how many temporary names have been used
 
 	files                           []stagedFile
 	deleted, dirs, attributeChanges []fileChange
-	isDeleted                       map[string]bool        // what the command has deleted, or replaced by a folder
-	newDirs                         map[string]bool        // folders that are made when all is staged
-	displaced                       map[string]fs.FileInfo // files that such folders replace
-	incoming                        map[string]bool        // paths of files that come, in small letters
-	stagedByLink                    map[string]string      // where files are staged of which other names follow, by their path in the sandbox
-	stagedBySource                  map[string]string      // where files are staged that the command has renamed or linked, by From
-	savedDirTimes                   map[string]time.Time   // of folders, before the delivery has changed them
-	savedDirModes                   map[string]fs.FileMode // folders that get these permissions back: the command has written to them for a while
-	unsyncedDirs                    map[string]bool        // folders with new names
+	isDeleted                       map[string]bool        // paths that the command has deleted, or replaced by a directory
+	newDirs                         map[string]bool        // directories to create once all files are staged
+	displaced                       map[string]fs.FileInfo // the files that new directories replace
+	incoming                        map[string]bool        // the paths of the staged files, in lower case
+	stagedByLink                    map[string]string      // temporary names of first hard links, by sandbox path
+	stagedBySource                  map[string]string      // temporary names of renamed or linked files, by From
+	savedDirTimes                   map[string]time.Time   // the times of directories before the delivery changed them
+	savedDirModes                   map[string]fs.FileMode // the modes to restore; see makeParentWritable
+	unsyncedDirs                    map[string]bool        // directories with new entries that are not synced yet
 
 	syncing   sync.WaitGroup
-	syncSlots chan struct{}         // for a file that is being synced
-	syncErr   atomic.Pointer[error] // the first error of these
+	syncSlots chan struct{}         // a semaphore that limits concurrent syncs
+	syncErr   atomic.Pointer[error] // the first error of a sync
 }
 
 func (d *delivery) begin(root fileRoot) {
@@ -76,17 +76,18 @@ func (d *delivery) begin(root fileRoot) {
 	d.displaced, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
 }
 
-// stepDone makes a step final at once, unless the delivery may have to undo it.
+// stepDone makes the last step final at once, unless the delivery is atomic and may have to undo it.
 func (d *delivery) stepDone() {
 	if !d.atomic {
 		d.tx.Keep()
 	}
 }
 
-// maxConcurrentSyncs is how many files are synced at a time: a file system has its journal written once for all of them.
+// maxConcurrentSyncs is how many files are synced at a time. Concurrent syncs share one write of the file system's
+// journal.
 const maxConcurrentSyncs = 64
 
-// startSync has a staged file survive a power failure, and closes it. synced waits for that.
+// startSync syncs and closes a staged file in the background. waitSynced waits for all such syncs.
 func (d *delivery) startSync(file *os.File, path string) {
 	d.syncSlots <- struct{}{}
 	d.syncing.Go(func() {
@@ -98,7 +99,8 @@ func (d *delivery) startSync(file *os.File, path string) {
 	})
 }
 
-// writeError is the error of a file of a result. It names that, and not the temporary one.
+// writeError returns the error for a result file that could not be written. It names the file's final path instead of
+// the temporary one.
 func writeError(path string, err error) error {
 	if hidden := new(fs.PathError); errors.As(err, &hidden) {
 		err = hidden.Err
@@ -114,7 +116,8 @@ func (d *delivery) waitSynced() error {
 	return nil
 }
 
-// syncDirs has the new names in folders survive a power failure, where folders can be synced.
+// syncDirs syncs the directories that have new entries, so that these survive a power failure. Windows cannot sync
+// directories.
 func (f *Folder) syncDirs(d *delivery) (err error) {
 	defer clear(d.unsyncedDirs)
 	if runtime.GOOS == "windows" {
@@ -130,7 +133,7 @@ func (f *Folder) syncDirs(d *delivery) (err error) {
 	return err
 }
 
-// stage writes a file or link under a temporary name.
+// stage writes a file or symbolic link under a temporary name.
 func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 	if err := f.prepareStagingDir(d, next.Path); err != nil {
 		return err
@@ -154,7 +157,7 @@ func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 		d.stagedByLink[s.sandboxPath] = s.tempPath
 	}
 	if s.From != "" && !d.atomic && !f.isUnchanged(&s.Source) && f.isUnchanged(&s.Entry) {
-		s.Source = s.Entry // an earlier try has placed it
+		s.Source = s.Entry // an earlier delivery has already moved the file
 	}
 	dir, err := d.tx.Dir(up)
 	switch {
@@ -190,7 +193,7 @@ func (f *Folder) stageLink(d *delivery, s *stagedFile, dir *os.Root) error {
 func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io.Reader) error {
 	name := path.Base(s.tempPath)
 	file, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil { // a former try has left it
+	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil { // left over from an earlier delivery
 		file, err = dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	}
 	if err != nil {
@@ -209,7 +212,7 @@ func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io
 		err = io.ErrUnexpectedEOF
 	}
 	if err == nil {
-		err = file.Truncate(s.Size) // there may be a hole at its end
+		err = file.Truncate(s.Size) // the file may end with a hole
 	}
 	if err != nil {
 		return writeError(filepath.Join(f.dir, s.Path), errors.Join(err, file.Close()))

@@ -10,15 +10,19 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// This file connects a command with the standard streams of its home: see input.go for the first one. What the command prints while it runs is shown there. On
-// the stream a question is askShow, 0 for standard output or 1 for standard error, where the text begins in that, its length and the text; the answer is
-// replyOK, or replyFailed if the home wants no more. All output is in the result as well, and the home leaves out what it has shown.
+// This file connects a command to the standard streams of its home, which displays the command's output while it runs.
+// For standard input, see input.go.
+//
+// A request is requestOutput, 0 for standard output or 1 for standard error, the offset of the text in that stream, its
+// length, and the text. The reply is replyOK, or replyFailed if the home wants no more. The command's result also has
+// the complete output, and the home skips the part that it has already displayed.
 const requestOutput = 'o'
 
-// maxOutputChunk bounds the text of a question, in bytes.
+// maxOutputChunk limits the text in one requestOutput, in bytes.
 const maxOutputChunk = 1 << 20
 
-// Show has show called with what commands at peers print while they run: see proc.Printed.Follow. It comes before the folder is used.
+// Show sets a function that receives the output of commands on peers while they run (see proc.Printed.Follow). It must
+// be called before the folder is used.
 func (f *Folder) Show(show func(stream int, at int64, text []byte) error) { f.onOutput = show }
 
 func (f *Folder) answerShow(r *bufio.Reader, w *bufio.Writer) error {
@@ -50,7 +54,7 @@ func (s *homeClient) sendOutput(ctx context.Context, stream int, at int64, text 
 	return s.askOK(ctx, append(b, text...))
 }
 
-// askOK tells the home something, and returns when it has taken that in.
+// askOK sends a request to the home, and waits for its replyOK.
 func (s *homeClient) askOK(ctx context.Context, b []byte) error {
 	return s.ask(ctx, func() []byte { return b }, func(t *homeStream) error {
 		what, err := t.readReplyKind()
@@ -61,8 +65,9 @@ func (s *homeClient) askOK(ctx context.Context, b []byte) error {
 	})
 }
 
-// withStreams has run execute c, connected with the standard streams of its home. Each home has its own, also if it shares the folder with others. It returns
-// nil, or why the command has no result.
+// withStreams calls run to execute c, connected to the standard streams of its home. It uses a separate client, because
+// homes that share a folder have different streams. It returns nil, unless forwarding the input has failed. In that
+// case it returns a result that replaces the command's own.
 func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
 	shows := c.Printed != nil && at.Shows != [2]int64{}
 	if !at.Input && !shows {

@@ -18,16 +18,16 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
-// A Taken says what came of results.
+// A Taken reports what happened when the results of a command were applied.
 type Taken struct {
-	Changed  int      // files, folders and links
-	New, Old []string // of these, the paths of files and links that were not there before, and of those that were; without conflicts
-	Secret   []string // left out, because they are Secret or elsewhere and the user has not named them
-	Refused  []string // left out, because no other machine may change them: nothing else has come either
-	Conflict []string // files that others have written meanwhile; the new versions have other names
+	Changed  int      // how many files, directories and links have changed
+	New, Old []string // the files and links that were created, and that existed before; excludes conflicts
+	Secret   []string // skipped, because they are Secret or outside the working directory, and not named
+	Refused  []string // paths that peers may not change; if there are any, nothing was applied
+	Conflict []string // files that another process wrote meanwhile; the new versions have other names
 }
 
-// Err is the reason for which the task has failed; nil: it has not.
+// Err returns the error with which the task fails because of refused or conflicting files, or nil if there are none.
 func (t *Taken) Err() error {
 	if len(t.Refused) > 0 {
 		return fmt.Errorf("%s: commands on other machines may not change this file: allow it with --show, or run the command without --carry", Printable(t.Refused[0]))
@@ -42,24 +42,27 @@ func (t *Taken) Err() error {
 	return fmt.Errorf("%s%s: another command wrote the same file, and filch does not merge changes; write a separate file for each input", Printable(t.Conflict[0]), more)
 }
 
-// deliveryMu has one result taken at a time, in all folders: two of them may be one inside the other.
+// deliveryMu serializes the deliveries of all folders, because one folder may be inside another.
 var deliveryMu sync.Mutex
 
-// Take brings the changes of a command into the folder. succeeded: deletions count. name is added to the names of files that
-// conflict. If it fails before all is staged, nothing has changed but new folders. After any failure the caller may try the same changes again.
+// Take applies the changes of a command to the folder. Deletions are applied only if succeeded is true. A file that
+// conflicts is saved under its own name followed by ".filch-" and name. If Take fails before all files are staged, at
+// most new directories remain. After any failure, the caller may retry with the same changes.
 func (f *Folder) Take(data io.Reader, succeeded bool, name string) (Taken, error) {
 	return f.TakeOnce(data, succeeded, name, nil)
 }
 
-// Appending is called before a result is appended to a file of a size, in bytes. It records that, and returns the size that it has recorded for this result and path first.
+// An Appending is called before text is appended to the file at path, with the file's current size in bytes. It records
+// that size, and returns the first size that was ever recorded for this path and these results.
 type Appending func(path string, size int64) (first int64)
 
-// TakeOnce is Take for changes that a process may have been taking when it was killed: what it has appended is not appended again. appending may be nil.
+// TakeOnce is like Take, for changes that a process may have been applying when it was killed. Text that was already
+// appended is not appended again. appending may be nil.
 func (f *Folder) TakeOnce(data io.Reader, succeeded bool, name string, appending Appending) (Taken, error) {
 	return f.deliver(data, &delivery{succeeded: succeeded, suffix: name, appending: appending})
 }
 
-// deliver applies changes in the way that the options of d select.
+// deliver applies the changes in data according to the options in d.
 func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 	deliveryMu.Lock()
 	defer deliveryMu.Unlock()
@@ -69,7 +72,8 @@ func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 	if !f.readMachineMarker(r) {
 		return f.deliverToRoot(r, d)
 	}
-	if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil { // it was moved: it would be made anew, with nothing but these changes
+	if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil {
+		// The folder was moved, and would be recreated with only these changes.
 		return t, err
 	}
 	d.succeeded, d.workDir = d.succeeded || d.overrides, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
@@ -83,7 +87,7 @@ func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 	return t, err
 }
 
-// deliverToRoot is deliver for the root that the changes belong to.
+// deliverToRoot does the work of deliver, on the Folder to which the paths of the changes are relative.
 func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error) {
 	d.begin(f.root)
 	defer d.tx.Close()
@@ -128,13 +132,13 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 			return err
 		}
 	}
-	if err := f.syncDirs(d); err != nil { // before the displaced files are deleted
+	if err := f.syncDirs(d); err != nil { // must precede the deletion of the displaced files
 		return err
 	}
 	if name, err := d.tx.Verify(); err != nil {
 		return withPath(name, err)
 	}
-	// Readers of a log must not see lines that are taken back, so appends come after everything that can conflict.
+	// Readers of a log must not see lines that are rolled back, so appends come after every step that can conflict.
 	if err := errors.Join(f.placeAll(d, d.files[appends:], t), f.syncDirs(d)); err != nil {
 		return err
 	}
@@ -149,7 +153,7 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 	return nil
 }
 
-// receive reads all changes, and stages the files.
+// receive reads all changes into d, and stages the files.
 func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 	atHome := f.resultFilter()
 	for {
@@ -165,7 +169,8 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 		case !atHome(&c):
 			if f.isForbidden(&c) {
 				t.Refused = append(t.Refused, "/"+c.Path)
-			} else if n := len(t.Secret); f.isOmittedByDefault(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) { // a folder stands for what is in it
+			} else if n := len(t.Secret); f.isOmittedByDefault(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) {
+				// A directory stands for its contents.
 				t.Secret = append(t.Secret, c.Path)
 			}
 			if c.isFirstLink() {
@@ -180,7 +185,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			d.dirs = append(d.dirs, c)
 			t.Changed++
 		case c.Op == view.Attributes:
-			d.attributeChanges = append(d.attributeChanges, c) // links to the file need it as it was
+			d.attributeChanges = append(d.attributeChanges, c) // applied later, since new links need the file unchanged
 			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
 		default:
 			err = f.stage(d, stagedFile{fileChange: c, appends: f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend(), firstLink: d.stagedByLink[c.Link]}, contents)
@@ -209,7 +214,8 @@ func (f *Folder) placeAll(d *delivery, files []stagedFile, t *Taken) error {
 	return nil
 }
 
-// place gives a staged file its name. If others have written that file, it fails or uses another name.
+// place gives a staged file its final name. If another process has written that file, an atomic delivery fails, and any
+// other delivery uses a different name.
 func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 	err := fs.ErrExist
 	if s.old == nil || s.appends {
@@ -248,7 +254,7 @@ func (f *Folder) notePlaced(at string) {
 	}
 }
 
-// overwrite puts a staged file in place of the version that the command has seen.
+// overwrite replaces the version of a file that the command has seen with the staged file.
 func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 	info, err := d.tx.Lstat(s.Path)
 	switch {
@@ -272,13 +278,13 @@ func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 	return d.tx.Replace(s.tempPath, s.Path, cmp.Or(s.old, info), d.blockingUse(s.writtenInPlace()))
 }
 
-// placeBeside saves a file that conflicts under another name, unless the contents are there already.
+// placeBeside saves a conflicting file under another name, unless the same contents are already there.
 func (f *Folder) placeBeside(d *delivery, s *stagedFile, t *Taken) error {
 	if f.matchesStaged(s) {
 		return nil
 	}
 	t.Conflict = append(t.Conflict, s.Path)
-	for s.Path += ".filch-" + d.suffix; !f.matchesStaged(s); s.Path += "+" { // other runs have tasks with this number, too
+	for s.Path += ".filch-" + d.suffix; !f.matchesStaged(s); s.Path += "+" { // tasks of other runs can have the same number
 		if err := d.tx.Create(s.tempPath, s.Path); !errors.Is(err, fs.ErrExist) {
 			t.Changed++
 			return err
@@ -287,7 +293,9 @@ func (f *Folder) placeBeside(d *delivery, s *stagedFile, t *Taken) error {
 	return nil
 }
 
-// resolveDirLinks returns the path of a file without links to folders in it: what may not come back does not come by way of a link either. A link that leads out stays, and is refused.
+// resolveDirLinks resolves the symbolic links among the parent directories of a path, so that a result cannot reach an
+// excluded path through a link. If a link leads outside the folder, the path is returned unchanged, and the folder's
+// root refuses it later.
 func (f *Folder) resolveDirLinks(at string) string {
 	up, rest := "", splitPath(at)
 	for links := 0; len(rest) > 1; {
@@ -307,10 +315,10 @@ func (f *Folder) resolveDirLinks(at string) string {
 	return path.Join(append([]string{up}, rest...)...)
 }
 
-// maxSymlinks is how many links a path may lead through, as in Linux.
+// maxSymlinks is how many symbolic links a path may lead through, as in Linux.
 const maxSymlinks = 40
 
-// checkUnchanged reports whether what a command has seen is there as it was. Of a folder only that counts.
+// isUnchanged reports whether a file is still as the command saw it. A directory only has to exist.
 func (f *Folder) isUnchanged(was *view.Entry) bool {
 	if was.Path == "" {
 		return false

@@ -14,8 +14,9 @@ import (
 	"time"
 )
 
-// tempPrefix begins the names of files that are on their way into or out of a directory. The rest of a name is
-// TIME-MACHINE-PID-FOLDER-NUMBER, where TIME is in seconds since 1970. Earlier releases leave out MACHINE and PID.
+// tempPrefix begins the names of files that are staged in a directory, or about to be removed from it. The rest of a
+// name is TIME-MACHINE-PID-FOLDER-NUMBER, where TIME is in seconds since 1970. Earlier releases leave out MACHINE and
+// PID.
 //
 // A process that is killed leaves such files behind. So each Folder lists the directories in which it stages files in a
 // record in the user's cache directory, and the next Open sweeps the directories of processes that have ended.
@@ -33,10 +34,10 @@ var machineID = sync.OnceValue(func() string {
 	return strconv.FormatUint(h.Sum64(), 36)
 })
 
-// ownerTag returns the part of a name that says which process and which Folder use a file.
+// ownerTag returns the part of a temporary name that identifies this process and this Folder.
 func (f *Folder) ownerTag() string { return fmt.Sprintf("%s-%d-%s", machineID(), os.Getpid(), f.id) }
 
-// ownerHasExited reports whether a text begins with the owner of a process that is known not to exist any more.
+// ownerHasExited reports whether owner begins with the ownerTag of a process that is known to have exited.
 func ownerHasExited(owner string) bool {
 	rest, ok := strings.CutPrefix(owner, machineID()+"-")
 	number, _, _ := strings.Cut(rest, "-")
@@ -60,7 +61,7 @@ func isStale(name string) bool {
 	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || ownerHasExited(owner))
 }
 
-// newTempPath returns a new temporary name in a directory.
+// newTempPath returns a new temporary name in a directory. The first call for a directory also sweeps it.
 func (f *Folder) newTempPath(d *delivery, dir string) string {
 	if _, known := f.sweptDirs.LoadOrStore(dir, true); !known {
 		if root, err := d.tx.Dir(dir); err == nil {
@@ -89,8 +90,8 @@ func sweep(dir *os.Root) {
 	}
 }
 
-// stagingRecordDir returns the directory of the records, which are named after their owners. It is "" if the user has no
-// cache directory: then a directory is swept only when the next results are staged in it.
+// stagingRecordDir returns the directory of the staging records, each of which is named after an ownerTag. It returns
+// "" if the user has no cache directory. A directory is then swept only when the next results are staged in it.
 func stagingRecordDir() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {

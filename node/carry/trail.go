@@ -18,20 +18,23 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// This file has the trail of a program: what its commands have looked into on other nodes, beside the project. That are folders, which end in a slash, and files, in the
-// order of their first use. Nodes report it, and the home keeps it in the user's cache. A node that begins with a program gets the trail, and asks for all that it lacks
-// together. Without it the first start of python3 takes a hundred round trips.
+// This file handles trails. The trail of a program lists the installed directories and files that its commands have
+// accessed on peers, in the order of their first use. Directories end in a slash. Peers report the paths, and the home
+// stores them in the user's cache directory. A peer that starts a program gets its trail, and requests everything that
+// it lacks at once. Without a trail, the first start of python3 takes a hundred round trips.
 
 const (
-	// maxTrailPaths bounds the paths of a trail.
+	// maxTrailPaths limits the paths in a trail.
 	maxTrailPaths = 2000
-	// maxTrailBytes bounds what is fetched ahead because of a trail, bytes: some of it may be of no use.
+	// maxTrailBytes limits the bytes that are prefetched for a trail, since some of its files may not be needed.
 	maxTrailBytes = 16 << 20
-	// trailDir is in the user's cache.
+	// trailDir is the directory of the trails, relative to the user's cache directory.
 	trailDir = "filch/programs"
 )
 
-// programOf returns by which name a trail is kept, "" for none: a program of the project is hardly started on many nodes. Of a line for a shell it is the first word.
+// programOf returns the program name under which a command's trail is stored. For a shell command line, that is its
+// first word. It returns "" for a program with a relative path, since a program of the project is rarely started on
+// many nodes.
 func programOf(c *proc.Command) string {
 	word := firstWord(c)
 	if len(c.Argv) > 2 && strings.HasSuffix(c.Argv[0], "sh") && c.Argv[1] == "-c" {
@@ -43,7 +46,8 @@ func programOf(c *proc.Command) string {
 	return path.Base(word)
 }
 
-// Programs returns by which names what a command opens may be known, for Sandboxes.Snapshot: those of all programs that a line for a shell starts.
+// Programs returns the names of all programs that a command or shell line starts. Sandboxes.Snapshot uses them to find
+// the files that these programs will open.
 func Programs(argv []string, line string) (all []string) {
 	all = append(all, programOf(&proc.Command{Argv: argv, Shell: line}))
 	if len(argv) > 2 && strings.HasSuffix(argv[0], "sh") && argv[1] == "-c" {
@@ -57,7 +61,7 @@ func Programs(argv []string, line string) (all []string) {
 	return slices.DeleteFunc(all, func(name string) bool { return !programNameRegexp().MatchString(name) })
 }
 
-// firstWord returns the program with which a command begins, as the command names it.
+// firstWord returns the program with which a command begins, as the command spells it.
 func firstWord(c *proc.Command) string {
 	word := c.Shell
 	if len(c.Argv) > 0 {
@@ -67,21 +71,23 @@ func firstWord(c *proc.Command) string {
 	return word
 }
 
-// programNameRegexp is what programs are called. Other words of shells, as assignments, would make a file each.
+// programNameRegexp matches the names of programs. Other shell words, such as assignments, would each create a trail
+// file.
 var programNameRegexp = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][\w.+-]{0,63}$`) })
 
-// loadTrail returns the trail of a program, and where it is kept; "": nowhere.
+// loadTrail returns the stored trail of a program and the path of its file. The path is "" if no trail can be stored.
 func loadTrail(program string) (trail []string, file string) {
 	cache, err := os.UserCacheDir()
 	if err != nil || !programNameRegexp().MatchString(program) {
 		return nil, ""
 	}
 	file = filepath.Join(cache, trailDir, program)
-	text, _ := os.ReadFile(file) // else there is none yet
+	text, _ := os.ReadFile(file) // an error means that there is no trail yet
 	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), file
 }
 
-// workDirChain returns the folder of the commands, and those on the way there. They are in the lists of the folders above them from now on, also where these tell no other names.
+// workDirChain returns the working directory of the commands and all its ancestors, each with a trailing slash. It
+// looks them up, so that each appears in its parent's listing even if that listing hides other names.
 func (f *Folder) workDirChain() (all []string) {
 	for at := filepath.Join(f.dir, f.Dir()); ; at = filepath.Dir(at) {
 		all = append(all, strings.TrimSuffix(at, "/")+"/")
@@ -92,7 +98,8 @@ func (f *Folder) workDirChain() (all []string) {
 	}
 }
 
-// trailFor returns the trail of a program: what a command will probably look into.
+// trailFor returns the paths that a command of a program will probably access. A snapshot has one trail for all
+// programs.
 func (f *Folder) trailFor(program string) []string {
 	if s := f.snapshotOf(); s != nil {
 		return s.Trail
@@ -101,13 +108,13 @@ func (f *Folder) trailFor(program string) []string {
 	return trail
 }
 
-// trailMu has one trail written at a time.
+// trailMu serializes the updates of trail files.
 var trailMu sync.Mutex
 
-// extendTrail adds to the trail of a program.
+// extendTrail adds the installed paths among news to the stored trail of a program.
 func (f *Folder) extendTrail(program string, news []pathValue) {
 	if f.snapshotOf() != nil {
-		return // it has no other files than those of its trail
+		return // a snapshot has no installed files beyond its trail
 	}
 	trailMu.Lock()
 	defer trailMu.Unlock()
@@ -128,7 +135,7 @@ func (f *Folder) extendTrail(program string, news []pathValue) {
 	}
 	file, err := os.CreateTemp(filepath.Dir(at), ".new-")
 	if err != nil {
-		return // without a trail nodes ask for one thing after the other
+		return // without a trail, peers just request one file after another
 	}
 	_, err = file.WriteString(strings.Join(trail, "\n") + "\n")
 	if errors.Join(err, file.Close()) != nil || os.Rename(file.Name(), at) != nil {
@@ -136,10 +143,10 @@ func (f *Folder) extendTrail(program string, news []pathValue) {
 	}
 }
 
-// programKey is in the context of a command that begins: the name of its trail.
+// programKey is the context key for the program name of a starting command; see programOf.
 type programKey struct{}
 
-// programNeedingTrail returns the program of a command, if the home has not sent its trail yet; else "".
+// programNeedingTrail returns the program name in ctx, or "" if the home has already sent that program's trail.
 func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 	program, _ := ctx.Value(programKey{}).(string)
 	o.mu.Lock()
@@ -150,7 +157,8 @@ func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 	return program
 }
 
-// acceptTrail returns the folders of a trail of which the lists are not here, and its files.
+// acceptTrail records the trail that the home has sent for a program. It returns the trail's directories that have no
+// cached listing, and all its files.
 func (o *machineClient) acceptTrail(program string, trail []string) (folders, files []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -167,7 +175,8 @@ func (o *machineClient) acceptTrail(program string, trail []string) (folders, fi
 	return folders, files
 }
 
-// prefetchTrail has small files come that the command will open. Of large ones the line is busy anyway.
+// prefetchTrail queues the small files of a trail for prefetching. Large files are left out, because their transfer
+// keeps the network busy anyway.
 func (o *machineClient) prefetchTrail(files []string) {
 	left := int64(maxTrailBytes)
 	files = slices.DeleteFunc(files, func(at string) bool {
@@ -189,7 +198,7 @@ func (o *machineClient) prefetchTrail(files []string) {
 	}
 }
 
-// addToTrail notes that a command looks into a folder or file.
+// addToTrail records that a command accesses a directory or file, so that reportTrail can report it.
 func (o *machineClient) addToTrail(at string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -199,7 +208,8 @@ func (o *machineClient) addToTrail(at string) {
 	}
 }
 
-// reportTrail has the home add to the trail of a program what its first command here has looked into. If others run meanwhile, that may be theirs.
+// reportTrail asks the home to add the newly accessed installed paths to the trail of a program. If other commands are
+// running at the same time, their paths are included too.
 func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	o.mu.Lock()
 	news := slices.DeleteFunc(o.unreported, func(k pathValue) bool {
@@ -212,11 +222,12 @@ func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	o.unreported = nil
 	o.mu.Unlock()
 	if program != "" && len(news) > 0 {
-		_, _, _ = o.ask(ctx, machineQuery{Kind: queryTrail, Path: program, Knows: news}) // if the home is away it does without
+		// The trail is optional, so errors are ignored.
+		_, _, _ = o.ask(ctx, machineQuery{Kind: queryTrail, Path: program, Knows: news})
 	}
 }
 
-// noteOpen takes in that a command reads a file. here: it need not wait.
+// noteOpen tells the prefetcher that a command opens a file. here says whether the file was already cached.
 func (o *machineClient) noteOpen(at string, here bool) {
 	o.mu.Lock()
 	a := o.prefetcher
@@ -230,7 +241,8 @@ func (o *machineClient) noteOpen(at string, here bool) {
 	}
 }
 
-// startPrefetch has files come that commands will probably open, until the caller calls end. All commands that run meanwhile share what it does.
+// startPrefetch prefetches the files that commands will probably open, until the caller calls end. All commands that
+// run at the same time share one prefetcher.
 func (o *machineClient) startPrefetch(ctx context.Context) (end func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -258,12 +270,14 @@ func (o *machineClient) startPrefetch(ctx context.Context) (end func()) {
 	}
 }
 
-// versionedEntry returns what the home is asked for to get the contents of a file. e is in the time of the home.
+// versionedEntry returns the entry with which a file's contents are requested in machine mode. Its Link holds the
+// version (see versionOf). The times of e are by the home's clock.
 func versionedEntry(at string, e *tree.Entry) view.Entry {
 	return view.Entry{Path: at, Mode: fs.FileMode(e.Mode & 0o777), Size: e.Size, MTime: e.MTime, Link: versionOf(e)}
 }
 
-// knownFiles implements taker. Of a program that is installed few files are of use: see loadTrail.
+// knownFiles implements prefetchTarget. It leaves out installed files, because a program uses few of them, and its
+// trail covers these.
 func (o *machineClient) knownFiles() (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -293,7 +307,8 @@ func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
 	return e, !here
 }
 
-// prefetchFile implements taker. The kernel gets what it fetches, so that the command does not ask this process. Of some files it does, which tells how far it has got.
+// prefetchFile implements prefetchTarget. It also passes most fetched files to the kernel, so that the command can read
+// them without a call to this process.
 func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
 	there := *e
 	there.MTime += o.client.clockOffset
@@ -308,8 +323,9 @@ func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
 	}
 }
 
-// unofferedEvery is of how many files that come ahead the command asks for one.
+// unofferedEvery makes every 16th prefetched file bypass offerToKernel. The command's requests for these files tell the
+// prefetcher how far the command has got.
 const unofferedEvery = 16
 
-// isLowOnSpace implements taker: the store makes room, and drops what was not used for the longest time.
+// isLowOnSpace implements prefetchTarget. It returns false, because the store evicts the least recently used pieces.
 func (o *machineClient) isLowOnSpace() bool { return false }

@@ -15,17 +15,22 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file decides what becomes of a command that was ended because it waited in vain for something of its home. It has no results.
+// This file decides what happens to a command that was stopped because it could not get a file from its home. Such a
+// command has no results.
 
-// volatileFileTTL is how long a file counts as one that keeps changing, such as a log.
+// volatileFileTTL is how long a change is remembered. A file that changes again within that time, such as a log, counts
+// as one that keeps changing.
 const volatileFileTTL = time.Minute
 
-// resultForNeed returns the end of a command that did not get n:
+// resultForNeed returns the result for a command in machine mode that could not get the file n. It depends on the
+// cause:
 //
-//	the file has changed since the command began   it starts again, here or elsewhere; if that happens twice, at home
-//	this node has no room for it                   it starts again when the files of former commands are gone; else another node runs it
-//	this node could not fetch it                   another node runs it
-//	the home does not give it out, or has none     it runs at home
+//   - If the file has changed since the command began, the command restarts on any node. If that happens twice, it
+//     runs at home.
+//   - If this node's disk is full, the command restarts after the files of earlier commands are removed. If there
+//     are no such files, another node runs it.
+//   - If this node could not fetch the file, another node runs the command.
+//   - If the home withholds the file or does not have it, the command runs at home.
 func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, r *proc.Result, n *view.Need) proc.Result {
 	if res, ok := c.remote.resultIfInUse(ctx, r, n, n.Path); ok {
 		return res
@@ -43,7 +48,8 @@ func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, r *proc.R
 	return c.remote.resultForNeed(r, n)
 }
 
-// resultForNeed is the same where neither the disk of this node is full nor the home withholds n.
+// resultForNeed handles the causes of Sandboxes.resultForNeed that also occur in directory mode: all but a full disk
+// and a withheld path.
 func (o *machineClient) resultForNeed(r *proc.Result, n *view.Need) proc.Result {
 	why := &proc.Failure{Op: opCannotRun, Err: fmt.Errorf("%s: %w", n.Path, n.Why)}
 	switch changed := hasChanged(n.Why); {
@@ -57,12 +63,13 @@ func (o *machineClient) resultForNeed(r *proc.Result, n *view.Need) proc.Result 
 	return replaceResult(r, why)
 }
 
-// hasChanged reports whether a file is not the one any more that the command has seen.
+// hasChanged reports whether err means that a file is no longer the version that the command has seen.
 func hasChanged(err error) bool {
 	return errors.Is(err, errChanged) || errors.Is(err, machine.ErrChanged) || errors.Is(err, store.ErrChanged)
 }
 
-// isFirstChange notes that a file has changed before a command could read it. It returns false if that has happened a short time ago, too.
+// isFirstChange records that a file has changed before a command could read it. It returns false if that has also
+// happened within the last volatileFileTTL.
 func (o *machineClient) isFirstChange(path string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -74,7 +81,7 @@ func (o *machineClient) isFirstChange(path string) bool {
 	return !known || time.Since(at) > volatileFileTTL
 }
 
-// replaceResult returns an error in place of what a command has printed and made.
+// replaceResult discards the output of a command, and returns a result that reports err instead.
 func replaceResult(r *proc.Result, err error) proc.Result {
 	closeOutput(r)
 	res := notStartedResult(err)
@@ -82,8 +89,8 @@ func replaceResult(r *proc.Result, err error) proc.Result {
 	return res
 }
 
-// reserveForView reserves room for the results of a command in a scene. If there is none, and no other command has it, the next command gets another scene: this one
-// may keep much.
+// reserveForView reserves disk space for the results of a command in a view. If space is short although no other
+// command has reserved any, it retires the view, which may store many files, so that the next command gets a new one.
 func (s *Sandboxes) reserveForView(ctx context.Context, c *machineView) (release func(), err error) {
 	release, err = s.reserve(ctx, &pooledSandbox{client: c.remote.client, inputs: inputSpace{space: &s.space}}, nil)
 	if err == nil {

@@ -19,30 +19,31 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// This file checks what a command has relied on, before its changes are committed. Apply compares the files that it
-// replaces by size and time. The premises add what the changes alone do not show.
+// This file checks that the facts on which a command has relied, its premises, still hold before its changes are
+// committed. Apply compares the files that it replaces by size and time. The premises add the facts that the changes
+// alone do not show.
 
-// premisesMarker precedes the changes in the results for a home with Place.Checks. The length of the premises and the
-// premises follow it.
+// premisesMarker is the first byte of the results for a home with Place.Checks. It is followed by the length of the
+// premises, the premises, and then the changes.
 const premisesMarker = 'V'
 
 // premises are the facts about the home that a command's results depend on. Paths are as in the changes.
 type premises struct {
-	Machine bool          // the command has seen the home's whole machine
-	Files   []filePremise // that the command has replaced, deleted or given other attributes
+	Machine bool          // the command ran in machine mode
+	Files   []filePremise // files that the command has replaced, deleted or given other attributes
 	Parents []string      // directories that receive files, and that the command has not created
 	Emptied []pathValue   // directories that the command has deleted, with the number of names that they had
 	Locks   []view.Lock
 
-	Edited   string // of a command with locks: a file that it may have read, and that has changed since it began
-	Guarded  bool   // it has taken an exclusive lock that evidently protects other files
-	ReadOnly bool   // it has changed nothing, so its locks need not be held any more
+	Edited   string // for a command with locks: a file that it may have read, and that has changed since it began
+	Guarded  bool   // the command took an exclusive lock that evidently protects other files
+	ReadOnly bool   // the command changed nothing, so its locks need not be taken at home
 }
 
-// A filePremise is a regular file as a command has seen it. Times are the home's.
+// A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
 type filePremise struct {
 	view.Entry
-	appended bool // the command has only appended to it, but under a lock, so the new text may depend on the old
+	appended bool // the command only appended to the file, but under a lock, so the new text may depend on the old
 }
 
 func (p *premises) code(c *pack.Coder) {
@@ -69,13 +70,14 @@ func (p *premises) code(c *pack.Coder) {
 // localVersion returns the view.Entry.Version of a file of this machine.
 func localVersion(info fs.FileInfo) uint64 { return tree.Version(inodeAndCtime(info)) }
 
-// premisesOf returns the premises of a command that has ended. edited is a file that changed at home while it ran, or
-// "". ahead is by how many nanoseconds the home's clock is ahead. version returns the version that the home had of a file.
+// premisesOf returns the premises of a command that has ended. edited is a file that changed at home while the command
+// ran, or "". ahead is the offset of the home's clock in nanoseconds. version returns the version that a file had at
+// home.
 func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64, version func(was *view.Entry) uint64) *premises {
 	p := &premises{Machine: wholeMachine, ReadOnly: len(ran.Changes) == 0}
 	exclusive := slices.ContainsFunc(ran.Locks, func(l view.Lock) bool { return l.Exclusive })
 	changed := make(map[string]*view.Change, len(ran.Changes))
-	deleted := make(map[string]uint64) // names, by directory
+	deleted := make(map[string]uint64) // how many names were deleted in each directory
 	for i := range ran.Changes {
 		c := &ran.Changes[i]
 		appended := c.Mode&fs.ModeAppend != 0
@@ -98,14 +100,14 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 		l.Path, p.Edited = l.Path[1:], strings.TrimPrefix(edited, "/")
 		p.Guarded = p.Guarded || l.Exclusive && (c == nil && !l.Record || c != nil && c.Size == 0)
 		if c != nil && !c.Mode.IsDir() {
-			l.Path = changedLockPath // Apply checks that no other process has locked it, and must not find this lock
+			l.Path = changedLockPath // Apply checks this file for locks, and must not find the command's own
 		}
 		p.Locks = append(p.Locks, l)
 	}
 	return p
 }
 
-// changedLockPath replaces the path of a lock on a file that the command has changed.
+// changedLockPath replaces the path of a lock on a file that the command has changed, so that tryLock skips it.
 const changedLockPath = "\x00"
 
 func (p *premises) addDirectories(changes []view.Change, changed map[string]*view.Change, deleted map[string]uint64) {
@@ -123,7 +125,8 @@ func (p *premises) addDirectories(changes []view.Change, changed map[string]*vie
 	}
 }
 
-// changeWriter dates the changes of a command in directory mode, and returns a function that writes them with their premises.
+// changeWriter backdates the changes of a command in directory mode if a file was edited meanwhile. It returns a
+// function that encodes the changes with their premises.
 func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at Place) func(io.Writer, []view.Change) error {
 	if !at.Checks {
 		return b.client.writeChanges
@@ -156,14 +159,15 @@ func readPremises(r *bufio.Reader) (p premises, err error) {
 	return p, readFrame(r, maxReplySize, p.code)
 }
 
-// Validated results have passed Folder.Validate. The locks of their command are held at home until Release.
+// A Validated holds results that have passed Folder.Validate. The locks of their command are held at home until
+// Release.
 type Validated struct {
 	folder    *Folder
 	results   func() io.Reader
 	mayRerun  bool
 	usesLocks bool
 	lockFiles []*os.File
-	conflict  error // what Validate has found, if the command cannot run again
+	conflict  error // the conflict that Validate has found, if the command cannot run again
 }
 
 // Validate checks that what a command has relied on still holds. Each call of results returns the command's results
@@ -212,8 +216,8 @@ func (v *Validated) check(p *premises) error {
 			v.lockFiles = append(v.lockFiles, file)
 		}
 	}
-	// A node cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
-	// appended. These two checks may thus raise false alarms, which are worth a rerun but not a failure.
+	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
+	// appended. These two checks may thus raise false alarms, which justify a rerun but not a failure.
 	isLockFile := func(l view.Lock) bool { return f.isLockFile(l.Path, p.Machine) }
 	if p.Edited != "" && v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
 		return f.conflictAt(p.Edited, p.Machine, "changed while the command held a lock")
@@ -233,7 +237,8 @@ func (v *Validated) check(p *premises) error {
 	return f.checkDirectories(p)
 }
 
-// isLockFile reports whether a locked path is a directory or an empty file, whose lock can only protect other files.
+// isLockFile reports whether a locked path is a directory or an empty file, so that the lock can only be meant to
+// protect other files.
 func (f *Folder) isLockFile(box string, wholeMachine bool) bool {
 	root, at, ok := f.conflictPath(box, wholeMachine)
 	if !ok {
@@ -275,8 +280,8 @@ func countNames(root fileRoot, at string) uint64 {
 	return uint64(len(slices.DeleteFunc(names, isFilchFile)))
 }
 
-// conflictPath returns where a path of a command is at home. It returns false if the path is in a cache or does not
-// travel, so that it cannot conflict.
+// conflictPath returns the root and the path at home for a path in a command's results. It returns false if the path
+// cannot conflict, because it is in a cache directory or is not shared with peers.
 func (f *Folder) conflictPath(box string, wholeMachine bool) (root fileRoot, at string, ok bool) {
 	if wholeMachine {
 		return f.machineRoot.root, box, !f.machine.IsCache("/"+box) && f.machine.ForResult()("/"+box, 0) == nil
@@ -285,7 +290,7 @@ func (f *Folder) conflictPath(box string, wholeMachine bool) (root fileRoot, at 
 	return f.root, path.Clean(at), f.send.includes(at) && !machine.HasCacheName(at)
 }
 
-// conflictAt returns the conflict at a path of a command.
+// conflictAt returns a ConflictError for a path in a command's results.
 func (f *Folder) conflictAt(box string, wholeMachine bool, reason string) *ConflictError {
 	paths := []string{box}
 	if wholeMachine {
@@ -307,7 +312,7 @@ func (v *Validated) Changes() io.Reader {
 // because only Apply knows of their conflict.
 func (v *Validated) CannotWait() bool { return v.usesLocks || v.conflict != nil }
 
-// Release ends the command's locks at home, after its changes were applied or discarded.
+// Release releases the command's locks at home. Call it after the changes were applied or discarded.
 func (v *Validated) Release() {
 	for _, file := range v.lockFiles {
 		file.Close()

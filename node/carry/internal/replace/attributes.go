@@ -10,19 +10,19 @@ import (
 // known on Linux only. Elsewhere all files have the zero Attributes.
 type Attributes struct {
 	uid, gid   int
-	setgid     bool              // of a directory
+	setgid     bool              // set only for a directory
 	extended   map[string]string // includes the ACLs
 	incomplete bool              // an extended attribute could not be read
 	umask      fs.FileMode       // set by Inherited if there is a default ACL
 }
 
-// The extended attributes that hold POSIX ACLs.
+// These are the names of the extended attributes that hold POSIX ACLs.
 const (
 	accessACL  = "system.posix_acl_access"
 	defaultACL = "system.posix_acl_default"
 )
 
-// Tags of ACL entries, as in the kernel's posix_acl.h.
+// These are the tags of ACL entries, as in the kernel's posix_acl.h.
 const (
 	tagOwner = 0x01
 	tagGroup = 0x04
@@ -48,8 +48,8 @@ func splitACL(acl string) (perm fs.FileMode, rest string) {
 	return bits[tagOwner]<<6 | group<<3 | bits[tagOther], rest
 }
 
-// AreInherited reports whether a new file would get the same group, ACL and extended attributes from a directory, of
-// which from is the result of Inherited. Security labels do not count, since the system assigns them.
+// AreInherited reports whether a new file in a directory would get the same group, ACL and extended attributes as a.
+// from is the result of Inherited for that directory. Security labels do not count, since the system assigns them.
 func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 	if a.incomplete || a.gid != from.gid || from.uid == 0 && a.uid != 0 { // programs that run as root preserve the owner
 		return false
@@ -67,19 +67,19 @@ func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 	return has == gets
 }
 
-// NewPerm returns the permissions for a new file in a directory, of which a is the result of Inherited. The file was
-// created on a machine that did not know the directory's default ACL, and ended up with mode there. retouched says that
-// it may have got that mode from chmod(2).
+// NewPerm returns the permissions for a new file in a directory. a is the result of Inherited for that directory. The
+// file was created on a machine that did not know the directory's default ACL, and ended up with mode there. retouched
+// says that it may have got that mode from chmod(2).
 //
-// A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2). sure is false if
-// the result depends on which of the two calls has set the mode.
+// A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2). sure is false
+// if the result depends on which of the two calls has set the mode.
 func (a Attributes) NewPerm(mode fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
 	acl, ok := a.extended[defaultACL]
 	if perm = mode.Perm(); !ok {
 		return perm, true
 	}
 	allowed, _ := splitACL(acl)
-	requested := fs.FileMode(0o666) // by programs that leave the permissions to the user
+	requested := fs.FileMode(0o666) // what programs request if they leave the permissions to the umask
 	if mode.IsDir() || perm&0o111 != 0 {
 		requested = 0o777
 	}
@@ -88,7 +88,8 @@ func (a Attributes) NewPerm(mode fs.FileMode, retouched bool) (perm fs.FileMode,
 		return perm, perm&^allowed == 0
 	case perm == inherited:
 		return perm, true
-	case retouched, perm&0o077 == 0, !mode.IsDir() && requested == 0o777: // private files and programs get their modes on purpose
+	case retouched, perm&0o077 == 0, !mode.IsDir() && requested == 0o777:
+		// Private files and programs get their modes on purpose.
 		return perm, false
 	default:
 		return inherited, true

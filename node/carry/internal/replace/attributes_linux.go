@@ -19,7 +19,7 @@ func (tx *Tx) Attributes(name string, info fs.FileInfo) (a Attributes) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		a = Attributes{uid: int(st.Uid), gid: int(st.Gid), setgid: info.IsDir() && info.Mode()&fs.ModeSetgid != 0}
 	}
-	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the leases of others
+	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the leases of other processes
 		a.extended, a.incomplete = readExtended(procPath(d.file) + "/" + path.Base(name))
 	}
 	return a
@@ -75,7 +75,8 @@ func readExtended(file string) (all map[string]string, partial bool) {
 	return all, partial
 }
 
-// readValue calls a system call that returns the size it needs when it gets no buffer.
+// readValue returns the bytes from a system call, such as getxattr(2), that reports the size it needs when it gets no
+// buffer.
 func readValue(call func([]byte) (int, error)) (value string, ok bool) {
 	for {
 		size, err := call(nil)
@@ -89,8 +90,8 @@ func readValue(call func([]byte) (int, error)) (value string, ok bool) {
 	}
 }
 
-// Copyable reports whether this process may give its own files these attributes, in a directory of which in is the
-// result of Inherited.
+// Copyable reports whether this process may give its own files these attributes in a directory. in is the result of
+// Inherited for that directory.
 func (a Attributes) Copyable(in Attributes) bool {
 	if a.incomplete {
 		return false

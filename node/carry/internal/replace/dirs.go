@@ -7,7 +7,7 @@ import (
 	"path"
 )
 
-// A dir is an open directory. Resolving its path for each step would take most of the time of a small file.
+// An openDir is a cached open directory. Resolving its path for each step would take most of the time for a small file.
 type openDir struct {
 	root      *os.Root
 	file      *os.File    // the same directory, for system calls that os.Root lacks
@@ -17,7 +17,8 @@ type openDir struct {
 // maxOpenDirs limits the directories that a Tx keeps open.
 const maxOpenDirs = 32
 
-// dir opens a directory. The result stays valid during one more call, so that a rename can use two directories.
+// dir opens a directory, or returns it from the cache. The result stays valid during one more call, so that a rename
+// can use two directories.
 func (tx *Tx) dir(name string) (*openDir, error) {
 	if d := tx.dirs[name]; d != nil {
 		tx.lastDir = d
@@ -69,7 +70,7 @@ func (tx *Tx) Lstat(name string) (fs.FileInfo, error) {
 	return d.root.Lstat(path.Base(name))
 }
 
-// renameNewInSteps is renameNew for file systems whose rename cannot refuse to overwrite.
+// renameNewInSteps is the fallback of renameNew for file systems on which rename cannot refuse to overwrite.
 func (tx *Tx) renameNewInSteps(from, to string) error {
 	if _, err := tx.Lstat(to); err == nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: fs.ErrExist}
@@ -77,8 +78,8 @@ func (tx *Tx) renameNewInSteps(from, to string) error {
 	return tx.root.Rename(from, to)
 }
 
-// exchangeInSteps is exchange for file systems that cannot do it atomically. If they have hard links, the name always
-// refers to one of the two files.
+// exchangeInSteps is the fallback of exchange for file systems that cannot swap names atomically. If they have hard
+// links, name refers to one of the two files at all times.
 func (tx *Tx) exchangeInSteps(staged, name string) error {
 	spare := staged + "-old"
 	linked := tx.root.Link(name, spare) == nil
@@ -94,6 +95,6 @@ func (tx *Tx) exchangeInSteps(staged, name string) error {
 		}
 		return errors.Join(err, tx.root.Rename(spare, name))
 	}
-	tx.temporary[spare] = true // a rename between two names of one file leaves both
+	tx.temporary[spare] = true // a rename between two hard links to one file leaves both
 	return tx.root.Rename(spare, staged)
 }

@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A lease is an open file that no other process was using when it was opened. Its methods accept nil, which stands for
-// a file about which nothing can be known.
+// A lease is an open file that no other process was using when it was opened. It holds a Linux file lease (see
+// fcntl(2)) if possible, which is unrelated to leases on tasks. Its methods accept nil, which stands for a file about
+// which nothing can be known.
 type lease struct {
 	fd     int
 	kind   int  // F_WRLCK, F_RDLCK, or F_UNLCK if the kernel grants no lease
-	use    Use  // what counts as a break
-	locked bool // by flock(2)
+	use    Use  // which accesses by other processes break the lease
+	locked bool // the file is locked with flock(2)
 }
 
 // open opens a file without waiting for a lease of another process.
@@ -33,7 +34,7 @@ func (tx *Tx) open(name string) (fd int, err error) {
 	}
 }
 
-// lease returns ErrBusy if a file is in use.
+// lease opens a file and takes a lease on it. It returns ErrBusy if the file is in use.
 func (tx *Tx) lease(name string, use Use) (*lease, error) {
 	if use == Ignored {
 		return nil, nil
@@ -53,7 +54,7 @@ func (tx *Tx) lease(name string, use Use) (*lease, error) {
 	return l, nil
 }
 
-// acquire reports whether the file is idle.
+// acquire takes the strongest lease or lock that is available, and reports whether the file is idle.
 func (l *lease) acquire() bool {
 	// The kernel grants a write lease only if no other process has the file open, so none can hold a lock on it.
 	err := l.set(unix.F_WRLCK)
@@ -82,7 +83,7 @@ func (l *lease) set(kind int) error {
 	return err
 }
 
-// isRemote reports whether a file is on a file system that refuses leases for reasons of its own.
+// isRemote reports whether a file is on a network file system, which may refuse a lease although the file is idle.
 func isRemote(fd int) bool {
 	var st unix.Statfs_t
 	if unix.Fstatfs(fd, &st) != nil {
@@ -109,7 +110,8 @@ func (l *lease) covers(info fs.FileInfo) bool {
 	return l == nil || !ok || unix.Fstat(l.fd, &st) != nil || st.Ino == other.Ino
 }
 
-// release unlocks the file explicitly, because a child process between fork and exec shares the descriptor.
+// release closes the file. It unlocks the file explicitly first, because a child process between fork and exec shares
+// the descriptor.
 func (l *lease) release() {
 	if l == nil {
 		return
@@ -165,7 +167,7 @@ func (tx *Tx) SetLinkTime(name string, mtime time.Time) {
 	}
 }
 
-// Links returns the number of names that a file has.
+// Links returns the number of hard links to a file.
 func Links(info fs.FileInfo) int {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return int(st.Nlink)

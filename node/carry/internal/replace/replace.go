@@ -23,13 +23,13 @@ import (
 	"time"
 )
 
-// Errors of steps that have changed nothing because of another process.
+// A step returns one of these errors if another process has prevented it. The step has then changed nothing.
 var (
 	ErrChanged = errors.New("was changed by another process")
 	ErrBusy    = errors.New("is locked or open in another process")
 )
 
-// A Use says which processes keep a file from being replaced.
+// A Use says which processes prevent a file from being replaced.
 type Use int
 
 // Each Use includes the ones before it.
@@ -57,7 +57,7 @@ type Tx struct {
 	undo      []func() error
 }
 
-// A displaced file was replaced or removed, and has a temporary name.
+// A displacedFile is a file that was replaced or removed, and still exists under a temporary name.
 type displacedFile struct {
 	path, asidePath string
 	seen            fs.FileInfo
@@ -69,10 +69,10 @@ func Begin(root Root) *Tx {
 	return &Tx{root: root, dirs: make(map[string]*openDir), temporary: make(map[string]bool)}
 }
 
-// Stage has the Tx delete a temporary file at its end, unless a step has given the file its final name.
+// Stage registers a temporary file. The Tx deletes it at the end, unless a step has given the file its final name.
 func (tx *Tx) Stage(name string) { tx.temporary[name] = true }
 
-// Create gives a staged file a name that does not exist. Otherwise the error wraps fs.ErrExist.
+// Create renames a staged file to a name that must not exist. If it does, the error wraps fs.ErrExist.
 func (tx *Tx) Create(staged, name string) error {
 	placed, err := tx.Lstat(staged)
 	if err == nil {
@@ -103,7 +103,8 @@ func (tx *Tx) Replace(staged, name string, seen fs.FileInfo, use Use) error {
 	return nil
 }
 
-// Remove removes the file that seen describes. Until the Tx ends, the file has the name aside, in a directory that stays.
+// Remove removes the file that seen describes. Until the Tx ends, the file is retained under the name aside, which must
+// be in a directory that the Tx does not remove.
 func (tx *Tx) Remove(name, aside string, seen fs.FileInfo, use Use) error {
 	if err := tx.moveAside(name, aside, seen, use); err != nil {
 		return err
@@ -126,7 +127,7 @@ func (tx *Tx) moveAside(name, aside string, seen fs.FileInfo, use Use) error {
 // beforeMove is called between the last check of a file and its rename. Tests act as another process there.
 var beforeMove = func() {}
 
-// displace calls move to take a file from its name, and moveBack if the file turns out to be changed or in use.
+// displace calls move to rename a file to its temporary name, and moveBack if it turns out to be changed or in use.
 func (tx *Tx) displace(d displacedFile, move, moveBack func() error) error {
 	l, err := tx.awaitLease(d.path, d.use)
 	if err != nil {
@@ -154,13 +155,14 @@ func (tx *Tx) displace(d displacedFile, move, moveBack func() error) error {
 	return err
 }
 
-// unchanged reports whether two descriptions agree in all that a rename leaves alone.
+// unchanged reports whether two descriptions of a file have the same mode, size and time, which a rename preserves.
 func unchanged(a, b fs.FileInfo) bool {
 	return a.Mode() == b.Mode() && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
-// rescue keeps a displaced file that could not get its name back because of err, which may be nil. The error that it
-// returns does not wrap err, since something has changed.
+// rescue saves a displaced file under a permanent name after err has prevented its restoration. It does nothing if err
+// is nil. The returned error does not wrap err, since callers take ErrChanged and ErrBusy to mean that nothing has
+// changed.
 func (tx *Tx) rescue(name, aside string, err error) error {
 	if err == nil {
 		return nil
@@ -180,8 +182,8 @@ func restoreError(name string, err error) error {
 	return fmt.Errorf("cannot restore %s (%v)", name, err)
 }
 
-// maxLeasePause ends the doubling pauses of await, which add up to twice as much. They outlast a short read, and a child
-// process that holds a descriptor between fork and exec.
+// maxLeasePause is the longest of the doubling pauses of awaitLease, which add up to twice as much. They outlast a
+// short read, and a child process that holds a descriptor between fork and exec.
 const maxLeasePause = 64 * time.Millisecond
 
 // awaitLease returns a lease on a file, and waits briefly if the file is in use.
@@ -207,7 +209,7 @@ func (tx *Tx) Mkdir(name string) error {
 	err := tx.inDir(name, func(dir *os.Root, base string) error { return dir.Mkdir(base, 0o777) })
 	if err == nil {
 		tx.undo = append(tx.undo, func() error {
-			_ = tx.rmdir(name) // it stays if another process has put files there
+			_ = tx.rmdir(name) // the directory stays if another process has put files in it
 			return nil
 		})
 	}
@@ -271,12 +273,14 @@ func (tx *Tx) Touch(name string, seen fs.FileInfo, mode fs.FileMode, mtime time.
 	return err
 }
 
-// Verify looks at the displaced files once more, and returns the path of one that another process has reached after all.
-// That happens if open(2) had already found the old file, but had not yet checked for leases, when the file was renamed.
+// Verify checks the displaced files once more, and returns the path of one that another process has opened or changed
+// after all. That happens if open(2) had already found the old file, but had not yet checked for leases, when the file
+// was renamed.
 func (tx *Tx) Verify() (name string, err error) {
 	for _, d := range tx.displaced {
 		now, err := tx.Lstat(d.asidePath)
-		if err != nil || d.use == Ignored || Links(now) > 1 { // other names of the file remain in use
+		if err != nil || d.use == Ignored || Links(now) > 1 {
+			// A file may legitimately be in use through its other hard links.
 			continue
 		}
 		if err := tx.Probe(d.asidePath, Writers); err != nil {
@@ -312,10 +316,10 @@ func (tx *Tx) discard(name string) {
 	_ = tx.inDir(name, (*os.Root).Remove)
 }
 
-// Settle is Keep, and also deletes the staged files that no step has used.
+// Settle calls Keep, and also deletes the staged files that no step has used.
 func (tx *Tx) Settle() {
 	tx.Keep()
-	for _, name := range slices.Sorted(maps.Keys(tx.temporary)) { // one directory after the other
+	for _, name := range slices.Sorted(maps.Keys(tx.temporary)) { // sorted, so that each directory is opened once
 		tx.discard(name)
 	}
 }
@@ -328,7 +332,7 @@ func (tx *Tx) Close() {
 	}
 }
 
-// inDir calls f, which changes a path, with its directory and its base name.
+// inDir calls f, which changes the file name, with that file's directory and base name.
 func (tx *Tx) inDir(name string, f func(dir *os.Root, base string) error) error {
 	d, err := tx.dir(path.Dir(name))
 	if err != nil {
@@ -338,7 +342,7 @@ func (tx *Tx) inDir(name string, f func(dir *os.Root, base string) error) error 
 	return f(d.root, path.Base(name))
 }
 
-// reportChange tells a Root that tracks its changes about one that has bypassed its methods.
+// reportChange tells the Root, if it tracks changes, that a path was changed without going through its methods.
 func (tx *Tx) reportChange(name string) {
 	if r, ok := tx.root.(interface{ Changed(name string) }); ok {
 		r.Changed(name)
