@@ -130,7 +130,7 @@ var carryFaults = []fault{
 		old:  `free <= fullDiskBytes`,
 		new:  `free < 0`,
 		test: carryTest("TestHalfAResultOnAFullDiskIsNotKept"),
-		says: "room_test.go",
+		says: "diskspace_test.go",
 	},
 	{
 		name: "a middle without room keeps the outcomes of others for ever",
