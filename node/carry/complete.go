@@ -8,16 +8,17 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// This file is for results that wait until the machine with their folder is there. What a command has moved or copied travels without its contents, and the file that has them may be
-// another one by then. So it gets them from the snapshot.
+// This file prepares results that are stored until the machine with the original files is online again. Files that a
+// command has moved or copied are sent without their contents, but their source may have changed by then. So the
+// contents are filled in from the snapshot.
 
-// NeedsFiles reports whether results are without contents that the folder has.
+// NeedsFiles reports whether the results in data refer to contents in the folder, so that they need Complete.
 func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	r := bufio.NewReaderSize(data, 64<<10)
-	f.seenWhole(r)
+	f.readMachineMarker(r)
 	for {
 		c, err := readResult(r)
-		if err == io.EOF || err == nil && c.borrows() {
+		if err == io.EOF || err == nil && c.refersToHomeFile() {
 			return err == nil, nil
 		}
 		if err == nil {
@@ -29,17 +30,18 @@ func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	}
 }
 
-// borrows reports whether a change comes without contents that a file of the home has.
-func (c *result) borrows() bool { return c.From != "" && c.Mode.IsRegular() }
+// refersToHomeFile reports whether a change has no contents of its own, because a file of the home has them.
+func (c *fileChange) refersToHomeFile() bool { return c.From != "" && c.Mode.IsRegular() }
 
-// Complete writes results with all contents. It comes before Take.
+// Complete copies results from data to to, and fills in the contents of moved and copied files from the folder. It must
+// be called before Take, which may change those files.
 func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 	r := bufio.NewReaderSize(data, 64<<10)
-	if f.seenWhole(r) {
-		if _, err := to.Write([]byte{seenResults}); err != nil {
+	if f.readMachineMarker(r) {
+		if _, err := to.Write([]byte{machineResults}); err != nil {
 			return err
 		}
-		f = f.top
+		f = f.machineRoot
 	}
 	for {
 		c, err := readResult(r)
@@ -50,18 +52,18 @@ func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := f.complete(&c, r, to); err != nil {
+		if err := f.completeResult(&c, r, to); err != nil {
 			return fmt.Errorf("%s: %w", c.Path, err)
 		}
 	}
 }
 
-func (f *Folder) complete(c *result, r *bufio.Reader, to io.Writer) error {
+func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) error {
 	contents := c.contents(r)
-	if c.borrows() {
-		file, err := f.open(&c.Source)
-		if err != nil && f.isStill(&c.Entry) { // an earlier try has placed it
-			file, err = f.open(&c.Entry)
+	if c.refersToHomeFile() {
+		file, err := f.openUnchanged(&c.Source)
+		if err != nil && f.isUnchanged(&c.Entry) { // an earlier delivery has already moved the file
+			file, err = f.openUnchanged(&c.Entry)
 		}
 		if err != nil {
 			return err
@@ -69,19 +71,19 @@ func (f *Folder) complete(c *result, r *bufio.Reader, to io.Writer) error {
 		defer file.Close()
 		c.From, c.Source, contents = "", view.Entry{}, io.LimitReader(file, c.Size)
 	}
-	if _, err := to.Write(c.append(nil)); err != nil || !c.hasContents() {
+	if _, err := to.Write(c.appendTo(nil)); err != nil || !c.hasContents() {
 		return err
 	}
-	if !c.parts {
+	if !c.isSparse {
 		n, err := io.Copy(to, contents)
 		if err == nil && n != c.Size {
 			err = io.ErrUnexpectedEOF
 		}
 		return err
 	}
-	parts := &partsWriter{Writer: to}
+	parts := &sparseEncoder{Writer: to}
 	if _, err := io.Copy(parts, contents); err != nil {
 		return err
 	}
-	return parts.end()
+	return parts.flush()
 }

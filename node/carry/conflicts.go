@@ -12,23 +12,24 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// Conflicts returns the files in results that others have written meanwhile, in other words. Take would give them other names. comes are the absolute paths of all files
-// in the results.
+// Conflicts returns the paths of the result files that another process has meanwhile written with different contents.
+// Take would save these files under other names. comes holds the absolute paths of all files that the results create or
+// change.
 func (f *Folder) Conflicts(data io.Reader) (paths, comes []string, err error) {
 	r := bufio.NewReaderSize(data, 64<<10)
-	if wins := isObserved(r); f.seenWhole(r) {
-		if paths, comes, err = f.top.conflicts(r); wins {
+	if wins := isObserved(r); f.readMachineMarker(r) {
+		if paths, comes, err = f.machineRoot.conflicts(r); wins {
 			paths = nil
 		}
-		f.fromHere(paths)
+		f.makeRelative(paths)
 		return paths, comes, err
 	}
 	return f.conflicts(r)
 }
 
 func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
-	atHome := f.atHome()
-	here := make(map[string]string) // results that are here already, by their path in the sandbox
+	atHome := f.resultFilter()
+	here := make(map[string]string) // the home paths of result files that are already in place, by sandbox path
 	for {
 		c, err := readResult(r)
 		if err == io.EOF {
@@ -43,19 +44,19 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 		}
 		_, gone := f.root.Lstat(c.Path)
 		contents := c.contents(r)
-		if file && gone == nil && !f.appends(&c) && !f.mayReplace(&c) && !f.isCache(c.Path) {
+		if file && gone == nil && !f.canAppend(&c) && !f.mayReplace(&c) && !f.isCache(c.Path) {
 			same := false
 			switch {
 			case c.From != "":
-				if file, err := f.open(&c.Source); err == nil {
-					same = f.has(c.Path, file)
+				if file, err := f.openUnchanged(&c.Source); err == nil {
+					same = f.fileMatches(c.Path, file)
 					file.Close()
 				}
-			case c.isName():
-				same = f.equals(c.Path, here[c.Link])
+			case c.isExtraLink():
+				same = f.sameContents(c.Path, here[c.Link])
 			default:
-				if same = f.has(c.Path, contents); same {
-					here[c.box] = c.Path
+				if same = f.fileMatches(c.Path, contents); same {
+					here[c.sandboxPath] = c.Path
 				}
 			}
 			if !same {
@@ -68,18 +69,18 @@ func (f *Folder) conflicts(r *bufio.Reader) (paths, comes []string, err error) {
 	}
 }
 
-// has reports whether a file has these contents.
-func (f *Folder) has(path string, contents io.Reader) bool {
+// fileMatches reports whether the regular file at path has exactly the given contents.
+func (f *Folder) fileMatches(path string, contents io.Reader) bool {
 	info, err := f.root.Lstat(path)
 	if err != nil || !info.Mode().IsRegular() {
 		return false
 	}
 	file, err := f.root.Open(path)
-	return err == nil && equal(file, contents)
+	return err == nil && equalContents(file, contents)
 }
 
-// equal compares two files to their ends, and closes the first.
-func equal(file *os.File, other io.Reader) bool {
+// equalContents reports whether file and other have the same contents. It closes file.
+func equalContents(file *os.File, other io.Reader) bool {
 	defer file.Close()
 	a, b := bufio.NewReader(file), bufio.NewReader(other)
 	for {
@@ -94,21 +95,21 @@ func equal(file *os.File, other io.Reader) bool {
 	}
 }
 
-// alike reports whether a file that others have written has the same contents.
-func (f *Folder) alike(s *staged) bool {
+// matchesStaged reports whether the file at the destination already has the contents of the staged file.
+func (f *Folder) matchesStaged(s *stagedFile) bool {
 	if s.Mode.Type() == fs.ModeSymlink {
 		link, err := f.root.Readlink(s.Path)
 		return err == nil && link == s.Link
 	}
-	return f.equals(s.Path, s.hidden)
+	return f.sameContents(s.Path, s.tempPath)
 }
 
-// equals reports whether two files have the same contents.
-func (f *Folder) equals(path, other string) bool {
+// sameContents reports whether two files have the same contents.
+func (f *Folder) sameContents(path, other string) bool {
 	file, err := f.root.Open(other)
 	if err != nil {
 		return false
 	}
 	defer file.Close()
-	return f.has(path, file)
+	return f.fileMatches(path, file)
 }

@@ -13,20 +13,22 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file has files with holes, such as images of disks, keep them. Holes of results neither travel nor take room at home. Of files that a command reads, whole pieces
-// of zeros are holes in its sandbox.
+// This file preserves the holes of sparse files, such as disk images. Holes in result files are not transferred and
+// take no space at home. In files that a command reads, pieces that consist entirely of zeros become holes in the
+// sandbox.
 
-// inParts is a mode of results on their way: the contents come as partsWriter writes them. Only a home that has asked for it gets that (wantsParts).
-const inParts = fs.ModeTemporary
+// modeSparse is set in the encoded mode of a change if its contents are in the format of sparseEncoder. It is sent only
+// to a home that has announced wantsSparse.
+const modeSparse = fs.ModeTemporary
 
-// A skipper is a writer that can leave a hole in place of zeros.
-type skipper interface{ Skip(n int64) error }
+// A holeWriter is a writer that can leave a hole instead of writing zeros.
+type holeWriter interface{ Skip(n int64) error }
 
 var zeros [64 << 10]byte
 
-// skip writes n zeros, or a hole where w can have one.
-func skip(w io.Writer, n int64) error {
-	if s, ok := w.(skipper); ok {
+// writeZeros writes n zeros to w, or leaves a hole if w is a holeWriter.
+func writeZeros(w io.Writer, n int64) error {
+	if s, ok := w.(holeWriter); ok {
 		return s.Skip(n)
 	}
 	for n > 0 {
@@ -39,15 +41,15 @@ func skip(w io.Writer, n int64) error {
 	return nil
 }
 
-// block is the size of the smallest hole.
-const block = 4 << 10
+// minHoleSize is the size of the smallest hole, in bytes.
+const minHoleSize = 4 << 10
 
-// writeParts writes b to w, and skips blocks of zeros.
-func writeParts(w io.Writer, b []byte) (err error) {
+// writeSkippingZeros writes b to w, and turns blocks of zeros into holes.
+func writeSkippingZeros(w io.Writer, b []byte) (err error) {
 	for at := 0; at < len(b) && err == nil; {
 		hole, end := false, at
 		for end < len(b) {
-			next := b[end:min(end+block, len(b))]
+			next := b[end:min(end+minHoleSize, len(b))]
 			empty := bytes.Equal(next, zeros[:len(next)])
 			if end > at && empty != hole {
 				break
@@ -56,7 +58,7 @@ func writeParts(w io.Writer, b []byte) (err error) {
 			end += len(next)
 		}
 		if hole {
-			err = skip(w, int64(end-at))
+			err = writeZeros(w, int64(end-at))
 		} else {
 			_, err = w.Write(b[at:end])
 		}
@@ -65,8 +67,9 @@ func writeParts(w io.Writer, b []byte) (err error) {
 	return err
 }
 
-// copyParts writes so many bytes of a file to w, but for its holes, and hands over each piece that it has read.
-func copyParts(w io.Writer, f *os.File, from, size int64, take func(piece []byte)) error {
+// copyPieces copies size bytes of f, starting at offset from, to w and preserves holes. It calls take with each piece
+// that it has read.
+func copyPieces(w io.Writer, f *os.File, from, size int64, take func(piece []byte)) error {
 	holes, buf := store.HasHoles(f), make([]byte, min(size, store.PieceSize))
 	for at := int64(0); at < size; at += int64(len(buf)) {
 		buf = buf[:min(size-at, store.PieceSize)]
@@ -75,7 +78,7 @@ func copyParts(w io.Writer, f *os.File, from, size int64, take func(piece []byte
 		case err == io.EOF:
 			err = io.ErrUnexpectedEOF
 		case err == nil && holes:
-			err = writeParts(w, buf)
+			err = writeSkippingZeros(w, buf)
 		case err == nil:
 			_, err = w.Write(buf)
 		}
@@ -87,9 +90,10 @@ func copyParts(w io.Writer, f *os.File, from, size int64, take func(piece []byte
 	return nil
 }
 
-// copyStill copies a file that is still as e says, and returns how many bytes that were.
-func (f *Folder) copyStill(w sparse, e *view.Entry) (int64, error) {
-	from, err := f.open(e)
+// copyUnchanged copies the file that e describes to w, provided that it still matches e. It returns the number of bytes
+// copied.
+func (f *Folder) copyUnchanged(w sparseFile, e *view.Entry) (int64, error) {
+	from, err := f.openUnchanged(e)
 	if err != nil {
 		return 0, err
 	}
@@ -97,76 +101,77 @@ func (f *Folder) copyStill(w sparse, e *view.Entry) (int64, error) {
 	return copySparse(w, from, e.Size)
 }
 
-// copySparse copies a file of so many bytes with its holes.
-func copySparse(w sparse, from *os.File, size int64) (int64, error) {
+// copySparse copies a file of the given size and preserves its holes.
+func copySparse(w sparseFile, from *os.File, size int64) (int64, error) {
 	if store.HasHoles(from) {
-		return size, copyParts(w, from, 0, size, func([]byte) {})
+		return size, copyPieces(w, from, 0, size, func([]byte) {})
 	}
 	return io.Copy(w.File, from) // the kernel may share the blocks
 }
 
-// A sparse file is new, and has holes where it was skipped.
-type sparse struct{ *os.File }
+// A sparseFile is a newly created file in which Skip leaves holes.
+type sparseFile struct{ *os.File }
 
 // Skip implements skipper.
-func (s sparse) Skip(n int64) error {
+func (s sparseFile) Skip(n int64) error {
 	_, err := s.Seek(n, io.SeekCurrent)
 	return err
 }
 
-// contents reads those of a result; the caller has read what is before them.
-func (c *result) contents(r *bufio.Reader) io.Reader {
+// contents returns a reader for the file contents that follow the change in r. The caller has just read the change.
+func (c *fileChange) contents(r *bufio.Reader) io.Reader {
 	switch {
 	case !c.hasContents():
 		return io.LimitReader(r, 0)
-	case c.parts:
-		return &partsReader{r: r, left: c.Size}
+	case c.isSparse:
+		return &sparseDecoder{r: r, remaining: c.Size}
 	}
 	return io.LimitReader(r, c.Size)
 }
 
-// A partsWriter writes contents without their holes: how many zeros come, how many bytes follow, and these, again and again.
-type partsWriter struct {
+// A sparseEncoder encodes file contents without their holes. The encoding is a series of segments, each of which has
+// the length of a hole, the length of the data after it, and that data.
+type sparseEncoder struct {
 	io.Writer
-	hole int64 // not written yet
+	pendingHole int64 // the length of the hole that precedes the next data
 }
 
 // Skip implements skipper.
-func (p *partsWriter) Skip(n int64) error {
-	p.hole += n
+func (p *sparseEncoder) Skip(n int64) error {
+	p.pendingHole += n
 	return nil
 }
 
-func (p *partsWriter) Write(b []byte) (int, error) {
-	head := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(p.hole)), uint64(len(b)))
-	p.hole = 0
+func (p *sparseEncoder) Write(b []byte) (int, error) {
+	head := binary.AppendUvarint(binary.AppendUvarint(nil, uint64(p.pendingHole)), uint64(len(b)))
+	p.pendingHole = 0
 	if _, err := p.Writer.Write(head); err != nil {
 		return 0, err
 	}
 	return p.Writer.Write(b)
 }
 
-// end writes the hole at the end, if there is one.
-func (p *partsWriter) end() (err error) {
-	if p.hole > 0 {
+// flush writes the hole at the end of the file, if there is one.
+func (p *sparseEncoder) flush() (err error) {
+	if p.pendingHole > 0 {
 		_, err = p.Write(nil)
 	}
 	return err
 }
 
-// A partsReader reads the contents that a partsWriter has written, holes as zeros. io.Copy skips them.
-type partsReader struct {
+// A sparseDecoder decodes the output of a sparseEncoder. Read returns holes as zeros, and WriteTo skips them.
+type sparseDecoder struct {
 	r          *bufio.Reader
-	left       int64 // of the file
-	hole, data int64 // of the present part
+	remaining  int64 // the bytes of the file after the current segment
+	hole, data int64 // the unread bytes of the current segment
 }
 
-// next has a part begin, if the last one is over; io.EOF: there is none.
-func (p *partsReader) next() error {
+// nextSegment reads the header of the next segment if the current one is exhausted. It returns io.EOF after the last.
+func (p *sparseDecoder) nextSegment() error {
 	if p.hole+p.data > 0 {
 		return nil
 	}
-	if p.left == 0 {
+	if p.remaining == 0 {
 		return io.EOF
 	}
 	hole, err := binary.ReadUvarint(p.r)
@@ -177,18 +182,18 @@ func (p *partsReader) next() error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
-	if left := uint64(p.left); err == nil && (hole > left || data > left-hole || hole+data == 0) {
-		err = errCode
+	if left := uint64(p.remaining); err == nil && (hole > left || data > left-hole || hole+data == 0) {
+		err = errProtocol
 	}
 	if err == nil {
 		p.hole, p.data = int64(hole), int64(data)
-		p.left -= p.hole + p.data
+		p.remaining -= p.hole + p.data
 	}
 	return err
 }
 
-func (p *partsReader) Read(b []byte) (n int, err error) {
-	if err := p.next(); err != nil || len(b) == 0 {
+func (p *sparseDecoder) Read(b []byte) (n int, err error) {
+	if err := p.nextSegment(); err != nil || len(b) == 0 {
 		return 0, err
 	}
 	if p.hole > 0 {
@@ -205,13 +210,13 @@ func (p *partsReader) Read(b []byte) (n int, err error) {
 }
 
 // WriteTo implements io.WriterTo.
-func (p *partsReader) WriteTo(w io.Writer) (all int64, err error) {
+func (p *sparseDecoder) WriteTo(w io.Writer) (all int64, err error) {
 	for {
-		if err = p.next(); err == io.EOF {
+		if err = p.nextSegment(); err == io.EOF {
 			return all, nil
 		}
 		if err == nil && p.hole > 0 {
-			err = skip(w, p.hole)
+			err = writeZeros(w, p.hole)
 		}
 		if err != nil {
 			return all, err

@@ -15,9 +15,11 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// This file is for commands of a job with a snapshot that run on the machine which has the files. What they change there has to come into the snapshot, for later commands.
+// This file handles commands that belong to a job with a snapshot but run on the machine with the original files. Their
+// changes have to be copied into the snapshot, so that later commands see them.
 
-// observedResults begins such changes, in place of seenResults. They are as the machine has them, so they replace whatever the snapshot has, and do not go back.
+// observedResults is the first byte of such changes, in place of machineResults. The changes describe the original
+// machine, so they override whatever the snapshot has, and are not sent back to that machine.
 const observedResults = 'O'
 
 // IsObserved reports whether results were written by Observe.
@@ -28,33 +30,34 @@ func isObserved(r *bufio.Reader) bool {
 	return err == nil && first[0] == observedResults
 }
 
-// Observe calls run, and writes as results what has changed meanwhile of all that a snapshot of this machine has whole. It leaves out what members may not read or change.
-// It writes nothing if nothing has changed.
+// Observe calls run, and writes to to, in the format of results, the changes made meanwhile in the trees that a
+// snapshot of this machine includes completely. It leaves out files that peers may not read or change. It writes
+// nothing if nothing has changed.
 func (f *Folder) Observe(to io.Writer, run func()) error {
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
 		return errors.New("cannot track which files the command changes, because this node has only a copy of the job's files, not the originals")
 	}
 	kept := m.Kept()
-	before, err := wholeOf(m, kept)
+	before, err := scanSnapshotTrees(m, kept)
 	if err != nil {
 		return err
 	}
 	run()
-	after, err := wholeOf(m, kept)
+	after, err := scanSnapshotTrees(m, kept)
 	if err != nil {
 		return err
 	}
-	changes := slices.DeleteFunc(differences(before, after), func(c view.Change) bool {
-		return !kept.MayChange("/"+c.Path, changeMode(c.Mode, c.Op == view.Deleted))
+	changes := slices.DeleteFunc(diffTrees(before, after), func(c view.Change) bool {
+		return !kept.MayChange("/"+c.Path, statMode(c.Mode, c.Op == view.Deleted))
 	})
 	if len(changes) == 0 {
 		return nil
 	}
 	w := bufio.NewWriterSize(to, 64<<10)
-	_ = w.WriteByte(observedResults) // Flush has the error
+	_ = w.WriteByte(observedResults) // Flush returns its error
 	for _, c := range changes {
-		if err := packObserved(m, &result{Change: c}, w); err != nil {
+		if err := packObserved(m, &fileChange{Change: c}, w); err != nil {
 			return err
 		}
 	}
@@ -62,9 +65,10 @@ func (f *Folder) Observe(to io.Writer, run func()) error {
 	return w.Flush()
 }
 
-// wholeOf returns the files, folders and links that a snapshot of a machine has with their contents, by their paths from the root.
-func wholeOf(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, error) {
-	if _, err := m.Changed(0); err != nil { // so that no list is older than this call
+// scanSnapshotTrees returns the files, directories and symbolic links in the trees that a snapshot of m includes
+// completely. The keys are paths relative to the root of the file system.
+func scanSnapshotTrees(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, error) {
+	if _, err := m.Changed(0); err != nil { // refreshes the machine's cached listings
 		return nil, err
 	}
 	all := make(map[string]view.Entry)
@@ -105,8 +109,9 @@ func wholeOf(m *machine.Machine, kept *machine.Kept) (map[string]view.Entry, err
 	return all, nil
 }
 
-// differences returns the changes from one state to another: first what is gone, the innermost first, then the rest, each folder before what is in it.
-func differences(before, after map[string]view.Entry) (changes []view.Change) {
+// diffTrees returns the changes that lead from before to after. Deletions come first, with the innermost path first.
+// The other changes follow, with each directory before its contents.
+func diffTrees(before, after map[string]view.Entry) (changes []view.Change) {
 	for _, at := range slices.Backward(slices.Sorted(maps.Keys(before))) {
 		if _, there := after[at]; !there {
 			changes = append(changes, view.Change{Entry: before[at], Op: view.Deleted, Was: before[at]})
@@ -123,9 +128,9 @@ func differences(before, after map[string]view.Entry) (changes []view.Change) {
 	return changes
 }
 
-func packObserved(m *machine.Machine, c *result, w io.Writer) error {
-	c.parts = c.hasContents()
-	if _, err := w.Write(c.append(nil)); err != nil || !c.parts {
+func packObserved(m *machine.Machine, c *fileChange, w io.Writer) error {
+	c.isSparse = c.hasContents()
+	if _, err := w.Write(c.appendTo(nil)); err != nil || !c.isSparse {
 		return err
 	}
 	file, err := m.Open("/"+c.Path, nil)
@@ -133,5 +138,5 @@ func packObserved(m *machine.Machine, c *result, w io.Writer) error {
 		return err
 	}
 	defer file.Close()
-	return writeInParts(w, file, c.Size)
+	return writeSparse(w, file, c.Size)
 }

@@ -11,38 +11,39 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A result is a change on its way home: see append. Contents follow it if it hasContents.
-type result struct {
+// A fileChange is one change in the results of a command, in the form in which it is sent home (see appendTo). If
+// hasContents is true, the file's contents follow it in the stream.
+type fileChange struct {
 	view.Change
-	box   string // its path in the sandbox
-	parts bool   // its contents come without their holes
-	wins  bool   // it replaces whatever is there: see observedResults
+	sandboxPath string // the path in the sandbox, before Path was converted to a path at home
+	isSparse    bool   // the contents are in the format of sparseEncoder
+	overrides   bool   // the change replaces any existing file; see observedResults
 
 	keepsMode bool // the command has appended to the file and has not changed its permissions
 }
 
-// These bits of a mode carry fields of a result. Earlier releases ignore them.
+// These bits of the encoded mode carry boolean fields of a fileChange. Earlier releases ignore them.
 const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
-	modeKept
+	modeKeepsMode
 
-	resultFlags = modeFresh | modeRetouched | modeKept
+	resultFlags = modeFresh | modeRetouched | modeKeepsMode
 )
 
-// flags yields the fields of a result that travel as bits of its mode.
-func (c *result) flags() iter.Seq2[fs.FileMode, *bool] {
+// flags yields each field that is encoded as a bit of the mode, together with that bit.
+func (c *fileChange) flags() iter.Seq2[fs.FileMode, *bool] {
 	return func(yield func(fs.FileMode, *bool) bool) {
-		_ = yield(inParts, &c.parts) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKept, &c.keepsMode)
+		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode)
 	}
 }
 
-// hasContents reports whether a change brings contents of its own.
-func (c *result) hasContents() bool {
-	return c.Mode.IsRegular() && c.From == "" && !c.isName() && (c.Op == view.Created || c.Op == view.Changed)
+// hasContents reports whether the contents of a file follow the change in the stream.
+func (c *fileChange) hasContents() bool {
+	return c.Mode.IsRegular() && c.From == "" && !c.isExtraLink() && (c.Op == view.Created || c.Op == view.Changed)
 }
 
-func (c *result) append(b []byte) []byte {
+func (c *fileChange) appendTo(b []byte) []byte {
 	e := c.Entry
 	for bit, set := range c.flags() {
 		if *set {
@@ -53,33 +54,33 @@ func (c *result) append(b []byte) []byte {
 	return appendEntry(appendEntry(appendText(b, c.From), &c.Was), &c.Source)
 }
 
-// endOfResults is where the next change would begin.
+// endOfResults is the byte that ends a list of changes. It takes the place of the next change's operation.
 const endOfResults = 0
 
-// readResult returns io.EOF behind the last one.
-func readResult(r *bufio.Reader) (c result, err error) {
+// readResult reads the next change, without its contents. It returns io.EOF after the last one.
+func readResult(r *bufio.Reader) (c fileChange, err error) {
 	op, err := r.ReadByte()
 	if err == nil && op == endOfResults {
 		return c, io.EOF
 	}
 	c.Op = view.Op(op)
-	read := func(e *view.Entry) { // after an error it does nothing
+	read := func(e *view.Entry) { // does nothing after an error
 		if err == nil {
 			*e, err = readEntry(r)
 		}
 	}
 	read(&c.Entry)
-	c.box = c.Path
+	c.sandboxPath = c.Path
 	for bit, set := range c.flags() {
 		*set, c.Mode = c.Mode&bit != 0, c.Mode&^bit
 	}
 	if err == nil {
-		c.From, err = readText(r, maxPath)
+		c.From, err = readText(r, maxPathLen)
 	}
 	read(&c.Was)
 	read(&c.Source)
 	if err == nil && (c.Op < view.Created || c.Op > view.Deleted || !filepath.IsLocal(c.Path)) {
-		err = errCode
+		err = errProtocol
 	}
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
@@ -87,13 +88,13 @@ func readResult(r *bufio.Reader) (c result, err error) {
 	return c, err
 }
 
-// packAll writes what a command changed.
-func (s *source) packAll(w io.Writer, changes []view.Change) error {
+// writeChanges encodes a command's changes with their contents, followed by endOfResults.
+func (s *homeClient) writeChanges(w io.Writer, changes []view.Change) error {
 	for _, change := range changes {
 		file := change.File
-		change.Entry, change.Was, change.Source = within(change.Entry), within(change.Was), within(change.Source)
+		change.Entry, change.Was, change.Source = rootRelative(change.Entry), rootRelative(change.Was), rootRelative(change.Source)
 		change.From = change.Source.Path
-		if err := s.pack(w, &result{Change: change, box: change.Path}, file); err != nil {
+		if err := s.writeChange(w, &fileChange{Change: change, sandboxPath: change.Path}, file); err != nil {
 			return err
 		}
 	}
@@ -101,48 +102,50 @@ func (s *source) packAll(w io.Writer, changes []view.Change) error {
 	return err
 }
 
-// packTimes writes the new times of directories and links behind the changes, where earlier releases have stopped reading.
-func (s *source) packTimes(w io.Writer, times []view.Change) error {
+// writeTimes encodes the new times of directories and symbolic links. They follow the end of the changes, where homes
+// of earlier releases stop reading.
+func (s *homeClient) writeTimes(w io.Writer, times []view.Change) error {
 	if len(times) == 0 {
 		return nil
 	}
-	return s.packAll(w, times)
+	return s.writeChanges(w, times)
 }
 
-// pack writes a change, of which file has the contents. They also go into the stock, for the next command that needs them here.
-func (s *source) pack(w io.Writer, c *result, file string) error {
-	if c.isName() && c.Mode&fs.ModeAppend != 0 {
-		return nil // the home appends to the file once
+// writeChange encodes one change, with the contents of the local file. It also caches the contents, since a later
+// command on this node may need them.
+func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error {
+	if c.isExtraLink() && c.Mode&fs.ModeAppend != 0 {
+		return nil // the home must append to the file only once
 	}
-	if c.Mode.IsRegular() && !s.links {
+	if c.Mode.IsRegular() && !s.sendHardLinks {
 		c.Link = ""
 	}
 	for _, e := range []*view.Entry{&c.Entry, &c.Was, &c.Source} {
 		if e.Path != "" {
-			e.MTime += s.ahead
+			e.MTime += s.clockOffset
 		}
-		e.Version = 0 // it travels in the premises
+		e.Version = 0 // versions are sent in the premises
 	}
 	from := int64(0)
-	if c.Mode&fs.ModeAppend != 0 && s.ends {
+	if c.Mode&fs.ModeAppend != 0 && s.sendAppends {
 		from = c.Was.Size
 		c.keepsMode = c.Was.Path != "" && c.Was.Mode.Perm() == c.Mode.Perm() || c.Was.Path == "" && c.Fresh && !c.Retouched
 		c.Op, c.Size, c.Was = view.Created, c.Size-from, view.Entry{}
 	}
-	c.parts = s.parts && c.hasContents()
-	if _, err := w.Write(c.append(nil)); err != nil || !c.hasContents() {
+	c.isSparse = s.sendSparse && c.hasContents()
+	if _, err := w.Write(c.appendTo(nil)); err != nil || !c.hasContents() {
 		return err
 	}
 	to, end := w, func() error { return nil }
-	if c.parts {
-		parts := &partsWriter{Writer: w}
-		to, end = parts, parts.end
+	if c.isSparse {
+		parts := &sparseEncoder{Writer: w}
+		to, end = parts, parts.flush
 	}
-	is, err := s.stock.copyFile(to, file, from, c.Size)
+	is, err := s.cache.copyFile(to, file, from, c.Size)
 	if err = errors.Join(err, end()); err != nil || from > 0 {
 		return err
 	}
-	s.stock.remember(s.folder, &c.Entry, is)
-	s.has(c.Entry)
+	s.cache.rememberHashes(s.folder, &c.Entry, is)
+	s.noteCached(c.Entry)
 	return nil
 }

@@ -18,58 +18,61 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// What a peer asks on a stream, one question after the other, and how the home answers:
+// A peer sends a series of requests on a stream, and the home answers them in order. Each message begins with one of
+// the bytes below. The home can answer with replyFailed and an error text instead of the replies that are listed. If
+// the stream ends in the middle of a reply, the request counts as unanswered.
 //
-//	list      the sums of the groups that the peer has     list, the time, what the home wants (see wantsNews), the difference: see listing; or failed, why
-//	versions  as list                                      as list, with the version of each file. Only for a home with Place.Checks
-//	has       the name of the peer, large files there       same
-//	describe  an entry, the name of the peer               pieces, the names of other peers that have them, their hashes; or failed, why
-//	read      an entry, a part of it, and the beginnings   bytes, those of the part, same; or have, the hash, if the file is one of these; or failed, why.
-//	          of hashes that the peer has                  A stream that ends has no answer
-//	seen      see seen.go                                  likewise
-//	copy      see snapshot.go                              likewise
-//	name      that of the peer, for the user               none: a peer that sees all of the home's machine begins each stream with it
-//	input     see input.go                                 likewise
-//	show      see streams.go                               likewise
-//	interrupted, see interrupt.go
+//   - requestList has the checksums of the peer's listing. The answer is replyList, the home's time, a byte of
+//     flags such as wantsCachedFiles, and the difference (see listing).
+//   - requestVersionedList is like requestList, but the entries include file versions. It requires Place.Checks.
+//   - requestCachedFiles has the peer's ID and the large files that it has cached. The answer is replyOK.
+//   - requestPieceHashes has an entry and the peer's ID. The answer is replyPieceHashes, the other peers that have
+//     requested the file, and the hashes.
+//   - requestRead has an entry, a byte range, and prefixes of hashes that the peer has cached. The answer is
+//     replyBytes, the data and replyOK. If the file has one of those hashes, it is replyCached and the full hash.
+//   - requestPeerName has the peer's name for messages to the user, and gets no answer. In machine mode, a peer
+//     begins each stream with it.
+//
+// The other requests are described in query.go, snapshot.go, input.go, streams.go and interrupt.go.
 const (
-	askList     = 'l'
-	askVersions = 'v'
-	askHas      = 'h'
-	askDescribe = 'd'
-	askRead     = 'r'
-	askName     = 'n'
-	saySame     = '='
-	sayList     = 'L'
-	sayPieces   = 'P'
-	sayBytes    = 'B'
-	sayHave     = 'H'
-	sayFailed   = '!'
+	requestList          = 'l'
+	requestVersionedList = 'v'
+	requestCachedFiles   = 'h'
+	requestPieceHashes   = 'd'
+	requestRead          = 'r'
+	requestPeerName      = 'n'
+	replyOK              = '='
+	replyList            = 'L'
+	replyPieceHashes     = 'P'
+	replyBytes           = 'B'
+	replyCached          = 'H'
+	replyFailed          = '!'
 )
 
-// What the home says with a list, in one byte.
+// These flags in a replyList tell the peer what the home wants and understands.
 const (
-	wantsNews  = 1 << iota // it wants to know which large files the peer has
-	wantsEnds              // of a file to which a command has only appended it wants what is new
-	wantsParts             // of results it wants no holes
-	wantsLinks             // of results that are one file it wants the contents once
+	wantsCachedFiles = 1 << iota // the peer should report which large files it has cached
+	wantsAppends                 // if a command has only appended to a file, send only the new text
+	wantsSparse                  // send result files without their holes
+	wantsHardLinks               // send the contents of hard-linked result files only once
 )
 
 const (
-	// largeFile is from which size on, in bytes, a peer asks for the pieces of a file before it fetches them.
-	largeFile = 1 << 20
+	// largeFileSize is the size in bytes from which a peer requests a file's piece hashes before it fetches the pieces.
+	largeFileSize = 1 << 20
 
-	// beginning is how many bytes of a hash a peer tells its home. The home answers with all of it, which it can know only if it has the file. So
-	// no home gets at what others have in the store of the peer.
-	beginning = 8
+	// hashPrefixLen is how many bytes of a cached hash a peer reveals to a home. The home answers with the full hash,
+	// which it can know only if it has the file. So a home cannot get at files that other homes have left in the peer's
+	// store.
+	hashPrefixLen = 8
 
-	// maxBeginnings bounds how many a peer tells.
-	maxBeginnings = 32
+	// maxHashPrefixes limits the hash prefixes in one requestRead.
+	maxHashPrefixes = 32
 )
 
-// Serve answers a peer until the stream ends. The caller closes the stream.
+// Serve answers the requests of a peer until the stream ends. The caller closes the stream.
 func (f *Folder) Serve(s io.ReadWriter) error {
-	sent, peer := &counted{Writer: s}, ""
+	sent, peer := &countingWriter{Writer: s}, ""
 	r, w := bufio.NewReader(s), bufio.NewWriterSize(sent, 64<<10)
 	for {
 		ask, err := r.ReadByte()
@@ -77,41 +80,41 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 			return err
 		}
 		switch ask {
-		case askList, askVersions:
-			err = f.answerList(r, w, ask == askVersions)
-		case askHas:
-			if err = f.readNews(r); err == nil {
-				err = w.WriteByte(saySame)
+		case requestList, requestVersionedList:
+			err = f.answerList(r, w, ask == requestVersionedList)
+		case requestCachedFiles:
+			if err = f.readCachedFiles(r); err == nil {
+				err = w.WriteByte(replyOK)
 			}
-		case askDescribe:
-			err = f.answerDescribe(r, w)
-		case askRead:
+		case requestPieceHashes:
+			err = f.answerPieceHashes(r, w)
+		case requestRead:
 			var e view.Entry
 			if e, err = readEntry(r); err == nil {
 				from, before := time.Now(), sent.n+w.Buffered()
 				err = f.answerRead(&e, r, w)
-				f.tellSent(peer, e.Path, sent.n+w.Buffered()-before, from)
+				f.notifySent(peer, e.Path, sent.n+w.Buffered()-before, from)
 			}
-		case askName:
-			peer, err = readText(r, maxPeer)
-		case askSeen:
-			err = f.see(r, w)
-		case askCopy:
-			err = f.answerCopy(r, w)
-		case askInput:
+		case requestPeerName:
+			peer, err = readText(r, maxPeerNameLen)
+		case requestQuery:
+			err = f.answerQuery(r, w)
+		case requestSnapshot:
+			err = f.answerSnapshot(r, w)
+		case requestInput:
 			err = f.answerInput(r, w)
-		case askFile:
-			err = f.answerFile(w)
-		case askMove:
-			err = f.answerMove(r, w)
-		case askShow:
+		case requestInputFile:
+			err = f.answerInputFile(w)
+		case requestInputSeek:
+			err = f.answerInputSeek(r, w)
+		case requestOutput:
 			err = f.answerShow(r, w)
-		case askInterrupted:
+		case requestInterrupted:
 			err = f.answerInterrupted(r, w)
 		default:
-			err = errCode
+			err = errProtocol
 		}
-		if err == nil && r.Buffered() == 0 { // else answers to the next questions follow
+		if err == nil && r.Buffered() == 0 { // if more requests are waiting, their replies share one flush
 			err = w.Flush()
 		}
 		if err != nil {
@@ -120,44 +123,45 @@ func (f *Folder) Serve(s io.ReadWriter) error {
 	}
 }
 
-// counted counts the bytes that are written.
-type counted struct {
+// A countingWriter counts the bytes that are written through it.
+type countingWriter struct {
 	io.Writer
 	n int
 }
 
-func (c *counted) Write(b []byte) (int, error) {
+func (c *countingWriter) Write(b []byte) (int, error) {
 	n, err := c.Writer.Write(b)
 	c.n += n
 	return n, err
 }
 
-// WhenSent has call called when a part of a program has gone to a peer: with the name of the peer, how many bytes, and when that began. It comes before Serve.
-func (f *Folder) WhenSent(call func(peer string, bytes int, from time.Time)) { f.sent = call }
+// WhenSent sets a function that is called after part of an installed program was sent to a peer. It gets the peer's
+// name, the number of bytes, and the time at which sending began. WhenSent must be called before Serve.
+func (f *Folder) WhenSent(call func(peer string, bytes int, from time.Time)) { f.onSent = call }
 
-func (f *Folder) tellSent(peer, at string, bytes int, from time.Time) {
-	if f.sent != nil && f.machine != nil && bytes > 0 && peer != "" && path.IsAbs(at) && f.machine.IsInstalled(at) {
-		f.sent(peer, bytes, from)
+func (f *Folder) notifySent(peer, at string, bytes int, from time.Time) {
+	if f.onSent != nil && f.machine != nil && bytes > 0 && peer != "" && path.IsAbs(at) && f.machine.IsInstalled(at) {
+		f.onSent(peer, bytes, from)
 	}
 }
 
-func fail(w *bufio.Writer, err error) error {
+func writeFailure(w *bufio.Writer, err error) error {
 	text := toProtocolText(err.Error())
-	_, err = w.Write(appendText([]byte{sayFailed}, text[:min(len(text), maxError)]))
+	_, err = w.Write(appendText([]byte{replyFailed}, text[:min(len(text), maxErrorLen)]))
 	return err
 }
 
 func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) error {
-	has, err := readGroups(r)
+	has, err := readGroupSums(r)
 	if err != nil {
 		return err
 	}
-	if f.snapshotOf() != nil { // else programs of the other node would run with them
-		return fail(w, errors.New("the job uses a snapshot of another machine's files, so it can run only on Linux nodes that have permission to mount that snapshot"))
+	if f.snapshotOf() != nil { // in directory mode, the peer's programs would replace the snapshot's
+		return writeFailure(w, errors.New("the job uses a snapshot of another machine's files, so it can run only on Linux nodes that have permission to mount that snapshot"))
 	}
 	all, err := f.scan.fresh(f.Entries)
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	if !versions {
 		all = slices.Clone(all)
@@ -165,19 +169,19 @@ func (f *Folder) answerList(r *bufio.Reader, w *bufio.Writer, versions bool) err
 			all[i].Version = 0
 		}
 	}
-	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{sayList}, time.Now().UnixNano()), f.locator.wants()|wantsEnds|wantsParts|wantsLinks), all, has))
+	_, err = w.Write(appendDifference(append(binary.AppendVarint([]byte{replyList}, time.Now().UnixNano()), f.locator.wantsFlag()|wantsAppends|wantsSparse|wantsHardLinks), all, has))
 	return err
 }
 
-// readNews takes in what a peer has.
-func (f *Folder) readNews(r *bufio.Reader) error {
-	peer, err := readText(r, maxPath)
+// readCachedFiles reads a peer's report of its cached files, and passes it to the Locator.
+func (f *Folder) readCachedFiles(r *bufio.Reader) error {
+	peer, err := readText(r, maxPathLen)
 	if err != nil {
 		return err
 	}
 	n, err := binary.ReadUvarint(r)
-	if err != nil || n > maxNews {
-		return errors.Join(err, errCode)
+	if err != nil || n > maxReportedFiles {
+		return errors.Join(err, errProtocol)
 	}
 	files := make([]view.Entry, 0, n)
 	for range n {
@@ -187,26 +191,26 @@ func (f *Folder) readNews(r *bufio.Reader) error {
 		}
 		files = append(files, e)
 	}
-	f.locator.has(core.PeerID(peer), files)
+	f.locator.recordCached(core.PeerID(peer), files)
 	return nil
 }
 
-func (f *Folder) answerDescribe(r *bufio.Reader, w *bufio.Writer) error {
+func (f *Folder) answerPieceHashes(r *bufio.Reader, w *bufio.Writer) error {
 	e, err := readEntry(r)
 	if err != nil {
 		return err
 	}
-	peer, err := readText(r, maxPeer)
+	peer, err := readText(r, maxPeerNameLen)
 	if err != nil {
 		return err
 	}
 	answered := false
-	err = f.holders.describe(&e, func(found func(store.Hash) error) error { return f.describe(&e, found) }, func(more []store.Hash) error {
+	err = f.seeders.streamHashes(&e, func(found func(store.Hash) error) error { return f.hashPieces(&e, found) }, func(more []store.Hash) error {
 		var b []byte
 		if !answered {
 			answered = true
-			others := f.holders.add(&e, peer)
-			b = binary.AppendUvarint([]byte{sayPieces}, uint64(len(others)))
+			others := f.seeders.addPeer(&e, peer)
+			b = binary.AppendUvarint([]byte{replyPieceHashes}, uint64(len(others)))
 			for _, other := range others {
 				b = appendText(b, other)
 			}
@@ -220,26 +224,26 @@ func (f *Folder) answerDescribe(r *bufio.Reader, w *bufio.Writer) error {
 		return w.Flush()
 	})
 	if !answered {
-		return fail(w, cmp.Or(err, errCode))
+		return writeFailure(w, cmp.Or(err, errProtocol))
 	}
-	return err // in the middle of the answer: the stream ends
+	return err // an error in the middle of a reply has to end the stream
 }
 
-// describe finds the pieces of a file that is still as e says.
-func (f *Folder) describe(e *view.Entry, found func(store.Hash) error) error {
+// hashPieces calls found with the hash of each piece of a file. It fails if the file no longer matches e.
+func (f *Folder) hashPieces(e *view.Entry, found func(store.Hash) error) error {
 	file, err := f.openIdle(e)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if _, err = f.places.DescribeOpen(file, found); err == nil {
-		err = f.isUnchanged(file, e)
+	if _, err = f.pieceHashes.DescribeOpen(file, found); err == nil {
+		err = f.checkUnchanged(file, e)
 	}
 	return err
 }
 
 func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) error {
-	var part [2]uint64 // where it begins, and its length
+	var part [2]uint64 // the offset and the length
 	for i := range part {
 		n, err := binary.ReadUvarint(r)
 		if err != nil {
@@ -248,64 +252,64 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 		part[i] = n
 	}
 	n, err := r.ReadByte()
-	if err != nil || n > maxBeginnings {
-		return errors.Join(err, errCode)
+	if err != nil || n > maxHashPrefixes {
+		return errors.Join(err, errProtocol)
 	}
-	has := make([]byte, int(n)*beginning)
+	has := make([]byte, int(n)*hashPrefixLen)
 	if _, err := io.ReadFull(r, has); err != nil {
 		return err
 	}
 	if part[0] > uint64(e.Size) || part[1] > uint64(e.Size)-part[0] {
-		return errCode
+		return errProtocol
 	}
 	file, err := f.openIdle(e)
-	if err == nil && part[1] == uint64(e.Size) && e.Size <= largeFile {
+	if err == nil && part[1] == uint64(e.Size) && e.Size <= largeFileSize {
 		defer file.Close()
-		return f.answerSmall(w, file, e, has)
+		return f.answerSmallRead(w, file, e, has)
 	}
 	if err == nil && part[0] > 0 {
 		_, err = file.Seek(int64(part[0]), io.SeekStart)
 	}
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	defer file.Close()
-	if err := w.WriteByte(sayBytes); err != nil {
+	if err := w.WriteByte(replyBytes); err != nil {
 		return err
 	}
 	if _, err := io.CopyN(w, file, int64(part[1])); err != nil {
-		return err // in the middle of the answer: the stream ends
+		return err // an error in the middle of a reply has to end the stream
 	}
-	if err := f.isUnchanged(file, e); err != nil {
-		return fail(w, err)
+	if err := f.checkUnchanged(file, e); err != nil {
+		return writeFailure(w, err)
 	}
-	return w.WriteByte(saySame)
+	return w.WriteByte(replyOK)
 }
 
-// answerSmall sends a whole file, or which one it is of those that the peer has.
-func (f *Folder) answerSmall(w *bufio.Writer, file *os.File, e *view.Entry, has []byte) error {
+// answerSmallRead sends a whole small file, or only its hash if that matches one of the peer's hash prefixes in has.
+func (f *Folder) answerSmallRead(w *bufio.Writer, file *os.File, e *view.Entry, has []byte) error {
 	data := make([]byte, e.Size)
 	_, err := io.ReadFull(file, data)
 	if err == nil {
-		err = f.isUnchanged(file, e)
+		err = f.checkUnchanged(file, e)
 	}
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	if len(has) > 0 {
 		h := sha256.Sum256(data)
-		for b := range slices.Chunk(has, beginning) {
-			if bytes.Equal(b, h[:beginning]) {
-				_, err := w.Write(append([]byte{sayHave}, h[:]...))
+		for b := range slices.Chunk(has, hashPrefixLen) {
+			if bytes.Equal(b, h[:hashPrefixLen]) {
+				_, err := w.Write(append([]byte{replyCached}, h[:]...))
 				return err
 			}
 		}
 	}
-	if err = w.WriteByte(sayBytes); err == nil {
+	if err = w.WriteByte(replyBytes); err == nil {
 		_, err = w.Write(data)
 	}
 	if err != nil {
 		return err
 	}
-	return w.WriteByte(saySame)
+	return w.WriteByte(replyOK)
 }

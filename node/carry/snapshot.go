@@ -17,8 +17,9 @@ import (
 	"github.com/filchsched/filch/node/snapshot"
 )
 
-// A shownMachine is this one, or the snapshot of one that may be off.
-type shownMachine interface {
+// A servedMachine is the machine that a home serves in machine mode: either this machine, or a snapshot of a machine
+// that may be offline.
+type servedMachine interface {
 	ID() uint64
 	List(dir string) (tree.Folder, error)
 	Look(path string) (tree.Entry, error)
@@ -33,16 +34,16 @@ type shownMachine interface {
 }
 
 var (
-	_ shownMachine = (*machine.Machine)(nil)
-	_ shownMachine = (*growing)(nil)
+	_ servedMachine = (*machine.Machine)(nil)
+	_ servedMachine = (*lazySnapshot)(nil)
 )
 
-// aboutOf returns what is known of a machine, without what only a snapshot needs.
-func aboutOf(m shownMachine) (a snapshot.About) {
-	if g, ok := m.(*growing); ok {
+// aboutOf returns the user and platform of a machine. For a snapshot, it returns the complete description.
+func aboutOf(m servedMachine) (a snapshot.About) {
+	if g, ok := m.(*lazySnapshot); ok {
 		return g.About
 	}
-	a = snapshot.About{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), System: system}
+	a = snapshot.About{UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()), System: platform}
 	groups, _ := os.Getgroups()
 	for _, g := range groups {
 		a.Groups = append(a.Groups, uint32(g))
@@ -50,99 +51,101 @@ func aboutOf(m shownMachine) (a snapshot.About) {
 	return a
 }
 
-// OpenSnapshot returns the folder dir of the machine of which a snapshot is at a path, as of a time. Results are laid over the snapshot. from is where the machine serves its files
-// when it is there: what the snapshot lacks comes from it. The caller closes the folder.
+// OpenSnapshot returns the Folder for the directory dir in the snapshot that is stored at the path at. since is the
+// time at which the folder's commands began. Results are applied to the snapshot. Files that the snapshot lacks are
+// fetched from the original machine at from, if it is online. The caller closes the folder.
 func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*Folder, error) {
 	kept, err := snapshot.Open(at)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err)
 	}
-	f := &Folder{dir: dir, name: dir, id: rand.Text(), since: since}
+	f := &Folder{dir: dir, givenDir: dir, id: rand.Text(), since: since}
 	f.locator = newLocator(f)
 	if f.root, err = kept.Root().OpenRoot(strings.TrimPrefix(dir, "/")); err == nil {
-		f.send, err = newWay("", "", nil)
+		f.send, err = newSelection("", "", nil)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot open the stored copy of the directory %s: %w", dir, err), kept.Close())
 	}
-	f.showMachine(s.growing(kept, from), kept.Root())
+	f.setMachine(s.newLazySnapshot(kept, from), kept.Root())
 	return f, nil
 }
 
-// snapshotOf returns the snapshot that a folder is in; nil: it is one of this machine.
+// snapshotOf returns the snapshot that contains the folder, or nil if the folder has this machine's own files.
 func (f *Folder) snapshotOf() *snapshot.Snapshot {
-	if g, ok := f.machine.(*growing); ok {
+	if g, ok := f.machine.(*lazySnapshot); ok {
 		return g.Snapshot
 	}
 	return nil
 }
 
-// The question of a node that makes a snapshot of the home's machine is askCopy, its length and the folders that it wants. The answer is sayCopy, its length and the folders, or,
-// if none was named, what a snapshot keeps of the machine.
+// A node that takes a snapshot of the home's machine sends requestSnapshot, a length and a snapshotRequest. The answer
+// is replySnapshot, a length and a snapshotReply.
 const (
-	askCopy = 'k'
-	sayCopy = 'K'
+	requestSnapshot = 'k'
+	replySnapshot   = 'K'
 )
 
-// A copying is such a question.
-type copying struct {
+// A snapshotRequest asks for the listings of some directories. If it names none, it asks what a snapshot should
+// include.
+type snapshotRequest struct {
 	Folders  []string
-	Programs []string // that the job starts, if no folder is named
+	Programs []string // the programs that the job starts; used only if Folders is empty
 }
 
-func (q *copying) code(c *pack.Coder) {
+func (q *snapshotRequest) code(c *pack.Coder) {
 	extra := c.Open(2)
 	pack.List(c, &q.Folders, maxNames, 1, codePath)
 	pack.List(c, &q.Programs, maxNames, 1, codePath)
 	c.Close(extra)
 }
 
-// A copied is the answer.
-type copied struct {
+// A snapshotReply is the home's answer to a snapshotRequest.
+type snapshotReply struct {
 	About   snapshot.About
-	Clock   int64 // the time at home, nanoseconds since 1970
-	Folders []copiedFolder
+	Clock   int64 // the time at home, in nanoseconds since 1970
+	Folders []snapshotDir
 }
 
-// A copiedFolder has the hashes of its names if it may not be listed.
-type copiedFolder struct {
-	namedFolder
+// A snapshotDir is a directory in a snapshotReply. If peers may not list it, Hashes holds the hashes of its names.
+type snapshotDir struct {
+	dirUpdate
 	Hashes []uint64
 }
 
-func (a *copied) code(c *pack.Coder) {
+func (a *snapshotReply) code(c *pack.Coder) {
 	extra := c.Open(3)
 	a.About.Code(c)
 	c.I64(&a.Clock)
-	pack.List(c, &a.Folders, maxNames, 6, func(c *pack.Coder, f *copiedFolder) {
+	pack.List(c, &a.Folders, maxNames, 6, func(c *pack.Coder, f *snapshotDir) {
 		extra := c.Open(3)
 		codePath(c, &f.Path)
-		codeFolder(c, &f.Folder)
+		codeDir(c, &f.Folder)
 		pack.List(c, &f.Hashes, maxNames, 1, func(c *pack.Coder, h *uint64) { c.U64(h) })
 		c.Close(extra)
 	})
 	c.Close(extra)
 }
 
-// answerCopy answers a node that makes a snapshot.
-func (f *Folder) answerCopy(r *bufio.Reader, w *bufio.Writer) error {
-	var q copying
-	if err := readFramed(r, maxLook, q.code); err != nil {
+// answerSnapshot reads a snapshotRequest and writes the reply.
+func (f *Folder) answerSnapshot(r *bufio.Reader, w *bufio.Writer) error {
+	var q snapshotRequest
+	if err := readFrame(r, maxQuerySize, q.code); err != nil {
 		return err
 	}
-	a, err := f.copied(&q)
+	a, err := f.buildSnapshotReply(&q)
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
-	b, err := framed(sayCopy, a.code)
+	b, err := encodeFrame(replySnapshot, a.code)
 	if err != nil {
-		return fail(w, err)
+		return writeFailure(w, err)
 	}
 	_, err = w.Write(b)
 	return err
 }
 
-func (f *Folder) copied(q *copying) (a copied, err error) {
+func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err error) {
 	a.About.Kept, a.Clock = new(machine.Kept), time.Now().UnixNano()
 	m, ok := f.machine.(*machine.Machine)
 	if !ok {
@@ -152,11 +155,11 @@ func (f *Folder) copied(q *copying) (a copied, err error) {
 		a.About = aboutOf(m)
 		a.About.Kept = m.Kept()
 		for _, program := range q.Programs {
-			a.About.Trail = append(a.About.Trail, f.foretell(program)...)
+			a.About.Trail = append(a.About.Trail, f.trailFor(program)...)
 		}
 		return a, nil
 	}
-	for _, dir := range q.Folders { // first, so that the folders around them have their names
+	for _, dir := range q.Folders { // look up all ancestors first, so that they appear in partial listings
 		for at := dir; at != "/" && path.IsAbs(at); at = path.Dir(at) {
 			if _, err := m.Look(at); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return a, err
@@ -164,9 +167,9 @@ func (f *Folder) copied(q *copying) (a copied, err error) {
 		}
 	}
 	for _, dir := range q.Folders {
-		one := copiedFolder{namedFolder: namedFolder{Path: dir}}
+		one := snapshotDir{dirUpdate: dirUpdate{Path: dir}}
 		if one.Folder, err = m.List(dir); err == nil && one.Partial {
-			one.Hashes, _ = m.Names(dir) // else the user may not list it either, and a snapshot knows nothing of it
+			one.Hashes, _ = m.Names(dir) // if the user cannot list it either, the snapshot knows no names
 		}
 		if err != nil {
 			return a, err

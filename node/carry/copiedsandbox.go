@@ -1,0 +1,348 @@
+package carry
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/store"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// A sandbox is where a command runs in directory mode. It is a mountedSandbox or a copiedSandbox.
+type sandbox interface {
+	// Plant makes the next command see exactly the given files.
+	Plant([]view.Entry) error
+	// Fill fetches a file before the command reads it.
+	Fill(ctx context.Context, path string) error
+	// Run executes a command. Its working directory is relative to the folder.
+	Run(context.Context, *proc.Runner, proc.Command) view.Result
+	Close() error
+}
+
+// A fetchFunc writes the contents of a planted file to w.
+type fetchFunc func(ctx context.Context, e view.Entry, w io.Writer) error
+
+// A copiedSandbox is a sandbox in an ordinary directory, into which all files are copied before the command starts. It
+// is used where mounts are unavailable or unsuitable. After the command, a file counts as changed if its size or time
+// differs, or if both its store.Stamp and its contents differ.
+type copiedSandbox struct {
+	*Folder
+	fetch    fetchFunc
+	ctx      context.Context       // the context for the fetches of the next Plant
+	planted  map[string]view.Entry // the planted entries by path
+	owner    *proc.User            // the owner of the files, or nil for this process's user
+	homePath string                // the folder's path at home, or ""
+	mounted  *mountedSandbox       // mounts the copy at homePath; if nil, only relative paths work
+
+	stamps   map[string]store.Stamp // the stamps of the planted files before the command
+	inUse    map[string]bool        // files that were in use at home, so they can change without a new version
+	appended bool                   // the last command was confined, and has opened a file for appending
+}
+
+func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSandbox, error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return nil, err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &copiedSandbox{Folder: &Folder{root: root, dir: dir}, fetch: fetch, ctx: context.Background(), planted: make(map[string]view.Entry), owner: owner}
+	return s, s.chown(".")
+}
+
+// switchToCopy replaces the sandbox of b with a copiedSandbox. why is the reason that is reported if commands then
+// cannot find the folder at its path at home.
+func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
+	dir := filepath.Join(b.dir, "whole")
+	under, _ := b.sandbox.(*mountedSandbox)
+	if under != nil && under.view != nil {
+		dir = under.view.Plain()
+	} else {
+		b.pathErr, under = why, nil
+	}
+	var w *copiedSandbox
+	w, err = newCopiedSandbox(dir, b.user, func(ctx context.Context, e view.Entry, to io.Writer) error {
+		err := b.client.fetch(ctx, e, to)
+		if errors.Is(err, errInUse) { // copy it anyway, since the command may never read it, as with the run's own log
+			w.inUse[e.Path] = true
+			err = b.client.fetchInUse(ctx, e, to)
+		}
+		if err == nil {
+			b.inputs.noteFetched(&e)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	w.mounted, w.homePath = under, b.Path
+	b.sandbox, b.listing, b.inputs = w, nil, inputSpace{space: &s.space}
+	return nil
+}
+
+// chown gives the file at path to the sandbox's owner.
+func (s *copiedSandbox) chown(path string) error {
+	if s.owner == nil {
+		return nil
+	}
+	return s.root.Lchown(path, int(s.owner.UID), int(s.owner.GID))
+}
+
+// Fill implements sandbox. It does nothing, because Plant has fetched all files.
+func (s *copiedSandbox) Fill(context.Context, string) error { return nil }
+
+// Close implements sandbox.
+func (s *copiedSandbox) Close() error {
+	err := errors.Join(s.Folder.Close(), os.RemoveAll(s.dir))
+	if s.mounted != nil {
+		err = errors.Join(err, s.mounted.Close())
+	}
+	return err
+}
+
+// Plant implements sandbox. It fetches the files that are missing or have changed, and removes all others.
+func (s *copiedSandbox) Plant(all []view.Entry) error {
+	there, err := s.Entries()
+	if err != nil {
+		return err
+	}
+	there = resolveHardLinks(there)
+	wanted := make(map[string]view.Entry, len(all))
+	for _, e := range all {
+		wanted[e.Path] = e
+	}
+	for _, e := range slices.Backward(there) {
+		if w, ok := wanted[e.Path]; !ok || w.Mode.Type() != e.Mode.Type() || w.Link != e.Link || w.Version != s.planted[e.Path].Version || s.inUse[e.Path] || e.Mode.Type() == fs.ModeSymlink || s.isTouched(e.Path) {
+			if err := s.root.RemoveAll(e.Path); err != nil {
+				return err
+			}
+		}
+	}
+	s.stamps, s.inUse = nil, make(map[string]bool)
+	for _, e := range all {
+		if err := s.createEntry(&e); err != nil {
+			return fmt.Errorf("%s: %w", e.Path, err)
+		}
+		wanted[e.Path] = e
+	}
+	s.planted, s.stamps = wanted, make(map[string]store.Stamp, len(all))
+	for _, e := range all {
+		if e.Mode.IsRegular() {
+			s.stamps[e.Path] = store.StampOf(filepath.Join(s.dir, e.Path))
+		}
+	}
+	return nil
+}
+
+// isTouched reports whether a command has done anything to a planted file other than read it.
+func (s *copiedSandbox) isTouched(path string) bool {
+	was, ok := s.stamps[path]
+	return ok && was != store.StampOf(filepath.Join(s.dir, path))
+}
+
+// isRewritten reports whether the contents of a readable file differ from the planted ones, although the size is the
+// same.
+func (s *copiedSandbox) isRewritten(ctx context.Context, e *view.Entry) bool {
+	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.startsWithOriginal(ctx, &view.Change{Entry: *e, Was: s.planted[e.Path], File: filepath.Join(s.dir, e.Path)})
+}
+
+// maxRelists is how often a new listing is requested because files change while they are fetched.
+const maxRelists = 20
+
+// plantLatest is like plant, but retries with a newer listing if files change at home meanwhile, as they do when the
+// results of other commands arrive.
+func (b *pooledSandbox) plantLatest(ctx context.Context, l *listing) error {
+	err := b.plant(l)
+	for n := 0; err != nil && n < maxRelists; n++ {
+		newer, unlisted := b.client.list(beforeStart(ctx))
+		if unlisted != nil || newer.sum == l.sum {
+			break
+		}
+		l, err = newer, b.plant(newer)
+	}
+	return err
+}
+
+// createEntry creates a file, directory or link in the sandbox. If hard links cannot be created or detected, it creates
+// a separate copy instead, and clears e.Link.
+func (s *copiedSandbox) createEntry(e *view.Entry) error {
+	if e.Mode.IsRegular() && e.Link != "" {
+		_ = s.root.Remove(e.Path)
+		if s.root.Link(e.Link, e.Path) == nil {
+			info, err := s.root.Lstat(e.Path)
+			if err != nil {
+				return err
+			}
+			if _, several := store.HasNames(info); several {
+				return nil
+			}
+			_ = s.root.Remove(e.Path)
+		}
+		e.Link = ""
+	}
+	switch {
+	case e.Mode.IsDir():
+		if err := s.root.Mkdir(e.Path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+		if err := s.chown(e.Path); err != nil {
+			return err
+		}
+		return s.root.Chmod(e.Path, e.Mode.Perm()|0o700)
+	case e.Mode.Type() == fs.ModeSymlink:
+		return errors.Join(s.root.Symlink(e.Link, e.Path), s.chown(e.Path))
+	case s.isUnchanged(e):
+		return s.root.Chmod(e.Path, e.Mode.Perm())
+	}
+	_ = s.root.Remove(e.Path) // the old file may not be writable
+	f, err := s.root.OpenFile(e.Path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(s.fetch(s.ctx, *e, sparseFile{f}), f.Truncate(e.Size), f.Close(), s.chown(e.Path)); err != nil {
+		return err
+	}
+	if err := s.root.Chmod(e.Path, e.Mode.Perm()); err != nil {
+		return err
+	}
+	return s.root.Chtimes(e.Path, time.Time{}, time.Unix(0, e.MTime))
+}
+
+// Run implements sandbox.
+func (s *copiedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command) view.Result {
+	var res view.Result
+	appended := func(string) bool { return false }
+	if s.mounted != nil {
+		res, appended = s.mounted.runPlain(ctx, r, c, s.planted)
+	} else {
+		c.Dir = filepath.Join(s.dir, c.Dir)
+		c.Env = withoutPWD(c.Env, "PWD="+c.Dir)
+		if c.Within != nil {
+			leave, err := s.confine(&c)
+			if err != nil {
+				return view.Result{Result: cannotRunResult(err)}
+			}
+			defer leave()
+		}
+		res.Result = r.Run(ctx, c)
+	}
+	ctx, wanted := view.Collection(ctx, res.State)
+	if !wanted || errors.As(res.Err, new(*proc.Failure)) {
+		return res
+	}
+	after, err := s.Entries()
+	if err != nil {
+		res.Stdout.Close()
+		res.Stderr.Close()
+		return view.Result{Result: cannotRunResult(err)}
+	}
+	gone := make(map[string]bool, len(s.planted))
+	for path := range s.planted {
+		gone[path] = true
+	}
+	inherits := view.HasAttributes(filepath.Dir(s.dir)) // a default ACL on this machine gives every file attributes
+	for _, e := range resolveHardLinks(after) {
+		if !inherits && view.HasAttributes(filepath.Join(s.dir, e.Path)) {
+			_ = s.root.RemoveAll(e.Path) // so that the next command gets the file without attributes
+			return view.Result{Result: replaceResult(&res.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", e.Path, view.ErrAttributes)})}
+		}
+		gone[e.Path] = false
+		was, ok := s.planted[e.Path]
+		op := view.Created
+		switch {
+		case ok && e.Mode.Type() == was.Mode.Type() && e.Link == was.Link && (e.Mode.IsDir() || e.Size == was.Size && e.MTime == was.MTime && !s.isRewritten(ctx, &e) || e.Mode.Type() == fs.ModeSymlink):
+			if e.Mode.IsDir() || e.Mode == was.Mode {
+				continue
+			}
+			op = view.Attributes
+		case ok:
+			op = view.Changed
+		}
+		res.Changes = append(res.Changes, view.Change{Entry: e, Op: op, Was: was, File: filepath.Join(s.dir, e.Path)})
+	}
+	slices.SortFunc(res.Changes, func(a, b view.Change) int { return strings.Compare(a.Path, b.Path) })
+	markHardLinks(res.Changes)
+	s.markAppended(ctx, res.Changes, appended)
+	for i := range res.Changes {
+		res.Changes[i].Source = s.planted[res.Changes[i].From]
+	}
+	var deleted []view.Change
+	for path, is := range gone {
+		if is {
+			deleted = append(deleted, view.Change{Entry: s.planted[path], Op: view.Deleted, Was: s.planted[path]})
+		}
+	}
+	slices.SortFunc(deleted, func(a, b view.Change) int { return cmp.Compare(b.Path, a.Path) })
+	res.Changes = append(deleted, res.Changes...)
+	return res
+}
+
+// markAppended sets fs.ModeAppend on the changes of files to which a command has only appended. For a file with several
+// hard links, the text belongs to the path that the command opened, since at home the other paths may be different
+// files by now.
+func (s *copiedSandbox) markAppended(ctx context.Context, changes []view.Change, appended func(path string) bool) {
+	for i := range changes {
+		c := &changes[i]
+		if !c.Mode.IsRegular() || c.From != "" || c.Op != view.Created && c.Op != view.Changed || !appended(c.Path) || !s.startsWithOriginal(ctx, c) {
+			continue
+		}
+		names := []*view.Change{c}
+		for j := range changes {
+			if o := &changes[j]; c.Link != "" && o.Link == c.Link && j != i {
+				names = append(names, o)
+			}
+		}
+		if len(names) > 1 && slices.ContainsFunc(names, func(c *view.Change) bool { return c.Op == view.Created }) {
+			continue // the command has created one of the hard links
+		}
+		for _, n := range names {
+			n.Mode |= fs.ModeAppend
+			if len(names) > 1 {
+				n.Link = c.Path
+			}
+		}
+	}
+}
+
+// startsWithOriginal reports whether a changed file begins with the complete contents that it had at home.
+func (s *copiedSandbox) startsWithOriginal(ctx context.Context, c *view.Change) bool {
+	if c.Was.Size == 0 {
+		return true
+	}
+	f, err := os.Open(c.File)
+	if err != nil || c.Size < c.Was.Size {
+		return false
+	}
+	defer f.Close()
+	return s.fetch(ctx, c.Was, &comparingWriter{want: f}) == nil
+}
+
+// A comparingWriter fails as soon as the bytes that are written to it differ from the bytes that it reads from want.
+type comparingWriter struct {
+	want io.Reader
+	buf  []byte
+}
+
+func (c *comparingWriter) Write(b []byte) (int, error) {
+	c.buf = slices.Grow(c.buf[:0], len(b))[:len(b)]
+	if _, err := io.ReadFull(c.want, c.buf); err != nil {
+		return 0, err
+	}
+	if !bytes.Equal(c.buf, b) {
+		return 0, errChanged
+	}
+	return len(b), nil
+}

@@ -1,0 +1,165 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/store"
+)
+
+// A fileCache is a node's cache of files from homes. The contents are in the node's store, and the cache maps paths to
+// their hashes. All sandboxes, jobs and checkouts share it, so a file is fetched only once. Without a store, each
+// sandbox fetches its own files. Its methods may be called concurrently.
+type fileCache struct {
+	store  *store.Store // nil if the node has no store
+	near   Near         // nil if pieces cannot be fetched from other peers
+	hashes store.Places // the piece hashes of files, by cacheKey
+
+	mu       sync.Mutex
+	listings map[folderID]*listing // the latest listing of each folder
+}
+
+// A Near fetches as many pieces of f as it can into the store, from the peers in others that are not farther away than
+// the home. From then on, it also serves the stored pieces of f to members that know key.
+type Near func(ctx context.Context, home string, key Key, f store.File, others []string)
+
+// A folderID identifies a folder of a home.
+type folderID struct {
+	home   string
+	folder Key
+}
+
+// maxCachedListings limits the folders for which a node caches the listing.
+const maxCachedListings = 16
+
+func (s *fileCache) lastListing(id folderID) *listing {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.listings[id]
+}
+
+func (s *fileCache) setListing(id folderID, l *listing) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.listings == nil {
+		s.listings = make(map[folderID]*listing)
+	}
+	for other := range s.listings {
+		if len(s.listings) < maxCachedListings {
+			break
+		}
+		delete(s.listings, other)
+	}
+	s.listings[id] = l
+}
+
+// cacheKey returns the key under which a file's hashes are cached. It includes the file's version, which for the
+// absolute paths of machine mode is in Link (see versionedEntry).
+func cacheKey(id folderID, e *view.Entry) string {
+	name := id.home + string(id.folder[:]) + e.Path
+	if path.IsAbs(e.Path) {
+		name += "\x00" + e.Link
+	} else if e.Version != 0 {
+		name += "\x00" + strconv.FormatUint(e.Version, 16)
+	}
+	return name
+}
+
+// knownHashes returns the piece hashes of a file, if they are known. The times of e are by the home's clock.
+func (s *fileCache) knownHashes(id folderID, e *view.Entry) (store.File, bool) {
+	return s.hashes.Recall(cacheKey(id, e), e.Size, e.MTime)
+}
+
+// largeCachedFiles returns the large files of a folder that this node has cached.
+func (s *fileCache) largeCachedFiles(id folderID) (all []view.Entry) {
+	l := s.lastListing(id)
+	if l == nil {
+		return nil
+	}
+	for i := range l.entries {
+		e := &l.entries[i]
+		if e.Size < minLocatedSize || !e.Mode.IsRegular() {
+			continue
+		}
+		if _, ok := s.knownHashes(id, e); ok && len(all) < maxReportedFiles {
+			all = append(all, *e)
+		}
+	}
+	return all
+}
+
+// rememberHashes records the piece hashes of a file. The times of e are by the home's clock.
+func (s *fileCache) rememberHashes(id folderID, e *view.Entry, is store.File) {
+	if s.store != nil {
+		s.hashes.Remember(cacheKey(id, e), e.MTime, is)
+	}
+}
+
+// candidates returns the cached pieces that may be the contents of a file, with the most likely one first. It returns
+// so few that sending their hash prefixes costs less than fetching the file.
+func (s *fileCache) candidates(id folderID, e *view.Entry) []store.Hash {
+	most := int(min(maxHashPrefixes, e.Size/(2*hashPrefixLen)))
+	if s.store == nil || most == 0 {
+		return nil
+	}
+	all := s.store.OfSize(e.Size, most)
+	result := view.Entry{Path: strings.TrimPrefix(e.Path, "/"), Size: e.Size, MTime: e.MTime}
+	if is, ok := s.knownHashes(id, &result); ok && len(is.Pieces) == 1 {
+		// A command on this node wrote the file, which has a new version at home.
+		all = slices.DeleteFunc(all, func(h store.Hash) bool { return h == is.Pieces[0] })
+		all = slices.Insert(all, 0, is.Pieces[0])
+	}
+	return all[:min(len(all), most)]
+}
+
+// storePiece puts a piece into the store, if there is space, and returns its hash.
+func (s *fileCache) storePiece(data []byte) store.Hash {
+	if s.store == nil {
+		return store.HashOf(data)
+	}
+	h, _ := s.store.Keep(data) // after an error, the piece is fetched again when it is needed
+	return h
+}
+
+// copyPiece writes a cached piece to w. It returns false if the piece is not cached.
+func (s *fileCache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, error) {
+	if size == store.PieceSize && h == store.ZeroPiece() {
+		return true, writeZeros(w, size)
+	}
+	if s.store == nil {
+		return false, nil
+	}
+	err := s.store.CopyTo(w, store.File{Size: size, Pieces: []store.Hash{h}})
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// copyFile copies size bytes of a result file, starting at offset from, to w, and caches them. It preserves holes.
+func (s *fileCache) copyFile(w io.Writer, path string, from, size int64) (is store.File, err error) {
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrPermission) { // the command has made the file unreadable even for its owner
+		if info, bad := os.Lstat(path); bad == nil && os.Chmod(path, info.Mode()|0o400) == nil {
+			f, err = os.Open(path)
+		}
+	}
+	if err != nil {
+		return is, err
+	}
+	defer f.Close()
+	err = copyPieces(w, f, from, size, func(piece []byte) {
+		is.Size += int64(len(piece))
+		is.Pieces = append(is.Pieces, s.storePiece(piece))
+	})
+	return is, err
+}

@@ -1,0 +1,445 @@
+package carry
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/store"
+)
+
+// A homeClient is a peer's client for a Folder at a home. It sends requests over a pool of streams, retries them, and
+// caches the contents that it fetches. Its methods may be called concurrently.
+type homeClient struct {
+	dial   func(context.Context, Key) (io.ReadWriteCloser, error)
+	self   string // this node's ID
+	hello  []byte // sent at the start of each new stream
+	cache  *fileCache
+	folder folderID
+	// cacheLater, unless it is nil, is called with each small file that has arrived in a batch. It takes over the job
+	// of putting the file into the store.
+	cacheLater func(path string)
+
+	mu              sync.Mutex
+	key             Key // the key of the current job
+	idle            []*homeStream
+	inFlight        sync.Map     // by view.Entry, a channel that is closed when fetchBatch is done with the file
+	batched         sync.Map     // by view.Entry, what fetchBatch received: contents, or the Hash of a cached piece
+	unreported      []view.Entry // cached large files that the home does not know about, with its times
+	needsFullReport bool         // the home has not been told which files were cached before its job
+	wantsReport     bool         // the home wants to be told about cached files
+	sendAppends     bool         // see wantsAppends
+	sendSparse      bool         // see wantsSparse
+	sendHardLinks   bool         // see wantsHardLinks
+	closed          bool
+
+	homeValidates atomic.Bool  // Place.Checks of the latest command
+	downloads     sync.Map     // the set of each *download that is not closed
+	recentHashes  store.Places // like fileCache.hashes, for files that are not settled
+
+	clockOnce   sync.Once
+	clockOffset int64 // how far the home's clock is ahead of this node's, in nanoseconds
+}
+
+// A homeStream is a stream on which a peer sends requests to a home.
+type homeStream struct {
+	io.ReadWriteCloser
+	r *bufio.Reader
+}
+
+const (
+	// maxIdleStreams is how many streams stay open for later requests.
+	maxIdleStreams = 4
+	// maxClockSkew is the difference between the clocks that is ignored. A small skew is harmless, because a file's
+	// time is only compared with times from the same machine.
+	maxClockSkew = time.Second
+)
+
+// switchJob sends future requests to the home of another job in the same folder, because the previous job's home may
+// end at any time.
+func (s *homeClient) switchJob(key Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.key != key {
+		s.key = key
+		s.closeIdleStreams()
+		s.unreported, s.needsFullReport = nil, true
+	}
+}
+
+// noteCached records that a file is cached. If it is large, reportCached tells the home's Locator about it.
+func (s *homeClient) noteCached(e view.Entry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e.Size >= minLocatedSize && len(s.unreported) < maxReportedFiles {
+		s.unreported = append(s.unreported, e)
+	}
+}
+
+// reportCached tells the home which large files this node has cached, if the home wants to know. The home uses that to
+// send further commands to the nodes that have their files. For the first report of a job, before returns all such
+// files.
+func (s *homeClient) reportCached(ctx context.Context, before func() []view.Entry) {
+	s.mu.Lock()
+	wanted, fresh, news := s.wantsReport, s.needsFullReport, s.unreported
+	s.mu.Unlock()
+	if !wanted || !fresh && len(news) == 0 {
+		return
+	}
+	if fresh {
+		news = before()
+	}
+	b := binary.AppendUvarint(appendText([]byte{requestCachedFiles}, s.self), uint64(len(news)))
+	for i := range news {
+		b = appendEntry(b, &news[i])
+	}
+	err := s.askOK(ctx, b)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && fresh {
+		s.needsFullReport = false
+	} else if err == nil {
+		s.unreported = s.unreported[min(len(news), len(s.unreported)):]
+	}
+}
+
+// maxReportedFiles limits the files in one report of cached files.
+const maxReportedFiles = 4096
+
+func (s *homeClient) jobKey() Key {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.key
+}
+
+func (s *homeClient) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.closeIdleStreams()
+}
+
+// closeIdleStreams closes the streams in the pool. The caller holds mu.
+func (s *homeClient) closeIdleStreams() {
+	for _, t := range s.idle {
+		t.Close()
+	}
+	s.idle = nil
+}
+
+// ask sends the request that question returns, and calls f to read the reply. It retries with backoff until the home
+// has answered or ctx is done, since an unreachable home either comes back or the waiting command is stopped. See also
+// beforeStart.
+func (s *homeClient) ask(ctx context.Context, question func() []byte, f func(*homeStream) error) error {
+	var firstFailure time.Time
+	for pause := minRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
+		answered, err := s.askOnce(ctx, question(), f)
+		var said *remoteError
+		if err == nil || errors.As(err, &said) {
+			return err
+		}
+		if answered {
+			pause = minRetryDelay
+		}
+		if firstFailure.IsZero() {
+			firstFailure = time.Now()
+		} else if shouldGiveUp(ctx, firstFailure) {
+			return fmt.Errorf("%w: %w", errHomeSilent, err)
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
+		}
+	}
+}
+
+// These constants bound the backoff between attempts that get no answer.
+const (
+	minRetryDelay = 10 * time.Millisecond
+	maxRetryDelay = 2 * time.Second
+)
+
+// askOnce makes one attempt of ask. answered reports whether any reply has arrived. If f fails, the stream is closed.
+func (s *homeClient) askOnce(ctx context.Context, question []byte, f func(*homeStream) error) (answered bool, err error) {
+	s.mu.Lock()
+	var t *homeStream
+	key := s.key
+	if n := len(s.idle); n > 0 {
+		t, s.idle = s.idle[n-1], s.idle[:n-1]
+	}
+	s.mu.Unlock()
+	if t == nil {
+		c, err := s.dial(ctx, key)
+		if err != nil {
+			return false, fmt.Errorf("cannot reach the node that has the files: %w", err)
+		}
+		t = &homeStream{c, bufio.NewReaderSize(c, 64<<10)}
+		question = slices.Concat(s.hello, question)
+	}
+	stop := context.AfterFunc(ctx, func() { t.Close() })
+	sent := make(chan struct{})
+	go func() { // write concurrently, since the home answers the first request of a batch before it reads the last
+		defer close(sent)
+		if _, err := t.Write(question); err != nil {
+			t.Close()
+		}
+	}()
+	_, err = t.r.Peek(1)
+	if answered = err == nil; answered {
+		err = f(t)
+	}
+	if stop() && err == nil {
+		<-sent
+		s.releaseStream(t)
+	} else {
+		t.Close()
+		<-sent
+	}
+	return answered, err
+}
+
+func (s *homeClient) releaseStream(t *homeStream) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || len(s.idle) >= maxIdleStreams {
+		t.Close()
+		return
+	}
+	s.idle = append(s.idle, t)
+}
+
+// readReplyKind reads the first byte of a reply. For replyFailed, it returns the home's error as a *remoteError.
+func (t *homeStream) readReplyKind() (byte, error) {
+	b, err := t.r.ReadByte()
+	if err == nil && b == replyFailed {
+		text, err := readText(t.r, maxErrorLen)
+		if err != nil {
+			return b, err
+		}
+		return b, &remoteError{fromProtocolText(text)}
+	}
+	return b, err
+}
+
+// maxFullLists is how often list requests the full listing after a difference has failed to produce it.
+const maxFullLists = 4
+
+// list returns the folder's current listing. It requests only the difference from the cached one.
+func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
+	has := s.cache.lastListing(s.folder)
+	for whole := 0; ; {
+		asked := time.Now()
+		question := func() []byte {
+			b := has.encodeRequest()
+			if s.homeValidates.Load() {
+				b[0] = requestVersionedList
+			}
+			return b
+		}
+		err = s.ask(ctx, question, func(t *homeStream) error {
+			b, err := t.readReplyKind()
+			if err == nil && b != replyList {
+				err = errProtocol
+			}
+			if err != nil {
+				return err
+			}
+			at, err := binary.ReadVarint(t.r)
+			if err == nil {
+				b, err = t.r.ReadByte()
+			}
+			if err != nil {
+				return err
+			}
+			s.mu.Lock()
+			s.wantsReport, s.sendAppends, s.sendSparse, s.sendHardLinks = b&wantsCachedFiles != 0, b&wantsAppends != 0, b&wantsSparse != 0, b&wantsHardLinks != 0
+			s.mu.Unlock()
+			s.setClockOffset(asked, at)
+			if l, err = has.readDifference(t.r); errors.Is(err, errListMismatch) {
+				l, err = nil, nil
+			}
+			return err
+		})
+		if err != nil || l != nil {
+			break
+		}
+		if whole++; whole > maxFullLists {
+			return nil, errProtocol
+		}
+		has = nil
+	}
+	if err == nil {
+		s.cache.setListing(s.folder, l)
+	}
+	return l, err
+}
+
+// fetch writes the contents of a file to w, and requests only the pieces that are not cached. The times of e are by
+// this node's clock.
+func (s *homeClient) fetch(ctx context.Context, e view.Entry, w io.Writer) error {
+	e.MTime += s.clockOffset
+	is, known := s.knownHashes(&e)
+	if !known && e.Size >= largeFileSize && s.cache.store != nil {
+		g := s.newDownload(&e)
+		defer g.Close()
+		var err error
+		if is, err = g.waitAll(ctx); err != nil {
+			return fmt.Errorf("%s: %w", e.Path, err)
+		}
+		known = true
+	}
+	got := store.File{Size: e.Size}
+	var buf []byte
+	if soon, ok := s.inFlight.Load(e); ok {
+		select {
+		case <-soon.(chan struct{}):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	came, _ := s.batched.LoadAndDelete(e)
+	switch came := came.(type) {
+	case []byte:
+		if _, err := w.Write(came); err != nil {
+			return err
+		}
+		if s.cacheLater == nil {
+			got.Pieces = append(got.Pieces, s.cache.storePiece(came))
+		} else {
+			got.Pieces = append(got.Pieces, store.HashOf(came))
+			s.cacheLater(e.Path)
+		}
+		s.rememberHashes(&e, got)
+		return nil
+	case store.Hash:
+		is, known = store.File{Size: e.Size, Pieces: []store.Hash{came}}, true
+	}
+	for from := int64(0); from < e.Size; from += store.PieceSize {
+		size := min(store.PieceSize, e.Size-from)
+		if known {
+			h := is.Pieces[len(got.Pieces)]
+			if here, err := s.cache.copyPiece(w, h, size); err != nil {
+				return err
+			} else if here {
+				got.Pieces = append(got.Pieces, h)
+				continue
+			}
+		}
+		if buf == nil {
+			buf = make([]byte, size)
+		}
+		h, err := s.fetchPiece(ctx, &e, from, buf[:size], w)
+		if err == nil && known && h != is.Pieces[len(got.Pieces)] {
+			err = fmt.Errorf("%s: %w", e.Path, errChanged)
+		}
+		if err != nil {
+			return err
+		}
+		got.Pieces = append(got.Pieces, h)
+	}
+	s.rememberHashes(&e, got)
+	return nil
+}
+
+// rememberHashes records the piece hashes of a file. If the file could still change without getting a new time, they
+// are recorded only for this client, not for the whole node.
+func (s *homeClient) rememberHashes(e *view.Entry, is store.File) {
+	if s.isSettled(e) {
+		s.cache.rememberHashes(s.folder, e, is)
+		s.noteCached(*e)
+	} else if s.cache.store != nil {
+		s.recentHashes.Remember(cacheKey(s.folder, e), e.MTime, is)
+	}
+}
+
+// knownHashes returns the piece hashes of a file, if they are known. The times of e are by the home's clock.
+func (s *homeClient) knownHashes(e *view.Entry) (store.File, bool) {
+	if is, ok := s.cache.knownHashes(s.folder, e); ok {
+		return is, ok
+	}
+	return s.recentHashes.Recall(cacheKey(s.folder, e), e.Size, e.MTime)
+}
+
+// isSettled reports whether a file is old enough that a change now would give it a different modification time.
+func (s *homeClient) isSettled(e *view.Entry) bool {
+	return time.Now().UnixNano()+s.clockOffset-e.MTime > int64(store.Settled)
+}
+
+// appendReadRequest appends a requestRead for a byte range of a file. has lists cached pieces that may be the file.
+func appendReadRequest(b []byte, e *view.Entry, from, size int64, has []store.Hash) []byte {
+	b = appendEntry(append(b, requestRead), e)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(from)), uint64(size))
+	b = append(b, byte(len(has)))
+	for _, h := range has {
+		b = append(b, h[:hashPrefixLen]...)
+	}
+	return b
+}
+
+// readPart reads the reply to a requestRead into buf, and returns how many bytes have arrived. offered says whether the
+// request had hash prefixes. If here is true, the home has sent no data, because the file is the cached piece h.
+func (t *homeStream) readPart(buf []byte, offered bool) (n int, here bool, h store.Hash, err error) {
+	b, err := t.readReplyKind()
+	switch {
+	case err != nil:
+		return 0, false, h, err
+	case b == replyCached && offered:
+		_, err = io.ReadFull(t.r, h[:])
+		return 0, err == nil, h, err
+	case b != replyBytes:
+		return 0, false, h, errProtocol
+	}
+	if n, err = io.ReadFull(t.r, buf); err == nil {
+		b, err = t.readReplyKind()
+	}
+	if err == nil && b != replyOK {
+		err = errProtocol
+	}
+	return n, false, h, err
+}
+
+// fetchPiece fetches a byte range of a file into buf, writes it to w, and caches it. For a small file, it offers the
+// hashes of cached pieces of the same size, so that the home need not send a file that is cached. If the stream breaks,
+// it resumes where it stopped.
+func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, buf []byte, w io.Writer) (h store.Hash, err error) {
+	var has []store.Hash
+	if e.Size < largeFileSize {
+		has = s.cache.candidates(s.folder, e)
+	}
+	had, here := 0, false
+	question := func() []byte {
+		if had > 0 {
+			has = nil
+		}
+		return appendReadRequest(nil, e, from+int64(had), int64(len(buf)-had), has)
+	}
+	answer := func(t *homeStream) (err error) {
+		n := 0
+		n, here, h, err = t.readPart(buf[had:], len(has) > 0)
+		had += n
+		return err
+	}
+	if err = s.ask(ctx, question, answer); err == nil && here {
+		if here, err = s.cache.copyPiece(w, h, int64(len(buf))); here || err != nil {
+			return h, err
+		}
+		has = nil // the piece was just evicted
+		err = s.ask(ctx, question, answer)
+	}
+	if err != nil {
+		return h, err
+	}
+	if _, err := w.Write(buf); err != nil {
+		return h, err
+	}
+	return s.cache.storePiece(buf), nil
+}

@@ -1,0 +1,455 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/exec/view/files"
+	"github.com/filchsched/filch/exec/view/tree"
+	"github.com/filchsched/filch/node/store"
+)
+
+// A machineClient gives a peer access to the home's machine. It requests directory listings and file contents, caches
+// the listings in memory, and caches the contents in the node's store. It implements files.Home. Its methods may be
+// called concurrently.
+type machineClient struct {
+	client   *homeClient
+	spillDir string // a directory for contents that are not a single piece in the store
+
+	// describe returns the current state of a file, with times by the home's clock.
+	describe func(context.Context, string) (view.Entry, error)
+	// appendOnly is the set of paths that commands have opened only for appending.
+	appendOnly sync.Map
+
+	changedMu      sync.Mutex             // held by Changed
+	pendingChanges map[string]tree.Folder // changes that Changed has received and not yet returned
+
+	mu             sync.Mutex               // guards the fields below
+	listings       map[string]cachedListing // by directory, with times by the home's clock
+	processes      []*homeProcess           // the home processes that have answered, the most recent first
+	pendingFetches map[string]*pendingFetch
+
+	cached   []string        // the files with contents on this node, except installed ones; it only grows
+	isCached map[string]bool // the elements of cached, as a set
+
+	changedAt    map[string]time.Time // when a command last found that a file had changed; see isFirstChange
+	hasTrail     map[string]bool      // the programs for which the home has sent the trail
+	trailPaths   map[string]bool      // the paths in all trails
+	unreported   []pathValue          // the paths in trailPaths that the home does not know yet
+	numCommands  int                  // how many commands are running
+	prefetcher   *prefetcher          // nil while no command runs
+	stopPrefetch func()
+
+	// offerToKernel passes prefetched contents to the kernel (see view.View.Offer). It is set before the first command.
+	// If it is nil, the kernel requests the contents when a command reads them.
+	offerToKernel func(path string, e *tree.Entry, contents []byte)
+	numOffered    atomic.Int64
+}
+
+// A cachedListing is a directory listing from the home. Its entries are never modified in place.
+type cachedListing struct {
+	tree.Folder
+	sum       uint64
+	installed bool
+}
+
+// A pendingFetch is a fetch in progress, on which other callers that need the same file wait.
+type pendingFetch struct {
+	done chan struct{}
+	err  error
+}
+
+func newMachineClient(s *homeClient, kept string) *machineClient {
+	o := &machineClient{
+		client: s, spillDir: kept, listings: make(map[string]cachedListing), pendingChanges: make(map[string]tree.Folder), pendingFetches: make(map[string]*pendingFetch), hasTrail: make(map[string]bool), trailPaths: make(map[string]bool),
+	}
+	o.describe, o.isCached = o.currentEntry, make(map[string]bool)
+	return o
+}
+
+// ask sends a query to the home, and caches the directory listings in the reply. news holds the listings that have
+// changed. The times in news and in s.Entry are by this node's clock.
+func (o *machineClient) ask(ctx context.Context, l machineQuery) (s queryReply, news map[string]tree.Folder, err error) {
+	if s, err = askFramed(ctx, o.client, requestQuery, l.code, replyQuery, (*queryReply).code); err != nil {
+		return s, nil, err
+	}
+	if l.Kind == queryChanged {
+		o.client.mu.Lock()
+		o.client.wantsReport = s.Wants
+		o.client.mu.Unlock()
+	}
+	s.Entry = o.toLocalTime(s.Entry)
+	return s, o.storeListings(s.Of, s.Folders), nil
+}
+
+// largeCachedFiles returns the large files below dir that this node has cached.
+func (o *machineClient) largeCachedFiles(dir string) (all []view.Entry) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for path, f := range o.listings {
+		if path != dir && !strings.HasPrefix(path, dir+"/") {
+			continue
+		}
+		for i := range f.Entries {
+			e := view.Entry{Path: filepath.Join(path, f.Entries[i].Name), Size: f.Entries[i].Size, MTime: f.Entries[i].MTime, Link: versionOf(&f.Entries[i])}
+			if e.Size < minLocatedSize || f.Entries[i].Type() != tree.TypeFile {
+				continue
+			}
+			if _, ok := o.client.knownHashes(&e); ok && len(all) < maxReportedFiles {
+				all = append(all, e)
+			}
+		}
+	}
+	return all
+}
+
+// toLocalTime converts the times of an entry from the home's clock to this node's.
+func (o *machineClient) toLocalTime(e tree.Entry) tree.Entry {
+	e.MTime, e.CTime = e.MTime-o.client.clockOffset, e.CTime-o.client.clockOffset
+	return e
+}
+
+// dirToLocalTime applies toLocalTime to a directory and its entries. It does not modify the entries of f.
+func (o *machineClient) dirToLocalTime(f tree.Folder) tree.Folder {
+	if o.client.clockOffset == 0 {
+		return f
+	}
+	f.Own, f.Entries = o.toLocalTime(f.Own), slices.Clone(f.Entries)
+	for i := range f.Entries {
+		f.Entries[i] = o.toLocalTime(f.Entries[i])
+	}
+	return f
+}
+
+// List implements files.Home.
+func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, error) {
+	o.addToTrail(strings.TrimSuffix(dir, "/") + "/")
+	o.mu.Lock()
+	known, has := o.listings[dir]
+	o.mu.Unlock()
+	if has { // the home reports changes to the listings that it has sent
+		return o.dirToLocalTime(known.Folder), nil
+	}
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryDir, Path: dir})
+	if err == nil && (len(s.Folders) != 1 || s.Folders[0].Part) {
+		err = errProtocol
+	}
+	if err == nil && s.Folders[0].Missing { // the command saw that it exists, and would take it for empty
+		err = fmt.Errorf("%s: %w", dir, errChanged)
+	}
+	if err != nil {
+		return tree.Folder{}, err
+	}
+	return o.dirToLocalTime(s.Folders[0].Folder), nil
+}
+
+// storeListings caches the directory updates that the home process with the ID of has sent, and returns the listings
+// that have changed.
+func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string]tree.Folder {
+	if len(folders) == 0 {
+		return nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	by, news := o.process(of), make(map[string]tree.Folder)
+	for i := range folders {
+		f := &folders[i]
+		was, known := o.listings[f.Path]
+		if f.Part && !known {
+			continue // the directory was deleted meanwhile
+		}
+		now := cachedListing{Folder: f.Folder, installed: f.Installed}
+		if f.Part {
+			now.Folder = f.applyTo(&was.Folder)
+		}
+		now.sum = dirChecksum(&now.Folder)
+		unsure := f.Partial && !by.watchedDirs[f.Path] // names that another home process resolved must be looked up again
+		if by.watchedDirs[f.Path] = true; f.Missing {
+			delete(o.listings, f.Path)
+			delete(by.watchedDirs, f.Path)
+		} else {
+			o.listings[f.Path] = now
+			if !known {
+				o.noteCachedFiles(f)
+			}
+		}
+		if !known || was.sum != now.sum || f.Missing || unsure {
+			news[f.Path] = o.dirToLocalTime(now.Folder)
+		}
+	}
+	return news
+}
+
+// Look implements files.Home.
+func (o *machineClient) Look(ctx context.Context, path string) (tree.Entry, error) {
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryEntry, Path: path})
+	if err == nil && s.Missing {
+		err = &fs.PathError{Op: "look up", Path: path, Err: fs.ErrNotExist}
+	}
+	if err == nil || s.Missing {
+		o.noteLookup(path, &s)
+	}
+	return s.Entry, err
+}
+
+// Changed implements files.Home. The home process that answers may be a different one than before. In that case,
+// Changed also asks it about the cached directories that it is not watching yet.
+func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, error) {
+	o.changedMu.Lock()
+	defer o.changedMu.Unlock()
+	var unseen, expected []string // directories and files that the trail predicts
+	for of := uint64(0); ; {
+		l, by := o.changedQuery(of)
+		for _, dir := range unseen {
+			l.Knows = append(l.Knows, pathValue{Path: dir})
+		}
+		l.Path = o.programNeedingTrail(ctx)
+		s, news, complete, err := o.askWithReads(ctx, by, l)
+		if err != nil {
+			return nil, err
+		}
+		if unseen = nil; l.Path != "" {
+			unseen, expected = o.acceptTrail(l.Path, s.Paths)
+		}
+		maps.Copy(o.pendingChanges, news)
+		o.mu.Lock()
+		now := o.process(s.Of)
+		now.Now = s.Now
+		for _, k := range l.Knows {
+			now.watchedDirs[k.Path] = true
+		}
+		whole := by == s.Of || !slices.ContainsFunc(slices.Collect(maps.Keys(o.listings)), func(path string) bool { return !now.watchedDirs[path] })
+		o.mu.Unlock()
+		if whole && complete && len(unseen) == 0 {
+			if began, ok := ctx.Value(startStateKey{}).(*startState); ok {
+				*began = startState{s.changeCursor, s.Clock}
+			}
+			o.prefetchTrail(expected)
+			all := o.pendingChanges
+			o.pendingChanges = make(map[string]tree.Folder)
+			return all, nil
+		}
+		of = s.Of
+	}
+}
+
+// askOwner asks for the user that runs commands at home. It also measures the offset of the home's clock.
+func (o *machineClient) askOwner(ctx context.Context) (files.Owner, error) {
+	asked := time.Now()
+	s, _, err := o.ask(ctx, machineQuery{Kind: queryOwner})
+	if err == nil && s.System != platform {
+		err = fmt.Errorf("programs for %s cannot run on this machine: %w", s.System, errors.ErrUnsupported)
+	}
+	o.client.setClockOffset(asked, s.Clock)
+	o.client.sendAppends, o.client.sendSparse, o.client.sendHardLinks = true, true, true
+	return files.Owner{UID: s.UID, GID: s.GID, Groups: s.Groups, All: os.Geteuid() == 0}, err
+}
+
+// setClockOffset computes the offset of the home's clock from at, the home's time in nanoseconds since 1970, which was
+// requested at the time asked. Only the first call has an effect.
+func (s *homeClient) setClockOffset(asked time.Time, at int64) {
+	s.clockOnce.Do(func() {
+		now := time.Now()
+		if ahead := time.Duration(at - asked.Add(now.Sub(asked)/2).UnixNano()); ahead.Abs() > maxClockSkew+now.Sub(asked) {
+			s.clockOffset = int64(ahead)
+		}
+	})
+}
+
+// writeChanges encodes the changes of a command that ran in machine mode.
+func (o *machineClient) writeChanges(w io.Writer, changes []view.Change) error {
+	if _, err := w.Write([]byte{machineResults}); err != nil {
+		return err
+	}
+	return o.client.writeChanges(w, changes)
+}
+
+// rootRelative returns e with its paths relative to the root of the file system, without the leading slash.
+func rootRelative(e view.Entry) view.Entry {
+	e.Path = strings.TrimPrefix(e.Path, "/")
+	if e.Mode.IsRegular() {
+		e.Link = strings.TrimPrefix(e.Link, "/")
+	}
+	return e
+}
+
+// askMayChange returns the changed paths that the home does not allow peers to change, and the first edit at home since
+// the command began. If the home does not answer by the deadline of ctx, it returns no paths. The results then wait for
+// the home, which rejects forbidden changes itself.
+func (o *machineClient) askMayChange(ctx context.Context, changes []view.Change, began startState) ([]string, homeEdit, error) {
+	l := machineQuery{Kind: queryMayChange, Since: []changeCursor{began.changeCursor}, Began: began.clock}
+	for i := range changes {
+		c := &changes[i]
+		l.Knows = append(l.Knows, pathValue{c.Path, uint64(statMode(c.Mode, c.Op == view.Deleted))})
+	}
+	s, _, complete, err := o.askWithReads(ctx, began.Of, l)
+	for err == nil && !complete {
+		s, _, complete, err = o.askWithReads(ctx, s.Of, l)
+	}
+	first := editFromReply(&s, err, began.clock)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, first, nil
+	}
+	return s.Paths, first, err
+}
+
+// Open implements files.Home.
+func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
+	f := o.homeEntry(path, e)
+	o.addToTrail(path)
+	o.noteRead(path)
+	stock := o.client.cache.store
+	if _, appends := o.appendOnly.Load(path); appends || f.Size <= store.PieceSize || stock == nil || !stock.HasRoom(f.Size) {
+		return o.open(ctx, &f)
+	}
+	o.cacheLocalTwin(&f)
+	g := o.client.newDownload(&f)
+	g.start()
+	if e.Blocks*512 < e.Size { // the file is sparse, and Seek needs all hashes to find its holes
+		if err := g.wait(ctx, func() bool { return g.numHashes == len(g.states) }); err != nil {
+			g.Close()
+			return nil, err
+		}
+	}
+	return g, nil
+}
+
+// homeEntry converts e to the home's clock, and returns the entry with which the file is requested.
+func (o *machineClient) homeEntry(path string, e *tree.Entry) view.Entry {
+	at := *e
+	at.MTime, at.CTime = e.MTime+o.client.clockOffset, e.CTime+o.client.clockOffset
+	return o.requestEntry(path, &at)
+}
+
+// open returns a local file with the contents of f, which it fetches if necessary. The times of f are by the home's
+// clock.
+func (o *machineClient) open(ctx context.Context, f *view.Entry) (*os.File, error) {
+	name := o.spillPath(f)
+	for first := true; ; first = false {
+		file := o.openPiece(f)
+		if file == nil {
+			file, _ = os.Open(name) // nil if the file has not been fetched
+		}
+		if first {
+			o.noteOpen(f.Path, file != nil)
+		}
+		if file != nil {
+			return file, nil
+		}
+		if err := o.fetchOnce(ctx, f, name, io.Discard); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// spillPath returns the local path for the contents of f, if they are not a single piece in the store.
+func (o *machineClient) spillPath(f *view.Entry) string {
+	return filepath.Join(o.spillDir, store.HashOf(fmt.Append(nil, f.Path, "\x00", f.Link, "\x00", f.Size, f.MTime, f.Version)).String())
+}
+
+// openPiece opens the contents of f if they are a single piece in the store. Otherwise it returns nil.
+func (o *machineClient) openPiece(f *view.Entry) *os.File {
+	is, ok := o.client.knownHashes(f)
+	if !ok || len(is.Pieces) != 1 || o.client.cache.store == nil {
+		return nil
+	}
+	piece, _ := o.client.cache.store.OpenPiece(is.Pieces[0]) // an error means that it was just evicted
+	return piece
+}
+
+// fetchOnce fetches the contents of f, or waits for a call that is already doing so. If this call fetches the contents
+// and they fit into one piece of the store, it also writes them to small.
+func (o *machineClient) fetchOnce(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
+	o.mu.Lock()
+	a := o.pendingFetches[name]
+	first := a == nil
+	if first {
+		a = &pendingFetch{done: make(chan struct{})}
+		o.pendingFetches[name] = a
+	}
+	o.mu.Unlock()
+	if first {
+		a.err = o.fetch(ctx, f, name, small)
+		if _, appends := o.appendOnly.Load(f.Path); appends && a.err != nil && ctx.Err() == nil {
+			a.err = o.fetchLogPrefix(ctx, f, name)
+		}
+		o.mu.Lock()
+		delete(o.pendingFetches, name)
+		o.mu.Unlock()
+		close(a.done)
+		return a.err
+	}
+	select {
+	case <-a.done:
+		_, appends := o.appendOnly.Load(f.Path)
+		if ctx.Err() != nil || errors.Is(a.err, context.Canceled) || appends && errors.Is(a.err, errInUse) {
+			return context.Cause(ctx) // nil if only the other call has failed, so the caller retries
+		}
+		return a.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// fetch fetches the contents of f into the store if they fit into one piece, and otherwise into the local file name.
+func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, small io.Writer) error {
+	o.cacheLocalTwin(f)
+	asked := *f
+	asked.MTime -= o.client.clockOffset // homeClient.fetch adds the offset back
+	if o.client.cache.store != nil && f.Size > 0 && f.Size <= store.PieceSize {
+		if err := o.client.fetch(ctx, asked, small); err != nil {
+			return fmt.Errorf("%s: %w", f.Path, err)
+		}
+		if is, ok := o.client.knownHashes(f); ok && len(o.client.cache.store.Missing(is)) == 0 {
+			return nil
+		} // otherwise the store is full
+	}
+	file, err := os.CreateTemp(o.spillDir, "part")
+	if err != nil {
+		return err
+	}
+	err = o.client.fetch(ctx, asked, sparseFile{file})
+	if err == nil {
+		err = file.Truncate(f.Size) // the file may end with a hole
+	}
+	if err = errors.Join(err, file.Close()); err == nil {
+		err = os.Rename(file.Name(), name)
+	}
+	if err != nil {
+		os.Remove(file.Name())
+		return fmt.Errorf("%s: %w", f.Path, err)
+	}
+	return nil
+}
+
+// cacheLocalTwin puts this machine's own file at the path of f into the store if it has the same size and time, as
+// programs from the same release of a distribution do. The home then only has to confirm the hashes.
+func (o *machineClient) cacheLocalTwin(f *view.Entry) {
+	if o.client.cache.store == nil || f.Size == 0 || !path.IsAbs(f.Path) {
+		return
+	}
+	info, err := os.Stat(f.Path)
+	if err != nil || !info.Mode().IsRegular() || info.Mode()&0o004 == 0 || info.Size() != f.Size || info.ModTime().UnixNano() != f.MTime {
+		return
+	}
+	file, err := os.Open(f.Path)
+	if err != nil {
+		return
+	}
+	defer file.Close()
+	// After an error, the file is fetched.
+	_ = copyPieces(io.Discard, file, 0, f.Size, func(piece []byte) { o.client.cache.storePiece(piece) })
+}

@@ -1,0 +1,351 @@
+package carry
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// A patternRule is a parsed pattern of a Choice.
+type patternRule struct {
+	// parts are the pattern's path components, relative to the folder's root. Each is a pattern for path.Match, or "**"
+	// for any number of directories.
+	parts       []string
+	negated     bool
+	isLiteral   bool // the pattern is a path without wildcards, and is not negated
+	namesSecret bool // the pattern names a Secret path
+	isOutside   bool // the pattern leads outside the working directory
+	stripped    int  // how many leading components are dropped from the path in the sandbox
+}
+
+// A selection decides which files are transferred in one direction, to the peers or back. Paths are relative to the
+// folder's root. Its methods may be called concurrently.
+type selection struct {
+	rootParts []string // the components of the absolute path of the folder's root
+	workDir   string   // the directory in which commands run, or "" for the root
+
+	mu        sync.RWMutex
+	onlyNamed bool // files in workDir are included only if a pattern names them
+	rules     []patternRule
+	names     map[string]*namedPath // literal paths, which take precedence over rules
+	homePaths map[string]string     // for names with a stripped prefix: the home path by sandbox path
+	groups    *rootGroups           // the cached result of groupedRoots, or nil
+}
+
+// A namedPath is a literal path in a selection, with the number of times that it was added.
+type namedPath struct {
+	patternRule
+	refs int
+}
+
+func newSelection(top, dir string, patterns []string) (*selection, error) {
+	w := &selection{rootParts: splitPath(escapePattern(top)), workDir: dir, names: make(map[string]*namedPath), homePaths: make(map[string]string)}
+	return w, w.add(patterns)
+}
+
+// add adds patterns to the selection. A literal path stays selected until it is removed as often as it was added.
+func (w *selection) add(patterns []string) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.groups = nil
+	last := len(patterns) - 1
+	for last >= 0 && !strings.HasPrefix(patterns[last], "!") {
+		last--
+	}
+	for i, text := range patterns {
+		if text == Nothing {
+			w.onlyNamed, w.rules = true, nil
+			continue
+		}
+		r, err := w.parseRule(text)
+		if err != nil {
+			return err
+		}
+		w.onlyNamed = w.onlyNamed || !r.negated && !r.namesSecret && !r.isOutside && r.stripped == 0
+		if !r.isLiteral || i < last {
+			w.rules = append(w.rules, r)
+			continue
+		}
+		at := literalPath(r.parts)
+		if w.names[at] == nil {
+			w.names[at] = &namedPath{patternRule: r}
+		}
+		w.names[at].refs++
+		if r.stripped > 0 {
+			w.homePaths[w.stripPrefix(at, r.stripped)] = at
+		}
+	}
+	return nil
+}
+
+func (w *selection) remove(paths []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.groups = nil
+	for _, text := range paths {
+		r, _ := w.parseRule(text)
+		at := literalPath(r.parts)
+		n := w.names[at]
+		if n == nil {
+			continue
+		}
+		if n.refs--; n.refs == 0 {
+			delete(w.names, at)
+			delete(w.homePaths, w.stripPrefix(at, n.stripped))
+		}
+	}
+}
+
+// parseRule parses a pattern.
+func (w *selection) parseRule(given string) (r patternRule, err error) {
+	text, not := strings.CutPrefix(given, "!")
+	if text == "" || strings.IndexByte(text, 0) >= 0 {
+		return r, fmt.Errorf("%q is not a file name", given)
+	}
+	if !strings.Contains(strings.TrimSuffix(text, "/"), "/") && text != "." && text != ".." {
+		text = "**/" + text
+	}
+	dir := splitPath(escapePattern(w.workDir))
+	parts := func(text string) []string { // returns the components relative to the root
+		text = text[len(filepath.VolumeName(text)):]
+		if !path.IsAbs(text) {
+			text = "/" + path.Join(slices.Concat(w.rootParts, dir)...) + "/" + text
+		}
+		all := splitPath(path.Clean(text)[1:])
+		return all[min(len(w.rootParts), len(all)):] // the root contains every path that a pattern names
+	}
+	r = patternRule{parts: parts(text), negated: not}
+	if i := strings.LastIndex(text, "/./"); i >= 0 {
+		r.stripped = len(parts(text[:max(i, 1)]))
+	}
+	for _, part := range r.parts {
+		if _, err := path.Match(part, ""); err != nil {
+			return r, fmt.Errorf("%q is not a valid pattern: it has an unclosed bracket or a trailing backslash", given)
+		}
+	}
+	if countLiteralParts(r.parts) < r.stripped {
+		return r, fmt.Errorf("%q: the part before \"/./\" must be a directory name without wildcards; write one pattern for each directory", given)
+	}
+	r.isLiteral = !not && countLiteralParts(r.parts) == len(r.parts)
+	inside := r.parts
+	if r.isOutside = len(inside) < len(dir) || !slices.Equal(inside[:len(dir)], dir); !r.isOutside {
+		inside = inside[len(dir):]
+	}
+	r.namesSecret = secretIndex(inside) >= 0
+	return r, nil
+}
+
+func splitPath(path string) []string {
+	if path == "" {
+		return nil
+	}
+	return strings.Split(path, "/")
+}
+
+// escapePattern escapes the wildcard characters in a path, so that it can be used as a pattern.
+func escapePattern(path string) string {
+	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
+}
+
+var escapeRegexp = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\(.)`) })
+
+// literalPath joins pattern components that have no wildcards into a path, and removes their escapes.
+func literalPath(parts []string) string {
+	return escapeRegexp().ReplaceAllString(path.Join(parts...), "$1")
+}
+
+// countLiteralParts returns how many components precede the first one with a wildcard.
+func countLiteralParts(parts []string) int {
+	n := slices.IndexFunc(parts, func(p string) bool { return strings.ContainsAny(escapeRegexp().ReplaceAllString(p, ""), "*?[") })
+	if n < 0 {
+		return len(parts)
+	}
+	return n
+}
+
+// stripPrefix returns the sandbox path of at: its first moved components are replaced by the working directory.
+func (w *selection) stripPrefix(at string, moved int) string {
+	if moved == 0 || w == nil {
+		return at
+	}
+	return path.Join(w.workDir, path.Join(splitPath(at)[moved:]...))
+}
+
+// matchesPath reports whether the components of a rule match the path at, or a directory that contains it.
+func matchesPath(parts, at []string) bool {
+	switch {
+	case len(parts) == 0:
+		return true
+	case parts[0] == "**" && matchesPath(parts[1:], at):
+		return true
+	case len(at) == 0:
+		return false
+	case parts[0] == "**":
+		return matchesPath(parts, at[1:])
+	}
+	fits, _ := path.Match(parts[0], at[0])
+	return fits && matchesPath(parts[1:], at[1:])
+}
+
+// mayMatchBelow reports whether the components of a rule may match anything in the directory at.
+func mayMatchBelow(parts, at []string) bool {
+	if len(at) == 0 || len(parts) > 0 && parts[0] == "**" {
+		return true
+	}
+	if len(parts) == 0 {
+		return false
+	}
+	fits, _ := path.Match(parts[0], at[0])
+	return fits && mayMatchBelow(parts[1:], at[1:])
+}
+
+// isOutsideWorkDir reports whether a path is outside the working directory.
+func (w *selection) isOutsideWorkDir(path string) bool {
+	return w.workDir != "" && path != w.workDir && !strings.HasPrefix(path, w.workDir+"/")
+}
+
+// match reports whether a path is selected, and how many of its leading components are dropped in the sandbox. A nil
+// selection includes everything.
+func (w *selection) match(at string) (travels bool, moved int) {
+	if w == nil {
+		return true, 0
+	}
+	parts := splitPath(at)
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	travels = !w.onlyNamed && !w.isOutsideWorkDir(at)
+	named := false
+	judge := func(r *patternRule) {
+		travels, moved = !r.negated, r.stripped
+		named = travels && (named || r.namesSecret)
+	}
+	for i := range w.rules {
+		if matchesPath(w.rules[i].parts, parts) {
+			judge(&w.rules[i])
+		}
+	}
+	for n := len(parts); n >= 0 && len(w.names) > 0; n-- {
+		if one := w.names[path.Join(parts[:n]...)]; one != nil {
+			judge(&one.patternRule)
+			break
+		}
+	}
+	if len(parts) > 0 && isFilchFile(parts[len(parts)-1]) {
+		return false, 0
+	}
+	return travels && (named || !w.isSecret(at)), moved
+}
+
+func (w *selection) isSecret(at string) bool {
+	if !w.isOutsideWorkDir(at) {
+		at = strings.TrimPrefix(strings.TrimPrefix(at, w.workDir), "/")
+	}
+	return Secret(at)
+}
+
+// includes reports whether a path is selected.
+func (w *selection) includes(at string) bool {
+	travels, _ := w.match(at)
+	return travels
+}
+
+// sandboxPath returns the path that a file of the home has in the sandbox.
+func (w *selection) sandboxPath(at string) string {
+	_, moved := w.match(at)
+	return w.stripPrefix(at, moved)
+}
+
+// mayIncludeBelow reports whether anything in a directory may be selected.
+func (w *selection) mayIncludeBelow(at string) bool {
+	if w.includes(at) {
+		return true
+	}
+	secret, parts := w.isSecret(at), splitPath(at)
+	return slices.ContainsFunc(w.rules, func(r patternRule) bool {
+		return !r.negated && (r.namesSecret || !secret) && mayMatchBelow(r.parts, parts)
+	})
+}
+
+// homePath returns the path that a file of the sandbox has at home. It is the inverse of sandboxPath.
+func (w *selection) homePath(box string) string {
+	if w == nil {
+		return box
+	}
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	for up := box; len(w.homePaths) > 0 && up != "." && up != ""; up = path.Dir(up) {
+		if at, ok := w.homePaths[up]; ok {
+			return at + box[len(up):]
+		}
+	}
+	for _, r := range slices.Backward(w.rules) {
+		if r.stripped == 0 || w.isOutsideWorkDir(box) {
+			continue
+		}
+		at := path.Join(literalPath(r.parts[:r.stripped]), strings.TrimPrefix(box, w.workDir))
+		if matchesPath(r.parts, splitPath(at)) {
+			return at
+		}
+	}
+	return box
+}
+
+// roots returns the directories and files from which a walk finds all selected files. They are in no particular order,
+// and may contain duplicates.
+func (w *selection) roots() []string {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.rootsLocked()
+}
+
+// rootsLocked is like roots, but the caller holds mu.
+func (w *selection) rootsLocked() []string {
+	all := slices.Collect(maps.Keys(w.names))
+	if !w.onlyNamed {
+		all = append(all, w.workDir)
+	}
+	for _, r := range w.rules {
+		if !r.negated {
+			all = append(all, literalPath(r.parts[:countLiteralParts(r.parts)]))
+		}
+	}
+	return all
+}
+
+// A rootGroups holds the roots of a selection: the literal paths grouped by their parent directory, and the other
+// roots. It is never modified after it is built.
+type rootGroups struct {
+	byDir  map[string][]string
+	others []string
+}
+
+// groupedRoots returns the roots of the selection, grouped by directory.
+func (w *selection) groupedRoots() *rootGroups {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.groups != nil {
+		return w.groups
+	}
+	g := &rootGroups{byDir: make(map[string][]string)}
+	for _, at := range w.rootsLocked() {
+		if n := w.names[at]; n != nil && n.stripped == 0 {
+			g.byDir[path.Dir(at)] = append(g.byDir[path.Dir(at)], at)
+		} else {
+			g.others = append(g.others, at)
+		}
+	}
+	w.groups = g
+	return g
+}
+
+// hasName reports whether a path was added as a literal path.
+func (w *selection) hasName(at string) bool {
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return w.names[at] != nil
+}
