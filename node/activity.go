@@ -12,6 +12,8 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/history"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -20,9 +22,8 @@ import (
 // looked up when a viewer asks.
 
 const (
-	maxAttempts  = 256 // of the past in one answer; with their columns about 8 KiB
-	maxUnderWay  = 100 // pieces that run now, in one answer
-	maxShownLine = 120 // bytes of a command
+	maxAttempts = 256 // of the past in one answer; with their columns about 8 KiB
+	maxUnderWay = 100 // pieces that run now, in one answer
 )
 
 // begins records the start of a piece. x.mu is held.
@@ -100,7 +101,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	silent := make(map[core.JobID]bool) // runs that do not describe their tasks
 	var frozen []core.FrozenPiece
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) { frozen = c.Frozen() }); err != nil {
-		return is, wrong(err)
+		return is, apierr.From(err)
 	}
 	use := new(control.Use)
 	if !brief {
@@ -188,16 +189,16 @@ func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.J
 	if n.work.calls != nil && t.Devices == nil {
 		t.Devices = n.work.calls.Devices(r.Job.ID, t.Task)
 	}
-	t.Runs = task.Clip(cmp.Or(t.Runs, r.Job.Runs), maxShownLine)
+	t.Runs = task.Clip(cmp.Or(t.Runs, r.Job.Runs), apiview.MaxLine)
 	return t, first
 }
 
-// showLine is showCommand, without the shell that a run has put before a line of its template.
+// showLine is command.Show, without the shell that a run has put before a line of its template.
 func showLine(b *command.Body) string {
 	if len(b.Argv) == 3 && b.Argv[1] == "-c" {
 		return b.Argv[2]
 	}
-	return lineOfBody(b)
+	return b.ShownLine()
 }
 
 // activeJobs lists the jobs of an Activity once each.
@@ -232,10 +233,10 @@ func (a *activeJobs) of(j history.Job) int {
 		is.Name, is.Runs, is.Run = run.Name, run.Runs, run.ID
 		hidden = hidesRun(a.ctx, &run)
 	} else if job := a.node.work.table.Job(j.ID); job != nil {
-		is.Name, hidden = job.Title, hidesJob(a.ctx, job)
+		is.Name, hidden = job.Title, apiview.HidesJob(a.ctx, job)
 	}
 	a.hidden = append(a.hidden, hidden)
-	is.Name, is.Runs = task.Clip(is.Name, maxShownLine), task.Clip(is.Runs, maxShownLine)
+	is.Name, is.Runs = task.Clip(is.Name, apiview.MaxLine), task.Clip(is.Runs, apiview.MaxLine)
 	k = len(a.is.Jobs)
 	a.index[j.ID], a.is.Jobs = k, append(a.is.Jobs, is)
 	return k

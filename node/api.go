@@ -17,6 +17,8 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/datadir"
 )
 
 // api is a node as the control API sees it.
@@ -28,19 +30,6 @@ func (a api) up() error {
 		return nil
 	}
 	return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node is not ready yet", Reason: control.ReasonBusy, Hint: "try again in a moment"}
-}
-
-// byClock is when something happened in this process, as the clock has it now: many machines boot with a wrong one, and ages are
-// counted from what is told here.
-func byClock(at time.Time) time.Time { return ago(time.Since(at), at, time.Now()) }
-
-// ago is the time so long before now, which is at unless the clock was set meanwhile.
-func ago(age time.Duration, at, now time.Time) time.Time {
-	set := now.Add(-age).Round(0)
-	if set.Sub(at.Round(0)).Abs() < time.Second {
-		return at // to the nanosecond the same each time
-	}
-	return set.Round(time.Second)
 }
 
 // Node implements control.Backend.
@@ -55,7 +44,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 		Listen: []string{}, Addrs: []string{}, Labels: orEmpty(n.config.Labels),
 		Workers: n.cores(), MemoryBytes: n.memory, Kinds: orNone(n.kinds()), WebAssembly: true, Has: orNone(texts(n.config.supplies)),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),
-		Started: byClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.list(),
+		Started: apiview.ByClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.list(),
 		DrainTimeoutSeconds: n.config.DrainTimeout.Seconds(),
 	}
 	if slices.Contains(n.config.Accept, KindExec) {
@@ -78,12 +67,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 	if p := n.backlogProblem(); p != "" {
 		v.Problems = append(v.Problems, p)
 	}
-	if p := n.work.files.problem(); p != "" {
-		v.Problems = append(v.Problems, p)
-	}
-	if p := n.work.snapshots.problem(); p != "" {
-		v.Problems = append(v.Problems, p)
-	}
+	v.Problems = append(v.Problems, n.work.files.Problems()...)
 	if n.network != nil {
 		v.Cluster = n.keyring().Cluster().ID()
 		v.Problems = append(v.Problems, n.reachProblems()...)
@@ -172,7 +156,7 @@ func forgotten(id peer.ID) *control.Member {
 
 // serve opens the control API where the configuration asks for it. Requests that arrive before
 // the node is ready wait.
-func (n *Node) serve(dir *dataDir, begin func(string, func(context.Context) error)) error {
+func (n *Node) serve(dir *datadir.Dir, begin func(string, func(context.Context) error)) error {
 	server := control.NewServer(api{n}, n.log)
 	if path := n.config.Socket; path != "" {
 		socket, err := control.Listen(path)
@@ -201,7 +185,7 @@ func (n *Node) serve(dir *dataDir, begin func(string, func(context.Context) erro
 	token := n.config.ControlToken
 	if token == "" {
 		var err error
-		if token, err = dir.token(); err != nil {
+		if token, err = dir.ControlToken(); err != nil {
 			return err
 		}
 	}

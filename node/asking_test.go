@@ -54,7 +54,7 @@ func TestAMemberThatIsGoneIsNotWaitedFor(t *testing.T) {
 					t.Errorf("%s: %v", what, err)
 				}
 				took := time.Since(begun)
-				if known && (took > 0 || !strings.HasPrefix(err.Error(), "n2 does not answer: it is marked as failed: ")) || took > memberPatience {
+				if known && (took > 0 || !strings.HasPrefix(err.Error(), "n2 does not answer: it is marked as failed: ")) || took > control.MemberDialTimeout {
 					t.Errorf("%s, known: %v: after %v: %v", what, known, took, err)
 				}
 			}

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -23,9 +22,6 @@ import (
 
 // apiProtocol carries the control API, a connection of HTTP per stream.
 const apiProtocol protocol.ID = "/filch/api/1"
-
-// memberPatience is how long a member may take to accept a connection.
-const memberPatience = 10 * time.Second
 
 // Way implements control.Backend.
 func (a api) Way(member string) (http.RoundTripper, error) {
@@ -46,7 +42,7 @@ func (a api) Way(member string) (http.RoundTripper, error) {
 	}
 	return forSubmitter{memberWay{node: n, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, memberPatience)
+			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 			defer cancel()
 			s, err := n.openAPI(ctx, string(id))
 			if err != nil && strings.Contains(err.Error(), "protocols not supported") {

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/steal/core"
@@ -123,7 +124,7 @@ func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef)
 
 // offerResult asks the home once. A *refusal is its last word.
 func (n *Node) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
-	dialled, cancel := context.WithTimeout(ctx, memberPatience)
+	dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 	s, err := n.network.wire.OpenStream(dialled, home, resultsProtocol)
 	cancel()
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apierr"
 )
 
 // acceptPatience is how long a cancel waits to be accepted by a node that is busy.
@@ -27,10 +28,10 @@ func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error)
 	}
 	ctx, cancel := withTimeToAccept(ctx)
 	defer cancel()
-	a.node.work.snapshots.giveUp(j)
+	a.node.work.files.BeginCancel(j)
 	c, err := j.Cancel(ctx)
 	if err != nil {
-		return control.Cancelled{}, wrong(err)
+		return control.Cancelled{}, apierr.From(err)
 	}
 	return a.node.finishCancel(j, c), nil
 }
@@ -41,7 +42,7 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	var found []string
 	for _, name := range names {
 		if j, err := a.find(name); err == nil {
-			a.node.work.snapshots.giveUp(j)
+			a.node.work.files.BeginCancel(j)
 			jobs, found = append(jobs, j), append(found, name)
 		}
 	}
@@ -53,7 +54,7 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	defer cancel()
 	all, err := a.node.work.table.CancelAll(ctx, jobs)
 	if err != nil {
-		return nil, wrong(err)
+		return nil, apierr.From(err)
 	}
 	for k, c := range all {
 		if c.Accepted {
@@ -65,7 +66,7 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 
 // finishCancel deletes the results of a cancelled job that were not fetched, and returns the answer for the API.
 func (n *Node) finishCancel(j *Job, c Cancelled) control.Cancelled {
-	n.work.snapshots.cancelled(j)
+	n.work.files.FinishCancel(j)
 	v := control.Cancelled{Accepted: c.Accepted, Stopped: c.Stopped, Unknown: c.Unknown, Unconfirmed: []string{}, ResultsDeleted: n.viewJob(j).ResultsDeleted}
 	for _, p := range c.Unconfirmed {
 		v.Unconfirmed = append(v.Unconfirmed, n.nameOf(p))

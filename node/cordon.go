@@ -2,17 +2,11 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/again"
-	"github.com/filchsched/filch/exec/durable"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -20,14 +14,6 @@ import (
 
 // maxBusy is how much of what runs is named.
 const maxBusy = 100
-
-func (n *Node) wasCordoned() bool {
-	if n.self.dir == "" {
-		return false
-	}
-	_, err := os.Lstat(filepath.Join(n.self.dir, fileCordoned))
-	return err == nil
-}
 
 // cordon has nothing start any more, or work start again.
 func (w *work) cordon(on bool) {
@@ -43,7 +29,7 @@ func (a api) Cordon(ctx context.Context, what control.Cordoning, within time.Dur
 		return is, err
 	}
 	if what.On != nil {
-		if err := n.rememberCordon(*what.On); err != nil {
+		if err := datadir.SaveCordon(n.self.dir, *what.On); err != nil {
 			return is, err
 		}
 		n.work.cordon(*what.On)
@@ -58,22 +44,6 @@ func (a api) Cordon(ctx context.Context, what control.Cordoning, within time.Dur
 		return is.Empty || time.Now().After(until), err
 	})
 	return is, err
-}
-
-func (n *Node) rememberCordon(on bool) (err error) {
-	if n.self.dir == "" {
-		return nil
-	}
-	path := filepath.Join(n.self.dir, fileCordoned)
-	if on {
-		err = withRoom(n.self.dir, func() error { return durable.Replace(path, strings.NewReader("")) })
-	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	if err != nil {
-		return fmt.Errorf("cordon: cannot save the setting, so it would be lost on restart: %w", err)
-	}
-	return nil
 }
 
 // cordon is what keeps the node from being empty.

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/datadir"
 )
 
 var damageSeeds = flag.Uint64("damage-seeds", 1, "how often each file of a data directory is damaged")
@@ -169,7 +170,7 @@ func mustBeHonest(t *testing.T, dir, what string) {
 		t.Fatal(err)
 	}
 	said := slices.ContainsFunc(about.Problems, func(p string) bool { return strings.Contains(p, "submitted jobs: ") })
-	if kept, _ := filepath.Glob(filepath.Join(dir, dirJournal, "*.damaged")); len(kept) > 0 {
+	if kept, _ := filepath.Glob(filepath.Join(dir, datadir.JournalDir, "*.damaged")); len(kept) > 0 {
 		said = true // filch doctor names the file
 	}
 	jobs := n.Jobs()

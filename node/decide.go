@@ -17,6 +17,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/cost"
@@ -266,17 +267,17 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 		to      *time.Duration
 	}{{"takes", q.TakesSeconds, &s.Takes}, {"deadline", q.DeadlineSeconds, &s.Deadline}} {
 		if most := float64(1<<31 - 1); !(t.seconds >= 0 && t.seconds <= most) {
-			return control.Decision{}, wrong(fmt.Errorf("%s: %v is not between 0 (unset) and %v seconds", t.what, t.seconds, most))
+			return control.Decision{}, apierr.From(fmt.Errorf("%s: %v is not between 0 (unset) and %v seconds", t.what, t.seconds, most))
 		}
 		*t.to = time.Duration(t.seconds * float64(time.Second))
 	}
 	ask, err := a.node.question(context.WithoutCancel(ctx), &s) // how long a client waits is no deadline of the task
 	if err != nil {
-		return control.Decision{}, wrong(err)
+		return control.Decision{}, apierr.From(err)
 	}
 	d, err := a.node.work.decider.decide(ctx, ask)
 	if err != nil {
-		return control.Decision{}, wrong(err)
+		return control.Decision{}, apierr.From(err)
 	}
 	return d.view(), nil
 }

@@ -210,7 +210,7 @@ func TestTheLineOfAShellIsWhatACommandIsCalled(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := showCommand(body); got != c.showed {
+		if got := command.Show(body); got != c.showed {
 			t.Errorf("%q: shown as %q, want %q", c.argv, got, c.showed)
 		}
 	}

@@ -14,15 +14,14 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
 
 // This file has the node's part in jobs that survive it: package home keeps them in the journal.
-
-// dirJournal is the journal's directory in the data directory.
-const dirJournal = "journal"
 
 // A jobProof proves a job's directory to peers until the job ends.
 type jobProof struct {
@@ -37,15 +36,15 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	}
 	former := formerProcess(n.self.dir)
 	if n.self.older { // it did not write the list
-		_ = os.Remove(filepath.Join(n.self.dir, fileAccepted))
+		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
 	}
 	jobs, err := w.table.Restore(home.Journal{
 		Home: self,
 		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
-			w.journal, err = journal.Open(filepath.Join(n.self.dir, dirJournal), record, lost)
+			w.journal, err = journal.Open(filepath.Join(n.self.dir, datadir.JournalDir), record, lost)
 			return w.journal, err
 		},
-		Accepted: filepath.Join(n.self.dir, fileAccepted), Describe: describeCommands,
+		Accepted: filepath.Join(n.self.dir, datadir.AcceptedFile), Describe: describeCommands,
 		Warn: func(what string, err error) {
 			if err == nil {
 				n.log.Info(what)
@@ -58,15 +57,11 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 		return nil, err
 	}
 	n.keepAgain(jobs)
-	logs, later := w.copiedSnapshots()
-	resumed := w.snapshots.resume(jobs, logs)
-	w.files.resume(jobs, later)
-	resumed()
-	w.left.resume()
+	w.files.Restore(jobs)
 	open := 0
 	for _, j := range jobs {
 		r := j.Restored()
-		c := carriedBy(j)
+		c := apiview.CarriedBy(j)
 		r.Terms.Carries, r.Terms.Origin = c != nil, c != nil && c.Away != nil
 		if j.Ended().IsZero() {
 			open++
@@ -98,10 +93,10 @@ func (w *work) fullJournal() string {
 // lost returns the jobs that this node has accepted, and of which its disk has nothing any more.
 func (a api) lost() (all []control.Job) {
 	for _, j := range a.node.work.table.Lost() {
-		at := byClock(j.Lost)
+		at := apiview.ByClock(j.Lost)
 		all = append(all, control.Job{
 			ID:   core.JobID{Home: core.PeerID(a.node.ID()), Seq: j.Seq}.String(),
-			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: byClock(j.Submitted), Ended: &at, Durable: true,
+			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: apiview.ByClock(j.Submitted), Ended: &at, Durable: true,
 		})
 	}
 	return all
@@ -120,7 +115,7 @@ func (n *Node) lostJobs() string {
 	}
 	const todo = "list them with \"filch jobs --state lost\" and submit them again"
 	return fmt.Sprintf("submitted jobs: the records of some jobs (%d) have disappeared from %s, including %s; %s",
-		len(all), filepath.Join(n.self.dir, dirJournal), strings.Join(names, ", "), todo)
+		len(all), filepath.Join(n.self.dir, datadir.JournalDir), strings.Join(names, ", "), todo)
 }
 
 // formerPatience is how long a node waits for the commands of a process that was killed. They have two seconds to end before they are killed, too.
@@ -128,7 +123,7 @@ const formerPatience = 5 * time.Second
 
 // formerProcess returns the number of the process that had the journal last; 0: none is known.
 func formerProcess(dir string) int {
-	text, _ := os.ReadFile(filepath.Join(dir, dirJournal, "lock"))
+	text, _ := os.ReadFile(filepath.Join(dir, datadir.JournalDir, "lock"))
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	return n
 }
@@ -138,7 +133,7 @@ func describeCommands(s *home.Submission) {
 		describeSeries(s.Series)
 	}
 	if s.Terms.Kind == task.KindProc {
-		s.Show, s.Open = showCommand, openResult
+		s.Show, s.Open = command.Show, openResult
 	}
 }
 
@@ -161,22 +156,9 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	return proof
 }
 
-// endFiles frees what is kept for the files of a job that has ended.
-func (w *work) endFiles(j *Job, c *command.Carry) {
-	if j.Cancellation().Accepted {
-		w.snapshots.cancelled(j)
-	}
-	w.files.close(c)
-}
-
-// watchProofs removes the proofs of restored jobs when these end, and closes their folders.
+// watchProofs removes the proofs of restored jobs when these end.
 func (w *work) watchProofs() {
 	for _, p := range w.proofs {
 		w.watch(func() { <-p.job.Done(); p.proof.Remove() })
-	}
-	for _, j := range w.table.Jobs() {
-		if c := carriedBy(j); c != nil && j.Ended().IsZero() {
-			w.watch(func() { <-j.Done(); w.endFiles(j, c) })
-		}
 	}
 }

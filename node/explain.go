@@ -15,6 +15,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/session"
 	"github.com/filchsched/filch/node/story"
 	"github.com/filchsched/filch/steal"
@@ -100,7 +102,7 @@ func (n *Node) Explain(ctx context.Context, which string) (control.Explanation, 
 	}
 	t, err := n.parseTask(which)
 	if err != nil {
-		return control.Explanation{}, wrong(err)
+		return control.Explanation{}, apierr.From(err)
 	}
 	self := core.PeerID(n.self.identity.ID().String())
 	switch {
@@ -144,7 +146,7 @@ func (n *Node) explainOwn(ctx context.Context, id core.JobID, index uint64) (con
 	}
 	e.Runs, e.Kind = name, string(kind)
 	if j := n.work.table.Job(id); j != nil {
-		if hidesJob(ctx, j) {
+		if apiview.HidesJob(ctx, j) {
 			return e, n.isPrivate("job " + id.String())
 		}
 		o, err := j.Outcome(int(min(index, 1<<31)))
@@ -179,7 +181,7 @@ func (n *Node) account(ctx context.Context, id core.JobID, index uint64, fromOne
 		terms, _ = x.Terms(id)
 		s, c = x.ExplainTask(id, index), story.Clock{Now: proc.Clock(), Wall: time.Now()}
 	}); err != nil {
-		return a, "", wrong(err)
+		return a, "", apierr.From(err)
 	}
 	if s.Home && len(s.Waits) > 0 && terms.Kind == task.KindProc {
 		if err := fit.Check(&terms, n.Members()).Err(); err != nil {
@@ -214,7 +216,7 @@ func (n *Node) complete(ctx context.Context, e *control.Explanation, id core.Job
 		return err
 	}
 	if e.Share = n.jobShare(ctx, n.Members(), id); own.State == "queued" {
-		own.Waits = behindFirst(e.Share, own.Waits)
+		own.Waits = apiview.WithCompetitor(e.Share, own.Waits)
 	}
 	if !story.Empty(&own) {
 		e.Accounts = append(e.Accounts, own)
@@ -238,7 +240,7 @@ func (n *Node) complete(ctx context.Context, e *control.Explanation, id core.Job
 		if e.Run != nil && peer == e.Run.ID {
 			return "the run"
 		}
-		return nameAmong(all, peer)
+		return apiview.NameAmong(all, peer)
 	})
 	e.Peers = []control.Peer{}
 	for _, m := range all {
@@ -383,7 +385,7 @@ func (n *Node) searchRun(ctx context.Context, t taskName) (control.Explanation, 
 		}
 		slices.Sort(where)
 		return control.Explanation{}, &control.Error{
-			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", clip(t.run), listed(where)),
+			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", clip(t.run), apiview.ListSome(where)),
 			Reason: control.ReasonBadRequest, Hint: "add the node's name: NODE/RUN/NUMBER",
 		}
 	case said != nil:
@@ -430,7 +432,7 @@ func (n *Node) answerOne(ctx context.Context, q control.Explaining) (a control.E
 		}
 	}
 	if err != nil {
-		e := wrong(err).(*control.Error)
+		e := apierr.From(err).(*control.Error)
 		a.Error, a.Status = e, e.Status
 	}
 	return a

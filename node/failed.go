@@ -12,6 +12,7 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -103,7 +104,7 @@ func (f *failedJobs) failing(ctx context.Context, n *Node) map[string]failing {
 		if f.by[key] == nil {
 			f.by[key], f.changed = &failedJob{Key: key}, true
 		}
-		f.by[key].Seq, f.by[key].Last, live[key] = id.Seq, byClock(last), is
+		f.by[key].Seq, f.by[key].Last, live[key] = id.Seq, apiview.ByClock(last), is
 	}
 	for _, j := range n.work.table.Jobs() {
 		if failed := j.Counts().Failed; failed > 0 {
@@ -126,8 +127,8 @@ func (f *failedJobs) failing(ctx context.Context, n *Node) map[string]failing {
 // failedJob describes a job with failures, and sets was.By.
 func (n *Node) failedJob(j *Job, was *failedJob) *control.FailedJob {
 	v := &control.FailedJob{Job: n.viewJob(j)}
-	v.Name, v.Runs, v.Waits, v.Paused = task.Clip(v.Name, maxShownLine), task.Clip(v.Runs, maxShownLine), "", ""
-	if h := headerOf(j); h != nil {
+	v.Name, v.Runs, v.Waits, v.Paused = task.Clip(v.Name, apiview.MaxLine), task.Clip(v.Runs, apiview.MaxLine), "", ""
+	if h := apiview.HeaderOf(j); h != nil {
 		was.By = h.By
 	}
 	first, _ := j.Failures()
@@ -160,7 +161,7 @@ func (n *Node) failedRun(ctx context.Context, k *knownRun, was *failedJob) *cont
 }
 
 func clipped(t control.Task) control.Task {
-	t.Runs, t.Reason = task.Clip(t.Runs, maxShownLine), task.Clip(t.Reason, maxReason)
+	t.Runs, t.Reason = task.Clip(t.Runs, apiview.MaxLine), task.Clip(t.Reason, maxReason)
 	return t
 }
 
@@ -194,7 +195,7 @@ func (a api) Failures(ctx context.Context) (control.HomeFailures, error) {
 			v.Outputs = n.work.table.Job(id) != nil
 		}
 		if v.Runs == control.Private && !control.SeesPrivate(ctx, j.By) {
-			v.Job, v.First, v.Outputs = nameAndCounts(v.Job), nil, false
+			v.Job, v.First, v.Outputs = apiview.NameAndCounts(v.Job), nil, false
 		}
 		v.First = append([]control.Task{}, v.First...)
 		all.Jobs = append(all.Jobs, v)

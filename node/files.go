@@ -134,7 +134,7 @@ func (n *Node) serveFiles(ctx context.Context) error {
 		}
 		_ = s.SetReadDeadline(time.Time{})
 		files := n.filesTo(s)
-		if folder := n.work.files.of(key); folder != nil {
+		if folder := n.work.files.Folder(key); folder != nil {
 			_ = folder.Serve(files) // until the peer has all, or the job has ended
 			files.Close()
 			return
@@ -222,7 +222,7 @@ func (n *Node) dialFiles(ctx context.Context, home string, key carry.Key) (io.Re
 
 // ownFiles is dialFiles for a folder of this node.
 func (n *Node) ownFiles(key carry.Key) (io.ReadWriteCloser, error) {
-	folder := n.work.files.of(key)
+	folder := n.work.files.Folder(key)
 	if folder == nil {
 		return nil, errors.New("this node no longer has the job's files")
 	}

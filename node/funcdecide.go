@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -86,7 +87,7 @@ func (n *Node) zoned(t *core.Terms, zones []string) error {
 		}
 	}
 	if len(in) == 0 {
-		return fmt.Errorf("zones: no node that can run the call is in the requested zones (%s)", listed(zones))
+		return fmt.Errorf("zones: no node that can run the call is in the requested zones (%s)", apiview.ListSome(zones))
 	}
 	t.Where.On = in
 	return nil

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
 )
 
@@ -206,7 +207,7 @@ func (n *Node) fetchHeld(ctx context.Context, from heldRef, function string) ([]
 	}
 	var s gossip.Stream
 	if !n.held.reached.can(ctx, from.node, func() error {
-		dialled, cancel := context.WithTimeout(ctx, memberPatience)
+		dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 		defer cancel()
 		s, err = n.network.wire.OpenStream(dialled, id, heldProtocol)
 		return err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
-	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/testbed/steady"
 )
@@ -51,7 +49,7 @@ func TestResultsWaitForTheirFolder(t *testing.T) {
 	}
 
 	// The home was killed between the outcome and the folder: a new file "out" is on its way.
-	waits := filepath.Join(config.DataDir, dirResults, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, 0, o.Attempt, o.State))
+	waits := filepath.Join(config.DataDir, "results", fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, 0, o.Attempt, o.State))
 	if err := os.MkdirAll(filepath.Dir(waits), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +68,9 @@ func TestResultsWaitForTheirFolder(t *testing.T) {
 	if err := os.Rename(dir+".away", dir); err != nil {
 		t.Fatal(err)
 	}
-	steady.Until(t, "the node reports no problem with files", func() bool { return n.work.files.problem() == "" }, n.work.files.problem)
+	steady.Until(t, "the node reports no problem with files", func() bool { return len(n.work.files.Problems()) == 0 }, func() string {
+		return fmt.Sprint(n.work.files.Problems())
+	})
 	n.Drain(context.Background())
 	if text, err := os.ReadFile(filepath.Join(dir, "out")); string(text) != "text\n" {
 		t.Errorf("%q, %v", text, err)
@@ -100,7 +100,7 @@ func TestWhatAKilledNodeLeftGoes(t *testing.T) {
 // TestCommandsWaitForResultsOfOthers that cannot come to their folder yet.
 func TestCommandsWaitForResultsOfOthers(t *testing.T) {
 	dir := t.TempDir()
-	n, err := Start(t.Context(), Config{DataDir: t.TempDir(), Workers: 1, Accept: []string{"exec"}})
+	n, err := Start(t.Context(), Config{DataDir: t.TempDir(), Workers: 2, Accept: []string{"exec"}, DrainTimeout: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,16 +113,16 @@ func TestCommandsWaitForResultsOfOthers(t *testing.T) {
 		}
 		return j
 	}
-	first := submit("true")
-	if err := first.Wait(t.Context()); err != nil {
+	first := submit("sleep", "60") // its folder stays open
+	place, err := n.work.files.Stage(first, TaskOutcome{State: task.Done}, steal.Memory(newFile("sub/out", "text\n")), false)
+	if err != nil {
 		t.Fatal(err)
 	}
 	in := filepath.Join(dir, "sub") // a file, where a folder has to be
-	waits := filepath.Join(t.TempDir(), "result")
-	if err := errors.Join(os.WriteFile(in, nil, 0o600), os.WriteFile(waits, newFile("sub/out", "text\n"), 0o600)); err != nil {
+	if err := os.WriteFile(in, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n.work.files.wait(unplaced{file: waits, of: carriedBy(first), job: first, done: true, name: "0"}, fs.ErrExist)
+	place()
 	next := submit("grep", "text", "sub/out")
 	if why := next.Waits(); !strings.Contains(why, dir) || !strings.Contains(why, fs.ErrExist.Error()) && !strings.Contains(why, "sub") {
 		t.Errorf("it waits for %q", why)
@@ -133,42 +133,6 @@ func TestCommandsWaitForResultsOfOthers(t *testing.T) {
 	if err := next.Wait(t.Context()); err != nil {
 		t.Error(err)
 	}
-}
-
-// TestResultsArePlacedWhenThereIsRoom: while the node runs on, in order, and without trying all the time.
-func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
-	dir, kept := filepath.Join(t.TempDir(), "project"), t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
-		f := newJobFiles(&Node{log: slog.New(slog.DiscardHandler)})
-		ctx, end := context.WithCancel(t.Context())
-		over := make(chan error)
-		go func() { over <- f.placeLater(ctx) }()
-		for _, text := range []string{"one", "two"} {
-			file := filepath.Join(kept, text)
-			if err := os.WriteFile(file, newFile(text, text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			f.wait(unplaced{file: file, job: new(Job), of: &command.Carry{Root: dir}, done: true, name: "1"}, fs.ErrNotExist)
-		}
-		time.Sleep(time.Hour)
-		if p := f.problem(); !strings.Contains(p, "2 commands") || !strings.Contains(p, dir) {
-			t.Errorf("after an hour: %q", p)
-		}
-		if err := os.Mkdir(dir, 0o755); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(placeAgainMax + time.Second)
-		for _, text := range []string{"one", "two"} {
-			if got, err := os.ReadFile(filepath.Join(dir, text)); string(got) != text {
-				t.Errorf("%s: %q, %v", text, got, err)
-			}
-		}
-		if left, err := os.ReadDir(kept); f.problem() != "" || len(left) > 0 {
-			t.Errorf("%q, and %d files are kept: %v", f.problem(), len(left), err)
-		}
-		end()
-		<-over
-	})
 }
 
 // TestResultsAtTheSameMomentConflict: the outcome of a command is recorded while another one's result with the same file is on its way into the folder.

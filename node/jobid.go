@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -27,7 +28,7 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	if len(parts) > 2 {
 		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), errNoJobID)
 	}
-	seq, ok := parseSeq(parts[len(parts)-1])
+	seq, ok := apiview.ParseSeq(parts[len(parts)-1])
 	if !ok {
 		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), errNoJobID)
 	}
@@ -36,14 +37,6 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 		id.Home, err = n.peerCalled(parts[0])
 	}
 	return id, index, err
-}
-
-// parseSeq reads START.NUMBER.
-func parseSeq(s string) (seq uint64, ok bool) {
-	start, number, ok := strings.Cut(s, ".")
-	inc, bad1 := strconv.ParseUint(start, 10, 32)
-	num, bad2 := strconv.ParseUint(number, 10, 32)
-	return inc<<32 | num, ok && bad1 == nil && bad2 == nil
 }
 
 // peerCalled finds a node by its peer ID, the end of one, or its name.

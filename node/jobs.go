@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/jobfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -97,10 +97,10 @@ type CommandJob struct {
 	array *control.Array        // in place of several Commands: one, for each number
 	table *control.CommandTable // all commands, if Commands has only the first
 	after []home.Link
-	later bool       // nothing starts before home.Table.Start
-	show  []string   // with Carry: further paths that commands may read and change
-	away  *sentFiles // with Carry: where the files are; nil: here
-	by    *string    // the submitter, as command.Submitter returns it; nil: this process's user
+	later bool               // nothing starts before home.Table.Start
+	show  []string           // with Carry: further paths that commands may read and change
+	away  *jobfiles.Received // with Carry: where the files are; nil: here
+	by    *string            // the submitter, as command.Submitter returns it; nil: this process's user
 }
 
 // A CallJob is a job of calls of one registered function, one for each of Args.
@@ -176,7 +176,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	var runs []string // which nodes can execute the program
 	if one := c.Commands[0]; !c.Anywhere {
 		runs = fit.Program(c.Dir, firstWords(one))
-		if (len(one.Argv) == 0 || shellLine(one.Argv, one.Line) != "") && slices.Contains(runs, task.WebAssembly) {
+		if (len(one.Argv) == 0 || command.ShellLine(one.Argv, one.Line) != "") && slices.Contains(runs, task.WebAssembly) {
 			runs = nil // no shell can
 		}
 	}
@@ -188,7 +188,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		if c.away != nil {
 			header.Carry.Away, header.Carry.Env, runs = &c.away.Away, c.Env, nil
 		} else if !slices.Contains(runs, task.WebAssembly) {
-			if err := n.work.files.see(&header, c.Env, c.Commands, c.show); err != nil {
+			if err := n.work.files.ExposeMachine(&header, c.Env, forFiles(c.Commands), c.show); err != nil {
 				return nil, fmt.Errorf("carry: %w", err)
 			}
 		}
@@ -253,11 +253,11 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 		header.Carry.Folder = header.Carry.Key
 		header.Carry.Checks = header.Carry.Away == nil
 		t.Carries, t.Origin = true, header.Carry.Away != nil
-		if err := n.work.files.open(header.Carry, time.Now()); err != nil {
+		if err := n.work.files.Open(header.Carry, time.Now()); err != nil {
 			return nil, fmt.Errorf("carry: %w", err)
 		}
 	}
-	s.Show, s.Open = showCommand, openResult
+	s.Show, s.Open = command.Show, openResult
 	s.Header, err = header.Append(nil)
 	var proof *steal.Proof
 	if err == nil && header.Carry == nil && !c.Anywhere && !t.Where.Local && n.network != nil {
@@ -278,23 +278,25 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 	}
 	if err != nil {
 		proof.Remove()
-		n.work.files.close(header.Carry)
+		n.work.files.Close(header.Carry)
 		return nil, err
 	}
-	if header.Carry != nil && header.Carry.Away != nil {
-		n.work.snapshots.belongs(header.Carry.Away.Snapshot, j)
-	}
 	if header.Carry != nil {
-		n.work.watch(func() { n.work.files.locate(n.work.table, j.ID, header.Carry, c.Commands) })
+		n.work.files.Attach(j, header.Carry, forFiles(c.Commands))
 	}
-	if proof != nil || header.Carry != nil {
-		n.work.watch(func() {
-			<-j.Done()
-			proof.Remove()
-			n.work.endFiles(j, header.Carry)
-		})
+	if proof != nil {
+		n.work.watch(func() { <-j.Done(); proof.Remove() })
 	}
 	return j, nil
+}
+
+// forFiles converts commands to the type that package jobfiles takes.
+func forFiles(all []Command) []jobfiles.Command {
+	converted := make([]jobfiles.Command, len(all))
+	for i, c := range all {
+		converted[i] = jobfiles.Command(c)
+	}
+	return converted
 }
 
 // program is what estimates of a command are kept by: its first word.
@@ -309,38 +311,13 @@ func program(c Command) string {
 
 // firstWords is the line of a command that a shell runs, else the name of the program.
 func firstWords(c Command) string {
-	if line := shellLine(c.Argv, c.Line); line != "" {
+	if line := command.ShellLine(c.Argv, c.Line); line != "" {
 		return line
 	}
 	if len(c.Argv) > 0 {
 		return c.Argv[0]
 	}
 	return c.Line
-}
-
-// shellLine returns the line of a command that travels as a shell with its arguments (SHELL -c LINE, and the whole as
-// a line of sh), which is how commands reach nodes that may lack the shell; "" if it is none.
-func shellLine(argv []string, line string) string {
-	if len(argv) == 3 && argv[1] == "-c" && line != "" {
-		return argv[2]
-	}
-	return ""
-}
-
-// showCommand renders a command for tables and logs.
-func showCommand(body []byte) string {
-	b, err := command.DecodeBody(body)
-	if err != nil {
-		return ""
-	}
-	return lineOfBody(&b)
-}
-
-func lineOfBody(b *command.Body) string {
-	if b.Line != "" {
-		return cmp.Or(shellLine(b.Argv, b.Line), b.Line)
-	}
-	return strings.Join(b.Argv, " ")
 }
 
 // openResult takes a command's result apart.

@@ -16,6 +16,9 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/jobfiles"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -35,19 +38,19 @@ func (a api) SubmitTogether(ctx context.Context, all []control.Submission) ([]co
 }
 
 // together submits all jobs or none. away is where their files are; nil: here.
-func (a api) together(ctx context.Context, all []control.Submission, away *sentFiles) (views []control.Job, err error) {
+func (a api) together(ctx context.Context, all []control.Submission, away *jobfiles.Received) (views []control.Job, err error) {
 	if err := a.up(); err != nil {
 		return nil, err
 	}
 	if err := a.node.work.table.CheckRoom(len(all)); err != nil {
-		return nil, wrong(err)
+		return nil, apierr.From(err)
 	}
 	var jobs []*Job
 	for i, s := range all {
 		links := func(to []int, along bool) (links []home.Link) {
 			for _, k := range to {
 				if k < 0 || k >= i {
-					err = wrong(fmt.Errorf("job %d of this submission depends on job %d, but a job can depend only on jobs listed before it", i, k))
+					err = apierr.From(fmt.Errorf("job %d of this submission depends on job %d, but a job can depend only on jobs listed before it", i, k))
 					return nil
 				}
 				links = append(links, home.Link{Job: jobs[k].ID, Along: along})
@@ -69,7 +72,7 @@ func (a api) together(ctx context.Context, all []control.Submission, away *sentF
 	}
 	for _, j := range jobs {
 		if err := a.node.work.table.Start(j); err != nil {
-			return nil, wrong(err)
+			return nil, apierr.From(err)
 		}
 		views = append(views, a.node.viewJob(j))
 	}
@@ -77,7 +80,7 @@ func (a api) together(ctx context.Context, all []control.Submission, away *sentF
 }
 
 // submit submits a job, after others of this node. With later, nothing of it starts before home.Table.Start. away is where its files are; nil: here.
-func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *sentFiles) (*Job, error) {
+func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *jobfiles.Received) (*Job, error) {
 	if err := a.up(); err != nil {
 		return nil, err
 	}
@@ -104,15 +107,15 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 		return nil, err
 	}
 	if most := float64(1<<31 - 1); s.TimeoutSeconds < 0 || s.TimeoutSeconds > most {
-		return nil, wrong(fmt.Errorf("timeout: %v is not between 0 (no timeout) and %v seconds", s.TimeoutSeconds, most))
+		return nil, apierr.From(fmt.Errorf("timeout: %v is not between 0 (no timeout) and %v seconds", s.TimeoutSeconds, most))
 	}
 	c.Timeout = time.Duration(s.TimeoutSeconds * float64(time.Second))
 	if err := c.setCommands(&s); err != nil {
-		return nil, wrong(err)
+		return nil, apierr.From(err)
 	}
 	j, err := a.node.SubmitCommands(ctx, c)
 	if err != nil {
-		return nil, wrong(err)
+		return nil, apierr.From(err)
 	}
 	return j, nil
 }
@@ -133,24 +136,6 @@ func (a api) hasDir(s *control.Submission) error {
 	return nil
 }
 
-// wrong turns an error of the Go API into one of the control API.
-func wrong(err error) error {
-	var nobody *fit.Refusal
-	switch {
-	case errors.As(err, new(*control.Error)):
-		return err
-	case errors.As(err, &nobody):
-		return &control.Error{Status: http.StatusConflict, Message: nobody.Message(), Reason: control.ReasonNobodyFits, Hint: nobody.Hint()}
-	case errors.Is(err, ErrEnded):
-		return &control.Error{Status: http.StatusConflict, Message: err.Error(), Reason: control.ReasonLeaving, Hint: "use another node"}
-	case errors.Is(err, ErrTooMany):
-		return &control.Error{Status: http.StatusTooManyRequests, Message: err.Error(), Reason: control.ReasonBusy, Hint: "wait for jobs to finish, or submit fewer tasks"}
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node could not handle the request in time: " + err.Error(), Reason: control.ReasonBusy, Hint: "try again in a moment"}
-	}
-	return &control.Error{Status: http.StatusBadRequest, Message: err.Error(), Reason: control.ReasonBadRequest}
-}
-
 // Jobs implements control.Backend.
 func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 	all, members := []control.Job{}, a.node.Members()
@@ -162,7 +147,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 		v := a.node.viewJob(j)
 		v.Share = shares[j.ID]
 		a.node.sayProgress(ctx, j, &v, members, cores)
-		all = append(all, reduced(ctx, j, v))
+		all = append(all, apiview.Redact(ctx, j, v))
 	}
 	return slices.Concat(all, a.elsewhere(), a.lost()), nil
 }
@@ -174,7 +159,7 @@ func (a api) find(name string) (*Job, error) {
 	}
 	id, _, err := a.node.parseJob(name, false)
 	if err != nil {
-		return nil, wrong(err)
+		return nil, apierr.From(err)
 	}
 	if j := a.node.work.table.Job(id); j != nil {
 		return j, nil
@@ -206,8 +191,8 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 		d.Share = a.node.jobShare(ctx, members, j.ID)
 	}
 	a.node.sayProgress(ctx, j, &d.Job, members, coresOf(members))
-	if hidesJob(ctx, j) {
-		if d.Job = reduced(ctx, j, d.Job); most > 0 {
+	if apiview.HidesJob(ctx, j) {
+		if d.Job = apiview.Redact(ctx, j, d.Job); most > 0 {
 			return control.JobDetail{}, a.node.isPrivate("job " + j.ID.String())
 		}
 	}
@@ -232,9 +217,9 @@ func (a api) Wait(ctx context.Context, name string, stuck bool) (control.Job, er
 		wait = j.Await
 	}
 	if err := wait(ctx); errors.Is(err, home.ErrEnded) && a.Follow(name) == "" { // else the client asks again, and is led there
-		return control.Job{}, wrong(err)
+		return control.Job{}, apierr.From(err)
 	}
-	return reduced(ctx, j, a.node.viewJob(j)), nil
+	return apiview.Redact(ctx, j, a.node.viewJob(j)), nil
 }
 
 // Continue implements control.Backend.
@@ -244,9 +229,9 @@ func (a api) Continue(ctx context.Context, name string) (control.Job, error) {
 		return control.Job{}, err
 	}
 	if err := j.Continue(ctx); err != nil {
-		return control.Job{}, wrong(err)
+		return control.Job{}, apierr.From(err)
 	}
-	return reduced(ctx, j, a.node.viewJob(j)), nil
+	return apiview.Redact(ctx, j, a.node.viewJob(j)), nil
 }
 
 // Output implements control.Backend.
@@ -273,12 +258,10 @@ func (a api) Output(ctx context.Context, name string, index int) (control.Output
 
 func (n *Node) viewOutput(j *Job, o TaskOutcome) control.Output {
 	return control.Output{
-		Task: n.viewTask(j, o), Stdout: orNoBytes(o.Stdout), Stderr: orNoBytes(o.Stderr), StdoutBytes: o.StdoutLength, StderrBytes: o.StderrLength,
+		Task: n.viewTask(j, o), Stdout: apiview.NonNilBytes(o.Stdout), Stderr: apiview.NonNilBytes(o.Stderr), StdoutBytes: o.StdoutLength, StderrBytes: o.StderrLength,
 		StdoutMissing: o.StdoutMissing, StderrMissing: o.StderrMissing, Result: o.Result, Dropped: o.OutputDropped || o.StdoutMissing+o.StderrMissing > 0,
 	}
 }
-
-func orNoBytes(b []byte) []byte { return append([]byte{}, b...) }
 
 // sayProgress adds how many tasks of an unfinished job run, how long the rest takes, or why none runs.
 func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
@@ -296,7 +279,7 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 	}) != nil {
 		return
 	}
-	why, next = behindFirst(v.Share, why), behindFirst(v.Share, next)
+	why, next = apiview.WithCompetitor(v.Share, why), apiview.WithCompetitor(v.Share, next)
 	waiting, busy := n.work.commands.waiting(j.ID)
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
@@ -309,16 +292,8 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 	}
 	if v.State == control.JobRunning {
 		v.Waits = cmp.Or(v.Waits, n.inNames(why...))
-		v.LeftSeconds, v.LeftRange = viewLeft(j.Left(v.Running))
+		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(j.Left(v.Running))
 	}
-}
-
-// viewLeft returns an estimate as the API has it.
-func viewLeft(l home.Left, ok bool) (*float64, *[2]float64) {
-	if !ok {
-		return nil, nil
-	}
-	return &l.Likely, &[2]float64{l.Least, l.Most}
 }
 
 // lastWaits returns why the last task of a job does not start, as others do; nil: it has started.
@@ -354,19 +329,17 @@ func (n *Node) viewJob(j *Job) control.Job {
 	c := j.Counts()
 	v := control.Job{
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
-		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: byClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
+		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ByClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
 	}
 	v.Tenant = j.Terms().As
-	if h := headerOf(j); h != nil {
-		v.User = command.NameOf(h.By)
-		if h.Carry != nil && h.Carry.Away != nil {
-			v.Sender = h.Carry.Away.Name
-			v.Results, v.ResultsDeleted, v.FilesKept = n.work.snapshots.results(h.Carry.Away.Snapshot)
-		}
-	}
 	if at := j.Ended(); !at.IsZero() {
-		at = byClock(at)
-		v.Ended, v.State, v.Waits = &at, control.JobDone, n.work.files.late(j)
+		at = apiview.ByClock(at)
+		v.Ended, v.State = &at, control.JobDone
+	}
+	if h := apiview.HeaderOf(j); h != nil {
+		if v.User = command.NameOf(h.By); h.Carry != nil {
+			n.work.files.Describe(j, h.Carry, &v)
+		}
 	}
 	if v.Ended == nil {
 		if v.Paused = j.Paused(); v.Paused == "" {
@@ -414,7 +387,7 @@ func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 	if o.State == 0 {
 		return v
 	}
-	v.State = stateOf(o.State)
+	v.State = apiview.TaskState(o.State)
 	v.Exit, v.Ended = &o.Exit, &o.Ended
 	if o.Host != "" {
 		v.Host = n.nameOf(o.Host)
@@ -432,11 +405,6 @@ func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 	return v
 }
 
-// stateOf is how a task has ended, in the API's words.
-func stateOf(s task.State) string {
-	return map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}[s]
-}
-
 // nameOf is a node's name, or its ID if it has none that is known here, or not alone.
 func (n *Node) nameOf(id string) string { return n.nameIn(n.Members(), id) }
 
@@ -445,18 +413,5 @@ func (n *Node) nameIn(all []Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
 		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.roster.name(id)})
 	}
-	return nameAmong(all, id)
-}
-
-func nameAmong(all []Member, id string) string {
-	i := slices.IndexFunc(all, func(m Member) bool { return m.ID == id })
-	if i < 0 || all[i].Name == "" {
-		return id
-	}
-	for k := range all {
-		if k != i && all[k].Name == all[i].Name {
-			return id
-		}
-	}
-	return all[i].Name
+	return apiview.NameAmong(all, id)
 }

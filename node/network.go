@@ -18,6 +18,8 @@ import (
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/rotation"
 )
 
 // membership is what a node needs of its cluster: *gossip.Cluster.
@@ -41,7 +43,7 @@ type membership interface {
 type network struct {
 	wire     wire
 	cluster  membership
-	rotation *rotation             // nil in a program's own libp2p host
+	rotation *rotation.Rotator     // nil in a program's own libp2p host
 	unmet    atomic.Pointer[unmet] // the last one; nil if there was none
 }
 
@@ -50,7 +52,7 @@ func (n *network) close() {
 }
 
 // connect opens the port and prepares the cluster. dir is nil without a disk.
-func (n *Node) connect(dir *dataDir) (*network, error) {
+func (n *Node) connect(dir *datadir.Dir) (*network, error) {
 	w, err := openWire(n, dir)
 	if err != nil {
 		return nil, err
@@ -65,17 +67,24 @@ func (n *Node) connect(dir *dataDir) (*network, error) {
 		LeaveWithin: n.config.DrainTimeout, InMemory: n.config.inMemory != nil,
 	}
 	if dir != nil {
-		c.RaiseIncarnation = dir.raiseIncarnation
+		c.RaiseIncarnation = dir.RaiseIncarnation
 	}
-	var r *rotation
+	var r *rotation.Rotator
 	if n.config.Host == nil {
-		r = newRotation(n, dir)
-		c.Meet, c.Strange = func(ctx context.Context, id peer.ID) { r.meet(ctx, id) }, r.doubt
+		rc := rotation.Config{Self: n.self.identity.ID(), Keyring: n.self.ring, Network: w, Known: w.Known, NameOf: n.nameOf, Log: n.log}
+		if dir != nil {
+			rc.Save = dir.SaveKeyring
+		}
+		r = rotation.New(rc)
+		c.Meet, c.Strange = func(ctx context.Context, id peer.ID) { r.Meet(ctx, id) }, r.Doubt
 	}
 	cluster, err := gossip.New(c)
 	if err != nil {
 		w.Close()
 		return nil, err
+	}
+	if r != nil {
+		r.SetCluster(cluster)
 	}
 	cluster.SetLoad(core.Load{FreeCores: n.workers}) // nothing runs yet
 	return &network{wire: w, cluster: cluster, rotation: r}, nil
@@ -175,13 +184,13 @@ func (n *Node) cannotJoin(ctx context.Context, err error) error {
 	var wrong *identity.WrongClusterError
 	if errors.As(err, &wrong) && n.self.fresh {
 		if n.self.dir != "" {
-			forgetSecret(n.self.dir) // a second try, with the right join string, is as the first
+			datadir.ForgetSecret(n.self.dir) // a second try, with the right join string, is as the first
 		}
 		return fmt.Errorf("the nodes at the join string's addresses belong to a different cluster: %w", wrong)
 	}
 	if rotated := (*host.RotatedError)(nil); errors.As(err, &rotated) && n.self.fresh {
 		if n.self.dir != "" {
-			forgetSecret(n.self.dir)
+			datadir.ForgetSecret(n.self.dir)
 		}
 		return errors.New("the join string is no longer valid, because the cluster's secret was rotated: run \"filch join-string\" on a node of the cluster to get a new one")
 	}

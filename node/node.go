@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +15,8 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/node/pieces"
 )
@@ -212,7 +212,7 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 	for _, p := range n.invite.peers {
 		at = append(at, control.HostPorts(orNone(announced(p.Addrs)))...)
 	}
-	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", listed(at), context.Cause(ctx))
+	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.ListSome(at), context.Cause(ctx))
 }
 
 func (n *Node) hasJoined() {
@@ -278,8 +278,8 @@ func (n *Node) live(parent context.Context) (err error) {
 		defer n.network.close()
 		begin("cluster", func(ctx context.Context) error { return n.explainCopied(n.network.cluster.Run(ctx)) })
 		if r := n.network.rotation; r != nil {
-			begin("secret", r.run)
-			begin("secret distribution", r.follow)
+			begin("secret", r.Run)
+			begin("secret distribution", r.Distribute)
 		}
 		begin("join", n.join)
 		begin("addresses", n.followAddrs)
@@ -312,18 +312,6 @@ func (n *Node) explainCopied(err error) error {
 	if !errors.Is(err, ErrCopied) || n.self.dir == "" {
 		return err
 	}
-	remove := []string{"rm"}
-	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
-		remove = append(remove, shellWord(filepath.Join(n.self.dir, file)))
-	}
 	return fmt.Errorf("%w: %s is probably a copy of that node's data directory; to start this node with a new identity, first run: %s",
-		err, n.self.dir, strings.Join(remove, " "))
-}
-
-// shellWord quotes a path for a shell, where it needs that.
-func shellWord(path string) string {
-	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		err, n.self.dir, datadir.ResetIdentityCommand(n.self.dir))
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
+	"github.com/filchsched/filch/node/internal/datadir"
 )
 
 // TestZeroConfig: a node that was told nothing listens nowhere, writes nothing, knows
@@ -125,64 +126,6 @@ func TestMetricsParse(t *testing.T) {
 	}
 }
 
-// TestDataDir: a node keeps its identity across restarts, and a directory that contradicts the configuration is refused
-// with what to do.
-func TestDataDir(t *testing.T) {
-	open := func(t *testing.T, path string, invited *identity.Secret) (self, error) {
-		t.Helper()
-		d, err := openDataDir(path)
-		if err != nil {
-			return self{}, err
-		}
-		defer d.Close()
-		return d.self(invited)
-	}
-	path := filepath.Join(t.TempDir(), "a", "b")
-	first, err := open(t, path, nil)
-	if err != nil || !first.fresh || first.incarnation != 1 {
-		t.Fatalf("%+v, %v", first, err)
-	}
-	again, err := open(t, path, &first.secret)
-	if err != nil || again.fresh || again.incarnation != 2 || again.identity.ID() != first.identity.ID() || !again.secret.Equal(first.secret) {
-		t.Fatalf("%+v, %v", again, err)
-	}
-	other := identity.NewSecret()
-	if _, err := open(t, path, &other); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+first.cluster.ID()) {
-		t.Errorf("another cluster: %v", err)
-	}
-	d, err := openDataDir(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := openDataDir(path); !errors.Is(err, ErrDataDirInUse) || !strings.Contains(err.Error(), "process ") {
-		t.Errorf("a second one: %v", err)
-	}
-	d.Close()
-	for _, c := range []struct{ file, content, says string }{
-		{"identity", "filch", "restore it from a backup"},
-		{"identity", strings.Repeat("x", maxSmallFile+1), "the file is too large"},
-		{"secret", "", "restore it from a backup"},
-	} {
-		dir := t.TempDir()
-		os.Chmod(dir, 0o700)
-		if _, err := open(t, dir, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, c.file), []byte(c.content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := open(t, dir, nil); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s with %.10q: %v", c.file, c.content, err)
-		}
-	}
-	if err := os.Chmod(filepath.Join(path, "secret"), 0o640); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := open(t, path, nil); err == nil || !strings.Contains(err.Error(), "chmod go-rwx") {
-		t.Errorf("a secret that others read: %v", err)
-	}
-}
-
 // TestSettings: flags go over the environment, the environment over the file; errors say
 // where.
 func TestSettings(t *testing.T) {
@@ -236,12 +179,12 @@ func TestSettings(t *testing.T) {
 func TestTheRemedyForACopiedNodeWorksAsTyped(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "it's a copy")
 	start := func() self {
-		dir, err := openDataDir(path)
+		dir, err := datadir.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer dir.Close()
-		s, err := dir.self(nil)
+		s, err := loadSelf(dir, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -256,64 +199,6 @@ func TestTheRemedyForACopiedNodeWorksAsTyped(t *testing.T) {
 	again := start()
 	if again.identity.ID() == n.self.identity.ID() || again.taskKey == n.self.taskKey || again.cluster != n.self.cluster {
 		t.Errorf("after %s it comes back as %s in cluster %s", command, again.identity.ID(), again.cluster.ID())
-	}
-}
-
-// TestAgesAreRightAfterTheClockWasSet, as a machine does that boots with the time of its last shutdown.
-func TestAgesAreRightAfterTheClockWasSet(t *testing.T) {
-	boot := time.Date(1970, 1, 1, 0, 0, 5, 1, time.UTC)
-	if got := ago(time.Minute, boot, boot.Add(time.Minute+time.Millisecond)); got != boot {
-		t.Errorf("with a good clock %v became %v", boot, got)
-	}
-	now := time.Date(2026, 12, 20, 1, 0, 0, 0, time.UTC)
-	if got := now.Sub(ago(time.Minute, boot, now)); got != time.Minute {
-		t.Errorf("after a minute the age is %v", got)
-	}
-}
-
-// TestDataDirOfOthers: a directory that others may only list is taken as it is; one that they
-// may write to, or that another user owns, is refused with what to do.
-func TestDataDirOfOthers(t *testing.T) {
-	for mode, says := range map[os.FileMode]string{
-		0o700: "", 0o750: "", 0o755: "", 0o770: "chmod go-w ", 0o702: "chmod go-w ", 0o777: "chmod go-w ",
-	} {
-		dir := filepath.Join(t.TempDir(), "d")
-		if err := os.Mkdir(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chmod(dir, mode); err != nil {
-			t.Fatal(err)
-		}
-		d, err := openDataDir(dir)
-		if says == "" && err != nil || says != "" && (err == nil || !strings.Contains(err.Error(), says+dir)) {
-			t.Errorf("mode %04o: %v, want %q", mode, err, says)
-		}
-		if err != nil {
-			continue
-		}
-		if _, err := d.self(nil); err != nil {
-			t.Errorf("mode %04o: %v", mode, err)
-		}
-		d.Close()
-		info, err := os.Stat(dir)
-		if err != nil || info.Mode().Perm() != mode {
-			t.Errorf("mode %04o became %v, %v", mode, info.Mode(), err)
-		}
-		for _, file := range []string{fileIdentity, fileSecret, fileIncarnation} {
-			if info, err := os.Stat(filepath.Join(dir, file)); err != nil || info.Mode().Perm() != 0o600 {
-				t.Errorf("%s in a directory of mode %04o: %v, %v", file, mode, info.Mode(), err)
-			}
-		}
-	}
-	if os.Geteuid() != 0 {
-		return // only root can give a directory away
-	}
-	dir := t.TempDir()
-	if err := os.Chown(dir, 12345, -1); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := openDataDir(dir); err == nil || !strings.Contains(err.Error(), "belongs to user 12345") {
-		t.Errorf("another user's: %v", err)
 	}
 }
 

@@ -20,6 +20,8 @@ import (
 	"github.com/filchsched/filch/node/copies/quorum"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -42,7 +44,7 @@ func (w *work) openCopies(n *Node, self core.PeerID) (err error) {
 		Accepts: slices.Contains(n.config.Accept, KindExec), Name: n.nameOf, Until: w.commands.Leash,
 	})
 	if err == nil {
-		w.snapshots.openParts(n, w.copies)
+		w.files.UseReplicas(w.copies)
 	}
 	return err
 }
@@ -67,7 +69,7 @@ func (n *Node) submitCopied(ctx context.Context, c *CommandJob, s home.Submissio
 		head.Dir = c.Dir
 	}
 	if c.away != nil {
-		head.Members, head.Files, s.Files = c.away.keepers, c.away.Snapshot, c.away.parts
+		head.Members, head.Files, s.Files = c.away.Keepers, c.away.Snapshot, c.away.Parts
 		head.Dir = command.NoDir // so a node of an earlier release does not take the job
 	} else if head.Members, err = n.keepers(&s.Terms, c.Copies, ""); err != nil {
 		return nil, err
@@ -79,7 +81,7 @@ func (n *Node) submitCopied(ctx context.Context, c *CommandJob, s home.Submissio
 		return nil, err
 	}
 	(*log).Keep()
-	n.work.snapshots.logged(head.Files, j.ID.String())
+	n.work.files.SetReplicatedJob(head.Files, j.ID.String())
 	n.work.followCopied(n, *log, j)
 	return j, nil
 }
@@ -118,7 +120,7 @@ func (n *Node) journalOf(log **copies.Log, open func(record func([]byte), lost f
 		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
 			err := open(record, lost)
 			if *log != nil && (*log).Head().Files != "" {
-				return partsFirst{*log, n.work.snapshots}, err
+				return n.work.files.WrapLog(*log), err
 			}
 			return *log, err
 		},
@@ -185,9 +187,9 @@ func (w *work) readCopied(n *Node, l *copies.Log) *Job {
 				w.watch(func() { <-j.Done(); proof.Remove() })
 			}
 		}
-		if c := carriedBy(j); c != nil && c.Away != nil {
+		if c := apiview.CarriedBy(j); c != nil && c.Away != nil {
 			terms.Carries, terms.Origin = true, true
-			w.resumeCopied(j, c, l.Head().Members)
+			w.files.RestoreReplicated(j, c, l.Head().Members)
 		}
 		err = w.table.Enlist(j, terms)
 	}
@@ -203,9 +205,6 @@ func (w *work) readCopied(n *Node, l *copies.Log) *Job {
 	return nil
 }
 
-// takeWithin is how long a take may take beside the client's patience.
-const takeWithin = time.Minute
-
 // Take implements control.Backend.
 func (a api) Take(ctx context.Context, name string, force bool) (t control.Taken, err error) {
 	return a.take(context.WithoutCancel(ctx), name, force)
@@ -217,9 +216,9 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 		return t, err
 	}
 	if n.work.copies == nil {
-		return t, refusedTake("this node holds no replicas of jobs, because it has no data directory or runs standalone", "run the command on another node")
+		return t, apierr.Refused("this node holds no replicas of jobs, because it has no data directory or runs standalone", "run the command on another node")
 	}
-	ctx, cancel := context.WithTimeout(ctx, takeWithin)
+	ctx, cancel := context.WithTimeout(ctx, copies.TakeTimeout)
 	defer cancel()
 	var members []string
 	for _, m := range n.Members() {
@@ -232,9 +231,9 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 		return t, err
 	}
 	t.Was = head.Job
-	for range maxMoves {
+	for range copies.MaxMoves {
 		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
-			return t, refusedTake(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), `run "filch take" on a machine that has the directory`)
+			return t, apierr.Refused(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), `run "filch take" on a machine that has the directory`)
 		}
 		from, err := n.work.copies.Take(ctx, head, force && t.Job == "")
 		if errors.As(err, new(*copies.MissingError)) && force {
@@ -253,7 +252,7 @@ func (a api) take(ctx context.Context, name string, force bool) (t control.Taken
 			return t, n.succeed(ctx, &t, from, head)
 		}
 		if t.Job, err = from.Propose(ctx, nil); err != nil {
-			return t, refusedTake(err.Error(), "try again")
+			return t, apierr.Refused(err.Error(), "try again")
 		}
 		if head, err = n.work.copies.Find(ctx, t.Job, members); err != nil { // its node may be gone as well: then its name is all that is known
 			return t, nil
@@ -269,11 +268,11 @@ func (n *Node) findCopied(ctx context.Context, name string, members []string) (h
 	if err != nil {
 		node, title, slash := strings.Cut(name, "/")
 		if !slash {
-			return head, wrong(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", clip(name)))
+			return head, apierr.From(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", clip(name)))
 		}
 		at, err := n.peerCalled(node)
 		if err != nil {
-			return head, wrong(err)
+			return head, apierr.From(err)
 		}
 		if job = n.work.copies.Titled(ctx, string(at), title, members); job == "" {
 			return head, noCopy(clip(name))
@@ -292,27 +291,20 @@ func noCopy(job string) error {
 	}
 }
 
-// maxMoves is how many nodes may have taken a job one after the other, and be gone, for it to be taken by its first name.
-const maxMoves = 16
-
-func refusedTake(message, hint string) error {
-	return &control.Error{Status: http.StatusConflict, Message: message, Reason: control.ReasonRefused, Hint: hint}
-}
-
 // cannotTake says why a job is not taken.
 func (n *Node) cannotTake(head copies.Head, err error) error {
 	var missing *copies.MissingError
 	switch {
 	case errors.Is(err, copies.ErrHomeAnswers):
-		return refusedTake("job "+head.Job+" still has a working home node, "+n.nameOf(copies.HomeOf(head.Job))+", so there is no need to take it over", "\"filch wait\", \"jobs\" and \"cancel\" work from any node; use --force to take the job over anyway")
+		return apierr.Refused("job "+head.Job+" still has a working home node, "+n.nameOf(copies.HomeOf(head.Job))+", so there is no need to take it over", "\"filch wait\", \"jobs\" and \"cancel\" work from any node; use --force to take the job over anyway")
 	case errors.As(err, &missing):
 		var names []string
 		for _, m := range missing.Silent {
 			names = append(names, n.nameOf(m))
 		}
-		return refusedTake(fmt.Sprintf("%v: %s", missing, strings.Join(names, ", ")), "start more of the nodes that hold the job's replicas, or use --force to continue without them, at the risk of running the job twice")
+		return apierr.Refused(fmt.Sprintf("%v: %s", missing, strings.Join(names, ", ")), "start more of the nodes that hold the job's replicas, or use --force to continue without them, at the risk of running the job twice")
 	}
-	return refusedTake(err.Error(), "try again")
+	return apierr.Refused(err.Error(), "try again")
 }
 
 // succeed makes a job of this node's of one that it has ended.
@@ -325,36 +317,36 @@ func (n *Node) succeed(ctx context.Context, t *control.Taken, from *copies.Takin
 	})
 	was, err := n.work.table.RestoreApart(source) // it says which nodes may have copies
 	if err != nil {
-		return refusedTake(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
+		return apierr.Refused(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
 	}
 	terms, head, sender := was.Terms(), of, ""
-	c := carriedBy(was)
+	c := apiview.CarriedBy(was)
 	if c != nil && c.Away != nil {
 		sender = c.Away.Node
 	}
 	head.Members, head.Of, head.OfMembers = n.successors(&terms, of, sender), of.Job, of.Members
 	if sender != "" {
-		done, err := n.inherit(context.WithoutCancel(ctx), was, c, from, head.Members)
+		done, err := n.work.files.Inherit(context.WithoutCancel(ctx), was, c, from, head.Members)
 		if err != nil {
-			return refusedTake(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
+			return apierr.Refused(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
 		}
 		defer done()
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), takeWithin) // the files have taken as long as they had to
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), copies.TakeTimeout) // the files have taken as long as they had to
 		defer cancel()
 	}
 	journal, log := n.apart(head)
 	j, err := n.work.table.Succeed(ctx, source, journal)
 	if err != nil {
-		return refusedTake(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
+		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
 	}
 	l := *log
 	l.Keep()
-	n.work.snapshots.logged(head.Files, j.ID.String())
+	n.work.files.SetReplicatedJob(head.Files, j.ID.String())
 	there := n.work.followCopied(n, l, nil)
 	if t.Job, err = from.Propose(ctx, l); err != nil {
 		l.Conclude()
-		return refusedTake(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")
+		return apierr.Refused(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")
 	}
 	if t.Job != j.ID.String() { // another node was first
 		l.Forget()
@@ -392,7 +384,7 @@ func (a api) Follow(name string) string {
 	if err != nil {
 		return ""
 	}
-	return cmp.Or(a.node.work.left.next(id.String()), a.node.work.copies.Next(id.String()))
+	return cmp.Or(a.node.work.files.Remote.Successor(id.String()), a.node.work.copies.Next(id.String()))
 }
 
 // elsewhere returns the jobs with copies that had their home here and go on elsewhere, and those that wait for other nodes since this one has started.

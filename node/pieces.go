@@ -13,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/node/store"
 )
@@ -100,7 +101,7 @@ func (n *Node) nearestFirst(ids []string) []pieces.Member {
 func (n *Node) named(ids []string) (all []pieces.Member) {
 	views := n.Members()
 	for _, id := range ids {
-		m := pieces.Member{ID: id, Name: nameAmong(views, id)}
+		m := pieces.Member{ID: id, Name: apiview.NameAmong(views, id)}
 		if id != n.self.identity.ID().String() && !slices.Contains(all, m) {
 			all = append(all, m)
 		}

@@ -10,6 +10,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/story"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -108,7 +110,7 @@ func (a api) ended(ctx context.Context, j *Job, after int, wanted control.Tasks,
 	select {
 	case <-j.Done():
 		if j.Ended().IsZero() && len(all.Outputs) == 0 {
-			return all, wrong(home.ErrEnded)
+			return all, apierr.From(home.ErrEnded)
 		}
 	default:
 	}
@@ -201,7 +203,7 @@ func (n *Node) holders(ctx context.Context, j *Job, wanted control.Tasks, seen *
 			asks = append(asks, &holderAsk{node: p.NodeID})
 		}
 		v := n.viewTask(j, TaskOutcome{Index: t.Index})
-		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, nameAmong(members, p.NodeID), p.RanSeconds, p.FrozenFor
+		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.NameAmong(members, p.NodeID), p.RanSeconds, p.FrozenFor
 		asks[k].tasks, asks[k].seen.Tasks = append(asks[k].tasks, v), append(asks[k].seen.Tasks, t)
 	}
 	for _, t := range seen.Tasks {
@@ -289,7 +291,7 @@ func (n *Node) readOn(job core.JobID, t *control.SeenTask) (o control.Output, mo
 		return control.Output{}, false
 	}
 	o.Index, o.Attempt, o.StdoutBytes, o.StderrBytes = t.Index, b.Attempt.N, stdout.Size(), stderr.Size()
-	o.Stdout, o.Stderr, o.Dropped = orNoBytes(o.Stdout), orNoBytes(o.Stderr), o.StdoutMissing+o.StderrMissing > 0
+	o.Stdout, o.Stderr, o.Dropped = apiview.NonNilBytes(o.Stdout), apiview.NonNilBytes(o.Stderr), o.StdoutMissing+o.StderrMissing > 0
 	*t = now
 	return o, now.Stdout < stdout.Size() || now.Stderr < stderr.Size()
 }

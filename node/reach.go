@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -15,6 +14,7 @@ import (
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apiview"
 )
 
 // This file says what is wrong between this node and others: where one is not reached, and why nothing comes of it.
@@ -46,11 +46,11 @@ func (n *Node) reachProblems() (all []string) {
 	}
 	if len(dark) > 0 {
 		slices.Sort(dark)
-		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", listed(dark)))
+		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", apiview.ListSome(dark)))
 	}
 	if len(noUDP) > 0 {
 		slices.Sort(noUDP)
-		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", listed(noUDP)))
+		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.ListSome(noUDP)))
 	}
 	if missing := n.network.missing(); missing != "" {
 		all = append(all, missing)
@@ -105,16 +105,7 @@ func lostAll(members []gossip.Member, known []peer.AddrInfo, tries uint64) strin
 	if lost == 0 || tries < triesToBelieve {
 		return ""
 	}
-	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, listed(at))
-}
-
-// listed names some, and says how many more there are.
-func listed(names []string) string {
-	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.ListSome(at))
 }
 
 // problems are what is wrong with a node right now, by what it is about, for the control

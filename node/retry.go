@@ -11,6 +11,8 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -21,7 +23,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 		return control.Job{}, err
 	}
 	if k := len(which.Tasks) - 1; k >= 0 && which.Tasks[k].Last >= j.N {
-		return control.Job{}, wrong(fmt.Errorf("job %v has only tasks 0 to %d, so %v is out of range", j.ID, j.N-1, which.Tasks))
+		return control.Job{}, apierr.From(fmt.Errorf("job %v has only tasks 0 to %d, so %v is out of range", j.ID, j.N-1, which.Tasks))
 	}
 	a.node.work.retrying.Lock() // so that no task is retried twice at once
 	defer a.node.work.retrying.Unlock()
@@ -33,7 +35,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	var some []int
 	for from := 0; from < j.N; from += atOnce {
 		for _, o := range j.Outcomes(from, atOnce) {
-			if o.State != 0 && which.Tasks.Has(o.Index) && slices.Contains(states, stateOf(o.State)) && (o.State == task.Done || !j.Anew(o.Index)) {
+			if o.State != 0 && which.Tasks.Has(o.Index) && slices.Contains(states, apiview.TaskState(o.State)) && (o.State == task.Done || !j.Anew(o.Index)) {
 				some = append(some, o.Index)
 			}
 		}
@@ -46,9 +48,9 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	}
 	again, err := a.node.retry(ctx, j, some)
 	if err != nil {
-		return control.Job{}, wrong(err)
+		return control.Job{}, apierr.From(err)
 	}
-	return reduced(ctx, again, a.node.viewJob(again)), nil
+	return apiview.Redact(ctx, again, a.node.viewJob(again)), nil
 }
 
 // wholeGangs adds the tasks to some that start together with them.

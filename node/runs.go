@@ -14,6 +14,8 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/session"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -217,12 +219,12 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 			if known[i].job != nil {
 				addProgress(&all[i], &known[i], c, cores)
 				all[i].Share = shares[known[i].id]
-				all[i].NextWaits = a.node.inNames(behindFirst(all[i].Share, lastWaits(c, known[i].id))...)
+				all[i].NextWaits = a.node.inNames(apiview.WithCompetitor(all[i].Share, lastWaits(c, known[i].id))...)
 			}
 		}
 	})
 	if err != nil {
-		return []control.Run{}, wrong(err) // the question may still be answered, into all
+		return []control.Run{}, apierr.From(err) // the question may still be answered, into all
 	}
 	return all, nil
 }
@@ -235,7 +237,7 @@ func addProgress(v *control.Run, k *knownRun, c *core.Core, cores func(core.Peer
 	v.Done = max(0, int(ended)-bad.Failed-bad.Cancelled) // also those of an earlier process of this node
 	if k.Ended == nil {
 		v.Running = int(c.Running(k.id, cores))
-		v.LeftSeconds, v.LeftRange = viewLeft(k.job.Left(v.Tasks-int(ended), v.Running))
+		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(k.job.Left(v.Tasks-int(ended), v.Running))
 	}
 }
 
@@ -243,7 +245,7 @@ func addProgress(v *control.Run, k *knownRun, c *core.Core, cores func(core.Peer
 func (n *Node) runAsJob(ctx context.Context, k *knownRun) control.Job {
 	c := k.outcomes().counts
 	v := control.Job{
-		ID: k.id.String(), Name: task.Clip(k.Name, maxShownLine), Runs: task.Clip(k.Runs, maxShownLine), Kind: string(task.KindProc), State: control.JobRunning,
+		ID: k.id.String(), Name: task.Clip(k.Name, apiview.MaxLine), Runs: task.Clip(k.Runs, apiview.MaxLine), Kind: string(task.KindProc), State: control.JobRunning,
 		Tasks: c.Ended(), Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: k.Started, Ended: k.Ended, User: k.User, Tenant: k.Tenant,
 	}
 	var tasks, ended uint64
@@ -264,7 +266,7 @@ func (n *Node) runAsJob(ctx context.Context, k *knownRun) control.Job {
 // viewRunTask is viewTask for a task of a run that has ended. If the run has not sent its command, Runs is the template.
 func (n *Node) viewRunTask(k *knownRun, o TaskOutcome) control.Task {
 	v := control.Task{
-		ID: fmt.Sprintf("%s/%d", k.ID, o.Index+1), Index: o.Index + 1, Runs: cmp.Or(k.report.Command(uint64(o.Index)), k.Runs), State: stateOf(o.State), Exit: &o.Exit, Reason: o.Reason,
+		ID: fmt.Sprintf("%s/%d", k.ID, o.Index+1), Index: o.Index + 1, Runs: cmp.Or(k.report.Command(uint64(o.Index)), k.Runs), State: apiview.TaskState(o.State), Exit: &o.Exit, Reason: o.Reason,
 		HostID: o.Host, Attempt: o.Attempt, Tries: o.Tries, RanSeconds: o.Ran.Seconds(), Ended: &o.Ended,
 	}
 	if o.Host != "" {
@@ -291,7 +293,7 @@ func (n *Node) explainRun(ctx context.Context, k *knownRun, number uint64) (cont
 	tasks := uint64(0)
 	if k.job != nil {
 		if err := n.work.driver.Ask(ctx, func(c *core.Core) { tasks = c.Tasks(k.job.ID) }); err != nil {
-			return e, wrong(err)
+			return e, apierr.From(err)
 		}
 	}
 	switch {
@@ -316,7 +318,7 @@ func lineOf(job *home.Stream, index uint64) string {
 	if err != nil {
 		return ""
 	}
-	return showCommand(body)
+	return command.Show(body)
 }
 
 func noTask(k *knownRun, tasks, number uint64) error {

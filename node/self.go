@@ -3,17 +3,14 @@ package node
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/internal/datadir"
 )
 
 // self is the identity of a node, and what it remembers, for as long as it runs.
@@ -31,7 +28,7 @@ type self struct {
 
 // remember takes the data directory and reads, or makes, this node's identity. The start is
 // counted on disk when it returns. Without a data directory the node gets a new identity.
-func (n *Node) remember() (*dataDir, error) {
+func (n *Node) remember() (*datadir.Dir, error) {
 	if n.config.DataDir == "" {
 		n.self = self{identity: identity.New(), incarnation: 1, fresh: true}
 		rand.Read(n.self.taskKey[:]) // never fails
@@ -43,14 +40,14 @@ func (n *Node) remember() (*dataDir, error) {
 		if n.config.Host == nil {
 			return nil, nil
 		}
-		n.self.incarnation = lives.next(time.Now())
+		n.self.incarnation = datadir.IncarnationFromClock()
 		return nil, n.self.ofHost(n.config.Host)
 	}
-	dir, err := openDataDir(n.config.DataDir)
+	dir, err := datadir.Open(n.config.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	if n.self, err = dir.self(n.invite.secret); err == nil && n.config.Host != nil {
+	if n.self, err = loadSelf(dir, n.invite.secret); err == nil && n.config.Host != nil {
 		err = n.self.ofHost(n.config.Host)
 	}
 	if err != nil {
@@ -60,52 +57,24 @@ func (n *Node) remember() (*dataDir, error) {
 	return dir, nil
 }
 
-// lives numbers the lives of nodes that have an identity and no disk: a peer that comes back has to have a higher number
-// than before. Seconds fit into the 32 bits that a number has, until 2106.
-var lives lifeCount
-
-type lifeCount struct {
-	mu   sync.Mutex
-	last uint64
-}
-
-func (l *lifeCount) next(now time.Time) uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.last = max(l.last+1, uint64(now.Unix()))
-	return l.last
-}
-
-// self reads all of a data directory. The secret comes first: a join string for another
-// cluster is refused before anything is made or counted.
-func (d *dataDir) self(invited *identity.Secret) (s self, err error) {
-	s.dir = d.path
-	s.fresh, err = d.lacks(fileSecret)
+// loadSelf reads a node's identity from its data directory, and counts the start.
+func loadSelf(dir *datadir.Dir, invited *identity.Secret) (self, error) {
+	s, err := dir.Load(invited)
 	if err != nil {
-		return s, err
+		return self{}, err
 	}
-	if s.ring, err = d.keyring(invited); err != nil {
-		return s, err
-	}
-	if s.identity, err = d.identity(); err != nil {
-		return s, err
-	}
-	s.secret, s.cluster = s.ring.Secret(), s.ring.Cluster()
-	if s.taskKey, err = d.taskKey(); err != nil {
-		return s, err
-	}
-	s.incarnation, s.older, err = d.nextIncarnation()
-	return s, err
+	return self{
+		identity: s.Identity, secret: s.Keyring.Secret(), cluster: s.Keyring.Cluster(), ring: s.Keyring, fresh: s.Fresh,
+		incarnation: s.Incarnation, older: s.AfterOlderRelease, taskKey: s.TaskKey, dir: dir.Path,
+	}, nil
 }
 
-// lacks reports whether there is no such file.
-func (d *dataDir) lacks(name string) (bool, error) {
-	_, err := os.Lstat(d.file(name))
-	if errors.Is(err, os.ErrNotExist) {
-		return true, nil
-	}
-	return false, err
-}
+// ErrDataDirInUse is wrapped by the error for a data directory that another node has.
+var ErrDataDirInUse = datadir.ErrInUse
+
+// ChangeOver takes a data directory for a node that is about to be given a join string; the error says which node uses it. end gives it up. If the node
+// joins, and never met another member, its own cluster is forgotten; another cluster is kept, and the start refuses a join string that does not fit.
+func ChangeOver(path string) (end func(joins bool) error, err error) { return datadir.ChangeOver(path) }
 
 // An invitation is what all join strings say together.
 type invitation struct {

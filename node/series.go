@@ -3,7 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -12,13 +11,6 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
 )
-
-// A commandSeries is commands that differ in a number, as the journal has it.
-type commandSeries struct {
-	Argv  []string `msgpack:"a,omitempty"` // with a NUL where the number stands, as in Line
-	Line  string   `msgpack:"l,omitempty"`
-	First uint64   `msgpack:"f"` // number
-}
 
 // maxSeries is the highest number of a series.
 const maxSeries = 1 << 53
@@ -33,7 +25,7 @@ func commandsFrom(c Command, first, last uint64) (*home.Series, error) {
 	case !strings.Contains(strings.Join(c.Argv, "")+c.Line, "\x00"):
 		return nil, errors.New("array: the command must contain a NUL byte, which filch replaces with each task's number")
 	}
-	record, err := msgpack.Marshal(commandSeries{c.Argv, c.Line, first})
+	record, err := msgpack.Marshal(command.Series{Argv: c.Argv, Line: c.Line, First: first})
 	if err != nil {
 		return nil, err
 	}
@@ -45,24 +37,15 @@ func commandsFrom(c Command, first, last uint64) (*home.Series, error) {
 
 // describeSeries sets Make of a series that has its Record.
 func describeSeries(s *home.Series) {
-	var of commandSeries
+	var of command.Series
 	bad := msgpack.Unmarshal(s.Record, &of)
 	s.Make = func(i int) ([]byte, error) {
 		if bad != nil {
 			return nil, bad
 		}
-		b := of.command(i)
+		b := of.At(i)
 		return b.Append(nil)
 	}
-}
-
-func (s *commandSeries) command(i int) command.Body {
-	number := strconv.FormatUint(s.First+uint64(i), 10)
-	b := command.Body{Line: strings.ReplaceAll(s.Line, "\x00", number), Seq: uint64(i + 1)}
-	for _, word := range s.Argv {
-		b.Argv = append(b.Argv, strings.ReplaceAll(word, "\x00", number))
-	}
-	return b
 }
 
 // setCommands takes the commands from a submission. Templates are filled in when a task is needed, except in a job that

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/filchsched/filch/exec/fair"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/datadir"
 )
 
 // Settings are the settings of a node by their names ("listen", "data-dir"), from one or
@@ -235,7 +235,7 @@ const settingsFormat = 1
 // FileSettings reads a configuration file: TOML with the settings' names as keys, and
 // "labels" as a table beside "label". An unknown key is an error.
 func FileSettings(path string) (Settings, error) {
-	text, err := readBounded(path, maxSettingsFile)
+	text, err := datadir.ReadFile(path, maxSettingsFile)
 	if err != nil {
 		return Settings{}, err
 	}
@@ -346,14 +346,4 @@ func (s Settings) Apply(c *Config) error {
 		}
 	}
 	return nil
-}
-
-// readBounded reads a whole file that may have at most so many bytes.
-func readBounded(path string, most int64) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return readAtMost(f, path, most)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -80,13 +81,5 @@ func (n *Node) describeOwnJob(id core.JobID) string {
 	} else {
 		name, _, _ = n.work.table.Owns(id)
 	}
-	return fmt.Sprintf("job %s (%s/%d.%d)", task.Clip(name, maxShownLine), n.config.Name, id.Seq>>32, uint32(id.Seq))
-}
-
-// behindFirst puts a job's competitor in front of the other reasons why its tasks wait, if there are any.
-func behindFirst(share *control.Share, reasons []string) []string {
-	if share.Waits() == "" || len(reasons) == 0 {
-		return reasons
-	}
-	return append([]string{share.Waits()}, reasons...)
+	return fmt.Sprintf("job %s (%s/%d.%d)", task.Clip(name, apiview.MaxLine), n.config.Name, id.Seq>>32, uint32(id.Seq))
 }

@@ -9,6 +9,7 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/doctor"
+	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/session"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -29,7 +30,7 @@ func (n *Node) protocol(ctx context.Context) (protocolCount, error) {
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		p = protocolCount{c.Stats(), c.Given(), c.Times(), c.Asks(), c.Handed()}
 	}); err != nil {
-		return protocolCount{}, wrong(err) // the question may still be answered, into p
+		return protocolCount{}, apierr.From(err) // the question may still be answered, into p
 	}
 	return p, nil
 }

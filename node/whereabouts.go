@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -127,7 +128,7 @@ func (n *Node) locate(ctx context.Context, id core.JobID, page []control.Task) {
 		for k := range page {
 			t := &page[k]
 			if i := uint64(t.Index); p.Running && t.State == control.TaskWaiting && p.From <= i && i < p.To {
-				t.State, t.HostID, t.Host, t.RanSeconds = control.TaskRunning, p.NodeID, nameAmong(all, p.NodeID), p.RanSeconds
+				t.State, t.HostID, t.Host, t.RanSeconds = control.TaskRunning, p.NodeID, apiview.NameAmong(all, p.NodeID), p.RanSeconds
 				t.FrozenFor = p.FrozenFor
 			}
 		}

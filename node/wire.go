@@ -15,6 +15,7 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
@@ -50,7 +51,7 @@ const DefaultPort = host.DefaultPort
 func PrivateListen(port int) ([]string, error) { return host.PrivateListen(port) }
 
 // openWire opens the node's port. dir is nil without a disk.
-func openWire(n *Node, dir *dataDir) (wire, error) {
+func openWire(n *Node, dir *datadir.Dir) (wire, error) {
 	if open := n.config.inMemory; open != nil {
 		return memoryWire{open(n.self.identity.ID())}, nil
 	}
@@ -63,7 +64,7 @@ func openWire(n *Node, dir *dataDir) (wire, error) {
 		Logger: n.log,
 	}
 	if dir != nil {
-		c.BookFile = dir.file(filePeers)
+		c.BookFile = dir.File(datadir.PeersFile)
 	}
 	h, err := host.New(c)
 	if err != nil {
@@ -90,12 +91,12 @@ func (w hostWire) Unreached(id peer.ID) bool { return w.host.Unreached(id) }
 // Down implements downs.
 func (w hostWire) Down(ctx context.Context, id peer.ID) bool { return w.host.Down(ctx, id) }
 
-// Speaks implements speaks.
+// Speaks reports whether a peer knows a protocol. Package rotation asks for it.
 func (w hostWire) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
 	return w.host.Speaks(ctx, id, p)
 }
 
-// Rekey implements rekeys.
+// Rekey has the host admit connections with new keys. Package rotation calls it.
 func (w hostWire) Rekey(k identity.Keys) { w.host.Rekey(k) }
 
 // Close implements wire.

@@ -24,6 +24,8 @@ import (
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/jobfiles"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/node/session"
@@ -43,14 +45,11 @@ type work struct {
 	recorder *recorder
 	slack    slack
 	decider  *decider
-	files    *jobFiles
-	// snapshots are the files of jobs that other machines have left here, left the jobs that this one has left elsewhere.
-	snapshots *snapshots
-	left      *leftJobs
-	cordoned  atomic.Bool
-	cpus      proc.CPUMeter
-	count     func() int    // cores that are for tasks now
-	changed   chan struct{} // has a value when a member has changed since failStranded looked
+	files    *jobfiles.Files
+	cordoned atomic.Bool
+	cpus     proc.CPUMeter
+	count    func() int    // cores that are for tasks now
+	changed  chan struct{} // has a value when a member has changed since failStranded looked
 
 	engine   *exec.Engine       // nil without functions
 	calls    *function.Executor // nil without functions
@@ -70,6 +69,9 @@ type work struct {
 // watch runs f, which ends when a job does, or the table.
 func (w *work) watch(f func()) { w.watchers.Go(f) }
 
+// tell passes events to the driver. Parts that are made before the driver use it.
+func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
+
 func (w *work) cores() int { return w.count() }
 
 // stir notifies the goroutines that look at the node: something was submitted, began or ended.
@@ -84,8 +86,6 @@ func (n *Node) newWork() (*work, error) {
 	self := core.PeerID(n.self.identity.ID().String())
 	w.table = home.New(w.stir)
 	w.table.Remember = n.config.Remember
-	w.files = newJobFiles(n)
-	w.table.Stage, w.files.steer = w.files, w.table.Steer
 	w.table.Wanted = func() { n.exporter.want(w.exec.busy() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
@@ -94,10 +94,16 @@ func (n *Node) newWork() (*work, error) {
 		w.commands.guard = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
 		w.commands.boxes.Plain = true
 	}
-	w.snapshots = newSnapshots(n, w.commands.boxes, func() { w.files.steer() })
-	w.files.snapshots = w.snapshots
-	w.left = newLeftJobs(n, w.files)
-	w.commands.passOn = n.passToOrigin
+	var streams steal.Network = noStreams{}
+	if n.network != nil {
+		streams = peerStreams{n.network.wire}
+	}
+	w.files = jobfiles.New(jobfiles.Config{
+		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
+		Table: w.table, Sandboxes: w.commands.boxes, Network: streams, Homes: api{n},
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.watch,
+	})
+	w.table.Stage, w.commands.passOn = w.files, w.files.Remote.PassToOrigin
 	if n.self.dir != "" {
 		w.commands.peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
@@ -122,10 +128,6 @@ func (n *Node) newWork() (*work, error) {
 		w.close()
 		return nil, fmt.Errorf("jobs: %w", err)
 	}
-	var streams steal.Network = noStreams{}
-	if n.network != nil {
-		streams = peerStreams{n.network.wire}
-	}
 	w.exec = newTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
 	w.exec.size, w.exec.runs, w.exec.job = n.cores, &w.runs, w.table.Job
 	w.slack.exec.Store(w.exec)
@@ -141,7 +143,7 @@ func (n *Node) newWork() (*work, error) {
 	}
 	w.table.Begin(w.driver)
 	w.recorder.restore(&w.exec.past)
-	if n.wasCordoned() {
+	if datadir.IsCordoned(n.self.dir) {
 		w.cordon(true)
 	}
 	return w, nil
@@ -175,13 +177,9 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	if len(n.config.Accept) > 0 {
 		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
 	}
-	begin("results of commands", w.files.placeLater)
-	begin("cannot follow jobs submitted with --home", w.left.run)
-	begin("cannot maintain the files of jobs from other machines", func(ctx context.Context) error { return w.snapshots.supply(ctx, n) })
+	begin("files of jobs", w.files.Run)
 	if w.copies != nil {
 		begin("copies of jobs", w.copies.Run)
-		begin("copies of files", w.snapshots.parts.Run)
-		begin("cannot run commands that need this machine's files", w.left.serve)
 		w.followCopies(n)
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })

@@ -121,3 +121,6 @@ func (g *Guard) checkMember(r *http.Request) error {
 	}
 	return g.closed()
 }
+
+// MemberDialTimeout is how long another member may take to accept a connection.
+const MemberDialTimeout = 10 * time.Second

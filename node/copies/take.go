@@ -341,3 +341,10 @@ func (c *Copies) Successor(ctx context.Context, job string, members []string) (n
 	}
 	return "", group
 }
+
+const (
+	// TakeTimeout limits how long a node works on taking over a job, however long its client waits.
+	TakeTimeout = time.Minute
+	// MaxMoves is how many nodes may have taken over a job one after the other for the job still to be found by its first ID.
+	MaxMoves = 16
+)

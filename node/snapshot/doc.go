@@ -7,7 +7,7 @@
 //	results          are laid over the snapshot for later commands, and wait as they came, in order, until the submitter fetches them
 //
 // So there is one way for files to commands, one for results, and one rule for conflicts: the submitter's machine applies the same packed changes that the snapshot got, later.
-// A node that takes a job with copies does so, too (node/copiedfiles.go).
+// A node that takes a job with copies does so, too (node/internal/jobfiles/replicas.go).
 //
 // # What is in it
 //

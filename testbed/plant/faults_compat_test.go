@@ -11,7 +11,7 @@ func compatCheck(run string) check {
 var compatFaults = []fault{
 	{
 		name: "a field in the record of a left job is renamed",
-		file: "node/leftrecord.go",
+		file: "node/internal/jobfiles/remoterecord.go",
 		old:  `json:"fetched"`,
 		new:  `json:"progress"`,
 		test: compatCheck("TestLeftJobsSurviveAnUpgrade"),

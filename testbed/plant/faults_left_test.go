@@ -8,7 +8,7 @@ var leftOutlives = check{folder: "cmd/filch", run: "TestFilesOutliveTheLaptopAnd
 var leftFaults = []fault{
 	{
 		name: "an outcome is recorded before members have its files",
-		file: "node/copiedfiles.go",
+		file: "node/internal/jobfiles/replicas.go",
 		old:  `feed := l.snapshots.feedOf(l.Head().Files); feed != nil {`,
 		new:  `feed := l.snapshots.feedOf(l.Head().Files); feed != nil && false {`,
 		test: check{folder: "cmd/filch", run: "TestAnOutcomeWaitsForCopiesOfItsFiles"},
@@ -16,7 +16,7 @@ var leftFaults = []fault{
 	},
 	{
 		name: "results that a first home has given are taken again from the next one",
-		file: "node/left.go",
+		file: "node/internal/jobfiles/remote.go",
 		old:  `if r.ID == 0 || !j.taken[r.ID] {`,
 		new:  `if true {`,
 		test: leftOutlives,
@@ -32,10 +32,10 @@ var leftFaults = []fault{
 	},
 	{
 		name: "a machine runs another command under the number of one that it has submitted",
-		file: "node/leftrecord.go",
+		file: "node/internal/jobfiles/remoterecord.go",
 		old:  `is.Line == b.Line && slices.Equal(is.Argv, b.Argv)`,
 		new:  `is.Line == b.Line`,
-		test: check{folder: "node", run: "TestAMachineRunsOnlyWhatItHasSubmitted"},
+		test: check{folder: "node/internal/jobfiles", run: "TestAMachineRunsOnlyWhatItHasSubmitted"},
 		says: "[cat key]",
 	},
 	{

@@ -3,9 +3,9 @@ package plant
 func init() { faults["node"] = nodeFaults }
 
 var (
-	nodeDirs     = check{folder: "node", run: "TestDataDirOfOthers"}
+	nodeDirs     = check{folder: "node/internal/datadir", run: "TestDataDirOfOthers"}
 	nodeMemory   = check{folder: "node", run: "TestUsableMemory"}
-	nodeDir      = check{folder: "node", run: "TestDataDir$"}
+	nodeDir      = check{folder: "node/internal/datadir", run: "TestDataDir$"}
 	nodeSettings = check{folder: "node", run: "TestSettings"}
 	controlGuard = check{folder: "node/control", run: "TestGuard|FuzzRequests"}
 
@@ -37,7 +37,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a directory that others may write to is taken",
-		file: "node/datadir.go",
+		file: "node/internal/datadir/datadir.go",
 		old:  `mode&0o022 != 0`,
 		new:  `mode&0o002 != 0`,
 		test: nodeDirs,
@@ -45,7 +45,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a directory that others may list is refused",
-		file: "node/datadir.go",
+		file: "node/internal/datadir/datadir.go",
 		old:  `mode&0o022 != 0`,
 		new:  `mode&0o077 != 0`,
 		test: nodeDirs,
@@ -61,7 +61,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a start is not counted",
-		file: "node/datadir.go",
+		file: "node/internal/datadir/state.go",
 		old:  `return above + 1, errors.Join(`,
 		new:  `return above, errors.Join(`,
 		test: nodeDir,
@@ -69,7 +69,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "an invitation to another cluster is followed",
-		file: "node/secretfile.go",
+		file: "node/internal/datadir/secret.go",
 		old:  `if invited != nil && !ring.Had(*invited) {`,
 		new:  `if invited != nil && invited.Equal(identity.Secret{}) {`,
 		test: nodeDir,
@@ -77,7 +77,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a secret that others read is used",
-		file: "node/datadir.go",
+		file: "node/internal/datadir/datadir.go",
 		old:  `return text, true, private(path, 0o077)`,
 		new:  `return text, true, private(path, 0o004)`,
 		test: nodeDir,

@@ -5,7 +5,7 @@ var (
 	rotationRight = check{folder: "gossip/identity", run: "TestOnlyTheOperatorRotates"}
 	rotationKeys  = check{folder: "gossip/identity", run: "TestMembersOpenWhatOthersSeal"}
 	rotationHosts = check{folder: "gossip/host", run: "TestARotationCutsConnections"}
-	rotationFiles = check{folder: "node", run: "TestADataDirectoryHasTheSecret"}
+	rotationFiles = check{folder: "node/internal/datadir", run: "TestADataDirectoryHasTheSecret"}
 	rotationNodes = check{folder: "node", run: "TestBothSidesOfAPartitionRotate"}
 	rotationTexts = check{folder: "gossip/identity", run: "TestKeyringsSurviveTheirText|TestLettersSurviveTheirText"}
 )
@@ -94,7 +94,7 @@ var rotationFaults = []fault{
 	},
 	{
 		name: "a crash between two files leaves the old secret",
-		file: "node/secretfile.go",
+		file: "node/internal/datadir/secret.go",
 		old:  `if !ring.Secret().Equal(s) {`,
 		new:  `if false {`,
 		test: rotationFiles,
@@ -102,7 +102,7 @@ var rotationFaults = []fault{
 	},
 	{
 		name: "members that met again keep their secrets",
-		file: "node/rotation.go",
+		file: "node/internal/rotation/rotation.go",
 		old:  `return k.Receive(from, got, time.Now())`,
 		new:  `if len(k.Rotations()) > 0 && got.Keyring != nil && len(got.Keyring.Older()) == len(k.Older()) { return k, nil }; return k.Receive(from, got, time.Now())`,
 		test: rotationNodes,

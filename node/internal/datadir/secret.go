@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"errors"
@@ -19,7 +19,7 @@ const maxRotations = 32 << 20
 // keyring returns the cluster's secrets: those that are remembered, else the one that was invited with, else a new one. An invitation to
 // another cluster than the remembered one is refused: a node that moves by accident leaves its old cluster's work behind.
 // One with an older secret of the same cluster is as good as the present one for a node that was a member.
-func (d *dataDir) keyring(invited *identity.Secret) (*identity.Keyring, error) {
+func (d *Dir) keyring(invited *identity.Secret) (*identity.Keyring, error) {
 	text, ok, err := d.read(fileSecret)
 	if err != nil {
 		return nil, fmt.Errorf("secret: %w", err)
@@ -36,35 +36,35 @@ func (d *dataDir) keyring(invited *identity.Secret) (*identity.Keyring, error) {
 		if ring == nil || !ring.Had(s) {
 			ring = identity.NewKeyring(s)
 		}
-		return ring, d.keep(ring)
+		return ring, d.SaveKeyring(ring)
 	}
 	s, err := identity.ParseSecret(string(text))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it and join the cluster again", d.file(fileSecret), err)
+		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it and join the cluster again", d.File(fileSecret), err)
 	}
 	if ring == nil || !ring.Had(s) { // the secret was replaced by another cluster's
 		ring = identity.NewKeyring(s)
 	}
 	if invited != nil && !ring.Had(*invited) {
 		return nil, fmt.Errorf("the join string is for cluster %s, but data directory %s belongs to cluster %s: use another --data-dir, or delete %s to move this node to the new cluster",
-			invited.Cluster().ID(), d.path, ring.Cluster().ID(), d.file(fileSecret))
+			invited.Cluster().ID(), d.Path, ring.Cluster().ID(), d.File(fileSecret))
 	}
 	if !ring.Secret().Equal(s) { // the node ended between the two files
-		return ring, d.keep(ring)
+		return ring, d.SaveKeyring(ring)
 	}
 	return ring, nil
 }
 
-// ChangeOver takes a data directory for a node that is about to be given a join string; the error says which node uses it. end gives it up. If the node
-// joins, and never met another member, its own cluster is forgotten; another cluster is kept, and the start refuses a join string that does not fit.
+// ChangeOver implements node.ChangeOver. It locks the directory until end is called. If the node is about to join a
+// cluster and has never met another member, end deletes its secret.
 func ChangeOver(path string) (end func(joins bool) error, err error) {
-	d, err := openDataDir(path)
+	d, err := Open(path)
 	if err != nil {
 		return nil, err
 	}
 	return func(joins bool) (err error) {
-		if _, met := os.Lstat(d.file(filePeers)); joins && errors.Is(met, fs.ErrNotExist) {
-			err = os.Remove(d.file(fileSecret))
+		if _, met := os.Lstat(d.File(PeersFile)); joins && errors.Is(met, fs.ErrNotExist) {
+			err = os.Remove(d.File(fileSecret))
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			err = nil
@@ -74,9 +74,9 @@ func ChangeOver(path string) (end func(joins bool) error, err error) {
 }
 
 // rotations reads the file of that name; nil if there is none.
-func (d *dataDir) rotations() (*identity.Keyring, error) {
-	path := d.file(fileRotations)
-	text, err := readBounded(path, maxRotations)
+func (d *Dir) rotations() (*identity.Keyring, error) {
+	path := d.File(fileRotations)
+	text, err := ReadFile(path, maxRotations)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -93,14 +93,14 @@ func (d *dataDir) rotations() (*identity.Keyring, error) {
 	return ring, nil
 }
 
-// keep stores a keyring, and returns when it is on the disk. The rotations come first: whichever file a crash
+// SaveKeyring stores a keyring, and returns when it is on the disk. The rotations come first: whichever file a crash
 // leaves old, the node has the present secret when it starts again.
-func (d *dataDir) keep(ring *identity.Keyring) error {
+func (d *Dir) SaveKeyring(ring *identity.Keyring) error {
 	if len(ring.Rotations()) > 0 {
 		if err := d.write(fileRotations, ring.Marshal()); err != nil {
 			return err
 		}
-	} else if err := os.Remove(d.file(fileRotations)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	} else if err := os.Remove(d.File(fileRotations)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return d.write(fileSecret, []byte(ring.Secret().Encode()+"\n"))

@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"cmp"
@@ -13,13 +13,15 @@ import (
 
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
 )
 
 // An unplaced result is in the data directory, and its outcome is recorded. It has to come into the folder of its job.
 type unplaced struct {
 	file string
 	of   *command.Carry
-	job  *Job
+	job  *home.Job
 	done bool   // the command succeeded
 	name string // of the task
 	why  error  // the last try has failed for it
@@ -32,7 +34,7 @@ const (
 )
 
 // place brings a result home. What fails is tried again (placeLater), and at the next start.
-func (f *jobFiles) place(folder *carry.Folder, u unplaced) {
+func (f *Files) place(folder *carry.Folder, u unplaced) {
 	if err := f.tryPlace(folder, u); err != nil {
 		f.log.Warn("cannot write a command's result files to its directory: this node will keep trying", "folder", u.of.Root, "kept", u.file, "err", err)
 		f.wait(u, err)
@@ -40,7 +42,7 @@ func (f *jobFiles) place(folder *carry.Folder, u unplaced) {
 }
 
 // wait has placeLater try a result. Its job is remembered until then: the next start of the node has to know where the result belongs.
-func (f *jobFiles) wait(u unplaced, why error) {
+func (f *Files) wait(u unplaced, why error) {
 	u.why = why
 	u.job.Hold(1)
 	f.snapshots.pend(u.of, 1)
@@ -54,7 +56,7 @@ func (f *jobFiles) wait(u unplaced, why error) {
 	}
 }
 
-func (f *jobFiles) tryPlace(folder *carry.Folder, u unplaced) error {
+func (f *Files) tryPlace(folder *carry.Folder, u unplaced) error {
 	if u.of.Away != nil {
 		placing := f.snapshots.placing(u.of.Away.Snapshot)
 		placing.Lock()
@@ -81,7 +83,7 @@ func (f *jobFiles) tryPlace(folder *carry.Folder, u unplaced) error {
 }
 
 // placeLater tries again to place results, less and less often while that fails, until ctx is done.
-func (f *jobFiles) placeLater(ctx context.Context) error {
+func (f *Files) placeLater(ctx context.Context) {
 	for pause := placeAgainFirst; ; {
 		f.mu.Lock()
 		waiting := len(f.unplaced)
@@ -92,13 +94,13 @@ func (f *jobFiles) placeLater(ctx context.Context) error {
 			case <-f.more:
 				continue
 			case <-ctx.Done():
-				return nil
+				return
 			}
 		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
-			return nil
+			return
 		}
 		if pause = min(2*pause, placeAgainMax); f.placeAll() < waiting {
 			pause = placeAgainFirst
@@ -107,7 +109,7 @@ func (f *jobFiles) placeLater(ctx context.Context) error {
 }
 
 // placeAll tries all results that wait, in order, and returns how many still do.
-func (f *jobFiles) placeAll() int {
+func (f *Files) placeAll() int {
 	f.mu.Lock()
 	all := f.unplaced
 	f.mu.Unlock()
@@ -139,13 +141,13 @@ func (f *jobFiles) placeAll() int {
 }
 
 // Waits implements home.Stage. Commands that began now would not find what those before them have made.
-func (f *jobFiles) Waits(j *Job) string {
+func (f *Files) Waits(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.unplaced) == 0 && f.snapshots.isUnused() {
 		return ""
 	}
-	c := carriedBy(j)
+	c := apiview.CarriedBy(j)
 	if c == nil {
 		return ""
 	}
@@ -162,7 +164,7 @@ func (f *jobFiles) Waits(j *Job) string {
 }
 
 // late returns why results of a job that has ended are not in its folder; "": all are.
-func (f *jobFiles) late(j *Job) string {
+func (f *Files) late(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	k := slices.IndexFunc(f.unplaced, func(u unplaced) bool { return u.job.ID == j.ID })
@@ -173,7 +175,7 @@ func (f *jobFiles) late(j *Job) string {
 }
 
 // problem returns what filch doctor reports of results that wait; "": nothing.
-func (f *jobFiles) problem() string {
+func (f *Files) problem() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.unplaced) == 0 {

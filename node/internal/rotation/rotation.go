@@ -1,9 +1,10 @@
-package node
+package rotation
 
 import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -15,10 +16,6 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/steal"
 )
-
-// This file carries a new secret of the cluster to the members: see identity.Keyring for the rules. A node that gets it passes it on to random members until
-// enough of them have it already. Members that were off, or behind a partition, exchange their secrets with the first member that they
-// join through, or when one of them gets a message that it cannot open.
 
 // secretProtocol carries an exchange: letters with their length in four bytes before, and a byte at the end.
 const secretProtocol protocol.ID = "/filch/secret/1"
@@ -41,10 +38,27 @@ type speaks interface {
 	Speaks(context.Context, peer.ID, protocol.ID) (bool, error)
 }
 
-// rotation has the node's keyring while it runs.
-type rotation struct {
-	node *Node
-	dir  *dataDir // nil without a disk
+// Config lists what a Rotator needs from its node.
+type Config struct {
+	Self    peer.ID
+	Keyring *identity.Keyring             // the secrets at the start
+	Save    func(*identity.Keyring) error // stores a new keyring durably; nil if the node has no data directory
+	Network gossip.Network
+	Known   func() []peer.AddrInfo // returns the members that the node remembers from earlier starts
+	NameOf  func(id string) string
+	Log     *slog.Logger
+}
+
+// Cluster is the part of a gossip.Cluster that a Rotator uses.
+type Cluster interface {
+	Members() []gossip.Member
+	Rekey(identity.Keys) error
+}
+
+// Rotator has the node's keyring while it runs.
+type Rotator struct {
+	node    Config
+	cluster Cluster
 
 	mu   sync.Mutex
 	turn identity.Turnover // guarded by mu
@@ -54,39 +68,36 @@ type rotation struct {
 	strange chan peer.ID  // senders of messages that did not open; "" if unknown
 }
 
-func newRotation(n *Node, dir *dataDir) *rotation {
-	return &rotation{
-		node: n, dir: dir, turn: identity.NewTurnover(n.self.ring, time.Now()),
+// New returns a Rotator. The caller calls SetCluster before the cluster or the Rotator runs.
+func New(c Config) *Rotator {
+	return &Rotator{
+		node: c, turn: identity.NewTurnover(c.Keyring, time.Now()),
 		changed: make(chan struct{}, 1), news: make(chan struct{}, 1), strange: make(chan peer.ID, 1),
 	}
 }
 
-// keyring returns the cluster's present secrets.
-func (n *Node) keyring() *identity.Keyring {
-	if n.network == nil || n.network.rotation == nil {
-		return n.self.ring
-	}
-	return n.network.rotation.ring()
-}
+// SetCluster completes the Rotator. The cluster is not part of Config, because it is created with Meet and Doubt as callbacks.
+func (r *Rotator) SetCluster(c Cluster) { r.cluster = c }
 
-func (r *rotation) ring() *identity.Keyring {
+// Keyring returns the cluster's present secrets.
+func (r *Rotator) Keyring() *identity.Keyring {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.turn.Ring()
 }
 
-// doubt is called for each message that does not open.
-func (r *rotation) doubt(from peer.ID) {
+// Doubt is called for each message that does not open.
+func (r *Rotator) Doubt(from peer.ID) {
 	select {
 	case r.strange <- from:
 	default:
 	}
 }
 
-// run applies the keys, and changes them when it is time.
-func (r *rotation) run(ctx context.Context) error {
-	r.node.network.wire.HandleStreams(secretProtocol, r.serve)
-	defer r.node.network.wire.HandleStreams(secretProtocol, nil)
+// Run applies the keys, and changes them when it is time.
+func (r *Rotator) Run(ctx context.Context) error {
+	r.node.Network.HandleStreams(secretProtocol, r.serve)
+	defer r.node.Network.HandleStreams(secretProtocol, nil)
 	for {
 		next, err := r.apply()
 		if err != nil {
@@ -106,23 +117,23 @@ func (r *rotation) run(ctx context.Context) error {
 }
 
 // apply gives the present keys to the host and to the cluster. It returns the time until they change.
-func (r *rotation) apply() (next time.Duration, err error) {
+func (r *Rotator) apply() (next time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	keys, next := r.turn.Keys(time.Now())
-	if w, ok := r.node.network.wire.(rekeys); ok {
+	if w, ok := r.node.Network.(rekeys); ok {
 		w.Rekey(keys)
 	}
-	return next, r.node.network.cluster.Rekey(keys)
+	return next, r.cluster.Rekey(keys)
 }
 
 // take replaces the keyring by what change makes of it, and returns whether the cluster's secret is another one now. It is on the disk then, and in use.
-func (r *rotation) take(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
+func (r *Rotator) take(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
 	r.mu.Lock()
 	before := r.turn.Ring()
 	ring, err := change(before)
-	if err == nil && ring != before && r.dir != nil {
-		err = r.dir.keep(ring)
+	if err == nil && ring != before && r.node.Save != nil {
+		err = r.node.Save(ring)
 	}
 	if err != nil || ring == before {
 		r.mu.Unlock()
@@ -132,7 +143,7 @@ func (r *rotation) take(settled bool, change func(*identity.Keyring) (*identity.
 	r.mu.Unlock()
 	another := ring.Cluster() != before.Cluster()
 	if another {
-		r.node.log.Info("the cluster has a new secret", "cluster", ring.Cluster().ID())
+		r.node.Log.Info("the cluster has a new secret", "cluster", ring.Cluster().ID())
 		wake(r.news)
 	}
 	wake(r.changed)
@@ -147,8 +158,8 @@ func wake(c chan struct{}) {
 	}
 }
 
-// follow passes a new secret on, and asks for one that this node may have missed.
-func (r *rotation) follow(ctx context.Context) error {
+// Distribute passes a new secret on, and asks for one that this node may have missed.
+func (r *Rotator) Distribute(ctx context.Context) error {
 	pause := strangePause
 	for {
 		select {
@@ -172,7 +183,7 @@ func (r *rotation) follow(ctx context.Context) error {
 }
 
 // passOn exchanges secrets with random members until enough of them in a row have had the present one.
-func (r *rotation) passOn(ctx context.Context) {
+func (r *Rotator) passOn(ctx context.Context) {
 	members := r.present()
 	rand.Shuffle(len(members), func(i, k int) { members[i], members[k] = members[k], members[i] })
 	know := 0
@@ -182,7 +193,7 @@ func (r *rotation) passOn(ctx context.Context) {
 		}
 		switch lacked, err := r.exchange(ctx, id); {
 		case err != nil:
-			r.node.log.Debug("cannot send the cluster's secret to a node", "to", id, "err", err)
+			r.node.Log.Debug("cannot send the cluster's secret to a node", "to", id, "err", err)
 		case lacked:
 			know = 0
 		default:
@@ -192,8 +203,8 @@ func (r *rotation) passOn(ctx context.Context) {
 }
 
 // present returns the other members that are there.
-func (r *rotation) present() (all []peer.ID) {
-	for _, m := range r.node.network.cluster.Members() {
+func (r *Rotator) present() (all []peer.ID) {
+	for _, m := range r.cluster.Members() {
 		if !m.Self && m.State.Present() {
 			all = append(all, m.ID)
 		}
@@ -203,7 +214,7 @@ func (r *rotation) present() (all []peer.ID) {
 
 // askAbout exchanges secrets with the sender of a message that did not open, or with any member if the sender is unknown. It returns
 // whether they differed.
-func (r *rotation) askAbout(ctx context.Context, from peer.ID) bool {
+func (r *Rotator) askAbout(ctx context.Context, from peer.ID) bool {
 	if from == "" {
 		members := r.present()
 		if len(members) == 0 {
@@ -211,29 +222,29 @@ func (r *rotation) askAbout(ctx context.Context, from peer.ID) bool {
 		}
 		from = members[rand.IntN(len(members))]
 	}
-	return r.meet(ctx, from)
+	return r.Meet(ctx, from)
 }
 
-// meet exchanges secrets with a member, if it can: one of an earlier release cannot. It returns whether they differed.
-func (r *rotation) meet(ctx context.Context, id peer.ID) bool {
+// Meet exchanges secrets with a member, if it can: one of an earlier release cannot. It returns whether they differed.
+func (r *Rotator) Meet(ctx context.Context, id peer.ID) bool {
 	differed, err := r.exchange(ctx, id)
 	if err != nil {
-		r.node.log.Debug("cannot compare cluster secrets with a node", "with", id, "err", err)
+		r.node.Log.Debug("cannot compare cluster secrets with a node", "with", id, "err", err)
 	}
 	return differed
 }
 
 // exchange brings this node's and a member's secrets to the same state. It returns whether they differed.
-func (r *rotation) exchange(ctx context.Context, id peer.ID) (differed bool, err error) {
+func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, letterTime)
 	defer cancel()
-	s, err := r.node.network.wire.OpenStream(ctx, id, secretProtocol)
+	s, err := r.node.Network.OpenStream(ctx, id, secretProtocol)
 	if err != nil {
 		return false, err
 	}
 	defer s.Reset() // without effect after Close
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
-	if err := writeLetter(s, r.ring().Ask(r.node.self.identity.ID(), time.Now())); err != nil {
+	if err := writeLetter(s, r.Keyring().Ask(r.node.Self, time.Now())); err != nil {
 		return false, err
 	}
 	got, err := readLetter(s)
@@ -256,17 +267,17 @@ func (r *rotation) exchange(ctx context.Context, id peer.ID) (differed bool, err
 }
 
 // serve answers an exchange.
-func (r *rotation) serve(s gossip.Stream) {
+func (r *Rotator) serve(s gossip.Stream) {
 	s.SetDeadline(time.Now().Add(letterTime))
 	if err := r.answer(s); err != nil {
-		r.node.log.Debug("cannot answer a node that compares cluster secrets", "member", s.Peer(), "err", err)
+		r.node.Log.Debug("cannot answer a node that compares cluster secrets", "member", s.Peer(), "err", err)
 		s.Reset()
 		return
 	}
 	s.Close()
 }
 
-func (r *rotation) answer(s gossip.Stream) error {
+func (r *Rotator) answer(s gossip.Stream) error {
 	ask, err := readLetter(s)
 	if err != nil {
 		return err
@@ -286,16 +297,16 @@ func (r *rotation) answer(s gossip.Stream) error {
 }
 
 // reply answers a letter.
-func (r *rotation) reply(to peer.ID, got identity.Letter) identity.Letter {
+func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := r.turn.Ring().Reply(r.node.self.identity.ID(), to, got, time.Now())
+	l := r.turn.Ring().Reply(r.node.Self, to, got, time.Now())
 	l.Settled = r.turn.Settled()
 	return l
 }
 
 // receive takes the secrets in a letter.
-func (r *rotation) receive(from peer.ID, got identity.Letter) (bool, error) {
+func (r *Rotator) receive(from peer.ID, got identity.Letter) (bool, error) {
 	return r.take(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }
 

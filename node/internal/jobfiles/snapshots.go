@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"cmp"
@@ -21,6 +21,9 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/parts"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
@@ -29,13 +32,15 @@ import (
 // snapshots are the files of jobs that other machines have left here, and what their commands have made: see node/snapshot. All of it stays until the machine that has submitted the
 // job has the results, or the job is cancelled.
 type snapshots struct {
+	node  *Config
 	dir   string // in the data directory; "": there is none
 	most  int64  // bytes that all may take; 0: a part of the disk
 	name  string // of this node
 	boxes *carry.Sandboxes
 	log   *slog.Logger
-	steer func()       // is called when full may say something else
-	parts *parts.Store // of jobs with copies, of this node and others; nil: it has no such jobs
+	steer func()         // is called when full may say something else
+	logs  *copies.Copies // of jobs with copies; nil: this node keeps none
+	parts *parts.Store   // of jobs with copies, of this node and others; nil: it has no such jobs
 
 	mu      sync.Mutex // guards the rest
 	by      map[string]*kept
@@ -46,14 +51,14 @@ type snapshots struct {
 type kept struct {
 	placing sync.Mutex // held while a result is laid over it, so that they wait in the order in which they were
 
-	jobs    []*Job // that have it; each is remembered for as long
+	jobs    []*home.Job // that have it; each is remembered for as long
 	folder  *carry.Folder
-	users   int           // of folder
-	pending int           // results that could not be laid over it yet
-	size    int64         // bytes, with the results
-	results []string      // names in the order of their numbers: see resultName
-	next    uint64        // number of the next one
-	givenUp map[*Job]bool // jobs that were cancelled
+	users   int                // of folder
+	pending int                // results that could not be laid over it yet
+	size    int64              // bytes, with the results
+	results []string           // names in the order of their numbers: see resultName
+	next    uint64             // number of the next one
+	givenUp map[*home.Job]bool // jobs that were cancelled
 
 	withCopies
 }
@@ -66,10 +71,10 @@ const (
 	snapshotShare, spareShare = 4, 20
 )
 
-func newSnapshots(n *Node, boxes *carry.Sandboxes, steer func()) *snapshots {
-	s := &snapshots{most: n.config.Snapshots, name: n.config.Name, boxes: boxes, log: n.log, steer: steer, by: make(map[string]*kept), deleted: make(map[string]int)}
-	if n.self.dir != "" {
-		s.dir = filepath.Join(n.self.dir, dirSnapshots)
+func newSnapshots(n *Config) *snapshots {
+	s := &snapshots{node: n, most: n.Limit, name: n.Name, boxes: n.Sandboxes, log: n.Log, steer: n.Table.Steer, by: make(map[string]*kept), deleted: make(map[string]int)}
+	if n.Dir != "" {
+		s.dir = filepath.Join(n.Dir, dirSnapshots)
 	}
 	return s
 }
@@ -124,12 +129,12 @@ func (s *snapshots) fetchAdvice() string {
 	return ""
 }
 
-// Room implements control.Backend.
-func (a api) Room() int64 {
-	if a.up() != nil || a.node.self.dir == "" || !slices.Contains(a.node.config.Accept, KindExec) {
+// FreeSpace returns how many more bytes of files this node can store for other machines.
+func (f *Files) FreeSpace() int64 {
+	if f.dir == "" {
 		return 0
 	}
-	_, most, taken, err := a.node.work.snapshots.room()
+	_, most, taken, err := f.snapshots.room()
 	if err != nil {
 		return 0
 	}
@@ -254,7 +259,7 @@ func (k *kept) isOver() bool {
 
 // runs reports whether a job that has a snapshot has not ended. The lock of snapshots is held.
 func (k *kept) runs() bool {
-	return slices.ContainsFunc(k.jobs, func(j *Job) bool { return j.Ended().IsZero() })
+	return slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return j.Ended().IsZero() })
 }
 
 // shut ends the use of a folder.
@@ -275,7 +280,7 @@ func (s *snapshots) pend(c *command.Carry, n int) {
 }
 
 // belongs notes that a job has a snapshot.
-func (s *snapshots) belongs(id string, j *Job) {
+func (s *snapshots) belongs(id string, j *home.Job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if k := s.by[id]; k != nil {
@@ -296,10 +301,10 @@ func (s *snapshots) placing(id string) sync.Locker {
 
 // resume takes up what earlier processes have left. logs are those of jobs with copies, by their snapshots. Of a snapshot without a job only results stay. None goes before
 // done is called: results of its job may be on their way into it.
-func (s *snapshots) resume(jobs []*Job, logs map[string]string) (done func()) {
-	of := make(map[string][]*Job)
+func (s *snapshots) resume(jobs []*home.Job, logs map[string]string) (done func()) {
+	of := make(map[string][]*home.Job)
 	for _, j := range jobs {
-		if c := carriedBy(j); c != nil && c.Away != nil {
+		if c := apiview.CarriedBy(j); c != nil && c.Away != nil {
 			of[c.Away.Snapshot] = append(of[c.Away.Snapshot], j)
 		}
 	}
@@ -351,33 +356,33 @@ func sizeOf(dir string) (size int64) {
 
 // supply has tasks start again that need what is not in their snapshot, while the machine is there that has it, until ctx is done. It also drops the snapshots of
 // jobs that have another home.
-func (s *snapshots) supply(ctx context.Context, n *Node) error {
+func (s *snapshots) supply(ctx context.Context) {
 	for {
 		select {
 		case <-time.After(supplyEvery):
 		case <-ctx.Done():
-			return nil
+			return
 		}
 		if s.isUnused() {
 			continue
 		}
-		s.dropMoved(n.work.copies)
+		s.dropMoved(s.logs)
 		there := make(map[string]bool)
-		for _, m := range n.Members() {
+		for _, m := range s.node.Members() {
 			there[m.ID] = m.State == control.StateAlive
 		}
 		s.mu.Lock()
 		var back []core.Event
 		for _, k := range s.by {
 			for _, j := range k.jobs {
-				if c := carriedBy(j); c != nil && j.Ended().IsZero() && there[c.Away.Node] {
+				if c := apiview.CarriedBy(j); c != nil && j.Ended().IsZero() && there[c.Away.Node] {
 					back = append(back, core.Supply{Job: j.ID}) // which does nothing if no task waits so
 				}
 			}
 		}
 		s.mu.Unlock()
-		if len(back) > 0 && n.work.driver.Tell(back...) != nil {
-			return nil // it has ended
+		if len(back) > 0 && s.node.Tell(back...) != nil {
+			return // it has ended
 		}
 	}
 }

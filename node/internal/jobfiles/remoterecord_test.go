@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"reflect"
@@ -12,10 +12,10 @@ import (
 
 // TestAMachineRunsOnlyWhatItHasSubmitted: a home that passes on another command, or one of another number, is refused.
 func TestAMachineRunsOnlyWhatItHasSubmitted(t *testing.T) {
-	list := leftCommands{Commands: []Command{{Argv: []string{"sign", "a"}, Line: "sign a"}, {Line: "sign b"}}}
-	array := leftCommands{Commands: []Command{{Line: "sign \x00"}}, Array: &control.Array{First: 5, Last: 6}}
+	list := storedCommands{Commands: []Command{{Argv: []string{"sign", "a"}, Line: "sign a"}, {Line: "sign b"}}}
+	array := storedCommands{Commands: []Command{{Line: "sign \x00"}}, Array: &control.Array{First: 5, Last: 6}}
 	for _, c := range []struct {
-		of   *leftCommands
+		of   *storedCommands
 		body command.Body
 		has  bool
 	}{
@@ -46,14 +46,14 @@ func TestStoredCommandsKeepTheirEncoding(t *testing.T) {
 		"\x85\xa5Title\xa0\xa5Umask\xff\xa4Nice\x00\xa8Commands\x91" +
 		"\x82\xa4Argv\xc0\xa4Line\xa6sign \x00" +
 		"\xa5Array\x82\xa5First\xcf\x00\x00\x00\x00\x00\x00\x00\x05\xa4Last\xcf\x00\x00\x00\x00\x00\x00\x00\x06"
-	jobs := []leftCommands{
+	jobs := []storedCommands{
 		{Title: "sign", Umask: 0o22, Nice: 5, Commands: []Command{{Argv: []string{"sign", "a"}, Line: "sign a"}, {Line: "sign b"}}},
 		{Umask: -1, Commands: []Command{{Line: "sign \x00"}}, Array: &control.Array{First: 5, Last: 6}},
 	}
 	if got, err := msgpack.Marshal(jobs); err != nil || string(got) != golden {
 		t.Errorf("encoded as %q, %v; want %q", got, err, golden)
 	}
-	var decoded []leftCommands
+	var decoded []storedCommands
 	if err := msgpack.Unmarshal([]byte(golden), &decoded); err != nil || !reflect.DeepEqual(decoded, jobs) {
 		t.Errorf("decoded as %+v, %v; want %+v", decoded, err, jobs)
 	}

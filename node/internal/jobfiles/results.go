@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"context"
@@ -20,6 +20,8 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
 )
 
 // This file keeps what commands have made in snapshots, and gives it out to the machines that have submitted them.
@@ -99,15 +101,15 @@ func (s *snapshots) results(id string) (waiting, deleted int, here bool) {
 	return waiting, s.deleted[id], here
 }
 
-// giveUp notes that a job is being cancelled. Its records no longer wait for members to take its files.
-func (s *snapshots) giveUp(j *Job) {
-	c := carriedBy(j)
+// BeginCancel notes that a job is being cancelled. Its records no longer wait for members to take its files.
+func (f *Files) BeginCancel(j *home.Job) {
+	s, c := f.snapshots, apiview.CarriedBy(j)
 	if c == nil || c.Away == nil {
 		return
 	}
 	s.change(c.Away.Snapshot, func(k *kept) {
 		if k.givenUp == nil {
-			k.givenUp = make(map[*Job]bool)
+			k.givenUp = make(map[*home.Job]bool)
 		}
 		k.givenUp[j] = true
 	})
@@ -116,14 +118,14 @@ func (s *snapshots) giveUp(j *Job) {
 	}
 }
 
-// cancelled deletes what waits in the snapshot of a job, when all jobs that have it were cancelled and nothing of them runs any more.
-func (s *snapshots) cancelled(j *Job) {
-	c := carriedBy(j)
+// FinishCancel deletes what waits in the snapshot of a job, when all jobs that have it were cancelled and nothing of them runs any more.
+func (f *Files) FinishCancel(j *home.Job) {
+	s, c := f.snapshots, apiview.CarriedBy(j)
 	if c == nil || c.Away == nil {
 		return
 	}
 	s.change(c.Away.Snapshot, func(k *kept) {
-		if len(k.results) > 0 && !k.runs() && !slices.ContainsFunc(k.jobs, func(j *Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
+		if len(k.results) > 0 && !k.runs() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
 			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeleted)
 			s.deleted[id], k.results = len(k.results), nil
 			if os.MkdirAll(dir, 0o700) == nil {
@@ -150,12 +152,8 @@ func (s *snapshots) resumeDeleted(remembered func(id string) bool) {
 	}
 }
 
-// mine returns the snapshot of a job if the sender has submitted that.
-func (a api) mine(name string, to control.Sender) (id string, err error) {
-	j, err := a.find(name)
-	if err != nil {
-		return "", err
-	}
+// snapshotOf returns the snapshot of a job if the sender has submitted that.
+func snapshotOf(j *home.Job, to control.Sender) (id string, err error) {
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil || h.Carry == nil || h.Carry.Away == nil {
 		return "", &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " does not use files from another machine", Reason: control.ReasonRefused}
@@ -166,13 +164,13 @@ func (a api) mine(name string, to control.Sender) (id string, err error) {
 	return h.Carry.Away.Snapshot, nil
 }
 
-// Results implements control.Backend.
-func (a api) Results(ctx context.Context, name string, to control.Sender, send func(control.Result, io.Reader) error) error {
-	id, err := a.mine(name, to)
+// SendResults passes the results that wait in the snapshot of a job to send, the oldest first. Only the submitter gets them.
+func (f *Files) SendResults(ctx context.Context, j *home.Job, to control.Sender, send func(control.Result, io.Reader) error) error {
+	id, err := snapshotOf(j, to)
 	if err != nil {
 		return err
 	}
-	s := a.node.work.snapshots
+	s := f.snapshots
 	s.mu.Lock()
 	var all []string
 	if k := s.by[id]; k != nil {
@@ -205,13 +203,13 @@ func (s *snapshots) sendOne(id, name string, send func(control.Result, io.Reader
 	return send(r, f)
 }
 
-// Taken implements control.Backend.
-func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint64) error {
-	id, err := a.mine(name, by)
+// DeleteResults deletes the results of a job up to the given number, because its submitter has fetched them.
+func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error {
+	id, err := snapshotOf(j, by)
 	if err != nil {
 		return err
 	}
-	s := a.node.work.snapshots
+	s := f.snapshots
 	s.change(id, func(k *kept) {
 		for len(k.results) > 0 {
 			file := filepath.Join(s.dir, id, dirKept, k.results[0])

@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"context"
@@ -21,6 +21,7 @@ import (
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/parts"
 	"github.com/filchsched/filch/node/snapshot"
 	"github.com/filchsched/filch/steal"
@@ -55,7 +56,7 @@ func (p *namedPart) record() home.KeptFile {
 }
 
 // partsOf returns the parts of a job that count, in order.
-func partsOf(j *Job) (named []namedPart, all []parts.Part, grown int64, err error) {
+func partsOf(j *home.Job) (named []namedPart, all []parts.Part, grown int64, err error) {
 	for _, f := range j.Files() {
 		var p namedPart
 		if err := msgpack.Unmarshal(f.Record, &p); err != nil {
@@ -74,10 +75,13 @@ func partsOf(j *Job) (named []namedPart, all []parts.Part, grown int64, err erro
 // dirParts is a directory in the data directory.
 const dirParts = "parts"
 
-// openParts opens the parts that this node has, of its own jobs and of others.
-func (s *snapshots) openParts(n *Node, logs *copies.Copies) {
+// UseReplicas opens the parts that this node has, of its own jobs and of others. A node that keeps the logs of jobs with
+// replicas calls it before Restore.
+func (f *Files) UseReplicas(logs *copies.Copies) {
+	n, s := f.node, f.snapshots
+	s.logs = logs
 	s.parts = parts.Open(parts.Config{
-		Dir: filepath.Join(n.self.dir, dirParts), Network: logs.Network, Log: n.log, Accepts: logs.Accepts, Name: n.nameOf, Full: s.full, Changed: s.steer,
+		Dir: filepath.Join(n.Dir, dirParts), Network: logs.Network, Log: n.Log, Accepts: logs.Accepts, Name: n.NameOf, Full: s.full, Changed: s.steer,
 		Needs: func(id string) bool {
 			_, _, here := s.results(id)
 			return here
@@ -141,8 +145,10 @@ func (s *snapshots) feedOf(id string) *parts.Feed {
 	return nil
 }
 
-// logged notes which job with copies has a snapshot.
-func (s *snapshots) logged(id, job string) { s.change(id, func(k *kept) { k.log = job }) }
+// SetReplicatedJob notes which job with copies has a snapshot.
+func (f *Files) SetReplicatedJob(snapshot, job string) {
+	f.snapshots.change(snapshot, func(k *kept) { k.log = job })
+}
 
 // uncopied returns why outcomes of a snapshot's job cannot be recorded; "": they can.
 func (s *snapshots) uncopied(id string) string {
@@ -155,7 +161,7 @@ func (s *snapshots) uncopied(id string) string {
 }
 
 // namePart has members get a part, and then the log of its job name it.
-func (s *snapshots) namePart(j *Job, id string, p namedPart) {
+func (s *snapshots) namePart(j *home.Job, id string, p namedPart) {
 	if feed := s.feedOf(id); feed != nil {
 		feed.Add(p.Part)
 	}
@@ -163,7 +169,7 @@ func (s *snapshots) namePart(j *Job, id string, p namedPart) {
 }
 
 // copyGrown makes a part of what a snapshot has got from its machine since the last call. It comes before a result may change these files.
-func (s *snapshots) copyGrown(j *Job, id string, folder *carry.Folder) error {
+func (s *snapshots) copyGrown(j *home.Job, id string, folder *carry.Folder) error {
 	var from int64
 	s.change(id, func(k *kept) { from = k.grown })
 	var p namedPart
@@ -182,7 +188,7 @@ func (s *snapshots) copyGrown(j *Job, id string, folder *carry.Folder) error {
 }
 
 // copyResult makes a part of what a task has changed, which gets a second name in file.
-func (s *snapshots) copyResult(j *Job, id string, o TaskOutcome, changes steal.Blob, file string) error {
+func (s *snapshots) copyResult(j *home.Job, id string, o home.Outcome, changes steal.Blob, file string) error {
 	p, err := s.parts.Add(id, func(w io.Writer) error {
 		_, err := io.Copy(w, changes.Reader())
 		return err
@@ -205,6 +211,9 @@ type partsFirst struct {
 	snapshots *snapshots
 }
 
+// WrapLog returns a log that writes a record only when the files that it may name are replicated.
+func (f *Files) WrapLog(l *copies.Log) home.Log { return partsFirst{l, f.snapshots} }
+
 // Append implements home.Log.
 func (l partsFirst) Append(record []byte, apply func()) error {
 	if feed := l.snapshots.feedOf(l.Head().Files); feed != nil {
@@ -219,26 +228,26 @@ func (l partsFirst) Append(record []byte, apply func()) error {
 func (l partsFirst) AppendReserved(record []byte, apply func()) error { return l.Append(record, apply) }
 
 // copiedSnapshots returns the jobs with copies that have, or had, their home here: their names by their snapshots, and core.JobID.Seq of those that are read when their members answer.
-func (w *work) copiedSnapshots() (logs map[string]string, later []uint64) {
-	if w.copies == nil {
+func (s *snapshots) copiedSnapshots() (logs map[string]string, later []uint64) {
+	if s.logs == nil {
 		return nil, nil
 	}
 	logs = make(map[string]string)
-	for _, h := range w.copies.HeadsOf(w.copies.Self) {
-		waits := w.copies.Waits(h.Job)
+	for _, h := range s.logs.HeadsOf(s.logs.Self) {
+		waits := s.logs.Waits(h.Job)
 		if h.Files != "" && (waits || logs[h.Files] == "") {
 			logs[h.Files] = h.Job
 		}
-		if seq, ok := parseSeq(strings.TrimPrefix(h.Job, w.copies.Self+"/")); ok && waits {
+		if seq, ok := apiview.ParseSeq(strings.TrimPrefix(h.Job, s.logs.Self+"/")); ok && waits {
 			later = append(later, seq)
 		}
 	}
 	return logs, later
 }
 
-// resumeCopied joins a job that was read from its log with its snapshot, and has members keep the parts.
-func (w *work) resumeCopied(j *Job, c *command.Carry, members []string) {
-	s, id := w.snapshots, c.Away.Snapshot
+// RestoreReplicated joins a job that was read from its log with its snapshot, and has members keep the parts.
+func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []string) {
+	s, id := f.snapshots, c.Away.Snapshot
 	here := false
 	s.change(id, func(k *kept) { k.users, here = k.users+1, true })
 	if !here { // its results were fetched
@@ -252,8 +261,8 @@ func (w *work) resumeCopied(j *Job, c *command.Carry, members []string) {
 	} else if s.feedOf(id) == nil {
 		s.feed(id, members, all, grown)
 	}
-	if w.files.resumeJob(j, w.files.staged()[j.ID.Seq]); j.Ended().IsZero() {
-		w.watch(func() { <-j.Done(); w.endFiles(j, c) })
+	if f.resumeJob(j, f.staged()[j.ID.Seq]); j.Ended().IsZero() {
+		f.closeAtEnd(j, c)
 	}
 }
 
@@ -273,21 +282,20 @@ func (s *snapshots) dropMoved(logs *copies.Copies) {
 }
 
 // vacate ends the use of a snapshot by an earlier life of its job on this node, and has k take its place. The job has no outcomes here any more: its log has ended.
-func (w *work) vacate(ctx context.Context, id string, k *kept) error {
-	s := w.snapshots
-	var former []*Job
+func (s *snapshots) vacate(ctx context.Context, id string, k *kept) error {
+	var former []*home.Job
 	var feed *parts.Feed
 	s.change(id, func(old *kept) {
 		former, feed = old.jobs, old.feed
 		old.jobs, old.log, old.inheriting = nil, k.log, true
 	})
 	for _, j := range former {
-		w.table.Part(j)
+		s.node.Table.Part(j)
 	}
 	if feed != nil {
 		feed.Close()
 	}
-	ctx, cancel := context.WithTimeout(ctx, takeWithin)
+	ctx, cancel := context.WithTimeout(ctx, copies.TakeTimeout)
 	defer cancel()
 	err := again.Until(ctx, time.Millisecond, time.Second, func() (bool, error) {
 		s.mu.Lock()
@@ -314,18 +322,18 @@ func isInherited(dir string) bool {
 	return err == nil
 }
 
-// inherit makes the snapshot of a job that this node takes, from the parts that other nodes have, and brings these to more than half of its new keepers. The caller calls done
+// Inherit makes the snapshot of a job that this node takes, from the parts that other nodes have, and brings these to more than half of its new keepers. The caller calls done
 // when it has made the job's log, or has failed to.
-func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, from *copies.Taking, keepers []string) (done func(), err error) {
-	s, id, terms := n.work.snapshots, c.Away.Snapshot, was.Terms()
-	if err := fit.MayKeepFiles(&terms, n.Members()); err != nil && c.Away.Node != n.ID() {
+func (f *Files) Inherit(ctx context.Context, was *home.Job, c *command.Carry, from *copies.Taking, keepers []string) (done func(), err error) {
+	n, s, id, terms := f.node, f.snapshots, c.Away.Snapshot, was.Terms()
+	if err := fit.MayKeepFiles(&terms, n.Members()); err != nil && c.Away.Node != n.ID {
 		return nil, err
 	}
 	named, all, grown, err := partsOf(was)
 	if err != nil {
 		return nil, err
 	}
-	if err := n.work.vacate(ctx, id, &kept{users: 1, withCopies: withCopies{log: from.Head.Job, inheriting: true}}); err != nil {
+	if err := s.vacate(ctx, id, &kept{users: 1, withCopies: withCopies{log: from.Head.Job, inheriting: true}}); err != nil {
 		return nil, err
 	}
 	done = func() {
@@ -334,13 +342,13 @@ func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, from *co
 	}
 	group := append(slices.Clone(from.Head.Members), copies.HomeOf(from.Head.Job))
 	most := 2*len(from.Silent) < len(group)
-	err = s.parts.Gather(ctx, id, all, slices.DeleteFunc(group, func(m string) bool { return m == n.ID() || slices.Contains(from.Silent, m) }))
+	err = s.parts.Gather(ctx, id, all, slices.DeleteFunc(group, func(m string) bool { return m == n.ID || slices.Contains(from.Silent, m) }))
 	if errors.Is(err, parts.ErrNone) && most && was.Counts().Ended() == was.N { // its results were fetched, or deleted: the job goes on for its outcomes
 		s.drop(id)
 		return func() {}, nil
 	}
 	if err == nil {
-		err = n.work.files.rebuild(was, c, named, grown)
+		err = f.rebuild(was, c, named, grown)
 	}
 	if err == nil {
 		feed := s.feed(id, keepers, all, grown)
@@ -357,7 +365,7 @@ func (n *Node) inherit(ctx context.Context, was *Job, c *command.Carry, from *co
 }
 
 // rebuild makes a snapshot of its parts, which are here.
-func (f *jobFiles) rebuild(was *Job, c *command.Carry, named []namedPart, grown int64) error {
+func (f *Files) rebuild(was *home.Job, c *command.Carry, named []namedPart, grown int64) error {
 	s, id := f.snapshots, c.Away.Snapshot
 	dir, size := filepath.Join(s.dir, id), int64(0)
 	for _, p := range named {

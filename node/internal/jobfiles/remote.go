@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"cmp"
@@ -19,30 +19,30 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// leftJobs are the jobs that this machine has left with other nodes, together with their files. This node gives out what their snapshots lack, and brings back what their commands make,
+// RemoteJobs are the jobs that this machine has left with other nodes, together with their files. This node gives out what their snapshots lack, and brings back what their commands make,
 // from whichever node is their home by then.
-type leftJobs struct {
-	node  *Node
-	files *jobFiles
+type RemoteJobs struct {
+	node  *Config
+	files *Files
 	dir   string        // in the data directory; "": there is none
 	turn  chan struct{} // has a value while a command runs here: changes of two at once could not be told apart
 
-	mu  sync.Mutex // guards all, and what a leftJob says of it
-	all []*leftJob // the oldest first
+	mu  sync.Mutex   // guards all, and what a remoteJob says of it
+	all []*remoteJob // the oldest first
 }
 
-// A leftJob is one of them, or several that have the same snapshot.
-type leftJob struct {
+// A remoteJob is one of them, or several that have the same snapshot.
+type remoteJob struct {
 	id string // its first name
 
-	fetching sync.Mutex      // held while results are taken, or a command runs here; guards what follows
-	taken    map[uint64]bool // control.Result.ID of what is here, and hashes of its paths; nil: not read yet
-	commands []leftCommands  // likewise
-	group    []string        // the nodes that have copies of it; nil: not known
-	sought   time.Time       // when these were asked for a successor
+	fetching sync.Mutex       // held while results are taken, or a command runs here; guards what follows
+	taken    map[uint64]bool  // control.Result.ID of what is here, and hashes of its paths; nil: not read yet
+	commands []storedCommands // likewise
+	group    []string         // the nodes that have copies of it; nil: not known
+	sought   time.Time        // when these were asked for a successor
 
-	// Writers of the rest hold both fetching and leftJobs.mu, readers one of them.
-	leftRecord
+	// Writers of the rest hold both fetching and RemoteJobs.mu, readers one of them.
+	remoteRecord
 	header *command.Header // nil: all results are here
 	is     []control.Job   // as their home has said last
 	runs   bool            // a command of it runs here
@@ -54,16 +54,16 @@ const (
 	leftEvery, seekEvery = 2 * time.Second, 10 * time.Second
 )
 
-func newLeftJobs(n *Node, files *jobFiles) *leftJobs {
-	l := &leftJobs{node: n, files: files, turn: make(chan struct{}, 1)}
-	if n.self.dir != "" {
-		l.dir = filepath.Join(n.self.dir, dirLeft)
+func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
+	l := &RemoteJobs{node: n, files: files, turn: make(chan struct{}, 1)}
+	if n.Dir != "" {
+		l.dir = filepath.Join(n.Dir, dirLeft)
 	}
 	return l
 }
 
 // find returns the first job that is so; nil: there is none. is is called with l.mu held.
-func (l *leftJobs) find(is func(*leftJob) bool) *leftJob {
+func (l *RemoteJobs) find(is func(*remoteJob) bool) *remoteJob {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i := slices.IndexFunc(l.all, is); i >= 0 {
@@ -73,19 +73,19 @@ func (l *leftJobs) find(is func(*leftJob) bool) *leftJob {
 }
 
 // now returns the name by which the home of a job is asked.
-func (r *leftRecord) now() string { return r.Names[len(r.Names)-1] }
+func (r *remoteRecord) now() string { return r.Names[len(r.Names)-1] }
 
 // jobs returns the present names of the jobs that were submitted together.
-func (r *leftRecord) jobs() []string {
+func (r *remoteRecord) jobs() []string {
 	if r.Copies > 0 {
 		return []string{r.now()}
 	}
 	return r.Names
 }
 
-// next returns the job that goes on with one that was left with another node; "": none.
-func (l *leftJobs) next(id string) (next string) {
-	l.find(func(j *leftJob) bool {
+// Successor returns the job that goes on with one that was left with another node; "": none.
+func (l *RemoteJobs) Successor(id string) (next string) {
+	l.find(func(j *remoteJob) bool {
 		if j.Copies > 0 && slices.Contains(j.Names, id) && j.now() != id {
 			next = j.now()
 		}
@@ -95,16 +95,16 @@ func (l *leftJobs) next(id string) (next string) {
 }
 
 // run asks the homes of left jobs for news, and brings their results, until ctx is done.
-func (l *leftJobs) run(ctx context.Context) error {
+func (l *RemoteJobs) run(ctx context.Context) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	for {
 		select {
 		case <-time.After(leftEvery):
 		case <-ctx.Done():
-			return nil
+			return
 		}
-		l.find(func(j *leftJob) bool { // a home that is gone, or has much to give, does not hold up the others
+		l.find(func(j *remoteJob) bool { // a home that is gone, or has much to give, does not hold up the others
 			if j.header != nil && j.fetching.TryLock() {
 				asking.Go(func() {
 					defer j.fetching.Unlock()
@@ -123,8 +123,8 @@ type resultsHome struct {
 	taken   func(ctx context.Context, upTo uint64) error
 }
 
-func (l *leftJobs) homeOf(id string) (h resultsHome, err error) {
-	a, self := api{l.node}, control.Sender{Node: l.node.ID(), User: command.Submitter()}
+func (l *RemoteJobs) homeOf(id string) (h resultsHome, err error) {
+	a, self := l.node.Homes, control.Sender{Node: l.node.ID, User: command.Submitter()}
 	way, err := a.Way(copies.HomeOf(id))
 	if way == nil {
 		h.job = func(ctx context.Context, id string) (control.JobDetail, error) { return a.Job(ctx, id, 0, 0) }
@@ -135,7 +135,7 @@ func (l *leftJobs) homeOf(id string) (h resultsHome, err error) {
 		return h, err
 	}
 	h.job = func(ctx context.Context, id string) (control.JobDetail, error) {
-		ctx, cancel := context.WithTimeout(ctx, memberPatience)
+		ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 		defer cancel()
 		return control.JobOver(ctx, way, id)
 	}
@@ -147,13 +147,13 @@ func (l *leftJobs) homeOf(id string) (h resultsHome, err error) {
 }
 
 // update asks the home of a job how it stands, and takes what waits there. With urgent it looks for a successor without delay. The caller holds j.fetching.
-func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err error) {
+func (l *RemoteJobs) update(ctx context.Context, j *remoteJob, urgent bool) (err error) {
 	if j.header == nil {
 		return nil
 	}
 	home, d, err := l.ask(ctx, j, urgent)
 	if err == nil && d.Results > 0 {
-		if err = l.fetch(ctx, j, home); err != nil {
+		if err = l.fetchResults(ctx, j, home); err != nil {
 			err = fmt.Errorf("cannot fetch the job's results: %w", err)
 		} else {
 			d, err = home.job(ctx, j.now())
@@ -181,7 +181,7 @@ func (l *leftJobs) update(ctx context.Context, j *leftJob, urgent bool) (err err
 	}
 	l.mu.Unlock()
 	if j.Fetched.Lost {
-		l.node.log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
+		l.node.Log.Warn("a job that was submitted with --home is no longer known to its home node", "job", j.id)
 	} else if err != nil || d.Ended == nil || d.Results > 0 || d.FilesKept {
 		return err
 	}
@@ -198,10 +198,10 @@ func isForgotten(err error) bool {
 }
 
 // ask returns the home of a job, and how the job stands there. If the job has copies and its home does not have it, ask looks for the node that has taken it.
-func (l *leftJobs) ask(ctx context.Context, j *leftJob, urgent bool) (home resultsHome, d control.JobDetail, err error) {
-	for range maxMoves {
+func (l *RemoteJobs) ask(ctx context.Context, j *remoteJob, urgent bool) (home resultsHome, d control.JobDetail, err error) {
+	for range copies.MaxMoves {
 		members := l.node.Members()
-		there := slices.ContainsFunc(members, func(m Member) bool { return m.ID == copies.HomeOf(j.now()) && m.State == control.StateAlive })
+		there := slices.ContainsFunc(members, func(m control.Member) bool { return m.ID == copies.HomeOf(j.now()) && m.State == control.StateAlive })
 		due := urgent || time.Since(j.sought) > seekEvery
 		if !there && due && l.seek(ctx, j, members) {
 			continue
@@ -223,8 +223,8 @@ func (l *leftJobs) ask(ctx context.Context, j *leftJob, urgent bool) (home resul
 }
 
 // seek asks members which job goes on with one that has copies, and reports whether there is one.
-func (l *leftJobs) seek(ctx context.Context, j *leftJob, members []Member) bool {
-	logs := l.node.work.copies
+func (l *RemoteJobs) seek(ctx context.Context, j *remoteJob, members []control.Member) bool {
+	logs := l.files.snapshots.logs
 	if j.Copies == 0 || logs == nil {
 		return false
 	}
@@ -239,23 +239,23 @@ func (l *leftJobs) seek(ctx context.Context, j *leftJob, members []Member) bool 
 		return false
 	}
 	j.group = nil
-	l.record(j, func(r *leftRecord) { r.Names = append(r.Names, next) })
+	l.record(j, func(r *remoteRecord) { r.Names = append(r.Names, next) })
 	return true
 }
 
 // folderOf returns the folder of a job. The caller holds j.fetching.
-func (l *leftJobs) folderOf(j *leftJob) (*carry.Folder, error) {
+func (l *RemoteJobs) folderOf(j *remoteJob) (*carry.Folder, error) {
 	c := j.header.Carry
-	if l.files.of(c.Key) == nil { // it was not there when this node started
-		if err := l.files.open(c, time.Now()); err != nil {
+	if l.files.Folder(c.Key) == nil { // it was not there when this node started
+		if err := l.files.Open(c, time.Now()); err != nil {
 			return nil, err
 		}
 	}
-	return l.files.of(c.Key), nil
+	return l.files.Folder(c.Key), nil
 }
 
-// fetch brings what waits at the home of a job into its folder, each result once. The caller holds j.fetching.
-func (l *leftJobs) fetch(ctx context.Context, j *leftJob, home resultsHome) error {
+// fetchResults brings what waits at the home of a job into its folder, each result once. The caller holds j.fetching.
+func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home resultsHome) error {
 	folder, err := l.folderOf(j)
 	if err != nil {
 		return err
@@ -279,17 +279,17 @@ func (l *leftJobs) fetch(ctx context.Context, j *leftJob, home resultsHome) erro
 	})
 	if last != nil {
 		_ = taken.Sync() // likewise
-		l.record(j, func(*leftRecord) {})
+		l.record(j, func(*remoteRecord) {})
 		err = errors.Join(err, home.taken(context.WithoutCancel(ctx), *last))
 	}
 	return err
 }
 
 // took records the trouble that a result has had, and counts the result. It returns the entries that say that the result is here.
-func (l *leftJobs) took(j *leftJob, id uint64, t *carry.Taken) (entries []byte) {
+func (l *RemoteJobs) took(j *remoteJob, id uint64, t *carry.Taken) (entries []byte) {
 	if len(t.Conflict)+len(t.Refused) > 0 {
-		l.node.log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
-		l.record(j, func(r *leftRecord) {
+		l.node.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
+		l.record(j, func(r *remoteRecord) {
 			r.Fetched.Conflicts, r.Fetched.Refused, r.Untold = withNamed(r.Fetched.Conflicts, t.Conflict), withNamed(r.Fetched.Refused, t.Refused), true
 		})
 	}
@@ -312,40 +312,29 @@ func withNamed(all, more []string) []string {
 	return all[:min(len(all), maxNamed)]
 }
 
-// Fetch implements control.Backend.
-func (a api) Fetch(ctx context.Context, name string) (f control.Fetched, err error) {
-	if err := a.up(); err != nil {
-		return f, err
-	}
-	l, id := a.node.work.left, name
-	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) { // else its home need not be a member any more
-		job, _, err := a.node.parseJob(name, false)
-		if err != nil {
-			return f, wrong(err)
-		}
-		id = job.String()
-	}
-	j := l.find(func(j *leftJob) bool { return slices.Contains(j.Names, id) })
+// Fetch brings the waiting results of the job with the given ID to this machine, and reports what has arrived so far.
+func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, err error) {
+	j := l.find(func(j *remoteJob) bool { return slices.Contains(j.Names, id) })
 	if j == nil { // this node may not know the name yet that another home has given it
 		j = l.seekAll(ctx, id)
 	}
 	if j == nil {
 		return f, &control.Error{Status: http.StatusNotFound, Message: "no results of job " + id + " are waiting for this machine", Reason: control.ReasonNotFound, Hint: "results can be fetched only on the machine that submitted the job with --carry and --home"}
 	}
-	if l.find(func(o *leftJob) bool { return o == j && j.runs }) == nil { // else that may take hours
+	if l.find(func(o *remoteJob) bool { return o == j && j.runs }) == nil { // else that may take hours
 		j.fetching.Lock()
 		defer j.fetching.Unlock()
 		if err := l.update(ctx, j, true); err != nil {
 			return f, &control.Error{Status: http.StatusBadGateway, Message: l.silence(j), Reason: control.ReasonUnreachable, Hint: "this node will keep trying"}
 		}
 		if j.Untold {
-			l.record(j, func(r *leftRecord) { r.Untold = false })
+			l.record(j, func(r *remoteRecord) { r.Untold = false })
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f = j.Fetched
-	f.Job, f.Home, f.Conflicts, f.Refused = j.now(), a.node.nameOf(copies.HomeOf(j.now())), append([]string{}, f.Conflicts...), append([]string{}, f.Refused...)
+	f.Job, f.Home, f.Conflicts, f.Refused = j.now(), l.node.NameOf(copies.HomeOf(j.now())), append([]string{}, f.Conflicts...), append([]string{}, f.Refused...)
 	for _, one := range j.is {
 		f.Waits = cmp.Or(f.Waits, one.Paused, one.Waits)
 	}
@@ -356,13 +345,13 @@ func (a api) Fetch(ctx context.Context, name string) (f control.Fetched, err err
 }
 
 // seekAll returns the job with copies that goes on under a name; nil: none does.
-func (l *leftJobs) seekAll(ctx context.Context, id string) *leftJob {
+func (l *RemoteJobs) seekAll(ctx context.Context, id string) *remoteJob {
 	l.mu.Lock()
-	all := slices.DeleteFunc(slices.Clone(l.all), func(j *leftJob) bool { return j.header == nil || j.Copies == 0 || j.runs })
+	all := slices.DeleteFunc(slices.Clone(l.all), func(j *remoteJob) bool { return j.header == nil || j.Copies == 0 || j.runs })
 	l.mu.Unlock()
 	for _, j := range all {
 		j.fetching.Lock()
-		for i := 0; i < maxMoves && l.seek(ctx, j, l.node.Members()); i++ {
+		for i := 0; i < copies.MaxMoves && l.seek(ctx, j, l.node.Members()); i++ {
 		}
 		found := slices.Contains(j.Names, id)
 		if j.fetching.Unlock(); found {
@@ -373,21 +362,17 @@ func (l *leftJobs) seekAll(ctx context.Context, id string) *leftJob {
 }
 
 // silence says why no results of a job come.
-func (l *leftJobs) silence(j *leftJob) string {
-	why := l.node.nameOf(copies.HomeOf(j.now())) + " holds the job and its results: " + j.silent
+func (l *RemoteJobs) silence(j *remoteJob) string {
+	why := l.node.NameOf(copies.HomeOf(j.now())) + " holds the job and its results: " + j.silent
 	if j.Copies > 0 {
 		why += `; if that node will not come back, resume the job with "filch take"`
 	}
 	return why
 }
 
-// Left implements control.Backend. A job with all results here is listed until filch fetch has named what needs a look.
-func (a api) Left() (all []control.Job) {
-	if a.up() != nil {
-		return nil
-	}
-	l := a.node.work.left
-	l.find(func(j *leftJob) bool {
+// List returns the jobs as filch jobs shows them. A job with all results here is listed until filch fetch has named what needs a look.
+func (l *RemoteJobs) List() (all []control.Job) {
+	l.find(func(j *remoteJob) bool {
 		if j.header == nil && !j.Untold {
 			return false
 		}

@@ -1,14 +1,12 @@
-package node
+package jobfiles
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/filchsched/filch/exec/durable"
@@ -16,32 +14,12 @@ import (
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
-
-// jobFiles are the folders of submitted jobs that carry them, and the results of their commands on the way home.
-//
-// A command must not run again on files that it has changed. So results are put into the data directory first, then the outcome is recorded, and then they are
-// brought to the folder. A node that dies in between does the last step after its restart, once more if it has done some of it (resume).
-type jobFiles struct {
-	data string // the data directory, which does not travel; "": there is none
-	dir  string // in it, for results of durable jobs; others are brought home at once
-	log  *slog.Logger
-	more chan struct{} // has something in it when there are more unplaced
-
-	steer func() // is called when Waits has changed
-
-	snapshots *snapshots // of jobs from other machines
-
-	mu       sync.Mutex // guards the rest
-	by       map[carry.Key]*carry.Folder
-	unplaced []unplaced               // results of recorded outcomes, in order; only placeAll removes some
-	cramped  map[*Job]string          // why outcomes of a job with a snapshot wait
-	coming   map[string]chan struct{} // files of which the outcome is being recorded, by path; closed when they are in their folder
-}
 
 // placePatience is how long a result waits for another one with the same files to be in the folder. It takes a disk some milliseconds.
 const placePatience = 2 * time.Second
@@ -49,16 +27,8 @@ const placePatience = 2 * time.Second
 // dirResults is a directory in the data directory.
 const dirResults = "results"
 
-func newJobFiles(n *Node) *jobFiles {
-	f := &jobFiles{log: n.log, by: make(map[carry.Key]*carry.Folder), cramped: make(map[*Job]string), coming: make(map[string]chan struct{}), more: make(chan struct{}, 1), steer: func() {}}
-	if n.self.dir != "" {
-		f.data, f.dir = n.self.dir, filepath.Join(n.self.dir, dirResults)
-	}
-	return f
-}
-
-// open has peers get the files of a job, which was submitted at a time, until close. It says in c where they are.
-func (f *jobFiles) open(c *command.Carry, at time.Time) error {
+// Open has peers get the files of a job, which was submitted at a time, until close. It says in c where they are.
+func (f *Files) Open(c *command.Carry, at time.Time) error {
 	folder, err := f.folderOf(c, at)
 	if err != nil {
 		return err
@@ -71,7 +41,7 @@ func (f *jobFiles) open(c *command.Carry, at time.Time) error {
 }
 
 // folderOf returns the folder of a job that was submitted at a time. The caller closes it with shut.
-func (f *jobFiles) folderOf(c *command.Carry, at time.Time) (*carry.Folder, error) {
+func (f *Files) folderOf(c *command.Carry, at time.Time) (*carry.Folder, error) {
 	if c.Away != nil {
 		return f.snapshots.open(c, at)
 	}
@@ -92,7 +62,7 @@ func (f *jobFiles) folderOf(c *command.Carry, at time.Time) (*carry.Folder, erro
 }
 
 // shut ends the use of the folder of a job.
-func (f *jobFiles) shut(c *command.Carry, folder *carry.Folder) {
+func (f *Files) shut(c *command.Carry, folder *carry.Folder) {
 	if c.Away != nil {
 		f.snapshots.shut(c.Away.Snapshot)
 		return
@@ -100,9 +70,9 @@ func (f *jobFiles) shut(c *command.Carry, folder *carry.Folder) {
 	folder.Close()
 }
 
-// see has the commands of a job see this machine elsewhere, if its environment asks for that, it chooses no files, and this node has the rights of
+// ExposeMachine has the commands of a job see this machine elsewhere, if its environment asks for that, it chooses no files, and this node has the rights of
 // its submitter.
-func (f *jobFiles) see(h *command.Header, env []string, all []Command, show []string) error {
+func (f *Files) ExposeMachine(h *command.Header, env []string, all []Command, show []string) error {
 	c := h.Carry
 	if !carry.Views(env) || len(c.Choice.Send)+len(c.Choice.Fetch) > 0 || h.By != command.Submitter() {
 		return nil
@@ -119,15 +89,16 @@ func (f *jobFiles) see(h *command.Header, env []string, all []Command, show []st
 	return err
 }
 
-func (f *jobFiles) of(key carry.Key) *carry.Folder {
+// Folder returns the open folder with the given key, or nil.
+func (f *Files) Folder(key carry.Key) *carry.Folder {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.by[key]
 }
 
 // locate has the commands of a job go where their files are.
-func (f *jobFiles) locate(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
-	folder := f.of(c.Key)
+func (f *Files) locate(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
+	folder := f.Folder(c.Key)
 	if folder == nil {
 		return // it has ended
 	}
@@ -141,8 +112,8 @@ func (f *jobFiles) locate(t *home.Table, id core.JobID, c *command.Carry, all []
 	}
 }
 
-// close ends that. nil is nothing.
-func (f *jobFiles) close(c *command.Carry) {
+// Close closes the files that Open has opened. It does nothing if c is nil.
+func (f *Files) Close(c *command.Carry) {
 	if c == nil {
 		return
 	}
@@ -155,29 +126,9 @@ func (f *jobFiles) close(c *command.Carry) {
 	}
 }
 
-// headerOf returns what the commands of a job have in common; nil: it has none.
-func headerOf(j *Job) *command.Header {
-	if j.Kind != task.KindProc {
-		return nil
-	}
-	h, err := command.DecodeHeader(j.Header())
-	if err != nil {
-		return nil
-	}
-	return &h
-}
-
-// carriedBy returns what a job carries; nil: nothing.
-func carriedBy(j *Job) *command.Carry {
-	if h := headerOf(j); h != nil {
-		return h.Carry
-	}
-	return nil
-}
-
 // Stage implements home.Stage.
-func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
-	c := carriedBy(j)
+func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
+	c := apiview.CarriedBy(j)
 	if c == nil {
 		return func() {}, nil
 	}
@@ -206,9 +157,9 @@ func (f *jobFiles) Stage(j *Job, o TaskOutcome, changes steal.Blob, mayRerun boo
 }
 
 // stage is Stage for a job that carries c.
-func (f *jobFiles) stage(j *Job, c *command.Carry, o TaskOutcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
+func (f *Files) stage(j *home.Job, c *command.Carry, o home.Outcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
 	none := func() {}
-	folder := f.of(c.Key)
+	folder := f.Folder(c.Key)
 	if folder == nil {
 		return none, fmt.Errorf("cannot save the command's result files: %s no longer exists", c.Root)
 	}
@@ -258,7 +209,7 @@ func (f *jobFiles) stage(j *Job, c *command.Carry, o TaskOutcome, changes steal.
 	if err != nil {
 		return none, notSaved(err)
 	}
-	placed := f.expect(comes)
+	placed := f.markComing(comes)
 	return func() {
 		f.place(folder, unplaced{file: file, of: c, job: j, done: o.State == task.Done, name: fmt.Sprint(o.Index)})
 		placed()
@@ -274,7 +225,7 @@ func notSaved(err error) error {
 }
 
 // await returns when none of these files is on its way into its folder; false: none was.
-func (f *jobFiles) await(files []string) (waited bool) {
+func (f *Files) await(files []string) (waited bool) {
 	late := time.After(placePatience)
 	for _, path := range files {
 		f.mu.Lock()
@@ -293,8 +244,8 @@ func (f *jobFiles) await(files []string) (waited bool) {
 	return waited
 }
 
-// expect has await wait for files until placed is called.
-func (f *jobFiles) expect(files []string) (placed func()) {
+// markComing has await wait for files until placed is called.
+func (f *Files) markComing(files []string) (placed func()) {
 	over := make(chan struct{})
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -314,7 +265,7 @@ func (f *jobFiles) expect(files []string) (placed func()) {
 }
 
 // tell logs which results do not come back.
-func (f *jobFiles) tell(t *carry.Taken) {
+func (f *Files) tell(t *carry.Taken) {
 	if len(t.Secret) > 0 {
 		f.log.Warn("some files that may contain secrets were not copied back from other nodes: to get them, list them with --fetch when you submit the job", "files", t.Secret)
 	}
@@ -329,7 +280,7 @@ type stagedName struct {
 }
 
 // staged returns the results in the data directory, by their jobs. Those that were not written whole have the job 0.
-func (f *jobFiles) staged() map[uint64][]stagedName {
+func (f *Files) staged() map[uint64][]stagedName {
 	all := make(map[uint64][]stagedName)
 	files, _ := os.ReadDir(f.dir)
 	for _, d := range files {
@@ -343,7 +294,7 @@ func (f *jobFiles) staged() map[uint64][]stagedName {
 }
 
 // resume opens the folders of jobs of earlier starts, and brings home what these have recorded and not placed. Results of the jobs in later stay: these are read later.
-func (f *jobFiles) resume(jobs []*Job, later []uint64) {
+func (f *Files) resume(jobs []*home.Job, later []uint64) {
 	if f.dir == "" {
 		return
 	}
@@ -363,16 +314,16 @@ func (f *jobFiles) resume(jobs []*Job, later []uint64) {
 }
 
 // resumeJob is resume for one job.
-func (f *jobFiles) resumeJob(j *Job, staged []stagedName) {
+func (f *Files) resumeJob(j *home.Job, staged []stagedName) {
 	open := j.Ended().IsZero()
 	if !open && len(staged) == 0 {
 		return
 	}
-	c := carriedBy(j)
+	c := apiview.CarriedBy(j)
 	if c == nil {
 		return
 	}
-	gone := f.open(c, j.Submitted)
+	gone := f.Open(c, j.Submitted)
 	if gone != nil {
 		f.log.Warn("cannot open a job's directory: this node will try again when results arrive", "job", j.ID, "err", gone)
 	}
@@ -382,14 +333,14 @@ func (f *jobFiles) resumeJob(j *Job, staged []stagedName) {
 		case err != nil || o.State == 0 || o.Attempt != s.attempt: // its task runs again
 			os.Remove(s.file)
 		case gone == nil:
-			f.place(f.of(c.Key), u)
+			f.place(f.Folder(c.Key), u)
 		default:
 			f.wait(u, gone)
 		}
 	}
 	if !open {
-		f.close(c)
+		f.Close(c)
 	}
 }
 
-var _ home.Stage = (*jobFiles)(nil)
+var _ home.Stage = (*Files)(nil)

@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"bytes"
@@ -41,8 +41,8 @@ const (
 	maxFetched, maxNamed = 64, 1000
 )
 
-// A leftRecord is how a job stands that was left with another node.
-type leftRecord struct {
+// A remoteRecord is how a job stands that was left with another node.
+type remoteRecord struct {
 	Format    int             `json:"format"`
 	Names     []string        `json:"names"` // of the jobs that were submitted together, and of those that go on with them: the last one is asked
 	Copies    int             `json:"copies,omitempty"`
@@ -51,8 +51,8 @@ type leftRecord struct {
 	Untold    bool            `json:"untold,omitempty"` // Fetched has trouble that no user has been shown yet
 }
 
-// leftCommands are those of one job, as they were submitted.
-type leftCommands struct {
+// storedCommands are those of one job, as they were submitted.
+type storedCommands struct {
 	Title       string
 	Umask, Nice int
 	Commands    []Command
@@ -60,11 +60,11 @@ type leftCommands struct {
 }
 
 // file is where a job is recorded.
-func (l *leftJobs) file(id string) string { return filepath.Join(l.dir, url.PathEscape(id)) }
+func (l *RemoteJobs) file(id string) string { return filepath.Join(l.dir, url.PathEscape(id)) }
 
 // add records jobs that were left together.
-func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.Submitted) error {
-	j := &leftJob{id: is.ID, header: h, is: []control.Job{is.Job}}
+func (l *RemoteJobs) add(h *command.Header, all []control.Submission, is control.Submitted) error {
+	j := &remoteJob{id: is.ID, header: h, is: []control.Job{is.Job}}
 	if len(is.Together) > 0 {
 		j.is = is.Together
 	}
@@ -72,9 +72,9 @@ func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.S
 	for _, one := range j.is {
 		j.Names = append(j.Names, one.ID)
 	}
-	commands := make([]leftCommands, len(all))
+	commands := make([]storedCommands, len(all))
 	for i, s := range all {
-		if commands[i] = (leftCommands{Title: s.Title, Umask: -1, Nice: s.Nice, Array: s.Array}); s.Umask != nil {
+		if commands[i] = (storedCommands{Title: s.Title, Umask: -1, Nice: s.Nice, Array: s.Array}); s.Umask != nil {
 			commands[i].Umask = *s.Umask
 		}
 		for _, c := range s.Commands {
@@ -84,7 +84,7 @@ func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.S
 	header, err := h.Append(nil)
 	packed, bad := msgpack.Marshal(commands)
 	if err = errors.Join(err, bad, os.MkdirAll(l.dir, 0o700)); err == nil {
-		err = errors.Join(durable.Replace(l.file(j.id), bytes.NewReader(header)), l.write(j.id, &j.leftRecord), durable.Replace(l.file(j.id)+endCommands, bytes.NewReader(packed)))
+		err = errors.Join(durable.Replace(l.file(j.id), bytes.NewReader(header)), l.write(j.id, &j.remoteRecord), durable.Replace(l.file(j.id)+endCommands, bytes.NewReader(packed)))
 	}
 	if err != nil {
 		return fmt.Errorf("job %s is running, but this node cannot save the record that it needs to fetch the results later: %w", j.id, err)
@@ -95,7 +95,7 @@ func (l *leftJobs) add(h *command.Header, all []control.Submission, is control.S
 	return nil
 }
 
-func (l *leftJobs) write(id string, r *leftRecord) error {
+func (l *RemoteJobs) write(id string, r *remoteRecord) error {
 	b, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -104,18 +104,18 @@ func (l *leftJobs) write(id string, r *leftRecord) error {
 }
 
 // record changes the record of a job. The caller holds j.fetching.
-func (l *leftJobs) record(j *leftJob, change func(*leftRecord)) {
+func (l *RemoteJobs) record(j *remoteJob, change func(*remoteRecord)) {
 	l.mu.Lock()
-	change(&j.leftRecord)
-	r := j.leftRecord
+	change(&j.remoteRecord)
+	r := j.remoteRecord
 	l.mu.Unlock()
 	if err := l.write(j.id, &r); err != nil {
-		l.node.log.Warn("cannot save the status of a job that was submitted with --home", "job", j.id, "err", err)
+		l.node.Log.Warn("cannot save the status of a job that was submitted with --home", "job", j.id, "err", err)
 	}
 }
 
 // resume takes up the jobs of earlier processes.
-func (l *leftJobs) resume() {
+func (l *RemoteJobs) resume() {
 	found, _ := os.ReadDir(l.dir)
 	seen := make(map[string]bool)
 	for _, d := range found {
@@ -127,25 +127,25 @@ func (l *leftJobs) resume() {
 		seen[id] = true
 		j, err := l.read(id)
 		if err != nil {
-			l.node.log.Warn("cannot read the record of a job that was submitted with --home", "job", id, "err", err)
+			l.node.Log.Warn("cannot read the record of a job that was submitted with --home", "job", id, "err", err)
 			continue
 		}
 		if j.header != nil {
-			if err := l.files.open(j.header.Carry, j.Submitted); err != nil {
-				l.node.log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
+			if err := l.files.Open(j.header.Carry, j.Submitted); err != nil {
+				l.node.Log.Warn("cannot open the local directory of a job that was submitted with --home, so the job's result files stay on the node that --home named", "job", id, "err", err)
 			}
 		}
 		l.all = append(l.all, j)
 	}
-	slices.SortFunc(l.all, func(a, b *leftJob) int { return a.Submitted.Compare(b.Submitted) })
+	slices.SortFunc(l.all, func(a, b *remoteJob) int { return a.Submitted.Compare(b.Submitted) })
 }
 
 // read returns a job as it was written down. Without a record its home is asked by its first name, and the members for a successor.
-func (l *leftJobs) read(id string) (*leftJob, error) {
-	j := &leftJob{id: id}
+func (l *RemoteJobs) read(id string) (*remoteJob, error) {
+	j := &remoteJob{id: id}
 	b, err := os.ReadFile(l.file(id) + endRecord)
 	if err == nil {
-		err = json.Unmarshal(b, &j.leftRecord)
+		err = json.Unmarshal(b, &j.remoteRecord)
 	}
 	if j.Format > leftFormat {
 		return nil, fmt.Errorf("the job's record has format %d, but this version of filch reads only format %d: upgrade filch", j.Format, leftFormat)
@@ -155,7 +155,7 @@ func (l *leftJobs) read(id string) (*leftJob, error) {
 		if gone != nil {
 			return nil, errors.Join(err, gone)
 		}
-		j.leftRecord = leftRecord{Format: leftFormat, Names: []string{id}, Copies: 1, Submitted: info.ModTime()}
+		j.remoteRecord = remoteRecord{Format: leftFormat, Names: []string{id}, Copies: 1, Submitted: info.ModTime()}
 	}
 	for _, name := range j.jobs() {
 		j.is = append(j.is, control.Job{ID: name, State: control.JobDone, Submitted: j.Submitted, Durable: true})
@@ -181,15 +181,15 @@ func (l *leftJobs) read(id string) (*leftJob, error) {
 }
 
 // finish ends what this node does for a job: all of its results are here. The caller holds j.fetching.
-func (l *leftJobs) finish(j *leftJob) {
-	l.record(j, func(r *leftRecord) {
+func (l *RemoteJobs) finish(j *remoteJob) {
+	l.record(j, func(r *remoteRecord) {
 		f := &r.Fetched
 		f.Over, r.Untold = true, r.Untold || f.Lost || f.Failed+f.Deleted > 0
 	})
 	for _, end := range []string{"", endCommands, endTaken, endAppends} {
 		_ = os.Remove(l.file(j.id) + end) // else the next process finds out again
 	}
-	l.files.close(j.header.Carry)
+	l.files.Close(j.header.Carry)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	j.header, j.taken, j.commands, j.silent = nil, nil, nil, ""
@@ -209,7 +209,7 @@ func (l *leftJobs) finish(j *leftJob) {
 const takenResult, takenNew, takenOld, takenSize = 'r', 'n', 'o', 9
 
 // openTaken reads which results of a job are here, and returns the file to which others are added. The caller holds j.fetching.
-func (l *leftJobs) openTaken(j *leftJob) (*os.File, error) {
+func (l *RemoteJobs) openTaken(j *remoteJob) (*os.File, error) {
 	name := l.file(j.id) + endTaken
 	if j.taken == nil {
 		b, err := os.ReadFile(name)
@@ -229,8 +229,8 @@ func (l *leftJobs) openTaken(j *leftJob) (*os.File, error) {
 	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 
-// count counts a result or a file once, and appends the entry for it to b. The caller holds j.fetching and leftJobs.mu.
-func (j *leftJob) count(b []byte, kind byte, id uint64) []byte {
+// count counts a result or a file once, and appends the entry for it to b. The caller holds j.fetching and RemoteJobs.mu.
+func (j *remoteJob) count(b []byte, kind byte, id uint64) []byte {
 	if j.taken[id] && id != 0 {
 		return b
 	}
@@ -254,7 +254,7 @@ type appended struct {
 }
 
 // appending returns what records these for a result. The record outlasts the process, and perhaps not a power failure. The caller holds j.fetching.
-func (l *leftJobs) appending(j *leftJob, result uint64) carry.Appending {
+func (l *RemoteJobs) appending(j *remoteJob, result uint64) carry.Appending {
 	var is appended
 	return func(path string, size int64) int64 {
 		name := l.file(j.id) + endAppends
@@ -275,7 +275,7 @@ func (l *leftJobs) appending(j *leftJob, result uint64) carry.Appending {
 }
 
 // submitted returns the job in which this node has submitted a command. The caller holds j.fetching.
-func (l *leftJobs) submitted(j *leftJob, b *command.Body) (*leftCommands, error) {
+func (l *RemoteJobs) submitted(j *remoteJob, b *command.Body) (*storedCommands, error) {
 	if j.commands == nil {
 		packed, err := os.ReadFile(l.file(j.id) + endCommands)
 		if err == nil {
@@ -294,11 +294,11 @@ func (l *leftJobs) submitted(j *leftJob, b *command.Body) (*leftCommands, error)
 }
 
 // has reports whether a command is the one of its number.
-func (of *leftCommands) has(b *command.Body) bool {
+func (of *storedCommands) has(b *command.Body) bool {
 	var is Command
 	switch i := b.Seq - 1; {
 	case of.Array != nil && len(of.Commands) == 1 && i <= of.Array.Last-of.Array.First:
-		made := (&commandSeries{of.Commands[0].Argv, of.Commands[0].Line, of.Array.First}).command(int(i))
+		made := (&command.Series{Argv: of.Commands[0].Argv, Line: of.Commands[0].Line, First: of.Array.First}).At(int(i))
 		is = Command{made.Argv, made.Line}
 	case of.Array == nil && i < uint64(len(of.Commands)):
 		is = of.Commands[i]

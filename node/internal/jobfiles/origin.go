@@ -1,4 +1,4 @@
-package node
+package jobfiles
 
 import (
 	"context"
@@ -32,10 +32,10 @@ const (
 	passedFor = 30 * 24 * time.Hour
 )
 
-// passToOrigin implements command.PassOn.
-func (n *Node) passToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
-	members := n.Members()
-	i := slices.IndexFunc(members, func(m Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
+// PassToOrigin implements command.PassOn.
+func (l *RemoteJobs) PassToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
+	members := l.node.Members()
+	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
 	if i < 0 {
 		return errors.New("the node that submitted the job is not in the cluster")
 	}
@@ -46,13 +46,13 @@ func (n *Node) passToOrigin(ctx context.Context, t *core.Terms, to *command.Away
 		here, there := pipeStreams()
 		defer context.AfterFunc(ctx, func() { here.Reset() })()
 		answered := make(chan error, 1)
-		go func() { answered <- n.work.left.answer(ctx, core.PeerID(to.Node), there) }()
+		go func() { answered <- l.answer(ctx, core.PeerID(to.Node), there) }()
 		err := talk(here)
 		here.Reset()
 		<-answered
 		return err
 	}
-	return steal.Ask(ctx, peerStreams{n.network.wire}, core.PeerID(to.Node), originProtocol, talk)
+	return steal.Ask(ctx, l.node.Network, core.PeerID(to.Node), originProtocol, talk)
 }
 
 // A pipeStream is a steal.Stream within this process.
@@ -67,18 +67,17 @@ func (p pipeStream) CloseWrite() error { return errors.ErrUnsupported }
 func (p pipeStream) Reset() error      { return p.Close() }
 
 // serve runs the commands that homes pass on, until ctx is done.
-func (l *leftJobs) serve(ctx context.Context) error {
-	steal.Serve(ctx, peerStreams{l.node.network.wire}, originProtocol, maxPassed, passedFor, l.answer)
-	return nil
+func (l *RemoteJobs) serve(ctx context.Context) {
+	steal.Serve(ctx, l.node.Network, originProtocol, maxPassed, passedFor, l.answer)
 }
 
 // answer runs one of them.
-func (l *leftJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream) error {
+func (l *RemoteJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream) error {
 	defer s.Reset()
 	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
-		j := l.find(func(j *leftJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
+		j := l.find(func(j *remoteJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
 		if j == nil {
-			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.node.config.Name)
+			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.node.Name)
 		}
 		select {
 		case l.turn <- struct{}{}:
@@ -89,7 +88,7 @@ func (l *leftJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream)
 		j.fetching.Lock() // results that came meanwhile would count as changes of the command
 		defer j.fetching.Unlock()
 		if err := l.update(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.now()) != string(from) { // the command may need what others have made
-			l.node.log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
+			l.node.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
 			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
 		}
 		return l.runPassed(ctx, j, p, changes)
@@ -97,14 +96,14 @@ func (l *leftJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream)
 }
 
 // runPassed runs a command if this node has submitted it. The caller holds j.fetching.
-func (l *leftJobs) runPassed(ctx context.Context, j *leftJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
+func (l *RemoteJobs) runPassed(ctx context.Context, j *remoteJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
 	b, err := command.DecodeBody(p.Body)
 	if err != nil {
 		return res, err
 	}
 	of, err := l.submitted(j, &b)
 	if err != nil {
-		return res, fmt.Errorf("%s refused to run the command: %w", l.node.config.Name, err)
+		return res, fmt.Errorf("%s refused to run the command: %w", l.node.Name, err)
 	}
 	folder, err := l.folderOf(j)
 	if err != nil {
@@ -117,19 +116,19 @@ func (l *leftJobs) runPassed(ctx context.Context, j *leftJob, p *command.Passed,
 	defer runner.Close()
 	h := *j.header
 	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
-	l.node.log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
+	l.node.Log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
 	l.setRuns(j, true)
 	defer l.setRuns(j, false)
 	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
-		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.node.config.Name, err)
+		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.node.Name, err)
 	}
 	if res.State != task.Cancelled {
-		l.record(j, func(r *leftRecord) { r.Fetched.RanHere++ })
+		l.record(j, func(r *remoteRecord) { r.Fetched.RanHere++ })
 	}
 	return res, nil
 }
 
-func (l *leftJobs) setRuns(j *leftJob, runs bool) {
+func (l *RemoteJobs) setRuns(j *remoteJob, runs bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	j.runs = runs

@@ -1,0 +1,38 @@
+package apierr
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/home"
+)
+
+// From turns an error of the Go API into one of the control API.
+func From(err error) error {
+	var nobody *fit.Refusal
+	switch {
+	case errors.As(err, new(*control.Error)):
+		return err
+	case errors.As(err, &nobody):
+		return &control.Error{Status: http.StatusConflict, Message: nobody.Message(), Reason: control.ReasonNobodyFits, Hint: nobody.Hint()}
+	case errors.Is(err, home.ErrEnded):
+		return &control.Error{Status: http.StatusConflict, Message: err.Error(), Reason: control.ReasonLeaving, Hint: "use another node"}
+	case errors.Is(err, home.ErrTooMany):
+		return &control.Error{Status: http.StatusTooManyRequests, Message: err.Error(), Reason: control.ReasonBusy, Hint: "wait for jobs to finish, or submit fewer tasks"}
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		return &control.Error{Status: http.StatusServiceUnavailable, Message: "the node could not handle the request in time: " + err.Error(), Reason: control.ReasonBusy, Hint: "try again in a moment"}
+	}
+	return &control.Error{Status: http.StatusBadRequest, Message: err.Error(), Reason: control.ReasonBadRequest}
+}
+
+// Refused returns the error for a request that is well-formed, but that the node will not carry out.
+func Refused(message, hint string) error {
+	return &control.Error{Status: http.StatusConflict, Message: message, Reason: control.ReasonRefused, Hint: hint}
+}
+
+// Clip shortens a text from a request, so that an error can repeat it.
+func Clip(s string) string { return task.Clip(s, 60) }

@@ -1,0 +1,227 @@
+package datadir
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/exec/durable"
+	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/control"
+)
+
+// A State is what a node reads from its data directory when it starts.
+type State struct {
+	Identity    identity.Identity
+	Keyring     *identity.Keyring
+	TaskKey     [32]byte // signs the tasks that the node grants to others
+	Incarnation uint64   // the number of this start
+
+	Fresh             bool // the directory had no secret before this start
+	AfterOlderRelease bool // the previous process in this directory was of an earlier release
+}
+
+// Load reads the state of the node, creates what is missing, and counts one more start. The secret comes first: a join
+// string for another cluster is refused before anything is made or counted.
+func (d *Dir) Load(invited *identity.Secret) (s State, err error) {
+	if s.Fresh, err = d.lacks(fileSecret); err != nil {
+		return s, err
+	}
+	if s.Keyring, err = d.keyring(invited); err != nil {
+		return s, err
+	}
+	if s.Identity, err = d.identity(); err != nil {
+		return s, err
+	}
+	if s.TaskKey, err = d.taskKey(); err != nil {
+		return s, err
+	}
+	s.Incarnation, s.AfterOlderRelease, err = d.nextIncarnation()
+	return s, err
+}
+
+// lacks reports whether there is no such file.
+func (d *Dir) lacks(name string) (bool, error) {
+	_, err := os.Lstat(d.File(name))
+	if errors.Is(err, os.ErrNotExist) {
+		return true, nil
+	}
+	return false, err
+}
+
+// identity returns the node's identity; a new one in a directory without.
+func (d *Dir) identity() (identity.Identity, error) {
+	text, ok, err := d.read(fileIdentity)
+	if err != nil {
+		return identity.Identity{}, fmt.Errorf("identity: %w", err)
+	}
+	if ok {
+		id, err := identity.ParseIdentity(text)
+		if err != nil {
+			const todo = "restore it from a backup, or delete it: the node then gets a new identity, and its jobs are paused"
+			return id, fmt.Errorf("%s: %w; %s", d.File(fileIdentity), err, todo)
+		}
+		return id, nil
+	}
+	if d.isNew() { // the count is there first: a node that lacks it jumps ahead
+		if err := d.write(fileIncarnation, []byte("0\n")); err != nil {
+			return identity.Identity{}, err
+		}
+	}
+	id := identity.New()
+	return id, d.write(fileIdentity, id.Marshal())
+}
+
+// isNew reports whether no node has started here.
+func (d *Dir) isNew() bool {
+	return !slices.ContainsFunc([]string{fileIdentity, fileIncarnation, fileStarts, JournalDir}, func(name string) bool {
+		lacks, err := d.lacks(name)
+		return !lacks || err != nil
+	})
+}
+
+// nextIncarnation counts one more start, and returns when that is on the disk. What this number fences must never see
+// it twice, and jobs have it in their names. So there are two files with it, of which the higher number counts, and
+// without either the node jumps to a number that no count reaches.
+//
+// older reports that the last process here was of a release that does not write the second file.
+func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
+	last, known := uint64(0), false
+	for _, name := range []string{fileIncarnation, fileStarts} {
+		text, ok, err := d.read(name)
+		if err != nil {
+			return 0, false, fmt.Errorf("cannot record in the data directory that the node has started: %w", err)
+		}
+		said, err := firstLine(d.File(name), text)
+		if err != nil {
+			return 0, false, err
+		}
+		if n, bad := strconv.ParseUint(said, 10, 32); ok && bad == nil {
+			older = known && n < last
+			last, known = max(last, n), true
+		}
+	}
+	if !known {
+		last = IncarnationFromClock()
+	}
+	next, err = d.RaiseIncarnation(last)
+	return next, older, err
+}
+
+// RaiseIncarnation counts one more start than the given number, and returns when that is on
+// the disk.
+func (d *Dir) RaiseIncarnation(above uint64) (uint64, error) {
+	text := []byte(strconv.FormatUint(above+1, 10) + "\n")
+	return above + 1, errors.Join(d.write(fileStarts, text), d.write(fileIncarnation, text))
+}
+
+// ControlToken returns the bearer token for the control API on TCP, made when first asked for.
+func (d *Dir) ControlToken() (string, error) {
+	text, ok, err := d.read(fileToken)
+	if err != nil {
+		return "", fmt.Errorf("control token: %w", err)
+	}
+	if t, err := firstLine(d.File(fileToken), text); err != nil {
+		return "", err
+	} else if ok && len(t) >= control.MinToken {
+		return t, nil
+	} else if ok {
+		return "", fmt.Errorf("%s: %d bytes is too short for a token; delete the file to generate a new token", d.File(fileToken), len(t))
+	}
+	t := rand.Text()
+	return t, d.write(fileToken, []byte(t+"\n"))
+}
+
+// taskKey returns the key under which this node's grants are signed, made when first asked
+// for. Outcomes of what an earlier start granted are believed by it.
+func (d *Dir) taskKey() (key [32]byte, err error) {
+	text, ok, err := d.read(fileTaskKey)
+	if err != nil {
+		return key, fmt.Errorf("task key: %w", err)
+	}
+	if !ok {
+		rand.Read(key[:]) // never fails
+		return key, d.write(fileTaskKey, []byte(hex.EncodeToString(key[:])+"\n"))
+	}
+	said, err := firstLine(d.File(fileTaskKey), text)
+	if err != nil {
+		return key, err
+	}
+	raw, err := hex.DecodeString(said)
+	if err != nil || len(raw) != len(key) {
+		return key, fmt.Errorf("%s does not contain a %d-byte hexadecimal key: delete the file to generate a new key", d.File(fileTaskKey), len(key))
+	}
+	copy(key[:], raw)
+	return key, nil
+}
+
+// lives numbers the lives of nodes that have an identity and no disk: a peer that comes back has to have a higher number
+// than before. Seconds fit into the 32 bits that a number has, until 2106.
+var lives lifeCount
+
+type lifeCount struct {
+	mu   sync.Mutex
+	last uint64
+}
+
+func (l *lifeCount) next(now time.Time) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.last = max(l.last+1, uint64(now.Unix()))
+	return l.last
+}
+
+// IncarnationFromClock returns an incarnation for a node that has no count of its earlier starts.
+func IncarnationFromClock() uint64 { return lives.next(time.Now()) }
+
+// ResetIdentityCommand returns the shell command that gives the node in dir a new identity at its next start.
+func ResetIdentityCommand(dir string) string {
+	remove := []string{"rm"}
+	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
+		remove = append(remove, shellWord(filepath.Join(dir, file)))
+	}
+	return strings.Join(remove, " ")
+}
+
+// shellWord quotes a path for a shell, where it needs that.
+func shellWord(path string) string {
+	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
+
+// IsCordoned reports whether the node was cordoned when it last ran in dir. It returns false if dir is "".
+func IsCordoned(dir string) bool {
+	if dir == "" {
+		return false
+	}
+	_, err := os.Lstat(filepath.Join(dir, fileCordoned))
+	return err == nil
+}
+
+// SaveCordon records in dir whether the node is cordoned. It does nothing if dir is "".
+func SaveCordon(dir string, on bool) (err error) {
+	if dir == "" {
+		return nil
+	}
+	path := filepath.Join(dir, fileCordoned)
+	if on {
+		err = withRoom(dir, func() error { return durable.Replace(path, strings.NewReader("")) })
+	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	if err != nil {
+		return fmt.Errorf("cordon: cannot save the setting, so it would be lost on restart: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,156 @@
+package jobfiles
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+)
+
+// This file leaves jobs with another node together with their files: both ends of that.
+
+// Received are the files of jobs that another machine has sent here.
+type Received struct {
+	command.Away
+	Keepers []string        // members that have a copy of them; nil: the job has no copies
+	Parts   []home.KeptFile // of that copy
+}
+
+// Send leaves jobs with another node. Nothing is submitted if ctx ends before that has all files.
+func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
+	way, err := l.node.Homes.Way(home)
+	if err == nil && way == nil {
+		err = apierr.From(errors.New("--home names the node that you are submitting from, so there is no need to send the files: remove --home"))
+	}
+	if err == nil && l.dir == "" {
+		err = apierr.From(errors.New("this node has no data directory in which to record the job: restart it with one"))
+	}
+	if err != nil {
+		return j, err
+	}
+	h, err := l.offer(all)
+	if err != nil {
+		return j, apierr.From(err)
+	}
+	s := all[0]
+	if len(all) > 1 {
+		s = control.Submission{Together: all}
+	}
+	s.Files = &control.SentFiles{Key: h.Carry.Key[:]}
+	j, err = control.SendOver(ctx, way, s, tell)
+	if refusal := new(control.Error); errors.As(err, &refusal) && strings.HasPrefix(refusal.Message, control.OtherPath) {
+		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
+	}
+	if err == nil {
+		err = l.add(h, all, j)
+	}
+	if err != nil {
+		l.files.Close(h.Carry)
+	}
+	return j, err
+}
+
+// offer has members get the files of jobs, and changes these so that they run on machines like this one. The caller closes the files.
+func (l *RemoteJobs) offer(all []control.Submission) (*command.Header, error) {
+	dir := all[0].Dir
+	if real, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = real // links on the way to it do not travel
+	}
+	h := &command.Header{Dir: command.NoDir, Umask: -1, Job: all[len(all)-1].Title, By: command.Submitter(), Carry: &command.Carry{Root: dir}}
+	var commands []Command
+	var show []string
+	for i := range all {
+		s := &all[i]
+		if one := s.Commands[0]; len(one.Argv) > 0 && command.ShellLine(one.Argv, one.Line) == "" && slices.Contains(fit.Program(dir, one.Argv[0]), task.WebAssembly) {
+			return nil, errors.New("a WebAssembly program cannot be submitted with --carry to another home node: remove --home")
+		}
+		for _, c := range s.Commands {
+			commands = append(commands, Command{Argv: c.Argv, Line: c.Line})
+		}
+		choice := &h.Carry.Choice
+		show, choice.Send, choice.Fetch = append(show, s.Show...), append(choice.Send, s.Send...), append(choice.Fetch, s.Fetch...)
+		s.Dir, s.Require = dir, append(s.Require, "arch="+runtime.GOARCH, "os="+runtime.GOOS)
+		s.Env = slices.DeleteFunc(slices.Clone(s.Env), func(kv string) bool {
+			return strings.HasPrefix(kv, "PWD=") || strings.HasPrefix(kv, "OLDPWD=") || strings.HasPrefix(kv, "=") // shells look whether the former is there
+		})
+	}
+	if err := l.files.ExposeMachine(h, all[0].Env, commands, show); err != nil {
+		return nil, fmt.Errorf("carry: %w", err)
+	}
+	if h.Carry.Env == nil {
+		return nil, errors.New("--carry with --home works only on Linux, and only if filch chooses which files to send: remove --send, --fetch and the environment variable " + carry.ViewVariable)
+	}
+	rand.Read(h.Carry.Key[:]) // never fails
+	h.Carry.Folder = h.Carry.Key
+	if err := l.files.Open(h.Carry, time.Now()); err != nil {
+		return nil, fmt.Errorf("carry: %w", err)
+	}
+	return h, nil
+}
+
+// Expect returns where the files of a submission from another member come from, or why this node cannot store them.
+func (f *Files) Expect(s *control.Submission) (*Received, error) {
+	files := &Received{Away: command.Away{Node: s.From, Name: f.node.NameOf(s.From)}}
+	switch {
+	case s.Files == nil || len(s.Files.Key) != len(files.Key):
+		return nil, errors.New("another machine sent a malformed job submission: the ID of the job's files is missing or invalid")
+	case f.dir == "":
+		return nil, errors.New("this node has no data directory, so it cannot store files for other nodes")
+	}
+	copy(files.Key[:], s.Files.Key)
+	if why := f.snapshots.full(0); why != "" {
+		return nil, noRoom(why)
+	}
+	return files, nil
+}
+
+// Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then calls
+// submit. It reports its progress to tell. If any step fails, the snapshot is deleted.
+func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, tell func(control.Sent), submit func() error) (err error) {
+	var progress control.Sent
+	for _, m := range files.Keepers {
+		progress.Keepers = append(progress.Keepers, f.node.NameOf(m))
+	}
+	id, stock, err := f.snapshots.take(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
+		progress.Size, progress.Done = c.Size, c.Done
+		tell(progress)
+	})
+	if err != nil {
+		return apierr.From(err)
+	}
+	files.Snapshot = id
+	defer func() {
+		if err != nil {
+			f.snapshots.drop(id)
+			return
+		}
+		f.node.Go(func() { stock(); f.snapshots.shut(id) })
+	}()
+	if files.Keepers != nil {
+		files.Parts, err = f.snapshots.copyAll(ctx, id, files.Keepers, func(bytes int64) {
+			progress.Done, progress.Copied = progress.Size, bytes
+			tell(progress)
+		})
+		if err != nil {
+			return apierr.From(fmt.Errorf("copies: %w", err))
+		}
+	}
+	if ctx.Err() != nil {
+		return apierr.From(ctx.Err())
+	}
+	return submit()
+}

@@ -1,0 +1,63 @@
+package jobfiles
+
+import (
+	"context"
+	"encoding/binary"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/home"
+)
+
+// TestResultsArePlacedWhenThereIsRoom: while the node runs on, in order, and without trying all the time.
+func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
+	dir, kept := filepath.Join(t.TempDir(), "project"), t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		f := New(Config{Log: slog.New(slog.DiscardHandler), Table: home.New(nil)})
+		ctx, end := context.WithCancel(t.Context())
+		over := make(chan struct{})
+		go func() { f.placeLater(ctx); close(over) }()
+		for _, text := range []string{"one", "two"} {
+			file := filepath.Join(kept, text)
+			if err := os.WriteFile(file, newResult(text, text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			f.wait(unplaced{file: file, job: new(home.Job), of: &command.Carry{Root: dir}, done: true, name: "1"}, fs.ErrNotExist)
+		}
+		time.Sleep(time.Hour)
+		if p := f.problem(); !strings.Contains(p, "2 commands") || !strings.Contains(p, dir) {
+			t.Errorf("after an hour: %q", p)
+		}
+		if err := os.Mkdir(dir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(placeAgainMax + time.Second)
+		for _, text := range []string{"one", "two"} {
+			if got, err := os.ReadFile(filepath.Join(dir, text)); string(got) != text {
+				t.Errorf("%s: %q, %v", text, got, err)
+			}
+		}
+		if left, err := os.ReadDir(kept); f.problem() != "" || len(left) > 0 {
+			t.Errorf("%q, and %d files are kept: %v", f.problem(), len(left), err)
+		}
+		end()
+		<-over
+	})
+}
+
+// newResult is the result of a command that has made a file.
+func newResult(name, text string) []byte {
+	b := append([]byte{byte(view.Created), byte(len(name))}, name...)
+	b = binary.AppendUvarint(binary.AppendUvarint(b, 0o644), uint64(len(text)))
+	b = append(binary.AppendVarint(b, time.Now().UnixNano()), 0)
+	b = append(b, make([]byte, 1+5+5)...) // it is no copy, and nothing was there
+	return append(append(b, text...), 0)
+}

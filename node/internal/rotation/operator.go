@@ -1,0 +1,92 @@
+package rotation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apierr"
+)
+
+// askedAtOnce is how many members this node exchanges secrets with at one time.
+const askedAtOnce = 32
+
+// Rotate adopts the new secret that an operator has signed. A refusal is a *control.Error.
+func (r *Rotator) Rotate(to control.Rotation) error {
+	statement, err := identity.ParseRotation(to.Rotation)
+	if err != nil {
+		return refused(err, "use \"filch secret rotate\" to change the cluster's secret")
+	}
+	if slices.Contains(statement.Expelled(), r.node.Self) {
+		return refused(errors.New("a node cannot expel itself from the cluster"), "run the command on another node")
+	}
+	secret, err := identity.ParseSecret(to.Secret)
+	if err != nil {
+		return refused(err, "use \"filch secret rotate\" to change the cluster's secret")
+	}
+	_, err = r.take(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
+	switch {
+	case errors.Is(err, identity.ErrOperator):
+		return refused(err, "use the operator key that was created when the cluster's secret was first rotated")
+	case errors.Is(err, identity.ErrStale), errors.Is(err, identity.ErrOtherCluster), errors.Is(err, identity.ErrRotation):
+		return refused(err, "try again")
+	}
+	return err
+}
+
+func refused(err error, hint string) error {
+	return apierr.Refused(err.Error(), hint)
+}
+
+// Survey exchanges secrets with all members that are there, and returns the result for each.
+func (r *Rotator) Survey(ctx context.Context) control.Secret {
+	members := r.cluster.Members()
+	has := make([]string, len(members))
+	control.AtOnce(len(members), askedAtOnce, func(i int) {
+		m := members[i]
+		has[i] = control.LacksSecret
+		if m.Self {
+			has[i] = control.HasSecret
+		}
+		if m.Self || !m.State.Present() {
+			return
+		}
+		if _, err := r.exchange(ctx, m.ID); err == nil {
+			has[i] = control.HasSecret
+		} else if w, ok := r.node.Network.(speaks); ok {
+			if knows, err := w.Speaks(ctx, m.ID, secretProtocol); err == nil && !knows {
+				has[i] = control.CannotRotate
+			}
+		}
+	})
+	ring := r.Keyring()
+	root := ring.Root()
+	is := control.Secret{Cluster: ring.Cluster().ID(), Root: root.Key(), Rotations: [][]byte{}, Members: []control.SecretMember{}}
+	for _, rotation := range ring.Rotations() {
+		is.Rotations = append(is.Rotations, rotation.Marshal())
+	}
+	known := make(map[peer.ID]bool)
+	for i, m := range members {
+		known[m.ID] = true
+		is.Members = append(is.Members, control.SecretMember{ID: m.ID.String(), Name: r.node.NameOf(m.ID.String()), State: m.State.String(), Has: has[i]})
+	}
+	for _, p := range r.node.Known() { // members that were off for so long that the cluster has forgotten them
+		if !known[p.ID] && !ring.Expelled(p.ID) {
+			is.Members = append(is.Members, control.SecretMember{ID: p.ID.String(), Name: p.ID.String(), State: control.StateFailed, Has: control.LacksSecret})
+		}
+	}
+	for _, rotation := range ring.Rotations() {
+		for _, id := range rotation.Expelled() {
+			is.Members = append(is.Members, control.SecretMember{ID: id.String(), Name: id.String(), State: control.StateLeft, Has: control.IsExpelled})
+		}
+	}
+	slices.SortFunc(is.Members, func(x, y control.SecretMember) int {
+		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
+	})
+	return is
+}

@@ -1,0 +1,160 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/jobfiles"
+)
+
+// This file has the handlers of the control API for jobs that move to another node together with their files. Package
+// jobfiles does the work.
+
+// jobsIn returns the jobs of a submission: those that are submitted together, or itself.
+func jobsIn(s *control.Submission) []control.Submission {
+	if len(s.Together) > 0 {
+		return s.Together
+	}
+	return []control.Submission{*s}
+}
+
+// Send implements control.Backend.
+func (a api) Send(ctx context.Context, home string, s control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
+	if err := a.up(); err != nil {
+		return j, err
+	}
+	if err := s.Expand(); err != nil { // any command may name files
+		return j, apierr.From(err)
+	}
+	all := jobsIn(&s)
+	for _, one := range all {
+		switch {
+		case one.Dir == "" || len(one.Commands) == 0 || one.Anywhere || one.Array != nil && len(one.Commands) != 1:
+			return j, apierr.From(errors.New("a job submitted with --carry and --home needs at least one command and a working directory"))
+		case one.Dir != all[0].Dir:
+			return j, apierr.From(fmt.Errorf("jobs that are submitted together with --carry and --home must use the same directory, but these use %s and %s: use cd in the commands instead", clip(all[0].Dir), clip(one.Dir)))
+		case one.Copies != 0 && len(all) > 1:
+			return j, apierr.From(errLinkedCopies)
+		}
+	}
+	if s.From != "" {
+		return a.receive(ctx, &s, all, tell)
+	}
+	return a.node.work.files.Remote.Send(ctx, home, all, tell)
+}
+
+var errLinkedCopies = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
+
+// receive takes the jobs of a submission with their files from another member.
+func (a api) receive(ctx context.Context, s *control.Submission, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
+	n := a.node
+	files, err := n.work.files.Expect(s)
+	if err == nil {
+		files.Keepers, err = a.keepersOfFiles(all, s.From)
+	}
+	if err != nil {
+		return j, apierr.From(err)
+	}
+	for i := range all {
+		all[i].Carry, all[i].By = true, s.By
+	}
+	err = n.work.files.Receive(ctx, files, all, tell, func() (err error) {
+		if j, err = a.submitReceived(ctx, all, files); err == nil && ctx.Err() != nil { // the sender was interrupted just now, and does not learn the names
+			for _, one := range append([]control.Job{j.Job}, j.Together...) {
+				_, _ = a.Cancel(ctx, one.ID) // else the job runs, and a user cancels it
+			}
+		}
+		return err
+	})
+	return j, err
+}
+
+// keepersOfFiles checks that this node may store the files of jobs from sender. It returns the members that get replicas
+// of the files, or nil if the jobs ask for none.
+func (a api) keepersOfFiles(all []control.Submission, sender string) (keepers []string, err error) {
+	n := a.node
+	for i := range all {
+		t, err := n.terms(&all[i].Demands)
+		if err == nil {
+			err = fit.MayKeepFiles(&t, n.Members())
+		}
+		if err == nil && all[i].Copies != 0 {
+			keepers, err = n.keepers(&t, all[i].Copies, sender)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return keepers, nil
+}
+
+// submitReceived submits jobs after their files have arrived.
+func (a api) submitReceived(ctx context.Context, all []control.Submission, files *jobfiles.Received) (j control.Submitted, err error) {
+	if len(all) > 1 {
+		if j.Together, err = a.together(ctx, all, files); err == nil {
+			j.Job = j.Together[len(all)-1]
+		}
+		return j, err
+	}
+	job, err := a.submit(ctx, all[0], nil, false, files)
+	if err == nil {
+		j.Job = a.node.viewJob(job)
+	}
+	return j, err
+}
+
+// Room implements control.Backend.
+func (a api) Room() int64 {
+	if a.up() != nil || !slices.Contains(a.node.config.Accept, KindExec) {
+		return 0
+	}
+	return a.node.work.files.FreeSpace()
+}
+
+// Results implements control.Backend.
+func (a api) Results(ctx context.Context, name string, to control.Sender, send func(control.Result, io.Reader) error) error {
+	j, err := a.find(name)
+	if err != nil {
+		return err
+	}
+	return a.node.work.files.SendResults(ctx, j, to, send)
+}
+
+// Taken implements control.Backend.
+func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint64) error {
+	j, err := a.find(name)
+	if err != nil {
+		return err
+	}
+	return a.node.work.files.DeleteResults(j, by, upTo)
+}
+
+// Fetch implements control.Backend.
+func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
+	if err := a.up(); err != nil {
+		return control.Fetched{}, err
+	}
+	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) { // else its home need not be a member any more
+		job, _, err := a.node.parseJob(name, false)
+		if err != nil {
+			return control.Fetched{}, apierr.From(err)
+		}
+		name = job.String()
+	}
+	return a.node.work.files.Remote.Fetch(ctx, name)
+}
+
+// Left implements control.Backend.
+func (a api) Left() []control.Job {
+	if a.up() != nil {
+		return nil
+	}
+	return a.node.work.files.Remote.List()
+}
