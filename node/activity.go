@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -14,72 +13,11 @@ import (
 	"github.com/filchsched/filch/node/history"
 	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/apiview"
-	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
-// looked up when a viewer asks.
-
-const (
-	maxAttempts = 256 // of the past in one answer; with their columns about 8 KiB
-	maxUnderWay = 100 // pieces that run now, in one answer
-)
-
-// begins records the start of a piece. x.mu is held.
-func (x *tally) begins(r *steal.Run) *history.Running {
-	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // the name that a run gives its terms
-	about := func() history.Job { return x.about(r, runs) }
-	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.size())
-	needs := &r.Terms.Needs
-	running.Cores, running.GPUs, running.Named = float64(needs.CoresOrOne())/float64(task.One), float64(needs.Of(task.GPU).Ceil()), len(needs.Named) > 0
-	if r.Terms.Kind == task.KindProc && runs != control.Private {
-		running.Bodies = r.Bodies
-	}
-	return running
-}
-
-// about describes the job of a run to the history. Of a private one that is the name.
-func (x *tally) about(r *steal.Run, runs string) history.Job {
-	j := history.Job{Runs: runs}
-	if r.Terms.Kind == task.KindProc && r.Header != nil {
-		if h, err := command.DecodeHeader(r.Header); err == nil {
-			j.Name, j.User = h.Job, command.NameOf(h.By)
-		}
-	} else if run, ok := x.runs.of(r.Piece.Job); ok { // it executes its own tasks
-		j.Name, j.User = run.Name, run.User
-	} else if own := x.job(r.Piece.Job); own != nil {
-		j.Name = own.Title
-	}
-	if j.Tenant = r.Terms.As; runs == control.Private {
-		j.User, j.Tenant = "", ""
-	}
-	return j
-}
-
-// ends records the end of a piece. x.mu is held.
-func (x *tally) ends(running *history.Running, e *steal.End) {
-	state, exit := e.State, int(e.Exit)
-	for _, one := range e.Exceptions {
-		if one.State == task.Failed {
-			state, exit = one.State, int(one.Exit)
-		}
-	}
-	at := time.Now()
-	x.past.ended(running, e, at.Sub(x.epoch), since1970(at))
-	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
-}
-
-// lately returns what runs, the oldest first, and what ran, with the time at which that held.
-func (x *tally) lately() (now time.Duration, running []history.Running, ended []history.Attempt) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	now, running = time.Since(x.epoch), x.recent.Running()
-	slices.SortFunc(running, func(a, b history.Running) int {
-		return cmp.Or(cmp.Compare(a.Start, b.Start), slices.CompareFunc(a.Rows, b.Rows, func(a, b history.Rows) int { return a.First - b.First }))
-	})
-	return now, running, x.recent.Lately(now, maxAttempts)
-}
+// maxUnderWay is how many running pieces one answer has.
+const maxUnderWay = 100
 
 // Activity implements control.Backend.
 func (a api) Activity(ctx context.Context) (control.Activity, error) { return a.activity(ctx, false) }
@@ -96,7 +34,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		return is, err
 	}
 	is.Cores = n.cores()
-	now, running, ended := n.work.exec.lately()
+	now, running, ended := n.work.exec.Recent()
 	jobs := n.newActiveJobs(ctx, &is)
 	silent := make(map[core.JobID]bool) // runs that do not describe their tasks
 	var frozen []core.FrozenPiece
@@ -105,7 +43,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	}
 	use := new(control.Use)
 	if !brief {
-		use = n.use(ctx)
+		use = n.work.recorder.MachineUse(ctx)
 	}
 	var begun []proc.Process // of the commands in is.Running
 	for k := range running {
@@ -132,7 +70,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 			is.Running[k].MemoryBytes = used
 		}
 		if is.Use = use; is.More == 0 { // else one of the tasks that are not listed may have them
-			n.findOthers(use)
+			n.work.recorder.MarkDevicesOfOthers(use)
 		}
 	}
 	is.Past.WindowSeconds = history.Window.Seconds()
@@ -159,13 +97,13 @@ func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.J
 		t.Cores = append(t.Cores, [2]int{g.First, g.N})
 	}
 	for ; t.Tasks > 0; t.Task, t.Tasks = t.Task+1, t.Tasks-1 {
-		b := n.work.commands.begun(r.Job.ID, t.Task)
+		b := n.work.commands.Begun(r.Job.ID, t.Task)
 		if b == nil {
 			break
 		}
 		t.RanSeconds = time.Since(b.At).Seconds()
 		t.Devices, first = b.Used.Devices(), b.Used.Process()
-		if t.Tasks == 1 || n.work.commands.begun(r.Job.ID, t.Task+1) == nil {
+		if t.Tasks == 1 || n.work.commands.Begun(r.Job.ID, t.Task+1) == nil {
 			break
 		}
 	}
@@ -229,9 +167,9 @@ func (a *activeJobs) of(j history.Job) int {
 		is.Level = a.members[i].Level
 	}
 	hidden := j.Runs == control.Private
-	if run, ok := a.node.work.runs.of(j.ID); ok {
+	if run, ok := a.node.work.runs.ByJob(j.ID); ok {
 		is.Name, is.Runs, is.Run = run.Name, run.Runs, run.ID
-		hidden = hidesRun(a.ctx, &run)
+		hidden = run.HiddenFrom(a.ctx)
 	} else if job := a.node.work.table.Job(j.ID); job != nil {
 		is.Name, hidden = job.Title, apiview.HidesJob(a.ctx, job)
 	}

@@ -85,7 +85,7 @@ func (n *Node) About(ctx context.Context) (control.Node, error) { return api{n}.
 func (a api) Members(ctx context.Context) ([]control.Member, error) {
 	members := a.node.introduced(ctx)
 	if len(members) > 0 { // the node is ready
-		a.node.addGauges(members)
+		a.node.work.recorder.AddGauges(members)
 	}
 	return members, a.up()
 }

@@ -23,7 +23,7 @@ func spareRoom() int64 {
 
 // tellBacklog logs a change, and has the others hear of it: such a node has no free cores for them.
 func (w *work) tellBacklog(n *Node, on bool) {
-	w.load.stir()
+	w.load.Stir()
 	if !on {
 		n.log.Info("this node accepts tasks from other nodes again")
 		return

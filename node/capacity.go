@@ -19,7 +19,6 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip/core"
-
 	stealing "github.com/filchsched/filch/steal/wire"
 	"github.com/filchsched/filch/topology"
 )
@@ -265,8 +264,8 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 	look := time.NewTimer(coresInterval)
 	defer look.Stop()
 	for last != 0 { // 0: this system does not tell
-		woken := n.work.exec.atWork()
-		if n.config.ShareCores && !soon && n.work.exec.busy() > 0 {
+		woken := n.work.exec.NextStart()
+		if n.config.ShareCores && !soon && n.work.exec.BusyCores() > 0 {
 			soon = true
 			look.Reset(sharedInterval)
 		}
@@ -280,7 +279,7 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 		before := cpus
 		cpus = allowed()
 		now := n.shareCores(cpus)
-		soon = n.config.ShareCores && n.work.exec.busy() > 0
+		soon = n.config.ShareCores && n.work.exec.BusyCores() > 0
 		if look.Reset(coresInterval); soon {
 			look.Reset(sharedInterval)
 		}
@@ -305,7 +304,7 @@ func (n *Node) shareCores(usable int) int {
 	}
 	wants := 0
 	if n.work != nil {
-		wants = n.work.exec.busy()
+		wants = n.work.exec.BusyCores()
 	}
 	if wants >= n.cores() && n.config.Workers == 0 {
 		wants = usable

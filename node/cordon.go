@@ -19,7 +19,7 @@ const maxBusy = 100
 func (w *work) cordon(on bool) {
 	w.cordoned.Store(on)
 	_ = w.driver.Tell(core.Cordon{On: on}) // else the node has ended
-	w.load.stir()
+	w.load.Stir()
 }
 
 // Cordon implements control.Backend.
@@ -59,6 +59,6 @@ func (n *Node) cordon(ctx context.Context) (control.Cordon, error) {
 		is.Busy = append(is.Busy, control.Busy{Job: b.Job.String(), Runs: b.Name, Tasks: int(b.Len()), RanSeconds: b.For.Seconds()})
 	}
 	is.Tasks = int(held)
-	is.Empty = len(busy) == 0 && held == 0 && n.work.exec.busy() == 0
+	is.Empty = len(busy) == 0 && held == 0 && n.work.exec.BusyCores() == 0
 	return is, nil
 }

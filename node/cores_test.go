@@ -9,6 +9,7 @@ import (
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/internal/recorder"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -53,6 +54,17 @@ func TestCoresFollowTheMachine(t *testing.T) {
 	}
 }
 
+// neverEnds is an executor in which tasks run for ever.
+type neverEnds struct{ steal.Executor }
+
+func (neverEnds) Start(steal.Run, func(steal.End)) {}
+
+// occupy starts a task that holds the given number of cores.
+func occupy(x *recorder.Tally, kind task.Kind, cores int) {
+	piece := core.Piece{Job: core.JobID{Home: "a", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}
+	x.Start(steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: kind, Needs: task.Resources{Cores: task.Count(cores)}}}}, nil)
+}
+
 // TestNodesOfAMachineShareItsCores by what each of them could use.
 func TestNodesOfAMachineShareItsCores(t *testing.T) {
 	n, err := New(Config{ShareCores: true})
@@ -60,13 +72,13 @@ func TestNodesOfAMachineShareItsCores(t *testing.T) {
 		t.Fatal(err)
 	}
 	const all = 4096 // so that nodes beside this test make no difference
-	n.work, n.cpus, n.workers = &work{exec: newTally("a", nil, func() {})}, all, all
+	n.work, n.cpus, n.workers = &work{exec: recorder.NewTally("a", neverEnds{}, func() {})}, all, all
 	defer n.coreUse.Close()
 	var other proc.CoreUse
 	other.Divide(all, 0)
 	defer other.Close()
 	idle := n.shareCores(all)
-	n.work.exec.cores.Store(int64(task.Count(all)))
+	occupy(n.work.exec, task.KindProc, all)
 	busy := n.shareCores(all)
 	other.Divide(all, all)
 	if both := n.shareCores(all); idle > all/2 || busy <= all/2 || both > all/2 {
@@ -81,8 +93,8 @@ func TestSlackThatIsOverAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	const cores = 2
-	busy := newTally("a", nil, func() {})
-	busy.calls.Store(int64(task.Count(cores)))
+	busy := recorder.NewTally("a", neverEnds{}, func() {})
+	occupy(busy, task.KindFunc, cores)
 	var s slack
 	var meanwhile atomic.Bool
 	s.init(func() int {

@@ -114,7 +114,7 @@ func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 
 // busyNow updates the model with this node's free cores. mu is held.
 func (d *decider) busyNow(now time.Duration) {
-	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.exec.busy()), now
+	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.exec.BusyCores()), now
 	d.model.Update(d.self)
 }
 

@@ -113,7 +113,7 @@ func (n *Node) Explain(ctx context.Context, which string) (control.Explanation, 
 	case t.node != "" && t.node != self:
 		return n.askHome(ctx, t.node, fmt.Sprintf("%s/%d", t.run, t.index))
 	}
-	if k, known := n.work.runs.called(t.run); known {
+	if k, known := n.work.runs.ByName(t.run); known {
 		return n.explainRun(ctx, &k, t.index)
 	}
 	if t.node == self {
@@ -194,7 +194,7 @@ func (n *Node) account(ctx context.Context, id core.JobID, index uint64, fromOne
 		}
 	}
 	self := core.PeerID(n.self.identity.ID().String())
-	if b := n.work.commands.begun(id, index); b != nil && b.Waits() != "" {
+	if b := n.work.commands.Begun(id, index); b != nil && b.Waits() != "" {
 		s.Waits = append(s.Waits, b.Waits())
 		for k := range s.Attempts {
 			if s.Attempts[k].Peer == self {
@@ -422,7 +422,7 @@ func (n *Node) answerOne(ctx context.Context, q control.Explaining) (a control.E
 		var e control.Explanation
 		if t.run == "" {
 			e, err = n.explainOwn(ctx, t.job, t.index)
-		} else if k, known := n.work.runs.called(t.run); known {
+		} else if k, known := n.work.runs.ByName(t.run); known {
 			e, err = n.explainRun(ctx, &k, t.index)
 		} else {
 			err = noRun(t.run, "here")

@@ -161,7 +161,7 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	}
 	grow := 0
 	if c.AutoMemory {
-		grow = n.work.commands.peaks.Give(&t.Needs, t.Name)
+		grow = n.work.commands.Peaks.Give(&t.Needs, t.Name)
 	}
 	header := command.Header{
 		Dir: c.Dir, Anywhere: c.Anywhere, Env: c.Env, Umask: c.Umask, Timeout: c.Timeout,

@@ -280,7 +280,7 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 		return
 	}
 	why, next = apiview.WithCompetitor(v.Share, why), apiview.WithCompetitor(v.Share, next)
-	waiting, busy := n.work.commands.waiting(j.ID)
+	waiting, busy := n.work.commands.Waiting(j.ID)
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
 	}
@@ -411,7 +411,7 @@ func (n *Node) nameOf(id string) string { return n.nameIn(n.Members(), id) }
 // nameIn is nameOf with the members at hand. A former member keeps its name, unless a present one has taken that.
 func (n *Node) nameIn(all []Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
-		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.roster.name(id)})
+		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id)})
 	}
 	return apiview.NameAmong(all, id)
 }

@@ -6,8 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/filchsched/filch/exec/task"
 	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/internal/recorder"
+	"github.com/filchsched/filch/node/internal/runlist"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -18,30 +19,11 @@ const loadPeriod = time.Second
 // load reports to gossip how busy the node is. While anything begins or ends, or waits, it looks
 // once a period; when all is still it sleeps until stirred, without a timer.
 type load struct {
-	stirrer
+	recorder.Signal
 	looks atomic.Uint64 // how often it looked
 }
 
-func newLoad() *load { return &load{stirrer: newStirrer()} }
-
-// A stirrer wakes a goroutine that looks at the node. That goroutine clears stirred before it looks.
-type stirrer struct {
-	stirred atomic.Bool
-	wake    chan struct{}
-}
-
-func newStirrer() stirrer { return stirrer{wake: make(chan struct{}, 1)} }
-
-// stir notifies the goroutine of a change. It costs one atomic load when that is awake.
-func (l *stirrer) stir() {
-	if l.stirred.Load() || l.stirred.Swap(true) {
-		return
-	}
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func newLoad() *load { return &load{Signal: recorder.NewSignal()} }
 
 // run looks and tells until ctx is done.
 func (l *load) run(ctx context.Context, now func(context.Context) (gossipcore.Load, error), tell func(gossipcore.Load)) error {
@@ -50,7 +32,7 @@ func (l *load) run(ctx context.Context, now func(context.Context) (gossipcore.Lo
 	pause := time.NewTimer(loadPeriod)
 	defer pause.Stop()
 	for {
-		l.stirred.Store(false)
+		l.Clear()
 		l.looks.Add(1)
 		is, err := now(ctx)
 		if err != nil {
@@ -73,7 +55,7 @@ func (l *load) run(ctx context.Context, now func(context.Context) (gossipcore.Lo
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-l.wake:
+		case <-l.Wake:
 		}
 	}
 }
@@ -86,7 +68,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	if err != nil {
 		return gossipcore.Load{}, err // the question may still be answered, into these variables
 	}
-	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.exec.busy()), Queued: surplus}
+	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.exec.BusyCores()), Queued: surplus}
 	if _, homes := n.work.driver.Waiting(); len(homes) > 0 {
 		is.FreeCores = 0 // for others
 	}
@@ -96,7 +78,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	if surplus > 0 {
 		is.Waiting = 1
 	}
-	is.Working = n.work.unfinished() > 0 || slices.ContainsFunc(n.work.runs.list(), func(k knownRun) bool { return k.Ended == nil })
+	is.Working = n.work.unfinished() > 0 || slices.ContainsFunc(n.work.runs.All(), func(k runlist.Run) bool { return k.Ended == nil })
 	if n.work.cordoned.Load() {
 		is.FreeCores, is.Cordoned = 0, true
 	}
@@ -109,7 +91,7 @@ type slack struct {
 	idle  atomic.Int64 // workers of the engine that sleep
 	told  atomic.Int64 // cores that the state machine was told last; -1 while that is found out
 	cores func() int
-	exec  atomic.Pointer[tally] // nil until there is one
+	exec  atomic.Pointer[recorder.Tally] // nil until there is one
 	wake  chan struct{}
 }
 
@@ -122,7 +104,7 @@ func (s *slack) now() int64 {
 	if x == nil {
 		return 0
 	}
-	return max(0, s.idle.Load()-int64(max(0, s.cores()-task.Amount(x.calls.Load()).Ceil())))
+	return max(0, s.idle.Load()-int64(max(0, s.cores()-x.FunctionCores())))
 }
 
 // change takes from the engine how many workers sleep. It does not block, and wakes no goroutine while all sleeping

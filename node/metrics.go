@@ -82,7 +82,7 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 	n.work.collect(n, m)
 	n.collectJobs(m)
 	n.collectMachine(m)
-	collectTenants(m, n.usedSinceStart())
+	collectTenants(m, n.work.exec.UsedSinceStart())
 	if n.network != nil {
 		n.network.collect(m)
 	}
@@ -112,7 +112,7 @@ func (n *Node) collectJobs(m measures) {
 // collectMachine exports what is in use of the node's machine, and its speed.
 func (n *Node) collectMachine(m measures) {
 	cpu, speed := math.NaN(), 0.0
-	if g := n.gauges(); g != nil {
+	if g := n.work.recorder.OwnGauges(n.Members()); g != nil {
 		if g.CPUPercent != nil {
 			cpu = float64(*g.CPUPercent) / 100
 		}

@@ -170,7 +170,7 @@ func (n *Node) joinOnce(ctx context.Context, peers []peer.AddrInfo) error {
 	if err := n.network.cluster.Join(ctx, peers); err != nil {
 		return err
 	}
-	n.problems.solve("join")
+	n.problems.Solve("join")
 	n.hasJoined()
 	return nil
 }
@@ -199,7 +199,7 @@ func (n *Node) cannotJoin(ctx context.Context, err error) error {
 	} else if only := loopbackOnly(n.invite.peers); only != "" {
 		err = fmt.Errorf("the join string contains only the loopback address %s, and no node of its cluster answers there: restart the node that issued it with --listen and an address that other machines can reach, then get a new join string", only)
 	}
-	if n.problems.note("join", err.Error()) {
+	if n.problems.Note("join", err.Error()) {
 		n.log.Warn("cannot join the cluster yet; retrying", "err", err)
 	}
 	return nil

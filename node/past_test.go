@@ -93,7 +93,7 @@ func TestThePastSurvivesACrash(t *testing.T) {
 		_ = submitNaps(t, n, Common{Title: "early", As: "lab/a", Retries: 1}, "1m", "bad").Wait(t.Context())
 		submitNaps(t, n, Common{Title: "train", As: "lab/b", Cores: 2, Needs: []string{"gpu=1"}}, "100h")
 		time.Sleep(2*time.Minute + 10*time.Second)
-		if d := n.gauges().Devices; len(d) != 1 || !d[0].Held || d[0].For != "lab/b" {
+		if d := n.work.recorder.OwnGauges(n.Members()).Devices; len(d) != 1 || !d[0].Held || d[0].For != "lab/b" {
 			t.Errorf("devices: %+v", d)
 		}
 		if got := spansOf(t, n, "from="+time.Now().Add(-time.Second).UTC().Format(time.RFC3339)); got != "train/0 running 2 4" {
@@ -123,8 +123,8 @@ func TestThePastSurvivesACrash(t *testing.T) {
 			_ = n.Drain(t.Context())
 		}
 
-		time.Sleep(failedFor)
-		days, _ := filepath.Glob(filepath.Join(config.DataDir, dirHistory, pageDay+"-*"))
+		time.Sleep(24 * time.Hour)
+		days, _ := filepath.Glob(filepath.Join(config.DataDir, "history", "day-*"))
 		if err := os.Truncate(days[0], 20); err != nil {
 			t.Fatal(err)
 		}
@@ -138,14 +138,15 @@ func TestThePastSurvivesACrash(t *testing.T) {
 
 // TestAHomeCountsTheFailedJobsThatItDoesNotList, and lists the latest ones.
 func TestAHomeCountsTheFailedJobsThatItDoesNotList(t *testing.T) {
+	const described = 100
 	synctest.Test(t, func(t *testing.T) {
 		n := startAgain(t, Config{Workers: 1, Functions: napping(1)})
 		defer n.Drain(context.Background())
-		for k := range maxDescribed + 7 {
+		for k := range described + 7 {
 			_ = submitNaps(t, n, Common{Title: fmt.Sprint(k)}, "1s", "bad", "bad", "bad", "bad").Wait(t.Context())
 		}
 		f := get[control.Failures](t, n, "failures")
-		if j := f.Jobs[0]; len(f.Jobs) != maxDescribed || f.More != 7 || j.Name != "106" || j.Failed != 4 || len(j.First) != 3 || !j.Outputs {
+		if j := f.Jobs[0]; len(f.Jobs) != described || f.More != 7 || j.Name != "106" || j.Failed != 4 || len(j.First) != 3 || !j.Outputs {
 			t.Errorf("%d jobs and %d more, the first: %+v", len(f.Jobs), f.More, j)
 		}
 	})

@@ -17,8 +17,8 @@ func (w *work) followMemory(ctx context.Context, n *Node, short func(now time.Du
 	pause := time.NewTimer(pressureInterval)
 	defer pause.Stop()
 	for was := false; ; {
-		woken := w.exec.atWork()
-		if !was && w.exec.busy() == 0 {
+		woken := w.exec.NextStart()
+		if !was && w.exec.BusyCores() == 0 {
 			select { // without a timer: an idle node sleeps
 			case <-ctx.Done():
 				return nil
@@ -31,7 +31,7 @@ func (w *work) followMemory(ctx context.Context, n *Node, short func(now time.Du
 			return nil
 		case <-pause.C:
 		}
-		if !was && w.exec.busy() == 0 {
+		if !was && w.exec.BusyCores() == 0 {
 			continue
 		}
 		is := short(proc.Clock())

@@ -271,7 +271,7 @@ func (n *Node) printedHere(job core.JobID, seen *control.Seen) (all control.Outp
 
 // readOn returns what the command of a task has printed behind what was seen, and moves t. more: it has printed more than that.
 func (n *Node) readOn(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
-	b := n.work.commands.begun(job, uint64(t.Index))
+	b := n.work.commands.Begun(job, uint64(t.Index))
 	if b == nil {
 		return o, false
 	}

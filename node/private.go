@@ -5,15 +5,9 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/apiview"
 )
-
-// hidesRun is the same for a run, which is of the node's own user.
-func hidesRun(ctx context.Context, k *knownRun) bool {
-	return k.Runs == control.Private && !control.SeesPrivate(ctx, command.Submitter())
-}
 
 // findOpen is find for requests that want more of a job than its name and counts.
 func (a api) findOpen(ctx context.Context, name string) (*Job, error) {

@@ -115,9 +115,9 @@ type problems struct {
 	now map[string]string
 }
 
-// note records a problem in place of an earlier one about the same; it returns whether
+// Note records a problem in place of an earlier one about the same; it returns whether
 // it is another than that.
-func (p *problems) note(about, what string) bool {
+func (p *problems) Note(about, what string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.now == nil {
@@ -128,8 +128,8 @@ func (p *problems) note(about, what string) bool {
 	return was != what
 }
 
-// solve forgets a problem.
-func (p *problems) solve(about string) {
+// Solve forgets a problem.
+func (p *problems) Solve(about string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.now, about)

@@ -76,7 +76,7 @@ func (n *Node) describeOwnJob(id core.JobID) string {
 	var name string
 	if j := n.work.table.Job(id); j != nil {
 		name = control.NameOrProgram(j.Title, j.Name)
-	} else if run, ok := n.work.runs.of(id); ok {
+	} else if run, ok := n.work.runs.ByJob(id); ok {
 		name = control.NameOrProgram(run.Name, run.Runs)
 	} else {
 		name, _, _ = n.work.table.Owns(id)

@@ -17,7 +17,7 @@ func (w *work) reportSpawning(ctx context.Context) error {
 	defer pause.Stop()
 	reported := false
 	for {
-		if atWork := w.exec.atWork(); w.exec.busy() == 0 && !reported {
+		if atWork := w.exec.NextStart(); w.exec.BusyCores() == 0 && !reported {
 			select {
 			case <-ctx.Done():
 				return nil

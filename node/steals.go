@@ -71,17 +71,17 @@ func (n *Node) steals(p *protocolCount) control.Steals {
 			x.Home = name(node)
 		}
 	}
-	taken := n.work.exec.stolen()
+	taken := n.work.exec.Stolen()
 	for k, t := range taken {
 		x := control.Steal{
-			Thief: n.config.Name, ThiefID: self, Victim: name(k.from), FromID: string(k.from), Level: cmp.Or(members[string(k.from)].Level, "-"),
-			Job: t.job, Runs: t.runs, Tasks: t.tasks, Failed: t.failed, Seconds: t.ran.Seconds(),
+			Thief: n.config.Name, ThiefID: self, Victim: name(k.From), FromID: string(k.From), Level: cmp.Or(members[string(k.From)].Level, "-"),
+			Job: t.Job, Runs: t.Runs, Tasks: t.Tasks, Failed: t.Failed, Seconds: t.Ran.Seconds(),
 		}
-		node := k.from
-		if !t.near {
+		node := k.From
+		if !t.Direct {
 			node = ""
 		}
-		home(&x, k.home, node)
+		home(&x, k.Home, node)
 		s.Steals = append(s.Steals, x)
 	}
 	for _, g := range p.given {
@@ -89,7 +89,7 @@ func (n *Node) steals(p *protocolCount) control.Steals {
 			Thief: name(g.To), ThiefID: string(g.To), Victim: n.config.Name, FromID: self, Level: cmp.Or(members[string(g.To)].Level, "-"),
 			Tasks: g.Tasks, Failed: g.Failed, Seconds: g.Ran.Seconds(),
 		}
-		if k, known := n.work.runs.of(g.Job); known {
+		if k, known := n.work.runs.ByJob(g.Job); known {
 			x.Job, x.Runs = k.Name, k.Runs
 		} else if j := n.work.table.Job(g.Job); j != nil {
 			x.Job, x.Runs = j.Title, j.Name
@@ -130,14 +130,14 @@ func (w *work) collect(n *Node, m measures) {
 	for kind, waiting := range w.table.Waiting() {
 		m.gauge("queue_tasks", "Unfinished tasks that were submitted to this node, whether waiting or running on any node, by kind.", float64(waiting), []string{"kind"}, string(kind))
 	}
-	running, ended := w.exec.counts()
+	running, ended := w.exec.Counts()
 	for kind, count := range running {
 		m.gauge("running_tasks", "Tasks running on this node, including stolen tasks, by kind.", float64(count), []string{"kind"}, string(kind))
 	}
 	for k, count := range ended {
-		m.counter("executed_tasks_total", "Task attempts that finished on this node, including stolen tasks, by kind and state.", count, []string{"kind", "state"}, string(k.kind), k.state.String())
+		m.counter("executed_tasks_total", "Task attempts that finished on this node, including stolen tasks, by kind and state.", count, []string{"kind", "state"}, string(k.Kind), k.State.String())
 	}
-	m.gauge("busy_cores", "Cores in use by tasks.", float64(w.exec.busy()), nil)
+	m.gauge("busy_cores", "Cores in use by tasks.", float64(w.exec.BusyCores()), nil)
 	ctx, cancel := context.WithTimeout(context.Background(), scrapePatience)
 	defer cancel()
 	if p, err := n.protocol(ctx); err == nil {

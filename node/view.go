@@ -72,7 +72,7 @@ func byName[T any](n *Node, find func([]Member) (T, error)) (T, error) {
 
 // alone is how a node without a network sees itself.
 func (n *Node) alone() Member {
-	free, age := max(0, n.cores()-n.work.exec.busy()), 0.0
+	free, age := max(0, n.cores()-n.work.exec.BusyCores()), 0.0
 	return Member{
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
 		Addrs: []string{}, Labels: orEmpty(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),

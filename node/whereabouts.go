@@ -30,7 +30,7 @@ func (n *Node) timed(id core.JobID, all []control.Place) []control.Place {
 	timed := make([]control.Place, 0, len(all))
 	for _, p := range all {
 		for p.Running && p.NodeID == self && p.From < p.To {
-			b := n.work.commands.begun(id, p.From)
+			b := n.work.commands.Begun(id, p.From)
 			if b == nil {
 				break
 			}

@@ -23,9 +23,13 @@ import (
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/function"
+	"github.com/filchsched/filch/node/history"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/crews"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/node/internal/recorder"
+	"github.com/filchsched/filch/node/internal/runlist"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/node/session"
@@ -39,21 +43,20 @@ import (
 type work struct {
 	driver   *steal.Driver
 	table    *home.Table
-	exec     *tally
-	runs     runs
+	exec     *recorder.Tally
+	runs     runlist.List
 	load     *load
-	recorder *recorder
+	recorder *recorder.Recorder
 	slack    slack
 	decider  *decider
 	files    *jobfiles.Files
 	cordoned atomic.Bool
-	cpus     proc.CPUMeter
 	count    func() int    // cores that are for tasks now
 	changed  chan struct{} // has a value when a member has changed since failStranded looked
 
 	engine   *exec.Engine       // nil without functions
 	calls    *function.Executor // nil without functions
-	commands *commands
+	commands *crews.Executor
 	watchers sync.WaitGroup // for jobs to end
 	serving  sync.WaitGroup // gives files of this node to commands here
 	journal  *journal.Log   // of jobs that survive the node; nil without a data directory
@@ -72,27 +75,30 @@ func (w *work) watch(f func()) { w.watchers.Go(f) }
 // tell passes events to the driver. Parts that are made before the driver use it.
 func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
 
+// ask runs f on the scheduler's state. Parts that are made before the driver use it.
+func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
+
 func (w *work) cores() int { return w.count() }
 
 // stir notifies the goroutines that look at the node: something was submitted, began or ended.
 func (w *work) stir() {
-	w.load.stir()
-	w.recorder.stir()
+	w.load.Stir()
+	w.recorder.Stir()
 }
 
 // newWork composes it. The network is there already; nothing runs yet.
 func (n *Node) newWork() (*work, error) {
-	w := &work{load: newLoad(), recorder: newRecorder(n), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
+	w := &work{load: newLoad(), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
 	w.table = home.New(w.stir)
 	w.table.Remember = n.config.Remember
-	w.table.Wanted = func() { n.exporter.want(w.exec.busy() > 0) }
+	w.table.Wanted = func() { n.exporter.want(w.exec.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
-	w.commands = &commands{log: n.log, name: n.config.Name, boxes: n.newSandboxes(), has: n.config.supplies, users: n.config.users, names: n.namesOf}
+	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: n.newSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
 	if n.config.confines() {
-		w.commands.guard = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
-		w.commands.boxes.Plain = true
+		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
+		w.commands.Sandboxes.Plain = true
 	}
 	var streams steal.Network = noStreams{}
 	if n.network != nil {
@@ -100,12 +106,12 @@ func (n *Node) newWork() (*work, error) {
 	}
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
-		Table: w.table, Sandboxes: w.commands.boxes, Network: streams, Homes: api{n},
+		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
 		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.watch,
 	})
-	w.table.Stage, w.commands.passOn = w.files, w.files.Remote.PassToOrigin
+	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.PassToOrigin
 	if n.self.dir != "" {
-		w.commands.peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
+		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
 	if n.knowsFunctions() {
@@ -119,6 +125,10 @@ func (n *Node) newWork() (*work, error) {
 		w.calls.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
 		kinds[task.KindFunc] = w.calls
 	}
+	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
+	w.exec.NodeCores, w.exec.Runs, w.exec.OwnJob = n.cores, &w.runs, w.table.Job
+	w.slack.exec.Store(w.exec)
+	w.recorder = w.newRecorder(n)
 	if err := w.openCopies(n, self); err != nil {
 		w.close()
 		return nil, fmt.Errorf("job replicas: %w", err)
@@ -128,9 +138,6 @@ func (n *Node) newWork() (*work, error) {
 		w.close()
 		return nil, fmt.Errorf("jobs: %w", err)
 	}
-	w.exec = newTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
-	w.exec.size, w.exec.runs, w.exec.job = n.cores, &w.runs, w.table.Job
-	w.slack.exec.Store(w.exec)
 	config := n.coreConfig(self)
 	config.Restored = restored
 	w.driver, err = steal.New(steal.Config{
@@ -142,11 +149,30 @@ func (n *Node) newWork() (*work, error) {
 		return nil, fmt.Errorf("tasks: %w", err)
 	}
 	w.table.Begin(w.driver)
-	w.recorder.restore(&w.exec.past)
+	w.recorder.Restore()
 	if datadir.IsCordoned(n.self.dir) {
 		w.cordon(true)
 	}
 	return w, nil
+}
+
+// newRecorder connects a recorder to the node.
+func (w *work) newRecorder(n *Node) *recorder.Recorder {
+	c := recorder.Config{
+		ID: string(n.peer()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
+		HideNames: !n.answersMembers(), // a node that answers no member announces no names either
+		Tally:     w.exec, Table: w.table, Runs: &w.runs, Problems: &n.problems,
+		Ask: w.ask, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,
+		HasMoved: func(job string) bool { return w.copies != nil && w.copies.Next(job) != "" },
+		Devices: func(r *history.Running, silent map[core.JobID]bool) []string {
+			t, _ := n.underWay(r, r.Start, silent)
+			return t.Devices
+		},
+	}
+	if n.network != nil {
+		c.Cluster = n.network.cluster
+	}
+	return recorder.New(c)
 }
 
 // coreConfig is what the state machine is told of this node.
@@ -172,7 +198,7 @@ func seed() uint64 {
 func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
-	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.run(ctx) }) })
+	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
 		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
@@ -195,9 +221,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	}
 	if n.network != nil {
 		begin("members of stealing", n.followMembers)
-		begin("former members", func(ctx context.Context) error {
-			return w.recorder.roster.follow(ctx, n.network.cluster, w.recorder.stir)
-		})
+		begin("former members", w.recorder.FollowMembers)
 		begin("explain", n.answerExplain)
 		begin("questions of members", n.serveMembers)
 		begin("files for members", n.serveFiles)
@@ -221,13 +245,13 @@ func (w *work) drain(ctx context.Context) error {
 	others := ""
 	if again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
 		var held uint64
-		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.away(c) }) != nil {
+		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.TasksAway(c) }) != nil {
 			return ctx.Err() == nil, ctx.Err() // held may be written yet; without an end of ctx the driver has ended
 		}
 		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
-		return held == 0 && w.exec.busy() == 0, nil
+		return held == 0 && w.exec.BusyCores() == 0, nil
 	}) != nil {
-		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.exec.busy(), others)
+		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.exec.BusyCores(), others)
 	}
 	return nil
 }
@@ -248,7 +272,7 @@ func (w *work) close() {
 	w.closeFunctions()
 	w.commands.Close()
 	w.serving.Wait()
-	w.recorder.close()
+	w.recorder.Close()
 	if w.journal != nil {
 		_ = w.journal.Close() // what counts is synced
 	}
@@ -272,7 +296,7 @@ func (w *work) closeFunctions() {
 	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.until), returnTime))
 	defer cancel()
 	if w.engine.CloseWithin(ctx) != nil {
-		w.commands.log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
+		w.commands.Log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
 			"functions", strings.Join(w.calls.Running(), ", "))
 	}
 }
@@ -346,7 +370,7 @@ func (n *Node) Resize(workers int) error {
 	if err := n.work.driver.Tell(core.Resize{Cores: workers}); err != nil {
 		return ErrEnded
 	}
-	n.work.load.stir()
+	n.work.load.Stir()
 	if n.network == nil {
 		return nil
 	}

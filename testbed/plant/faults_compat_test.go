@@ -19,7 +19,7 @@ var compatFaults = []fault{
 	},
 	{
 		name: "the files with the usage of each day are renamed",
-		file: "node/recorder.go",
+		file: "node/internal/recorder/recorder.go",
 		old:  `= "day"`,
 		new:  `= "usage"`,
 		test: compatCheck("TestHistorySurvivesAnUpgrade"),

@@ -1,4 +1,4 @@
-package node
+package runlist
 
 import (
 	"fmt"
@@ -17,7 +17,7 @@ func runID(k int) core.PeerID { return core.PeerID(fmt.Sprintf("run-%032x", k)) 
 
 // TestRunsAreBounded: a node outlives many, and remembers the newest, and those that live.
 func TestRunsAreBounded(t *testing.T) {
-	var r runs
+	var r List
 	at := time.Unix(1e9, 0)
 	table := home.New(nil)
 	d := steal.NewLocal(core.Config{ID: "here", Incarnation: 1, Check: true}, home.Owners{Table: table}, table)
@@ -30,24 +30,24 @@ func TestRunsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		jobs = append(jobs, job.ID)
-		r.came(session.About{ID: runID(k), Job: name}, job, at)
+		r.Add(session.About{ID: runID(k), Job: name}, job, at)
 		if k > 0 {
 			_ = job.Cancel()
-			r.went(runID(k), at)
+			r.End(runID(k), at)
 		}
 	}
 	for k := range 3 * maxRuns {
 		came(k, map[bool]string{true: "lives", false: "sums"}[k == 0])
 	}
-	r.went("run-nobody", at)
-	all, left := r.list(), 0
+	r.End("run-nobody", at)
+	all, left := r.All(), 0
 	for _, k := range all {
-		if k.Ended != nil && k.job != nil {
+		if k.Ended != nil && k.Stream != nil {
 			left++
 		}
 	}
 	newest := r.by[runID(3*maxRuns-1)]
-	if len(all) != maxRuns || len(r.by) != maxRuns || left != maxStories || r.told != left || all[0].Name != "lives" || newest.job == nil {
+	if len(all) != maxRuns || len(r.by) != maxRuns || left != maxStories || r.told != left || all[0].Name != "lives" || newest.Stream == nil {
 		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.told)
 	}
 	jobs = slices.DeleteFunc(jobs, func(id core.JobID) bool { return table.StreamOf(id) == nil })
@@ -58,17 +58,17 @@ func TestRunsAreBounded(t *testing.T) {
 
 // TestRunsAreCalled by ID, by the beginning of one, and by name, of which the newest that lives is meant.
 func TestRunsAreCalled(t *testing.T) {
-	var r runs
+	var r List
 	at := time.Unix(1e9, 0)
 	for k, name := range []string{"a", "a", "a", "b"} {
-		r.came(session.About{ID: core.PeerID(fmt.Sprintf("run-%x%031x", k, k)), Job: name}, new(home.Stream), at)
+		r.Add(session.About{ID: core.PeerID(fmt.Sprintf("run-%x%031x", k, k)), Job: name}, new(home.Stream), at)
 	}
-	r.went(core.PeerID(fmt.Sprintf("run-%x%031x", 2, 2)), at)
+	r.End(core.PeerID(fmt.Sprintf("run-%x%031x", 2, 2)), at)
 	for called, want := range map[string]string{
 		"a": "run-1", "b": "run-3", fmt.Sprintf("run-%x%031x", 2, 2): "run-2", "run-3000": "run-3",
 		"run-": "", "run-3": "", "c": "", "": "",
 	} {
-		k, ok := r.called(called)
+		k, ok := r.ByName(called)
 		if ok != (want != "") || ok && k.ID[:len(want)] != want {
 			t.Errorf("%q is %q, not %q", called, k.ID, want)
 		}

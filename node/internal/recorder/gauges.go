@@ -1,4 +1,4 @@
-package node
+package recorder
 
 import (
 	"cmp"
@@ -47,14 +47,14 @@ type pieceKey struct {
 }
 
 // share returns how much of the cores tasks have held since it was called last, from 0 to 1, and records that.
-func (m *meter) share(n *Node) (share float64) {
-	x := n.work.exec
+func (m *meter) share(n *Config) (share float64) {
+	x := n.Tally
 	x.mu.Lock()
 	x.chargeRunning()
 	now, held := time.Since(x.epoch), x.past.held
 	x.mu.Unlock()
 	if now > m.at {
-		share = min(1, (held-m.held)/(now-m.at).Seconds()/float64(n.cores()))
+		share = min(1, (held-m.held)/(now-m.at).Seconds()/float64(n.Tally.NodeCores()))
 	}
 	m.loads.Add(now, share)
 	m.at, m.held = now, held
@@ -62,10 +62,10 @@ func (m *meter) share(n *Node) (share float64) {
 }
 
 // look measures, and announces the reading if that is due.
-func (m *meter) look(ctx context.Context, n *Node, failed []failedJob) {
-	x := n.work.exec
+func (m *meter) look(ctx context.Context, n *Config, failed []FailedJob) {
+	x := n.Tally
 	r := gauge.Reading{Busy: int(math.Round(100 * m.share(n))), Past: m.loads.Past(), CPU: -1, Held: m.holders(n)}
-	if busy := x.busy(); busy >= n.cores() && r.Busy >= 90 {
+	if busy := x.BusyCores(); busy >= n.Tally.NodeCores() && r.Busy >= 90 {
 		r.Busy = 100
 	} else if busy > 0 {
 		r.Busy = max(r.Busy, 1)
@@ -73,23 +73,23 @@ func (m *meter) look(ctx context.Context, n *Node, failed []failedJob) {
 	x.mu.Lock()
 	r.Times = x.past.timer.Times(m.at, x.self)
 	x.mu.Unlock()
-	if n.config.inMemory == nil { // nodes in memory have no machine, nor its time
+	if !n.InMemory { // nodes in memory have no machine, nor its time
 		m.machine(n, &r)
 	}
 	n.addJobs(ctx, &r, failed)
 	is := measured{r, time.Now()}
 	m.latest.Store(&is)
-	if n.network != nil && (m.announced.at.IsZero() || gauge.Due(&m.announced.Reading, &r, is.at.Sub(m.announced.at), n.network.cluster.Stats().Present)) {
-		if !n.answersMembers() { // so it announces no names either
+	if n.Cluster != nil && (m.announced.at.IsZero() || gauge.Due(&m.announced.Reading, &r, is.at.Sub(m.announced.at), n.Cluster.Stats().Present)) {
+		if n.HideNames {
 			r = r.Nameless()
 		}
-		n.network.cluster.SetGauge(r.Encode())
+		n.Cluster.SetGauge(r.Encode())
 		m.announced = is
 	}
 }
 
 // machine adds CPU, memory and the disk that needs attention first.
-func (m *meter) machine(n *Node, r *gauge.Reading) {
+func (m *meter) machine(n *Config, r *gauge.Reading) {
 	if percent, ok := m.cpus.SinceLast(); ok {
 		r.CPU = int(percent)
 	}
@@ -99,7 +99,7 @@ func (m *meter) machine(n *Node, r *gauge.Reading) {
 	if m.disks == nil {
 		m.disks = make(map[string]*gauge.Disk)
 	}
-	for _, d := range n.disks() {
+	for _, d := range disks(n.Dir) {
 		if m.disks[d.Path] == nil {
 			m.disks[d.Path] = new(gauge.Disk)
 		}
@@ -122,12 +122,12 @@ func deviceNames(has []task.Supply) (all []string) {
 }
 
 // holders returns the devices that tasks have, by job. A run is asked once for those of each task.
-func (m *meter) holders(n *Node) (all []gauge.Held) {
-	names := deviceNames(n.config.supplies)
+func (m *meter) holders(n *Config) (all []gauge.Held) {
+	names := deviceNames(n.Supplies)
 	if len(names) == 0 {
 		return nil
 	}
-	x, known, silent := n.work.exec, m.devices, make(map[core.JobID]bool)
+	x, known, silent := n.Tally, m.devices, make(map[core.JobID]bool)
 	x.mu.Lock()
 	running := slices.DeleteFunc(x.recent.Running(), func(r history.Running) bool { return !r.Named })
 	x.mu.Unlock()
@@ -135,8 +135,7 @@ func (m *meter) holders(n *Node) (all []gauge.Held) {
 	for _, r := range running {
 		key := pieceKey{r.Job.ID, r.Tasks.Lo, r.Start}
 		if m.devices[key] = known[key]; len(known[key]) == 0 || r.Tasks.Len() > 1 {
-			t, _ := n.underWay(&r, r.Start, silent)
-			m.devices[key] = t.Devices
+			m.devices[key] = n.Devices(&r, silent)
 		}
 		h := gauge.Held{Job: cmp.Or(r.Job.Name, r.Job.Runs), For: cmp.Or(r.Job.Tenant, r.Job.User)}
 		for _, name := range m.devices[key] {
@@ -155,10 +154,10 @@ func (m *meter) holders(n *Node) (all []gauge.Held) {
 }
 
 // addJobs adds the jobs and runs of this home: the newest unfinished ones, then those that failed last.
-func (n *Node) addJobs(ctx context.Context, r *gauge.Reading, failed []failedJob) {
+func (n *Config) addJobs(ctx context.Context, r *gauge.Reading, failed []FailedJob) {
 	open := make(map[uint64]func() control.Job)
 	var order []uint64
-	for _, j := range n.work.table.Jobs() {
+	for _, j := range n.Table.Jobs() {
 		if j.Ended().IsZero() {
 			order, open[j.ID.Seq] = append(order, j.ID.Seq), func() control.Job {
 				c := j.Counts()
@@ -166,9 +165,9 @@ func (n *Node) addJobs(ctx context.Context, r *gauge.Reading, failed []failedJob
 			}
 		}
 	}
-	for _, k := range n.work.runs.list() {
+	for _, k := range n.Runs.All() {
 		if k.Ended == nil {
-			order, open[k.id.Seq] = append(order, k.id.Seq), func() control.Job { return n.runAsJob(ctx, &k) }
+			order, open[k.JobID.Seq] = append(order, k.JobID.Seq), func() control.Job { return k.AsJob(ctx, n.Ask) }
 		}
 	}
 	slices.Sort(order)
@@ -196,42 +195,41 @@ func (n *Node) addJobs(ctx context.Context, r *gauge.Reading, failed []failedJob
 	}
 }
 
-// addGauges adds to members what they have announced, and to this node what it has measured last.
-func (n *Node) addGauges(members []Member) {
-	readings := make(map[string]measured)
-	if n.network != nil {
-		for _, m := range n.network.cluster.Members() {
-			if r, ok := gauge.Decode(m.Gauge); ok {
-				readings[m.ID.String()] = measured{r, time.Now().Add(-m.GaugeAge)}
+// AddGauges adds to members what they have announced, and to this node what it has measured last.
+func (r *Recorder) AddGauges(members []control.Member) {
+	n, readings := r.node, make(map[string]measured)
+	if n.Cluster != nil {
+		for _, m := range n.Cluster.Members() {
+			if reading, ok := gauge.Decode(m.Gauge); ok {
+				readings[m.ID.String()] = measured{reading, time.Now().Add(-m.GaugeAge)}
 			}
 		}
 	}
-	if own := n.work.recorder.meter.latest.Load(); own != nil {
-		readings[n.ID()] = *own
+	if own := r.meter.latest.Load(); own != nil {
+		readings[n.ID] = *own
 	}
 	times := make([][]gauge.Times, len(members))
 	for k := range members {
 		times[k] = readings[members[k].ID].Times
 	}
 	for k, speed := range gauge.Speeds(times) {
-		if r, ok := readings[members[k].ID]; ok {
-			members[k].Gauges = viewGauges(&r, &members[k], speed)
+		if reading, ok := readings[members[k].ID]; ok {
+			members[k].Gauges = viewGauges(&reading, &members[k], speed)
 		}
 	}
 }
 
-// gauges returns those of this node; nil: it has not measured yet.
-func (n *Node) gauges() *control.Gauges {
-	members := n.Members()
-	k := slices.IndexFunc(members, func(m Member) bool { return m.Self })
+// OwnGauges returns the gauges of this node, or nil if it has not measured yet. It also calls AddGauges on members.
+func (r *Recorder) OwnGauges(members []control.Member) *control.Gauges {
+	k := slices.IndexFunc(members, func(m control.Member) bool { return m.Self })
 	if k < 0 {
 		return nil
 	}
-	n.addGauges(members)
+	r.AddGauges(members)
 	return members[k].Gauges
 }
 
-func viewGauges(r *measured, of *Member, speed gauge.Speed) *control.Gauges {
+func viewGauges(r *measured, of *control.Member, speed gauge.Speed) *control.Gauges {
 	age := time.Since(r.at)
 	g := &control.Gauges{
 		AgeSeconds: math.Round(age.Seconds()), Busy: r.History(age), StepSeconds: gauge.Step.Seconds(), MemoryBytes: r.MemoryUsed, MemoryFreeBytes: r.MemoryFree,

@@ -1,4 +1,4 @@
-package node
+package recorder
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 
 // TestHomesTakenAreBounded: each run of a command line is a home of its own, and a node outlives many; sums stay right.
 func TestHomesTakenAreBounded(t *testing.T) {
-	x := newTally("self", nil, func() {})
+	x := NewTally("self", nil, func() {})
 	end := func(home core.PeerID) {
 		r := &steal.Run{Run: core.Run{Terms: core.Terms{Kind: task.KindProc}, From: "peer"}}
 		x.count(r, &steal.End{Finished: core.Finished{
@@ -24,26 +24,26 @@ func TestHomesTakenAreBounded(t *testing.T) {
 		end("always")
 		end(core.PeerID(fmt.Sprint("run-", k)))
 	}
-	all := x.stolen()
+	all := x.Stolen()
 	if len(all) > maxTaken+1 {
 		t.Errorf("%d homes are told apart", len(all))
 	}
 	tasks, ran := uint64(0), time.Duration(0)
 	for _, h := range all {
-		tasks += h.tasks
-		ran += h.ran
+		tasks += h.Tasks
+		ran += h.Ran
 	}
 	if tasks != 2*runs || ran != 2*runs*time.Second {
 		t.Errorf("%d tasks in %v, not %d in as many seconds", tasks, ran, 2*runs)
 	}
-	if all[takenKey{"always", "peer"}].tasks != runs {
-		t.Errorf("of a home that gives work all the time %d tasks are left, not %d", all[takenKey{"always", "peer"}].tasks, runs)
+	if all[Source{"always", "peer"}].Tasks != runs {
+		t.Errorf("of a home that gives work all the time %d tasks are left, not %d", all[Source{"always", "peer"}].Tasks, runs)
 	}
 }
 
 // BenchmarkRecordingAPiece is what the history of a day, the accounts and the speed add to the end of each piece.
 func BenchmarkRecordingAPiece(b *testing.B) {
-	x := newTally("self", nil, func() {})
+	x := NewTally("self", nil, func() {})
 	piece := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}
 	running := x.begins(&steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: task.KindFunc, As: "lab"}}})
 	end, wall := steal.End{Finished: core.Finished{Piece: piece, State: task.Done, Ran: time.Microsecond}}, since1970(time.Now())

@@ -1,15 +1,25 @@
-package node
+package recorder
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/history"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/runlist"
 	"github.com/filchsched/filch/node/shelf"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // This file has the goroutine that looks after what a node remembers of its past, and stores it. No task waits for it.
@@ -30,21 +40,22 @@ const (
 
 	pageBegun    = "begun"    // since when the node keeps a history
 	pageRunning  = "running"  // what ran when the files were written last
-	pageFailures = "failures" // see failed.go
+	pageFailures = "failures" // see failures.go
 	pageMembers  = "members"  // see roster.go
 	pageHour     = "hour"     // with "-" and its number since 1970: a history.Sheet
 	pageDay      = "day"      // likewise: a history.Tab
 )
 
-// A recorder keeps the past of a node.
-type recorder struct {
-	stirrer
+// A Recorder keeps the past of a node.
+type Recorder struct {
+	signal Signal
+	cpus   proc.CPUMeter // for MachineUse
 	failed failedJobs
 	roster roster
 	meter  meter
 
 	// Set before run.
-	node    *Node
+	node    *Config
 	begun   time.Time
 	foreign string       // why the stored history is not used; "": it is
 	shelf   *shelf.Shelf // nil: nothing is stored
@@ -55,27 +66,74 @@ type recorder struct {
 	wasRunning bool // pageRunning has spans
 }
 
-func newRecorder(n *Node) *recorder {
-	return &recorder{stirrer: newStirrer(), node: n, begun: time.Now(), pending: make(map[string]any)}
+// Config lists what a Recorder needs from its node.
+type Config struct {
+	ID        string
+	Dir       string // the data directory, or "" if nothing is stored
+	Supplies  []task.Supply
+	InMemory  bool // the node is simulated, so there is no machine to measure
+	HideNames bool // the gauge does not name the node's jobs
+	Log       *slog.Logger
+
+	Tally    *Tally
+	Table    *home.Table
+	Runs     *runlist.List
+	Cluster  Cluster // nil for a standalone node
+	Problems Problems
+
+	// Ask runs a function on the scheduler's state.
+	Ask func(context.Context, func(*core.Core)) error
+	// ViewJob and ViewTask describe a job and one of its tasks as the control API does.
+	ViewJob  func(*home.Job) control.Job
+	ViewTask func(*home.Job, home.Outcome) control.Task
+	NameOf   func(id string) string
+	// HasMoved reports whether another node has taken over a job. That node lists its failures.
+	HasMoved func(job string) bool
+	// Devices returns the devices that a running piece holds. silent collects the runs that did not answer, so that they
+	// are not asked again.
+	Devices func(r *history.Running, silent map[core.JobID]bool) []string
 }
 
-// restore reads what earlier processes have stored, before anything runs. A node starts whatever is wrong with that.
-func (r *recorder) restore(p *past) {
-	n := r.node
-	if n.self.dir == "" {
+// Cluster is the part of a gossip.Cluster that a Recorder uses.
+type Cluster interface {
+	Members() []gossip.Member
+	Member(peer.ID) (gossip.Member, bool)
+	Watch(context.Context) <-chan gossip.Change
+	Stats() gossip.Stats
+	SetGauge([]byte)
+}
+
+// Problems is the list of problems that filch doctor reports.
+type Problems interface {
+	Note(about, what string) (changed bool)
+	Solve(about string)
+}
+
+// New returns a Recorder. The caller calls Restore before any task starts, then Run, and finally Close.
+func New(c Config) *Recorder {
+	return &Recorder{signal: NewSignal(), node: &c, begun: time.Now(), pending: make(map[string]any)}
+}
+
+// Stir tells the Recorder that something has begun or ended. It does not block.
+func (r *Recorder) Stir() { r.signal.Stir() }
+
+// Restore reads what earlier processes have stored, before anything runs. A node starts whatever is wrong with that.
+func (r *Recorder) Restore() {
+	n, p := r.node, &r.node.Tally.past
+	if n.Dir == "" {
 		return
 	}
-	s := shelf.At(filepath.Join(n.self.dir, dirHistory), historyVersion)
+	s := shelf.At(filepath.Join(n.Dir, dirHistory), historyVersion)
 	pages, err := s.Read()
 	if err != nil {
 		r.foreign = "the node cannot store its history: " + err.Error()
-		n.problems.note(dirHistory, "cannot be saved: "+err.Error())
+		n.Problems.Note(dirHistory, "cannot be saved: "+err.Error())
 		return
 	}
 	running, started := history.Sheet{}, r.begun
 	for _, page := range pages {
 		if err := r.restorePage(p, page, &running); err != nil {
-			n.log.Warn("skipping a damaged part of the node's task history", "file", page.Path, "err", err)
+			n.Log.Warn("skipping a damaged part of the node's task history", "file", page.Path, "err", err)
 			if !strings.HasPrefix(page.Name, pageDay) { // that stays, and marks the sums as incomplete
 				r.pending[page.Name] = nil
 			}
@@ -89,7 +147,7 @@ func (r *recorder) restore(p *past) {
 	}
 }
 
-func (r *recorder) restorePage(p *past, page shelf.Page, running *history.Sheet) (err error) {
+func (r *Recorder) restorePage(p *past, page shelf.Page, running *history.Sheet) (err error) {
 	kind, suffix, _ := strings.Cut(page.Name, "-")
 	number, _ := strconv.ParseInt(suffix, 10, 32)
 	switch kind {
@@ -98,7 +156,7 @@ func (r *recorder) restorePage(p *past, page shelf.Page, running *history.Sheet)
 	case pageRunning:
 		*running, err = shelf.Decode(page, history.Sheet{})
 	case pageFailures:
-		var all []failedJob
+		var all []FailedJob
 		all, err = shelf.Decode(page, all)
 		r.failed.restore(all)
 	case pageMembers:
@@ -118,17 +176,17 @@ func (r *recorder) restorePage(p *past, page shelf.Page, running *history.Sheet)
 	return err
 }
 
-// run looks at the node until ctx is done: often while anything happens, else rarely.
-func (r *recorder) run(ctx context.Context) error {
+// Run looks at the node until ctx is done: often while anything happens, else rarely.
+func (r *Recorder) Run(ctx context.Context) error {
 	n := r.node
 	pause := time.NewTimer(lookPeriod)
 	defer pause.Stop()
 	for {
-		still := !r.stirred.Swap(false) && n.work.exec.busy() == 0
+		still := !r.signal.Clear() && n.Tally.BusyCores() == 0
 		r.meter.look(ctx, n, r.failed.refresh(ctx, n))
 		wake, period := (<-chan struct{})(nil), lookPeriod
 		if r.store(still) && still {
-			wake, period = r.wake, restPeriod
+			wake, period = r.signal.Wake, restPeriod
 		}
 		for due := false; !due; wake, period = nil, lookPeriod {
 			pause.Reset(period)
@@ -145,7 +203,7 @@ func (r *recorder) run(ctx context.Context) error {
 }
 
 // store writes the pages that have changed, if that is due, and reports whether it was. still: nothing runs, and nothing has changed lately.
-func (r *recorder) store(still bool) bool {
+func (r *Recorder) store(still bool) bool {
 	ago := time.Since(r.stored)
 	if r.shelf == nil || ago < storeGap {
 		return r.shelf == nil
@@ -155,7 +213,7 @@ func (r *recorder) store(still bool) bool {
 }
 
 // write writes what has changed. Without all it does so only for a change of failures or members. What it cannot write stays pending.
-func (r *recorder) write(all bool) {
+func (r *Recorder) write(all bool) {
 	if failed, ok := r.failed.stored(); ok {
 		r.pending[pageFailures], all = failed, true
 	}
@@ -165,7 +223,7 @@ func (r *recorder) write(all bool) {
 	if !all {
 		return
 	}
-	x := r.node.work.exec
+	x := r.node.Tally
 	x.mu.Lock()
 	hours, days, running := x.past.day.Changes(), x.past.accounts.Changes(), x.unfinished()
 	x.mu.Unlock()
@@ -188,9 +246,9 @@ func (r *recorder) write(all bool) {
 		}
 	}
 	if r.stored = time.Now(); failure == nil {
-		r.node.problems.solve(dirHistory)
+		r.node.Problems.Solve(dirHistory)
 	} else {
-		r.node.problems.note(dirHistory, fmt.Sprintf("cannot save the latest entries, so they would be lost on restart: %v", failure))
+		r.node.Problems.Note(dirHistory, fmt.Sprintf("cannot save the latest entries, so they would be lost on restart: %v", failure))
 	}
 }
 
@@ -203,8 +261,8 @@ func addPages[T any](to map[string]any, kind string, pages map[int64]*T) {
 	}
 }
 
-// close stores the rest, after run and the driver have ended.
-func (r *recorder) close() {
+// Close stores the rest, after run and the driver have ended.
+func (r *Recorder) Close() {
 	if r.shelf == nil {
 		return
 	}

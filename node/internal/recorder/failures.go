@@ -1,4 +1,4 @@
-package node
+package recorder
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/runlist"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -28,12 +29,12 @@ const (
 // failedJobs are those of a home. It is safe for concurrent use.
 type failedJobs struct {
 	mu      sync.Mutex
-	by      map[string]*failedJob // by the ID of the job or run; guarded by mu, like changed
+	by      map[string]*FailedJob // by the ID of the job or run; guarded by mu, like changed
 	changed bool                  // since it was stored
 }
 
-// A failedJob is stored as JSON.
-type failedJob struct {
+// A FailedJob is stored as JSON.
+type FailedJob struct {
 	Key  string             `json:"key"`
 	Seq  uint64             `json:"seq"`
 	Last time.Time          `json:"last"`
@@ -44,8 +45,8 @@ type failedJob struct {
 }
 
 // restore adds stored ones. Those that the home still has get their true state with the next refresh.
-func (f *failedJobs) restore(stored []failedJob) {
-	f.by = make(map[string]*failedJob)
+func (f *failedJobs) restore(stored []FailedJob) {
+	f.by = make(map[string]*FailedJob)
 	for _, j := range stored {
 		if j.earlier = j.View; j.View != nil && j.View.Ended == nil {
 			j.View.State = control.JobLost
@@ -58,22 +59,22 @@ func (f *failedJobs) restore(stored []failedJob) {
 type failing struct {
 	failed   int
 	ended    bool
-	describe func(*failedJob) *control.FailedJob
+	describe func(*FailedJob) *control.FailedJob
 }
 
 // refresh looks at the home's jobs and runs, and returns the failed ones of the last day, the latest first.
-func (f *failedJobs) refresh(ctx context.Context, n *Node) []failedJob {
+func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.by == nil {
-		f.by = make(map[string]*failedJob)
+		f.by = make(map[string]*FailedJob)
 	}
 	live := f.failing(ctx, n)
-	all := slices.SortedFunc(maps.Values(f.by), func(a, b *failedJob) int { return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Key, b.Key)) })
-	var kept []failedJob
+	all := slices.SortedFunc(maps.Values(f.by), func(a, b *FailedJob) int { return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Key, b.Key)) })
+	var kept []FailedJob
 	for k, j := range all {
 		switch is, ok := live[j.Key]; {
-		case k >= maxFailed || time.Since(j.Last) >= failedFor || n.hasMoved(j.Key):
+		case k >= maxFailed || time.Since(j.Last) >= failedFor || n.HasMoved(j.Key):
 			delete(f.by, j.Key)
 			f.changed = true
 			continue
@@ -89,44 +90,39 @@ func (f *failedJobs) refresh(ctx context.Context, n *Node) []failedJob {
 	return kept
 }
 
-// hasMoved reports whether another node has taken a job over. That node lists its failures.
-func (n *Node) hasMoved(job string) bool {
-	return n.work.copies != nil && n.work.copies.Next(job) != ""
-}
-
 // failing returns the jobs and runs with a failure in the last day that the home has now, and enters them in f. f.mu is held.
-func (f *failedJobs) failing(ctx context.Context, n *Node) map[string]failing {
+func (f *failedJobs) failing(ctx context.Context, n *Config) map[string]failing {
 	live := make(map[string]failing)
 	enter := func(key string, id core.JobID, last time.Time, is failing) {
-		if time.Since(last) >= failedFor || n.hasMoved(key) {
+		if time.Since(last) >= failedFor || n.HasMoved(key) {
 			return
 		}
 		if f.by[key] == nil {
-			f.by[key], f.changed = &failedJob{Key: key}, true
+			f.by[key], f.changed = &FailedJob{Key: key}, true
 		}
 		f.by[key].Seq, f.by[key].Last, live[key] = id.Seq, apiview.ByClock(last), is
 	}
-	for _, j := range n.work.table.Jobs() {
+	for _, j := range n.Table.Jobs() {
 		if failed := j.Counts().Failed; failed > 0 {
 			_, last := j.Failures()
-			enter(j.ID.String(), j.ID, last, failing{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *failedJob) *control.FailedJob { return n.failedJob(j, was) }})
+			enter(j.ID.String(), j.ID, last, failing{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *FailedJob) *control.FailedJob { return n.failedJob(j, was) }})
 		}
 	}
-	for _, k := range n.work.runs.list() {
-		is := k.outcomes()
-		if was := f.by[k.ID]; was != nil && is.counts.Failed == 0 { // it has come back to its home
-			is.failedAt = was.Last
+	for _, k := range n.Runs.All() {
+		is := k.Outcomes()
+		if was := f.by[k.ID]; was != nil && is.Counts.Failed == 0 { // it has come back to its home
+			is.FailedAt = was.Last
 		}
-		if !is.failedAt.IsZero() {
-			enter(k.ID, k.id, is.failedAt, failing{failed: is.counts.Failed, ended: k.Ended != nil, describe: func(was *failedJob) *control.FailedJob { return n.failedRun(ctx, &k, was) }})
+		if !is.FailedAt.IsZero() {
+			enter(k.ID, k.JobID, is.FailedAt, failing{failed: is.Counts.Failed, ended: k.Ended != nil, describe: func(was *FailedJob) *control.FailedJob { return n.failedRun(ctx, &k, was) }})
 		}
 	}
 	return live
 }
 
-// failedJob describes a job with failures, and sets was.By.
-func (n *Node) failedJob(j *Job, was *failedJob) *control.FailedJob {
-	v := &control.FailedJob{Job: n.viewJob(j)}
+// FailedJob describes a job with failures, and sets was.By.
+func (n *Config) failedJob(j *home.Job, was *FailedJob) *control.FailedJob {
+	v := &control.FailedJob{Job: n.ViewJob(j)}
 	v.Name, v.Runs, v.Waits, v.Paused = task.Clip(v.Name, apiview.MaxLine), task.Clip(v.Runs, apiview.MaxLine), "", ""
 	if h := apiview.HeaderOf(j); h != nil {
 		was.By = h.By
@@ -137,22 +133,22 @@ func (n *Node) failedJob(j *Job, was *failedJob) *control.FailedJob {
 		return v
 	}
 	for _, o := range first {
-		v.First = append(v.First, clipped(n.viewTask(j, o)))
+		v.First = append(v.First, clipped(n.ViewTask(j, o)))
 	}
 	return v
 }
 
 // failedRun describes a run with failures, and sets was.By. The home counts anew after a restart, so it adds what it had before.
-func (n *Node) failedRun(ctx context.Context, k *knownRun, was *failedJob) *control.FailedJob {
-	v := &control.FailedJob{Job: n.runAsJob(ctx, k), Run: k.ID}
+func (n *Config) failedRun(ctx context.Context, k *runlist.Run, was *FailedJob) *control.FailedJob {
+	v := &control.FailedJob{Job: k.AsJob(ctx, n.Ask), Run: k.ID}
 	was.By = command.Submitter()
 	if before := was.earlier; before != nil {
 		v.Failed, v.First = v.Failed+before.Failed, slices.Clone(before.First)
 		v.Done = max(v.Done-before.Failed, before.Done)
 	}
-	first := k.outcomes().failed
+	first := k.Outcomes().Failed
 	for _, o := range first[:min(len(first), max(0, home.FirstFailed-len(v.First)))] {
-		v.First = append(v.First, clipped(n.viewRunTask(k, o)))
+		v.First = append(v.First, clipped(k.ViewTask(o, n.NameOf)))
 	}
 	if was.View != nil && was.View.Failed > v.Failed { // the run has connected anew
 		v.Failed, v.First = was.View.Failed, was.View.First
@@ -166,7 +162,7 @@ func clipped(t control.Task) control.Task {
 }
 
 // stored returns what is to be stored; ok is false if that has not changed since the last call.
-func (f *failedJobs) stored() (all []failedJob, ok bool) {
+func (f *failedJobs) stored() (all []FailedJob, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if ok, f.changed = f.changed, false; ok {
@@ -177,28 +173,5 @@ func (f *failedJobs) stored() (all []failedJob, ok bool) {
 	return all, ok
 }
 
-// Failures implements control.Backend.
-func (a api) Failures(ctx context.Context) (control.HomeFailures, error) {
-	n := a.node
-	if err := a.up(); err != nil {
-		return control.HomeFailures{}, err
-	}
-	all := control.HomeFailures{Jobs: []control.FailedJob{}}
-	for _, j := range n.work.recorder.failed.refresh(ctx, n) {
-		if j.View == nil {
-			all.Older = append(all.Older, j.Last.Unix())
-			continue
-		}
-		v := *j.View
-		v.Home, v.HomeID, v.Last = n.config.Name, n.ID(), j.Last
-		if id, _, err := n.parseJob(v.ID, false); err == nil {
-			v.Outputs = n.work.table.Job(id) != nil
-		}
-		if v.Runs == control.Private && !control.SeesPrivate(ctx, j.By) {
-			v.Job, v.First, v.Outputs = apiview.NameAndCounts(v.Job), nil, false
-		}
-		v.First = append([]control.Task{}, v.First...)
-		all.Jobs = append(all.Jobs, v)
-	}
-	return all, nil
-}
+// Failures returns the jobs and runs of this node that had failures in the last day, the latest first.
+func (r *Recorder) Failures(ctx context.Context) []FailedJob { return r.failed.refresh(ctx, r.node) }

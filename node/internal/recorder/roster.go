@@ -1,4 +1,4 @@
-package node
+package recorder
 
 import (
 	"cmp"
@@ -50,7 +50,7 @@ func (r *roster) restore(s storedRoster, now time.Time) {
 }
 
 // follow records the members of a cluster until ctx is done, and calls changed after each.
-func (r *roster) follow(ctx context.Context, c membership, changed func()) error {
+func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 	changes := c.Watch(ctx)
 	for _, m := range c.Members() {
 		r.saw(&m, time.Now())
@@ -167,11 +167,16 @@ func (r *roster) stored() (s storedRoster, ok bool) {
 	return s, ok
 }
 
-// Roster implements control.Backend.
-func (a api) Roster() ([]control.Acquaintance, []control.LostNode) {
-	if a.up() != nil {
-		return nil, nil
-	}
-	s := a.node.work.recorder.roster.list()
+// FollowMembers keeps the roster up to date until ctx is done. Only a node with a cluster calls it.
+func (r *Recorder) FollowMembers(ctx context.Context) error {
+	return r.roster.follow(ctx, r.node.Cluster, r.Stir)
+}
+
+// KnownMembers returns the other members that the node has seen, and those that were lost in the last day.
+func (r *Recorder) KnownMembers() ([]control.Acquaintance, []control.LostNode) {
+	s := r.roster.list()
 	return s.Members, s.Lost
 }
+
+// MemberName returns the last known name of a member, or "" if it is unknown.
+func (r *Recorder) MemberName(id string) string { return r.roster.name(id) }

@@ -1,8 +1,7 @@
-package node
+package recorder
 
 import (
 	"cmp"
-	"context"
 	"math"
 	"slices"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/filchsched/filch/node/gauge"
 	"github.com/filchsched/filch/node/history"
 	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // This file records each piece that ends at the node, whatever its home: for the history of a day, the use by tenant, and the node's speed.
@@ -83,13 +83,13 @@ func (p *past) ended(r *history.Running, e *steal.End, now, wall time.Duration) 
 func exitByte(exit int32) uint8 { return uint8(min(max(exit, 0), math.MaxUint8)) }
 
 // chargeRunning charges all pieces that run, so that a long task counts on each of its days, and a crash loses little. x.mu is held.
-func (x *tally) chargeRunning() {
+func (x *Tally) chargeRunning() {
 	at := time.Now()
 	x.recent.Each(func(r *history.Running) { x.past.charge(r, at.Sub(x.epoch), since1970(at), 0, 0) })
 }
 
 // unfinished returns what runs. x.mu is held.
-func (x *tally) unfinished() *history.Sheet {
+func (x *Tally) unfinished() *history.Sheet {
 	at, all := time.Now(), new(history.Sheet)
 	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), since1970(at))) })
 	return all
@@ -100,70 +100,24 @@ var spanStates = map[history.State]string{
 	history.Unfinished: control.TaskRunning, history.Lost: control.SpanLost,
 }
 
-// History implements control.Backend.
-func (a api) History(ctx context.Context, q control.HistoryQuery) (control.History, error) {
-	n := a.node
-	if err := a.up(); err != nil {
-		return control.History{}, err
-	}
-	x, from := n.work.exec, time.Duration(0)
-	if q.From.After(timeOf(0)) {
-		from = q.From.Sub(timeOf(0))
-	}
-	x.mu.Lock()
-	sheets, since := append(x.past.day.Sheets(from), x.unfinished()), x.past.day.Since()
-	x.mu.Unlock()
-	id, _, _ := n.parseJob(q.Job, false) // else it is a name
-	found, more := history.Select(sheets, func(j *history.Job, s *history.Span) bool {
-		return s.End >= from && (q.To.IsZero() || !timeOf(s.Start).After(q.To)) && (q.Job == "" || control.NameOrProgram(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)
-	}, q.Limit)
-
-	listed := control.Activity{Jobs: []control.ActiveJob{}}
-	jobs := n.newActiveJobs(ctx, &listed)
-	for _, j := range found.Jobs {
-		jobs.of(j)
-	}
-	h := control.History{
-		Node: n.config.Name, NodeID: n.ID(), Cores: n.cores(), Since: timeOf(max(since, since1970(n.work.recorder.begun))),
-		Jobs: listed.Jobs, Spans: make([]control.Span, 0, len(found.Spans)), More: more,
-	}
-	const perSecond = 1e6 // more digits only make the answer longer
-	for _, s := range found.Spans {
-		h.Spans = append(h.Spans, control.Span{
-			Job: s.Job, Task: s.Task, Tasks: s.Tasks, Start: timeOf(s.Start.Round(time.Microsecond)), State: spanStates[s.State], Exit: int(s.Exit),
-			Seconds: math.Round((s.End-s.Start).Seconds()*perSecond) / perSecond, CoreSeconds: math.Round(s.Held*perSecond) / perSecond,
-		})
-	}
-	return h, nil
-}
-
 const secondsPerDay = 24 * 60 * 60
 
-// Usage implements control.Backend.
-func (a api) Usage(_ context.Context, first, last time.Time) (control.Usage, error) {
-	n := a.node
-	if err := a.up(); err != nil {
-		return control.Usage{}, err
-	}
-	x := n.work.exec
+// Usage returns what tenants have used on the days from first to last. lacks says why the rows are incomplete, if they are.
+func (r *Recorder) Usage(first, last time.Time) (used []control.Used, lacks string) {
+	x := r.node.Tally
 	x.mu.Lock()
 	x.chargeRunning()
 	rows, missing := x.past.accounts.Between(first.Unix()/secondsPerDay, last.Unix()/secondsPerDay)
 	x.mu.Unlock()
-	u := control.Usage{Rows: viewUses(rows)}
-	lacks := n.work.recorder.foreign
+	lacks = r.foreign
 	if missing >= 0 {
 		lacks = cmp.Or(lacks, "its usage record for "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that a node keeps")
 	}
-	if lacks != "" {
-		u.Silent = []control.Silent{{Node: n.config.Name, Why: lacks}}
-	}
-	return u, nil
+	return viewUses(rows), lacks
 }
 
-// usedSinceStart returns what tasks have held at this node since its process started, by tenant and user: at most 257 rows. No sum ever falls.
-func (n *Node) usedSinceStart() []control.Used {
-	x := n.work.exec
+// UsedSinceStart returns what tasks have held at this node since its process started, by tenant and user: at most 257 rows. No sum ever falls.
+func (x *Tally) UsedSinceStart() []control.Used {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.chargeRunning()
@@ -176,4 +130,29 @@ func viewUses(rows []history.Use) []control.Used {
 		all = append(all, control.Used{Tenant: u.Tenant, User: u.User, CoreHours: u.Cores / 3600, GPUHours: u.GPUs / 3600, Tasks: u.Tasks, Failed: u.Failed})
 	}
 	return all
+}
+
+// History returns the spans that a query selects, and the jobs that the spans refer to by index. id is the job that q.Job
+// names if that is an ID. The caller fills in the node and the jobs of the answer.
+func (r *Recorder) History(q control.HistoryQuery, id core.JobID) (control.History, []history.Job) {
+	x, from := r.node.Tally, time.Duration(0)
+	if q.From.After(timeOf(0)) {
+		from = q.From.Sub(timeOf(0))
+	}
+	x.mu.Lock()
+	sheets, since := append(x.past.day.Sheets(from), x.unfinished()), x.past.day.Since()
+	x.mu.Unlock()
+	found, more := history.Select(sheets, func(j *history.Job, s *history.Span) bool {
+		return s.End >= from && (q.To.IsZero() || !timeOf(s.Start).After(q.To)) && (q.Job == "" || control.NameOrProgram(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)
+	}, q.Limit)
+
+	h := control.History{Since: timeOf(max(since, since1970(r.begun))), Spans: make([]control.Span, 0, len(found.Spans)), More: more}
+	const perSecond = 1e6 // more digits only make the answer longer
+	for _, s := range found.Spans {
+		h.Spans = append(h.Spans, control.Span{
+			Job: s.Job, Task: s.Task, Tasks: s.Tasks, Start: timeOf(s.Start.Round(time.Microsecond)), State: spanStates[s.State], Exit: int(s.Exit),
+			Seconds: math.Round((s.End-s.Start).Seconds()*perSecond) / perSecond, CoreSeconds: math.Round(s.Held*perSecond) / perSecond,
+		})
+	}
+	return h, found.Jobs
 }

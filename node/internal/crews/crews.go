@@ -1,4 +1,4 @@
-package node
+package crews
 
 import (
 	"errors"
@@ -12,27 +12,28 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// commands runs commands. Runners are made when they are needed: a node that never runs a command opens no
+// Executor runs commands. Runners are made when they are needed: a node that never runs a command opens no
 // file and has no supervisor for them.
 //
 // Each job that has commands here now has a crew of its own, so that what its commands leave in the background ends with the
 // last of them: an orphan tells no more than which supervisor it is below. A crew without work takes the next job; of those only
 // maxIdleCrews stay, because each has a supervisor, a process of its own.
-type commands struct {
-	log    *slog.Logger
-	name   string // of this node
-	boxes  *carry.Sandboxes
-	has    []task.Supply // of this node
-	users  *command.Users
-	guard  *command.Confinement // of commands of others; nil: none
-	names  func([]core.PeerID) []string
-	passOn command.PassOn
-	peaks  *peaks.Peaks // nil without a data directory
+type Executor struct {
+	Log         *slog.Logger
+	Name        string // of this node
+	Sandboxes   *carry.Sandboxes
+	Has         []task.Supply // of this node
+	Users       *command.Users
+	Confinement *command.Confinement // of commands of others; nil: none
+	Names       func([]core.PeerID) []string
+	PassOn      command.PassOn
+	Peaks       *peaks.Peaks // nil without a data directory
 
 	retiring sync.WaitGroup // crews that are not in crews any more and end their supervisors
 
@@ -56,13 +57,13 @@ type crew struct {
 	cleaning bool // it ends what the job left behind, and takes nothing
 }
 
-var _ steal.Executor = (*commands)(nil)
+var _ steal.Executor = (*Executor)(nil)
 
 // Wants implements steal.Executor.
-func (c *commands) Wants(core.JobID) bool { return true }
+func (c *Executor) Wants(core.JobID) bool { return true }
 
 // Start implements steal.Executor.
-func (c *commands) Start(r steal.Run, end func(steal.End)) {
+func (c *Executor) Start(r steal.Run, end func(steal.End)) {
 	w, err := c.enter(r)
 	if err != nil {
 		end(steal.End{Finished: core.Finished{Piece: r.Piece, State: task.Failed, Smell: true, Reason: err.Error()}})
@@ -76,24 +77,24 @@ func (c *commands) Start(r steal.Run, end func(steal.End)) {
 }
 
 // enter returns the crew of a job for one more run.
-func (c *commands) enter(r steal.Run) (*crew, error) {
+func (c *Executor) enter(r steal.Run) (*crew, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		return nil, ErrEnded
+		return nil, home.ErrEnded
 	}
 	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs > 0 && !w.cleaning && w.job == r.Piece.Job })
 	if i < 0 {
 		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs == 0 })
 	}
 	if i < 0 {
-		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.log.Warn(why) }})
+		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.Log.Warn(why) }})
 		if err != nil {
 			return nil, err
 		}
-		w := &crew{runner: runner, to: command.NewExecutor(runner, c.log)}
-		w.to.Host, w.to.Boxes, w.to.Has, w.to.Users, w.to.Peaks, w.to.Names = c.name, c.boxes, c.has, c.users, c.peaks, c.names
-		w.to.Confined, w.to.PassOn = c.guard, c.passOn
+		w := &crew{runner: runner, to: command.NewExecutor(runner, c.Log)}
+		w.to.Host, w.to.Boxes, w.to.Has, w.to.Users, w.to.Peaks, w.to.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
+		w.to.Confined, w.to.PassOn = c.Confinement, c.PassOn
 		i = len(c.crews)
 		c.crews = append(c.crews, w)
 	}
@@ -108,7 +109,7 @@ func (c *commands) enter(r steal.Run) (*crew, error) {
 
 // leave is called when a run has ended. After the last one of its job nothing that the job started here is left. The caller
 // calls retire when it has reported the end of the run: that ends the crew if there are enough idle ones.
-func (c *commands) leave(w *crew) (retire func()) {
+func (c *Executor) leave(w *crew) (retire func()) {
 	c.mu.Lock()
 	w.cleaning = w.runs == 1
 	if !w.cleaning {
@@ -121,7 +122,7 @@ func (c *commands) leave(w *crew) (retire func()) {
 	c.mu.Unlock()
 	w.runner.EndStrays()
 	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); tell && (memory != nil || cores != nil) {
-		c.log.Info("the kernel cannot enforce memory or CPU limits on commands", "memory", memory, "cores", cores)
+		c.Log.Info("the kernel cannot enforce memory or CPU limits on commands", "memory", memory, "cores", cores)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -140,13 +141,13 @@ func (c *commands) leave(w *crew) (retire func()) {
 	return func() {
 		defer c.retiring.Done()
 		if err := w.runner.Close(); err != nil {
-			c.log.Warn("cannot stop an idle helper process that filch started to supervise commands", "err", err)
+			c.Log.Warn("cannot stop an idle helper process that filch started to supervise commands", "err", err)
 		}
 	}
 }
 
 // Order implements steal.Executor.
-func (c *commands) Order(p core.Piece, o steal.Order) {
+func (c *Executor) Order(p core.Piece, o steal.Order) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
@@ -155,7 +156,7 @@ func (c *commands) Order(p core.Piece, o steal.Order) {
 }
 
 // Leash implements steal.Executor. What is leashed before the first command counts, too.
-func (c *commands) Leash(key uint64, until time.Duration) {
+func (c *Executor) Leash(key uint64, until time.Duration) {
 	if key == 0 {
 		return
 	}
@@ -172,8 +173,8 @@ func (c *commands) Leash(key uint64, until time.Duration) {
 	}
 }
 
-// begun returns the command of a task; nil: it does not run here.
-func (c *commands) begun(job core.JobID, index uint64) (b *command.Begun) {
+// Begun returns the command of a task; nil: it does not run here.
+func (c *Executor) Begun(job core.JobID, index uint64) (b *command.Begun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
@@ -184,9 +185,9 @@ func (c *commands) begun(job core.JobID, index uint64) (b *command.Begun) {
 	return b
 }
 
-// waiting returns how many commands of a job wait here for what other programs of this machine have, and for what one
+// Waiting returns how many commands of a job wait here for what other programs of this machine have, and for what one
 // of them does.
-func (c *commands) waiting(job core.JobID) (n int, why string) {
+func (c *Executor) Waiting(job core.JobID) (n int, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
@@ -198,7 +199,7 @@ func (c *commands) waiting(job core.JobID) (n int, why string) {
 }
 
 // Close ends what runs and what it left behind, and returns when it has ended.
-func (c *commands) Close() (err error) {
+func (c *Executor) Close() (err error) {
 	c.mu.Lock()
 	c.closed = true
 	crews := c.crews
@@ -210,11 +211,11 @@ func (c *commands) Close() (err error) {
 	}
 	all.Wait()
 	c.retiring.Wait()
-	if err := c.peaks.Save(); err != nil {
-		c.log.Warn("cannot save the measured memory use of commands", "err", err)
+	if err := c.Peaks.Save(); err != nil {
+		c.Log.Warn("cannot save the measured memory use of commands", "err", err)
 	}
-	if c.boxes != nil {
-		c.boxes.Close()
+	if c.Sandboxes != nil {
+		c.Sandboxes.Close()
 	}
 	return errors.Join(errs...)
 }

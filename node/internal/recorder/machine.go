@@ -1,0 +1,66 @@
+package recorder
+
+import (
+	"context"
+	"os"
+	"slices"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/store"
+)
+
+// This file tells what is in use of a node's machine: CPUs, memory, disks and devices, by tasks or other programs.
+
+// MachineUse returns what is in use now, with all devices still without the tasks that have them.
+func (r *Recorder) MachineUse(ctx context.Context) *control.Use {
+	u := &control.Use{CPUPercent: r.cpus.Percent(ctx), Disks: disks(r.node.Dir), Devices: []control.Device{}}
+	if all, free := proc.MachineMemory(); all > 0 {
+		u.MemoryBytes, u.MemoryFreeBytes = all-free, free
+	}
+	for _, s := range r.node.Supplies {
+		for _, index := range s.Indices {
+			u.Devices = append(u.Devices, control.Device{Name: proc.DeviceName(s.Name, index), Job: -1})
+		}
+	}
+	return u
+}
+
+// disks returns those that the node and the commands on it write to.
+func disks(dataDir string) []control.Disk {
+	all := []control.Disk{}
+	for _, d := range []control.Disk{{For: control.DiskOfNode, Path: dataDir}, {For: control.DiskOfTasks, Path: os.TempDir()}} {
+		var err error
+		if d.Path != "" {
+			d.SizeBytes, d.FreeBytes, err = store.DiskOf(d.Path)
+		}
+		const meanwhile = 64 << 20 // bytes that may be written between two looks at one disk
+		same := func(o control.Disk) bool {
+			return o.SizeBytes == d.SizeBytes && max(o.FreeBytes-d.FreeBytes, d.FreeBytes-o.FreeBytes) < meanwhile
+		}
+		switch k := slices.IndexFunc(all, same); {
+		case d.Path == "" || err != nil || d.SizeBytes == 0:
+		case k >= 0:
+			all[k].For += ", " + d.For
+		default:
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+// MarkDevicesOfOthers looks which devices without a task here other filches on this machine have.
+func (r *Recorder) MarkDevicesOfOthers(u *control.Use) {
+	for _, s := range r.node.Supplies {
+		var free []int
+		for _, index := range s.Indices {
+			if k := slices.IndexFunc(u.Devices, func(d control.Device) bool { return d.Name == proc.DeviceName(s.Name, index) }); u.Devices[k].Job < 0 {
+				free = append(free, index)
+			}
+		}
+		for _, index := range proc.Taken(s.Name, free) {
+			k := slices.IndexFunc(u.Devices, func(d control.Device) bool { return d.Name == proc.DeviceName(s.Name, index) })
+			u.Devices[k].Other = true
+		}
+	}
+}

@@ -1,0 +1,3 @@
+// Package runlist remembers the "filch run" processes that have their home at a node, or had it recently, and describes
+// them for the control API.
+package runlist
