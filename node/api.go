@@ -40,7 +40,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 	}
 	v := control.Node{
 		ID: n.self.identity.ID().String(), Name: n.config.Name,
-		Ready: n.isReady(), Joined: n.joined.Load(), Leaving: n.leaving.Load(),
+		Ready: n.isReady(), Joined: n.Joined(), Leaving: n.leaving.Load(),
 		Listen: []string{}, Addrs: []string{}, Labels: orEmpty(n.config.Labels),
 		Workers: n.cores(), MemoryBytes: n.memory, Kinds: orNone(n.kinds()), WebAssembly: true, Has: orNone(texts(n.config.supplies)),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),

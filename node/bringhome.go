@@ -75,9 +75,9 @@ type refusal struct{ why string }
 func (r *refusal) Error() string { return r.why }
 
 // bringHome returns when the home of a running call has the Files of its result, or does not want them any more.
-func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef) error {
+func (k *keptFiles) bringHome(ctx context.Context, t *function.Task, refs []*fileRef) error {
 	defer runtime.KeepAlive(refs) // the files go with them
-	home, here := string(t.Piece.Job.Home), n.ID()
+	home, here := string(t.Piece.Job.Home), k.self
 	var body []byte
 	var own []*fileRef // copies, which nothing else refers to yet
 	seen := make(map[pieces.Key]bool)
@@ -97,7 +97,7 @@ func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef)
 	case len(seen) == 0:
 		return nil
 	case home == here:
-		return n.keepResultFor(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return n.sourcesOf(r.from) })
+		return k.keepResultFor(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return k.transfers.SourcesOf(r.from) })
 	}
 	if len(body) > maxResultRefs {
 		return fmt.Errorf("the result contains too many Files (their metadata takes %d bytes, and the limit is %d): return fewer files, or one archive", len(body), maxResultRefs)
@@ -109,11 +109,11 @@ func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef)
 	head := binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(nil, t.Piece.Job.Seq), t.Index), uint64(len(seen)))
 	ask := append(head, body...)
 	err = again.Until(ctx, 100*time.Millisecond, homePause, func() (bool, error) {
-		err := n.offerResult(ctx, id, ask)
+		err := k.offerResult(ctx, id, ask)
 		if no := new(refusal); err == nil || ctx.Err() != nil || errors.As(err, &no) {
 			return true, err
 		}
-		n.log.Debug("result files are waiting to be sent to the home node", "home", home, "err", err)
+		k.log.Debug("result files are waiting to be sent to the home node", "home", home, "err", err)
 		return false, nil
 	})
 	if ctx.Err() != nil {
@@ -123,9 +123,9 @@ func (n *Node) bringHome(ctx context.Context, t *function.Task, refs []*fileRef)
 }
 
 // offerResult asks the home once. A *refusal is its last word.
-func (n *Node) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
+func (k *keptFiles) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
 	dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
-	s, err := n.network.wire.OpenStream(dialled, home, resultsProtocol)
+	s, err := k.wire.OpenStream(dialled, home, resultsProtocol)
 	cancel()
 	if err != nil {
 		return err
@@ -156,23 +156,23 @@ func (n *Node) offerResult(ctx context.Context, home peer.ID, ask []byte) error 
 }
 
 // serveResults keeps the Files of results that other nodes bring, until ctx is done.
-func (n *Node) serveResults(ctx context.Context) error {
-	n.network.wire.HandleStreams(resultsProtocol, func(s gossip.Stream) {
-		if err := n.takeResult(ctx, s); err != nil {
+func (k *keptFiles) serveResults(ctx context.Context) error {
+	k.wire.HandleStreams(resultsProtocol, func(s gossip.Stream) {
+		if err := k.takeResult(ctx, s); err != nil {
 			s.Reset()
 			return
 		}
 		s.Close()
 	})
 	<-ctx.Done()
-	n.network.wire.HandleStreams(resultsProtocol, nil)
+	k.wire.HandleStreams(resultsProtocol, nil)
 	return nil
 }
 
 // A fileKeeper is a call that waits for its outcome. It keeps the Files that are brought for its result, until it has that.
 type fileKeeper interface{ keep([]*fileRef) }
 
-func (n *Node) takeResult(ctx context.Context, s gossip.Stream) error {
+func (k *keptFiles) takeResult(ctx context.Context, s gossip.Stream) error {
 	_ = s.SetReadDeadline(time.Now().Add(homeSilence))
 	job, index, refs, err := readResultFiles(bufio.NewReader(s))
 	if err != nil {
@@ -193,7 +193,7 @@ func (n *Node) takeResult(ctx context.Context, s gossip.Stream) error {
 	}()
 	fetched := make(chan error, 1)
 	go func() {
-		fetched <- n.keepResult(ctx, s.Peer().String(), core.JobID{Home: n.peer(), Seq: job}, index, refs)
+		fetched <- k.keepResult(ctx, s.Peer().String(), core.JobID{Home: core.PeerID(k.self), Seq: job}, index, refs)
 	}()
 	beat := time.NewTicker(homeBeat)
 	defer beat.Stop()
@@ -222,13 +222,13 @@ func (n *Node) takeResult(ctx context.Context, s gossip.Stream) error {
 }
 
 // keepResult fetches the Files of a call that still waits.
-func (n *Node) keepResult(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
-	members := func(r *fileRef) []pieces.Member { return n.named([]string{from, r.from}) }
-	call, waits := n.work.table.WaitingCall(job, index).(fileKeeper)
+func (k *keptFiles) keepResult(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
+	members := func(r *fileRef) []pieces.Member { return k.transfers.MembersByID([]string{from, r.from}) }
+	call, waits := k.table.WaitingCall(job, index).(fileKeeper)
 	if !waits { // its outcome is there, or it is a durable one
-		return n.keepResultFor(ctx, job, index, refs, members)
+		return k.keepResultFor(ctx, job, index, refs, members)
 	}
-	if err := n.bring(ctx, refs, members); err != nil {
+	if err := k.bring(ctx, refs, members); err != nil {
 		return err
 	}
 	call.keep(refs)

@@ -346,7 +346,7 @@ func (o *callOptions) plain() bool {
 func (d *definition[A, R]) decoded(n *Node, by *codecs[A, R], b []byte) (R, error) {
 	v, err := by.result.Decode(b)
 	for _, r := range refsIn(d.files, v) {
-		n.referTo(r)
+		n.files.referTo(r)
 	}
 	if err != nil {
 		err = home.Failed(d.wire, "", 0, call.BadResult, fmt.Sprintf("the result cannot be decoded: %v", err))

@@ -77,25 +77,6 @@ func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) 
 	}
 }
 
-// tellUnable adds what keeps idle nodes from a task that waits.
-func (n *Node) tellUnable(ctx context.Context, e *control.Explanation, id core.JobID, members []Member) {
-	e.Unable = []control.Unable{}
-	if e.State != control.TaskWaiting {
-		return
-	}
-	var t core.Terms
-	var lacks []core.Lack
-	known := false
-	err := n.work.driver.Ask(ctx, func(c *core.Core) { t, lacks, known = c.Lacking(id) })
-	if err != nil || !known || t.Kind != task.KindProc {
-		return
-	}
-	e.Unable = fit.Idle(&t, members, lacks)
-	if err := fit.Hopeless(&t, members, lacks); err != nil {
-		e.Hopeless = err.Error()
-	}
-}
-
 // failStranded ends calls that wait for nodes which are gone, until ctx is done.
 func (n *Node) failStranded(ctx context.Context) error {
 	// For those that wait, and for calls that have begun while their node was found to be gone.

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/testbed/steady"
 )
 
@@ -48,7 +49,7 @@ func TestAnAnswerAboutManyCommandsIsBounded(t *testing.T) {
 					done++
 				}
 			}
-			if total > maxOutputBytes+home.MaxKept {
+			if total > liveoutput.MaxBytes+home.MaxKept {
 				t.Errorf("an answer has %d bytes", total)
 			}
 		}

@@ -281,3 +281,6 @@ func withKept(labels map[string]string) map[string]string {
 
 // clip bounds what an error repeats.
 func clip(s string) string { return task.Clip(s, 60) }
+
+// kindFunc is what an announcement calls registered Go functions.
+const kindFunc = "func"

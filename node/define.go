@@ -350,7 +350,7 @@ func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []
 		return nil, err
 	}
 	if files := refsIn(d.files, v); len(files) > 0 {
-		Blocking(at, func() { err = at.node.bringHome(at, t, files) })
+		Blocking(at, func() { err = at.node.files.bringHome(at, t, files) })
 	}
 	return b, err
 }
@@ -440,7 +440,7 @@ func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, 
 		return v, call.Errorf(call.BadResult, "%w", err)
 	}
 	for _, r := range refsIn(d.files, v) {
-		n.referTo(r)
+		n.files.referTo(r)
 	}
 	runtime.KeepAlive(made)
 	return v, nil

@@ -56,7 +56,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if err != nil {
 		return nil, err
 	}
-	n.keepAgain(jobs)
+	n.files.keepAgain(jobs)
 	w.files.Restore(jobs)
 	open := 0
 	for _, j := range jobs {

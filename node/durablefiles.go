@@ -17,14 +17,14 @@ import (
 
 // keepForJob has the node keep files for a durable job, also through a power failure. refs are the job's own, and each has another file. from returns the members that
 // may have a file which is not here.
-func (n *Node) keepForJob(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) ([]home.KeptFile, error) {
-	if err := n.bring(ctx, refs, from); err != nil {
+func (k *keptFiles) keepForJob(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) ([]home.KeptFile, error) {
+	if err := k.bring(ctx, refs, from); err != nil {
 		return nil, err
 	}
 	var stored []store.File
 	files := make([]home.KeptFile, len(refs))
 	for i, r := range refs {
-		path, here := n.files.forJob(r.key)
+		path, here := k.forJob(r.key)
 		if !here {
 			return nil, fmt.Errorf("%s: this node stopped sharing the file before the call could use it", r.name)
 		}
@@ -40,7 +40,7 @@ func (n *Node) keepForJob(ctx context.Context, refs []*fileRef, from func(*fileR
 	if len(stored) == 0 {
 		return files, nil
 	}
-	s, err := n.openStore()
+	s, err := k.storage.open()
 	if err == nil {
 		err = s.Sync(stored...)
 	}
@@ -62,13 +62,13 @@ func readKeptFile(record []byte) (r *fileRef, path string, err error) {
 }
 
 // keepAgain has the node keep the files of jobs of earlier processes.
-func (n *Node) keepAgain(jobs []*Job) {
+func (k *keptFiles) keepAgain(jobs []*Job) {
 	for _, j := range jobs {
 		files := j.Files()
 		for i := range files {
-			r, err := n.keepFileAgain(files[i].Record)
+			r, err := k.keepFileAgain(files[i].Record)
 			if err != nil {
-				n.log.Warn("a file of a durable job is missing: calls that open it will fail unless another node has a copy", "job", j.ID, "err", err)
+				k.log.Warn("a file of a durable job is missing: calls that open it will fail unless another node has a copy", "job", j.ID, "err", err)
 			}
 			files[i].Ref = r
 		}
@@ -76,14 +76,14 @@ func (n *Node) keepAgain(jobs []*Job) {
 }
 
 // keepFileAgain also returns a reference to a file that is lost.
-func (n *Node) keepFileAgain(record []byte) (*fileRef, error) {
+func (k *keptFiles) keepFileAgain(record []byte) (*fileRef, error) {
 	r, path, err := readKeptFile(record)
 	if err != nil {
 		return nil, err
 	}
 	kept := &keptFile{path: path, durable: true}
 	if path == "" {
-		s, err := n.openStore()
+		s, err := k.storage.open()
 		if err != nil {
 			return nil, err
 		}
@@ -92,10 +92,10 @@ func (n *Node) keepFileAgain(record []byte) (*fileRef, error) {
 		} else {
 			kept.pin, err = s.Pin(r.contents)
 		}
-		n.keepFile(r, kept)
+		k.keepFile(r, kept)
 		return r, err
 	}
-	n.keepFile(r, kept)
+	k.keepFile(r, kept)
 	return r, nil
 }
 
@@ -119,7 +119,7 @@ func (d *definition[A, R]) keepArguments(ctx context.Context, n *Node, by *codec
 			return fmt.Errorf("%s: cannot store the files in argument %d of the Durable calls: %w", d.shown(), i, err)
 		}
 	}
-	s.Files, err = n.keepForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.sourcesOf(r.from) })
+	s.Files, err = n.files.keepForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.files.transfers.SourcesOf(r.from) })
 	return err
 }
 
@@ -155,15 +155,15 @@ func (d *definition[A, R]) sameCall(by *codecs[A, R]) func(a, b []byte) bool {
 }
 
 // keepResultFor has the node keep the Files of a result for a durable call that has no outcome yet.
-func (n *Node) keepResultFor(ctx context.Context, job core.JobID, index uint64, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
-	j := n.work.table.Job(job)
+func (k *keptFiles) keepResultFor(ctx context.Context, job core.JobID, index uint64, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
+	j := k.table.Job(job)
 	if j == nil || !j.Durable() {
 		return nil
 	}
 	if o, err := j.Outcome(int(index)); err != nil || o.State != 0 {
 		return nil
 	}
-	files, err := n.keepForJob(ctx, refs, from)
+	files, err := k.keepForJob(ctx, refs, from)
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func startAgain(t *testing.T, c Config) *Node {
 // crowd has a node's store be full, and asks it for so much room that it deletes all that it may.
 func crowd(t *testing.T, n *Node) {
 	t.Helper()
-	s, err := n.openStore()
+	s, err := n.files.storage.open()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestDurableResultsOfOtherNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	task := &function.Task{Piece: core.Piece{Job: waits.ID}}
-	if err := away.bringHome(t.Context(), task, []*fileRef{brought.ref}); err != nil {
+	if err := away.files.bringHome(t.Context(), task, []*fileRef{brought.ref}); err != nil {
 		t.Fatal(err)
 	}
 	away.Drain(context.Background())
@@ -198,7 +198,7 @@ func TestDurableResultsOfOtherNodes(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 	own := *brought.ref
-	if !home.referTo(&own) {
+	if !home.files.referTo(&own) {
 		t.Error("the file of a result went with the process that got it")
 	}
 	if got, err := textOf(t.Context(), File{&own}); got != "before the outcome" || err != nil {

@@ -65,7 +65,7 @@ func (n *Node) ShareFile(path string) (File, error) {
 		return File{}, err
 	}
 	r := fileRef{name: filepath.Base(path), modified: info.ModTime().UnixNano(), contents: contents}
-	return n.newFile(r, &keptFile{path: path}), nil
+	return n.files.newFile(r, &keptFile{path: path}), nil
 }
 
 // NewFile reads r to its end and returns a File with these contents. They lie in the node's store, which takes up to a tenth of its disk. Inside of a function, Here(ctx) is
@@ -74,7 +74,7 @@ func (n *Node) NewFile(name string, r io.Reader) (File, error) {
 	if !n.isReady() {
 		return File{}, errNotReady
 	}
-	s, err := n.openStore()
+	s, err := n.files.storage.open()
 	if err != nil {
 		return File{}, err
 	}
@@ -82,13 +82,13 @@ func (n *Node) NewFile(name string, r io.Reader) (File, error) {
 	if err != nil {
 		return File{}, fmt.Errorf("%s: %w", name, err)
 	}
-	return n.newFile(fileRef{name: name, modified: time.Now().UnixNano(), contents: pin.File}, &keptFile{pin: pin}), nil
+	return n.files.newFile(fileRef{name: name, modified: time.Now().UnixNano(), contents: pin.File}, &keptFile{pin: pin}), nil
 }
 
 // newFile gives a file that this node keeps its key.
-func (n *Node) newFile(r fileRef, kept *keptFile) File {
+func (k *keptFiles) newFile(r fileRef, kept *keptFile) File {
 	rand.Read(r.key[:]) // never fails
-	n.keepFile(&r, kept)
+	k.keepFile(&r, kept)
 	return File{&r}
 }
 
@@ -139,7 +139,7 @@ func (f File) Open(ctx context.Context) (*FileReader, error) {
 	if n == nil {
 		return nil, fmt.Errorf("cannot open %s without a node to fetch it: call Open inside a function that filch is running, and pass that function's context", f.ref.name)
 	}
-	r, err := n.readFile(ctx, f.ref)
+	r, err := n.files.readFile(ctx, f.ref)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.ref.name, err)
 	}
@@ -150,7 +150,7 @@ func (f File) Open(ctx context.Context) (*FileReader, error) {
 // later may fail. Files need not be released: see File.
 func (f File) Release() {
 	if f.ref != nil && f.ref.keeper != nil {
-		f.ref.keeper.dropFile(f.ref.key)
+		f.ref.keeper.files.dropFile(f.ref.key)
 	}
 }
 

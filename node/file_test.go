@@ -50,7 +50,7 @@ func TestAFileTravelsOncePerNode(t *testing.T) {
 		if _, err := sizeOfFile.MapSlice(t.Context(), home, in, At(away.ID())); err != nil {
 			t.Fatal(err)
 		}
-		if sent, _ := home.pieces.Traffic(); sent != uint64(f.Size()) {
+		if sent, _ := home.work.transfers.Pieces.Traffic(); sent != uint64(f.Size()) {
 			t.Errorf("%d bytes were sent for %v", sent, f)
 		}
 		if keeps(home) != 1 {
@@ -129,7 +129,7 @@ func TestAResultMayHaveManyFiles(t *testing.T) {
 	defer cancel()
 	huge := &fileRef{contents: store.File{Size: 3 << 20 * store.PieceSize, Pieces: make([]store.Hash, 3<<20)}}
 	call := &function.Task{Piece: core.Piece{Job: core.JobID{Home: core.PeerID(home.ID())}}}
-	if err := away.bringHome(ctx, call, []*fileRef{huge}); err == nil || errors.Is(err, context.DeadlineExceeded) {
+	if err := away.files.bringHome(ctx, call, []*fileRef{huge}); err == nil || errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 }

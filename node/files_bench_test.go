@@ -81,8 +81,8 @@ func BenchmarkFiles(b *testing.B) {
 				b.Fatal(err)
 			}
 			b.StopTimer()
-			away.storage.close() // the next one fetches anew
-			away.storage = storage{}
+			away.files.storage.close() // the next one fetches anew
+			away.files.storage = storage{}
 			b.StartTimer()
 		})
 	})

@@ -20,6 +20,8 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/transfer"
 )
 
 // This file keeps large results at the node that made them (after.go has why). The caller's node makes up a key and sends it with the call. A result that
@@ -48,7 +50,7 @@ type heldResults struct {
 	by    map[heldKey]*heldResult
 	bytes int64
 
-	reached reach // nodes that have some of ours
+	reached transfer.Reachability // nodes that have some of ours
 }
 
 type heldResult struct {
@@ -196,7 +198,7 @@ var errNotHeld = errors.New("the result of the call is no longer available from 
 // fetchHeld returns a result that lies at another node, encoded as an argument of a function, or as a result if none is named.
 func (n *Node) fetchHeld(ctx context.Context, from heldRef, function string) ([]byte, error) {
 	if n.network == nil {
-		return nil, errAlone
+		return nil, apierr.ErrStandalone
 	}
 	id, err := peer.Decode(from.node)
 	if err != nil {
@@ -206,7 +208,7 @@ func (n *Node) fetchHeld(ctx context.Context, from heldRef, function string) ([]
 		return nil, errNotHeld
 	}
 	var s gossip.Stream
-	if !n.held.reached.can(ctx, from.node, func() error {
+	if !n.held.reached.Can(ctx, from.node, func() error {
 		dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 		defer cancel()
 		s, err = n.network.wire.OpenStream(dialled, id, heldProtocol)
@@ -283,7 +285,7 @@ func (n *Node) serveHeld(ctx context.Context) error {
 }
 
 // isThere reports whether the node with a result can be asked for it, as far as this one knows.
-func (n *Node) isThere(r heldRef) bool { return n.isPresent(r.node) && !n.held.reached.failed(r.node) }
+func (n *Node) isThere(r heldRef) bool { return n.isPresent(r.node) && !n.held.reached.Failed(r.node) }
 
 // isPresent reports whether a member is there, as far as this node knows.
 func (n *Node) isPresent(member string) bool {

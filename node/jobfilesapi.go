@@ -86,7 +86,7 @@ func (a api) keepersOfFiles(all []control.Submission, sender string) (keepers []
 			err = fit.MayKeepFiles(&t, n.Members())
 		}
 		if err == nil && all[i].Copies != 0 {
-			keepers, err = n.keepers(&t, all[i].Copies, sender)
+			keepers, err = n.work.failover.ChooseKeepers(&t, all[i].Copies, sender)
 		}
 		if err != nil {
 			return nil, err

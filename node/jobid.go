@@ -1,17 +1,15 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
 
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
-
-var errNoJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")
 
 // parseJob reads what people call a job: HOME/START.NUMBER, where HOME is a peer ID, the
 // end of one, or a node's name; without it the job is this node's. A task has its index
@@ -26,11 +24,11 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 		parts = parts[:len(parts)-1]
 	}
 	if len(parts) > 2 {
-		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), errNoJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrNoJobID)
 	}
 	seq, ok := apiview.ParseSeq(parts[len(parts)-1])
 	if !ok {
-		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), errNoJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrNoJobID)
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {

@@ -274,7 +274,7 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 		err = fit.Admit(t, n.Members())
 	}
 	if err == nil {
-		j, err = n.submitCopied(ctx, c, s)
+		j, err = n.work.submitCopied(ctx, c, s)
 	}
 	if err != nil {
 		proof.Remove()

@@ -149,7 +149,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 		a.node.sayProgress(ctx, j, &v, members, cores)
 		all = append(all, apiview.Redact(ctx, j, v))
 	}
-	return slices.Concat(all, a.elsewhere(), a.lost()), nil
+	return slices.Concat(all, a.node.work.failover.UnlistedJobs(), a.lost()), nil
 }
 
 // find returns a job of this node by what people call it.
@@ -193,13 +193,13 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 	a.node.sayProgress(ctx, j, &d.Job, members, coresOf(members))
 	if apiview.HidesJob(ctx, j) {
 		if d.Job = apiview.Redact(ctx, j, d.Job); most > 0 {
-			return control.JobDetail{}, a.node.isPrivate("job " + j.ID.String())
+			return control.JobDetail{}, apierr.Private("job "+j.ID.String(), a.node.config.Name)
 		}
 	}
 	for _, o := range j.Outcomes(from, most) {
 		d.Page = append(d.Page, a.node.viewTask(j, o))
 	}
-	a.node.locate(ctx, j.ID, d.Page)
+	a.node.work.explainer.MarkRunning(ctx, j.ID, d.Page)
 	if next := from + len(d.Page); next < j.N && len(d.Page) > 0 {
 		d.Next = next
 	}
@@ -246,12 +246,12 @@ func (a api) Output(ctx context.Context, name string, index int) (control.Output
 	}
 	v := a.node.viewOutput(j, o)
 	if o.State == 0 {
-		for _, running := range a.node.printed(ctx, j, control.Tasks{{First: index, Last: index}}, new(control.Seen)) {
+		for _, running := range a.node.work.liveOutput.Read(ctx, j, control.Tasks{{First: index, Last: index}}, new(control.Seen)) {
 			return running, nil
 		}
 	}
 	task := []control.Task{v.Task}
-	a.node.locate(ctx, j.ID, task)
+	a.node.work.explainer.MarkRunning(ctx, j.ID, task)
 	v.Task = task[0]
 	return v, nil
 }
@@ -414,4 +414,13 @@ func (n *Node) nameIn(all []Member, id string) string {
 		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id)})
 	}
 	return apiview.NameAmong(all, id)
+}
+
+// findOpen is find for requests that want more of a job than its name and counts.
+func (a api) findOpen(ctx context.Context, name string) (*Job, error) {
+	j, err := a.find(name)
+	if err == nil && apiview.HidesJob(ctx, j) {
+		return nil, apierr.Private("job "+j.ID.String(), a.node.config.Name)
+	}
+	return j, err
 }

@@ -35,7 +35,7 @@ func (a api) Meet(ctx context.Context, id string, addrs []string) error {
 	if n.network == nil {
 		return &control.Error{Status: http.StatusConflict, Message: "this node runs standalone", Reason: control.ReasonSolo, Hint: "restart it without --solo"}
 	}
-	if err := n.joinOnce(ctx, []peer.AddrInfo{at}); err != nil {
+	if err := n.network.joiner.joinOnce(ctx, []peer.AddrInfo{at}); err != nil {
 		return &control.Error{Status: http.StatusBadGateway, Message: err.Error(), Reason: control.ReasonUnreachable}
 	}
 	return nil

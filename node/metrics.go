@@ -64,7 +64,7 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 	m.gauge("build_info", "Always 1. The labels give the filch version, Go version and platform.", 1, []string{"version", "go", "platform"}, version(), runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
 	m.gauge("workers", "Cores that this node uses for tasks.", float64(n.cores()), nil)
 	m.gauge("node_incarnation", "Number of times this node has started.", float64(n.self.incarnation), nil)
-	m.gauge("joined", "1 once the node has joined its cluster, or if it had no node to join; otherwise 0.", boolToFloat(n.joined.Load()), nil)
+	m.gauge("joined", "1 once the node has joined its cluster, or if it had no node to join; otherwise 0.", boolToFloat(n.Joined()), nil)
 	states := map[string]int{control.StateAlive: 0, control.StateSuspect: 0, control.StateLeft: 0, control.StateFailed: 0}
 	levels := map[string]int{}
 	for _, member := range n.Members() {

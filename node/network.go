@@ -2,12 +2,7 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"math/rand/v2"
-	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -15,10 +10,9 @@ import (
 	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/gossip/core"
-	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
-	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/peerapi"
 	"github.com/filchsched/filch/node/internal/rotation"
 )
 
@@ -43,8 +37,9 @@ type membership interface {
 type network struct {
 	wire     wire
 	cluster  membership
-	rotation *rotation.Rotator     // nil in a program's own libp2p host
-	unmet    atomic.Pointer[unmet] // the last one; nil if there was none
+	peers    *peerapi.Peers
+	rotation *rotation.Rotator // nil in a program's own libp2p host
+	joiner   *joiner
 }
 
 func (n *network) close() {
@@ -87,137 +82,9 @@ func (n *Node) connect(dir *datadir.Dir) (*network, error) {
 		r.SetCluster(cluster)
 	}
 	cluster.SetLoad(core.Load{FreeCores: n.workers}) // nothing runs yet
-	return &network{wire: w, cluster: cluster, rotation: r}, nil
-}
-
-// Pauses between tries to join: the first at once, then growing up to a minute, each
-// between half and all of it, so that a rack that boots does not knock in step.
-const (
-	joinPause    = 500 * time.Millisecond
-	maxJoinPause = time.Minute
-	joinTimeout  = 30 * time.Second // for one try
-)
-
-// join tries the members in the join strings until one answers, and each member that mDNS
-// finds, when it finds it.
-func (n *Node) join(ctx context.Context) error {
-	toTry := slices.DeleteFunc(slices.Clone(n.invite.peers), func(p peer.AddrInfo) bool { return p.ID == n.self.identity.ID() })
-	if len(toTry) == 0 {
-		n.hasJoined() // no member to join: this node begins a cluster, or mDNS finds one
-	}
-	try := make(chan time.Time, 1)
-	try <- time.Now()
-	again := (<-chan time.Time)(try)
-	pause := joinPause
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case found := <-n.network.wire.Found():
-			n.meetNeighbour(ctx, found)
-		case <-again:
-			again = nil
-			if n.joined.Load() {
-				continue
-			}
-			if err := n.joinOnce(ctx, toTry); err != nil {
-				if fatal := n.cannotJoin(ctx, err); fatal != nil {
-					return fatal
-				}
-				again = time.After(pause/2 + rand.N(pause/2))
-				pause = min(2*pause, maxJoinPause)
-			}
-		}
-	}
-}
-
-// meetNeighbour joins through a member that was found on the local network. mDNS tells of each once an hour, and it may not
-// answer at that moment: so the cluster learns of it, and dials it again while it is missing.
-func (n *Node) meetNeighbour(ctx context.Context, found peer.AddrInfo) {
-	n.network.cluster.Learn(found)
-	if m, ok := n.network.cluster.Member(found.ID); ok && m.State == core.Alive && n.joined.Load() {
-		n.network.wire.Learn(found.ID, found.Addrs)
-		return // joining through every member would connect each node with all others
-	}
-	if err := n.joinOnce(ctx, []peer.AddrInfo{found}); err != nil {
-		n.network.unmet.Store(&unmet{found.ID, err})
-		n.log.Debug("cannot join a node found on the local network", "peer", found.ID, "err", err)
-	}
-}
-
-// An unmet is a member that was found on the local network and did not answer at first.
-type unmet struct {
-	id  peer.ID
-	why error
-}
-
-// missing is what is wrong until such a member is met; "" if nothing is.
-func (n *network) missing() string {
-	u := n.unmet.Load()
-	if u == nil {
-		return ""
-	}
-	if _, known := n.cluster.Member(u.id); known { // it was met; if it is gone by now, that is another matter
-		n.unmet.CompareAndSwap(u, nil)
-		return ""
-	}
-	return fmt.Sprintf("mdns: cannot join a node found on the local network: %v", u.why)
-}
-
-func (n *Node) joinOnce(ctx context.Context, peers []peer.AddrInfo) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	if err := n.network.cluster.Join(ctx, peers); err != nil {
-		return err
-	}
-	n.problems.Solve("join")
-	n.hasJoined()
-	return nil
-}
-
-// cannotJoin logs why joining failed, once for each reason, and returns an error if
-// trying on makes no sense.
-func (n *Node) cannotJoin(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return nil
-	}
-	var wrong *identity.WrongClusterError
-	if errors.As(err, &wrong) && n.self.fresh {
-		if n.self.dir != "" {
-			datadir.ForgetSecret(n.self.dir) // a second try, with the right join string, is as the first
-		}
-		return fmt.Errorf("the nodes at the join string's addresses belong to a different cluster: %w", wrong)
-	}
-	if rotated := (*host.RotatedError)(nil); errors.As(err, &rotated) && n.self.fresh {
-		if n.self.dir != "" {
-			datadir.ForgetSecret(n.self.dir)
-		}
-		return errors.New("the join string is no longer valid, because the cluster's secret was rotated: run \"filch join-string\" on a node of the cluster to get a new one")
-	}
-	if refused := whyRefused(err); refused != "" {
-		err = errors.New(refused)
-	} else if only := loopbackOnly(n.invite.peers); only != "" {
-		err = fmt.Errorf("the join string contains only the loopback address %s, and no node of its cluster answers there: restart the node that issued it with --listen and an address that other machines can reach, then get a new join string", only)
-	}
-	if n.problems.Note("join", err.Error()) {
-		n.log.Warn("cannot join the cluster yet; retrying", "err", err)
-	}
-	return nil
-}
-
-// loopbackOnly names where peers are if none of them is at an address that another machine could reach; else "".
-func loopbackOnly(peers []peer.AddrInfo) string {
-	at := ""
-	for _, p := range peers {
-		for _, hostPort := range control.HostPorts(announced(p.Addrs)) {
-			a, err := netip.ParseAddrPort(hostPort)
-			if err != nil || !a.Addr().IsLoopback() {
-				return ""
-			}
-			at = hostPort
-		}
-	}
-	return at
+	peers := &peerapi.Peers{Network: w, Streams: peerStreams{w}, Cluster: cluster, NameOf: n.nameOf, Log: n.log}
+	j := &joiner{self: &n.self, invited: n.invite.peers, wire: w, cluster: cluster, log: n.log, problems: &n.problems, joined: &n.joined}
+	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r}, nil
 }
 
 // addrsPeriod is how often the node looks whether its addresses are still the same. A

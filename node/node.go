@@ -18,27 +18,22 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/inmemory"
-	"github.com/filchsched/filch/node/pieces"
 )
 
 // A Node is one node of a cluster, or a node on its own. Make one with New or Start. All
 // methods may be called concurrently.
 type Node struct {
-	config    Config
-	invite    invitation // what the join strings say
-	workers   int
-	cpus      int // of the whole machine
-	coreUse   proc.CoreUse
-	memory    int64
-	log       *slog.Logger
-	names     *gossip.Names // of members, in log
-	handovers handovers
-	reached   reach   // by streams for pieces of files
-	storage   storage // of files
-	pieces    *pieces.Exchange
-	files     keptFiles
-	held      heldResults
-	started   time.Time
+	config  Config
+	invite  invitation // what the join strings say
+	workers int
+	cpus    int // of the whole machine
+	coreUse proc.CoreUse
+	memory  int64
+	log     *slog.Logger
+	names   *gossip.Names // of members, in log
+	files   keptFiles
+	held    heldResults
+	started time.Time
 
 	once  sync.Once
 	ready chan struct{} // closed when the node listens and answers
@@ -57,9 +52,7 @@ type Node struct {
 	exporter    exporter
 	resized     atomic.Int64 // cores for tasks since Resize; 0: as many as at the start
 
-	joined   atomic.Bool   // a member has answered, or there was none to join
-	met      chan struct{} // closed then
-	meet     sync.Once     // closes met
+	joined   joinState
 	leaving  atomic.Bool
 	goodbye  sync.Once       // says it
 	hurried  context.Context // over when what runs was waited for long enough
@@ -91,11 +84,11 @@ func New(c Config) (*Node, error) {
 	names := new(gossip.Names)
 	n := &Node{
 		config: c, invite: invite, log: names.Logger(c.Logger), names: names, started: time.Now(),
-		ready: make(chan struct{}), asked: make(chan struct{}), ended: make(chan struct{}), met: make(chan struct{}),
+		ready: make(chan struct{}), asked: make(chan struct{}), ended: make(chan struct{}),
+		joined: joinState{done: make(chan struct{})},
 	}
 	n.hurried, n.hurry = context.WithCancel(context.Background())
 	n.workers, n.cpus, n.memory = capacity(c)
-	n.pieces = n.newExchange()
 	n.exporter.init()
 	if err := defined.into(&n.functions); err != nil {
 		return nil, fmt.Errorf("%w: functions: %w", ErrConfig, err)
@@ -193,13 +186,13 @@ func (n *Node) ID() string {
 func (n *Node) Name() string { return n.config.Name }
 
 // Joined reports whether the node has reached a member of its cluster, or had none to reach.
-func (n *Node) Joined() bool { return n.joined.Load() }
+func (n *Node) Joined() bool { return n.joined.isSet() }
 
 // WaitJoined returns when Joined is true; with why the node ended if it did before; or, when
 // ctx is done, with why joining has failed so far. The member through which the node joined lists it then, and the others do a moment later.
 func (n *Node) WaitJoined(ctx context.Context) error {
 	select {
-	case <-n.met:
+	case <-n.joined.done:
 		return nil
 	case <-n.ended:
 		return cmp.Or(n.Err(), ErrEnded)
@@ -213,11 +206,6 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 		at = append(at, control.HostPorts(orNone(announced(p.Addrs)))...)
 	}
 	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.ListSome(at), context.Cause(ctx))
-}
-
-func (n *Node) hasJoined() {
-	n.joined.Store(true)
-	n.meet.Do(func() { close(n.met) })
 }
 
 func (n *Node) beginEnd() { n.ask.Do(func() { close(n.asked) }) }
@@ -249,7 +237,8 @@ func (n *Node) live(parent context.Context) (err error) {
 	if dir != nil {
 		defer dir.Close()
 	}
-	defer n.storage.close()
+	n.files.storage.dataDir = n.self.dir
+	defer n.files.storage.close()
 	if n.config.ShareCores {
 		n.workers = workersOf(n.config, n.shareCores(n.workers))
 		defer n.coreUse.Close()
@@ -281,10 +270,10 @@ func (n *Node) live(parent context.Context) (err error) {
 			begin("secret", r.Run)
 			begin("secret distribution", r.Distribute)
 		}
-		begin("join", n.join)
+		begin("join", n.network.joiner.run)
 		begin("addresses", n.followAddrs)
 	} else {
-		n.hasJoined()
+		n.joined.set()
 	}
 	if n.work, err = n.newWork(); err != nil {
 		return err

@@ -52,7 +52,7 @@ func (n *Node) reachProblems() (all []string) {
 		slices.Sort(noUDP)
 		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.ListSome(noUDP)))
 	}
-	if missing := n.network.missing(); missing != "" {
+	if missing := n.network.joiner.missing(); missing != "" {
 		all = append(all, missing)
 	}
 	stats := n.network.cluster.Stats()

@@ -97,7 +97,7 @@ func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := CommandJob{Common: Common{Title: of.Title}, Commands: commands, Dir: header.Dir, Anywhere: header.Anywhere, Keep: s.Terms.Keep, Copies: n.copiesOf(of)}
+	c := CommandJob{Common: Common{Title: of.Title}, Commands: commands, Dir: header.Dir, Anywhere: header.Anywhere, Keep: s.Terms.Keep, Copies: n.work.failover.Count(of)}
 	if header.Carry != nil && c.Copies > 0 {
 		return nil, fmt.Errorf("job %v cannot be retried, because it was submitted with both --carry and --copies: submit the tasks as a new job on %s", of.ID, header.Carry.Away.Name)
 	}
@@ -112,17 +112,4 @@ func appendIndex(all []core.Span, i uint64) []core.Span {
 		return all
 	}
 	return append(all, core.Span{Lo: i, Hi: i + 1})
-}
-
-// copiesOf returns how many other nodes keep a job.
-func (n *Node) copiesOf(j *Job) int {
-	if n.work.copies == nil {
-		return 0
-	}
-	for _, h := range n.work.copies.HeadsOf(n.ID()) {
-		if h.Job == j.ID.String() {
-			return len(h.Members)
-		}
-	}
-	return 0
 }

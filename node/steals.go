@@ -147,8 +147,9 @@ func (w *work) collect(n *Node, m measures) {
 	w.decider.collect(m)
 	w.collectDriver(m, w.driver.Stats())
 	const files = "Bytes of input files transferred between nodes for --carry, by direction."
-	m.counter("files_bytes_total", files, n.handovers.moved.in.Load(), []string{"dir"}, "in")
-	m.counter("files_bytes_total", files, n.handovers.moved.out.Load(), []string{"dir"}, "out")
+	in, out := w.transfers.FolderBytes()
+	m.counter("files_bytes_total", files, in, []string{"dir"}, "in")
+	m.counter("files_bytes_total", files, out, []string{"dir"}, "out")
 }
 
 // collectSteals counts stolen tasks by distance, without naming peers.

@@ -13,6 +13,7 @@ import (
 	"github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/follower"
 )
 
 // Member is what a node knows of one member of its cluster. It is the form in which the
@@ -102,7 +103,7 @@ func (n *Node) view(m gossip.Member) Member {
 	if r := m.Record; r != nil {
 		v.OS, v.Arch, v.Version = r.OS, r.Arch, r.Version
 		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, orNone(r.Kinds), r.Has
-		v.Conflict = conflict(r)
+		v.Conflict = follower.Conflict(r)
 	}
 	if m.Heard {
 		free, age := m.News.FreeCores, m.News.Age.Seconds()

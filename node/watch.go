@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apierr"
 )
 
 // Event is a change of what a node knows of its members; see the constants of control
@@ -60,7 +61,7 @@ func (n *Node) WaitMembers(ctx context.Context, count int) error {
 	case n.hasEnded():
 		return ErrEnded
 	case n.network == nil && count > 1:
-		return fmt.Errorf("cannot wait for %d nodes: %w: set Config.Listen or Config.Join", count, errAlone)
+		return fmt.Errorf("cannot wait for %d nodes: %w: set Config.Listen or Config.Join", count, apierr.ErrStandalone)
 	}
 	for e := range n.Watch(ctx) {
 		if e.Kind != control.EventPresent && e.Kind != control.EventLost && enough() {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -15,10 +14,13 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/follower"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	stealing "github.com/filchsched/filch/steal/wire"
 )
 
 // A wire is the network below a node's cluster, with what a node needs besides.
@@ -228,12 +230,20 @@ func (p peerStreams) Down(ctx context.Context, of core.PeerID) bool {
 // noStreams is the network of a node on its own.
 type noStreams struct{}
 
-var errAlone = errors.New("this node runs standalone, without a network connection to other nodes")
-
 // Open implements steal.Network.
 func (noStreams) Open(context.Context, core.PeerID, string) (steal.Stream, error) {
-	return nil, errAlone
+	return nil, apierr.ErrStandalone
 }
 
 // Handle implements steal.Network.
 func (noStreams) Handle(string, func(core.PeerID, steal.Stream)) {}
+
+// speaks returns the versions of the stealing protocol that a member has announced. Guests have announced nothing: what their link to this node carries is of the oldest version.
+func (n *Node) speaks(p core.PeerID) (unknown stealing.Versions) {
+	id, err := peer.Decode(string(p))
+	if err != nil || n.network == nil {
+		return unknown
+	}
+	m, _ := n.network.cluster.Member(id)
+	return follower.VersionsOf(m.Record)
+}

@@ -23,13 +23,17 @@ import (
 	"github.com/filchsched/filch/node/copies"
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/function"
-	"github.com/filchsched/filch/node/history"
 	"github.com/filchsched/filch/node/home"
 	"github.com/filchsched/filch/node/internal/crews"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/explain"
+	"github.com/filchsched/filch/node/internal/failover"
+	"github.com/filchsched/filch/node/internal/follower"
 	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/node/internal/liveoutput"
 	"github.com/filchsched/filch/node/internal/recorder"
 	"github.com/filchsched/filch/node/internal/runlist"
+	"github.com/filchsched/filch/node/internal/transfer"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/node/session"
@@ -54,16 +58,19 @@ type work struct {
 	count    func() int    // cores that are for tasks now
 	changed  chan struct{} // has a value when a member has changed since failStranded looked
 
-	engine   *exec.Engine       // nil without functions
-	calls    *function.Executor // nil without functions
-	commands *crews.Executor
-	watchers sync.WaitGroup // for jobs to end
-	serving  sync.WaitGroup // gives files of this node to commands here
-	journal  *journal.Log   // of jobs that survive the node; nil without a data directory
-	proofs   []jobProof     // of jobs that the journal had
-	naming   sync.Mutex     // held while Durable calls look for the job of their name, or make it
-	retrying sync.Mutex     // held while tasks to retry are chosen and submitted
-	copies   *copies.Copies // of jobs with copies; nil without a data directory, and without a network
+	engine     *exec.Engine       // nil without functions
+	calls      *function.Executor // nil without functions
+	commands   *crews.Executor
+	watchers   sync.WaitGroup // for jobs to end
+	transfers  *transfer.Transfers
+	failover   *failover.Replicas
+	explainer  *explain.Explainer
+	liveOutput *liveoutput.Reader
+	journal    *journal.Log   // of jobs that survive the node; nil without a data directory
+	proofs     []jobProof     // of jobs that the journal had
+	naming     sync.Mutex     // held while Durable calls look for the job of their name, or make it
+	retrying   sync.Mutex     // held while tasks to retry are chosen and submitted
+	copies     *copies.Copies // of jobs with copies; nil without a data directory, and without a network
 
 	patience time.Duration // Config.DrainTimeout
 	until    time.Time     // when functions are left to themselves; zero: patience from close on
@@ -95,7 +102,9 @@ func (n *Node) newWork() (*work, error) {
 	w.table.Wanted = func() { n.exporter.want(w.exec.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
-	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: n.newSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
+	w.transfers = w.newTransfers(n)
+	n.files.connect(n, w.transfers, w.table)
+	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
 	if n.config.confines() {
 		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
 		w.commands.Sandboxes.Plain = true
@@ -133,6 +142,7 @@ func (n *Node) newWork() (*work, error) {
 		w.close()
 		return nil, fmt.Errorf("job replicas: %w", err)
 	}
+	w.failover = w.newFailover(n)
 	restored, err := w.restore(n, self)
 	if err != nil {
 		w.close()
@@ -148,31 +158,14 @@ func (n *Node) newWork() (*work, error) {
 		w.close()
 		return nil, fmt.Errorf("tasks: %w", err)
 	}
+	w.explainer = w.newExplainer(n)
+	w.liveOutput = w.newLiveOutput(n)
 	w.table.Begin(w.driver)
 	w.recorder.Restore()
 	if datadir.IsCordoned(n.self.dir) {
 		w.cordon(true)
 	}
 	return w, nil
-}
-
-// newRecorder connects a recorder to the node.
-func (w *work) newRecorder(n *Node) *recorder.Recorder {
-	c := recorder.Config{
-		ID: string(n.peer()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
-		HideNames: !n.answersMembers(), // a node that answers no member announces no names either
-		Tally:     w.exec, Table: w.table, Runs: &w.runs, Problems: &n.problems,
-		Ask: w.ask, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,
-		HasMoved: func(job string) bool { return w.copies != nil && w.copies.Next(job) != "" },
-		Devices: func(r *history.Running, silent map[core.JobID]bool) []string {
-			t, _ := n.underWay(r, r.Start, silent)
-			return t.Devices
-		},
-	}
-	if n.network != nil {
-		c.Cluster = n.network.cluster
-	}
-	return recorder.New(c)
 }
 
 // coreConfig is what the state machine is told of this node.
@@ -206,7 +199,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("files of jobs", w.files.Run)
 	if w.copies != nil {
 		begin("copies of jobs", w.copies.Run)
-		w.followCopies(n)
+		w.failover.Resume()
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })
 	begin("memory", func(ctx context.Context) error { return w.followMemory(ctx, n, new(proc.Pressure).Short) })
@@ -220,13 +213,12 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		_ = w.driver.Tell(core.Functions{Hashes: hashes})
 	}
 	if n.network != nil {
-		begin("members of stealing", n.followMembers)
+		begin("members of stealing", follower.New(n.network.cluster, w.driver.Tell, w.memberChanged).Run)
 		begin("former members", w.recorder.FollowMembers)
-		begin("explain", n.answerExplain)
+		begin("explain", w.explainer.Serve)
 		begin("questions of members", n.serveMembers)
-		begin("files for members", n.serveFiles)
-		begin("cannot serve file chunks to other nodes", n.servePieces)
-		begin("files in results", n.serveResults)
+		begin("files for members", w.transfers.Serve)
+		begin("files in results", n.files.serveResults)
 		begin("results that stay", n.serveHeld)
 		begin("load", func(ctx context.Context) error {
 			return w.load.run(ctx, n.loadNow, func(l gossipcore.Load) { n.network.cluster.SetLoad(l) })
@@ -271,7 +263,7 @@ func (w *work) close() {
 	w.watchers.Wait()
 	w.closeFunctions()
 	w.commands.Close()
-	w.serving.Wait()
+	w.transfers.Wait()
 	w.recorder.Close()
 	if w.journal != nil {
 		_ = w.journal.Close() // what counts is synced
@@ -306,6 +298,12 @@ func (a api) Session(ctx context.Context, conn net.Conn) error { return a.node.S
 
 // Files implements control.Backend.
 func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.Files(ctx, conn) }
+
+// Files serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. The connection is closed when Files returns.
+func (n *Node) Files(ctx context.Context, conn net.Conn) error {
+	defer conn.Close()
+	return n.whenReady(ctx, func() error { return n.work.transfers.HandOver(ctx, conn) })
+}
 
 // Session serves the connection of a "filch run" that has its job's home at this node, until it ends or ctx is done. It is closed when Session
 // returns.

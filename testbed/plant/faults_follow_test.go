@@ -36,7 +36,7 @@ var followFaults = []fault{
 	},
 	{
 		name: "a new attempt goes on where the one before it was",
-		file: "node/printed.go",
+		file: "node/internal/liveoutput/liveoutput.go",
 		old:  `now.Start != start || now.Attempt != b.Attempt.N {`,
 		new:  `now.Start != start {`,
 		test: check{folder: "node", run: "TestWhatAPeersCommandPrintsIsAskedOfIt"},
@@ -44,7 +44,7 @@ var followFaults = []fault{
 	},
 	{
 		name: "other nodes are not asked what their commands print",
-		file: "node/printed.go",
+		file: "node/internal/liveoutput/liveoutput.go",
 		old:  `if err != nil || way == nil {`,
 		new:  `if true {`,
 		test: check{folder: "node", run: "TestWhatAPeersCommandPrintsIsAskedOfIt"},

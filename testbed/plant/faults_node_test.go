@@ -21,7 +21,7 @@ var (
 var nodeFaults = []fault{
 	{
 		name: "a node keeps jobs for others although it accepts no commands",
-		file: "node/between.go",
+		file: "node/peerapi.go",
 		old:  `if n.answersMembers() {`,
 		new:  `if n.answersMembers() || true {`,
 		test: check{folder: "cmd/filch", run: "TestAJobIsLeftWithAnotherNode"},

@@ -3,6 +3,7 @@ package apierr
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 
 	"github.com/filchsched/filch/exec/task"
@@ -36,3 +37,17 @@ func Refused(message, hint string) error {
 
 // Clip shortens a text from a request, so that an error can repeat it.
 func Clip(s string) string { return task.Clip(s, 60) }
+
+// Private returns the refusal to tell more about a private job or run. node is the name of its home node.
+func Private(what, node string) error {
+	return &control.Error{
+		Status: http.StatusForbidden, Message: what + " is private: other users and nodes can see only its name and how many tasks have finished", Reason: control.ReasonForbidden,
+		Hint: fmt.Sprintf("run the command on the machine of %s, as the user who submitted the job", node),
+	}
+}
+
+// ErrStandalone is the error of a standalone node that is asked to reach another node.
+var ErrStandalone = errors.New("this node runs standalone, without a network connection to other nodes")
+
+// ErrNoJobID tells a user how jobs are named.
+var ErrNoJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")

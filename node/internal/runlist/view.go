@@ -116,3 +116,10 @@ func noTask(k *Run, tasks, number uint64) error {
 	}
 	return &control.Error{Status: http.StatusNotFound, Message: fmt.Sprintf("%s has %s%s, so there is no task %d", k.ID, has, yet, number), Reason: control.ReasonNotFound}
 }
+
+// View describes the run for the control API. node and nodeID name its home node.
+func (k *Run) View(node, nodeID string) control.Run {
+	v := k.Run
+	v.Node, v.NodeID = node, nodeID
+	return v
+}

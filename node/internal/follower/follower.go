@@ -1,4 +1,4 @@
-package node
+package follower
 
 import (
 	"context"
@@ -30,10 +30,9 @@ const (
 	rest = 100 * time.Microsecond
 )
 
-// followMembers reports to the driver which members there are, where, and which of them have work to give away.
-func (n *Node) followMembers(ctx context.Context) error {
-	changes := n.network.cluster.Watch(ctx)
-	f := follower{node: n, left: make(map[peer.ID]bool)}
+// Run reports to the driver which members there are, where, and which of them have work to give away.
+func (f *follower) Run(ctx context.Context) error {
+	changes := f.cluster.Watch(ctx)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	stopped := true // the timer is
@@ -60,7 +59,7 @@ func (n *Node) followMembers(ctx context.Context) error {
 			if c.What&(gossipcore.ChangedState|gossipcore.ChangedRecord|gossipcore.ChangedLevel) != 0 {
 				members = true
 				f.hasLeft(c)
-				f.node.work.memberChanged()
+				f.changed()
 				sooner(min(gather+time.Duration(max(len(f.known)-settleAbove, 0))*gatherPerMember, maxGather))
 			}
 			if f.concernsWork(c) {
@@ -84,13 +83,30 @@ func (n *Node) followMembers(ctx context.Context) error {
 
 // A follower turns members into events.
 type follower struct {
-	node       *Node
+	cluster Cluster
+	send    func(...core.Event) error
+	changed func()
+
 	left       map[peer.ID]bool      // that were told to have left
 	known      map[peer.ID]announcer // as told last
 	candidates bool                  // the last look found members with work to give away
 	uses       bool                  // the driver was told of some
 	rested     time.Time             // when the next look may be
 	settling   settling
+}
+
+// Cluster is the part of a gossip.Cluster that a Follower reads.
+type Cluster interface {
+	Members() []gossip.Member
+	Member(peer.ID) (gossip.Member, bool)
+	Uses() []gossipcore.MemberUse
+	Watch(context.Context) <-chan gossip.Change
+}
+
+// New returns a Follower that passes its events to tell. It calls changed, which must not block, whenever the
+// state, record or distance of a member changes.
+func New(c Cluster, tell func(...core.Event) error, changed func()) *follower {
+	return &follower{cluster: c, send: tell, changed: changed, left: make(map[peer.ID]bool)}
 }
 
 // An announcer is a member with what follows from its announcement.
@@ -101,7 +117,7 @@ type announcer struct {
 
 // tell reports to the driver what has changed. It returns whether the news have to be told again after a while.
 func (f *follower) tell(members bool) bool {
-	all := f.node.network.cluster.Members()
+	all := f.cluster.Members()
 	if members {
 		f.tellMembers(all)
 	}
@@ -119,14 +135,14 @@ func (f *follower) concernsWork(c gossip.Change) bool {
 	if c.What&gossipcore.ChangedStanding == 0 {
 		return false
 	}
-	m, _ := f.node.network.cluster.Member(c.ID)
+	m, _ := f.cluster.Member(c.ID)
 	return f.candidates || m.News.Standing&gossipcore.Surplus != 0
 }
 
 // hasLeft reports a member that has left to the driver, once. One that failed may come back with
 // all it had.
 func (f *follower) hasLeft(c gossip.Change) {
-	m, ok := f.node.network.cluster.Member(c.ID)
+	m, ok := f.cluster.Member(c.ID)
 	switch {
 	case !ok:
 		delete(f.left, c.ID)
@@ -134,7 +150,7 @@ func (f *follower) hasLeft(c gossip.Change) {
 		delete(f.left, c.ID)
 	case !f.left[c.ID] && !m.Self:
 		f.left[c.ID] = true
-		_ = f.node.work.driver.Tell(core.Left{Peer: core.PeerID(c.ID.String())})
+		_ = f.send(core.Left{Peer: core.PeerID(c.ID.String())})
 	}
 }
 
@@ -143,7 +159,7 @@ func (f *follower) tellMembers(all []gossip.Member) {
 	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]announcer, len(all))
 	changed := false // a member has come or moved
 	for _, m := range all {
-		if !m.State.Present() && !m.Self || conflict(m.Record) != "" {
+		if !m.State.Present() && !m.Self || Conflict(m.Record) != "" {
 			continue // no tasks can go there
 		}
 		a, ok := f.known[m.ID]
@@ -165,10 +181,10 @@ func (f *follower) tellMembers(all []gossip.Member) {
 	}
 	f.known = known
 	if f.settling.lasts(now) {
-		_ = f.node.work.driver.Tell(core.SettlingMembers{List: list})
+		_ = f.send(core.SettlingMembers{List: list})
 		return
 	}
-	_ = f.node.work.driver.Tell(core.Members{List: list})
+	_ = f.send(core.Members{List: list})
 }
 
 // tellCandidates reports the members that have work to give away to the driver, the latest news first, and returns
@@ -188,19 +204,19 @@ func (f *follower) tellCandidates(all []gossip.Member) bool {
 		return false
 	}
 	slices.SortStableFunc(list, func(a, b core.Candidate) int { return int(a.Age - b.Age) })
-	_ = f.node.work.driver.Tell(core.Candidates{List: list})
+	_ = f.send(core.Candidates{List: list})
 	return true
 }
 
 // tellUses reports to the driver what other nodes' jobs hold below ceilings of tenants, and returns whether there is any.
 func (f *follower) tellUses() bool {
 	var list []core.HomeUse
-	for _, u := range f.node.network.cluster.Uses() {
+	for _, u := range f.cluster.Uses() {
 		use := core.Use{Ceiling: u.Of, Held: task.Amount(min(u.Held, core.MaxUse)), Next: task.Amount(min(u.Next, core.MaxUse)), Idle: u.Idle}
 		list = append(list, core.HomeUse{Home: core.PeerID(peer.ID(u.ID).String()), Use: use})
 	}
 	if f.uses || len(list) > 0 {
-		_ = f.node.work.driver.Tell(core.UsedElsewhere{List: list})
+		_ = f.send(core.UsedElsewhere{List: list})
 	}
 	f.uses = len(list) > 0
 	return f.uses
@@ -218,15 +234,12 @@ func placeOf(m gossip.Member) string {
 	return m.Labels["zone"] + "/" + m.Labels["rack"] + "/" + host
 }
 
-// kindFunc is what an announcement calls registered Go functions.
-const kindFunc = "func"
-
 // firstSpoken are the versions of members that announce none: those of the first release.
 var firstSpoken = stealing.Versions{Oldest: 2, Newest: 2}
 
-// versionsOf returns the versions of the stealing protocol that a member has announced; r is nil for one that has announced
+// VersionsOf returns the versions of the stealing protocol that a member has announced; r is nil for one that has announced
 // nothing yet.
-func versionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
+func VersionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
 	switch {
 	case r == nil:
 		return unknown
@@ -236,20 +249,10 @@ func versionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
 	return stealing.Versions(r.Stealing)
 }
 
-// conflict returns why this node and a member cannot take tasks from each other: there is no version that both speak; "" if there is.
-func conflict(r *gossipcore.Record) string {
-	if _, err := stealing.Spoken.With(versionsOf(r)); err != nil {
+// Conflict returns why this node and a member cannot take tasks from each other: there is no version that both speak; "" if there is.
+func Conflict(r *gossipcore.Record) string {
+	if _, err := stealing.Spoken.With(VersionsOf(r)); err != nil {
 		return err.Error()
 	}
 	return ""
-}
-
-// speaks is versionsOf for the driver. Guests have announced nothing: what their link to this node carries is of the oldest version.
-func (n *Node) speaks(p core.PeerID) (unknown stealing.Versions) {
-	id, err := peer.Decode(string(p))
-	if err != nil || n.network == nil {
-		return unknown
-	}
-	m, _ := n.network.cluster.Member(id)
-	return versionsOf(m.Record)
 }

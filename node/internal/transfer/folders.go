@@ -1,4 +1,4 @@
-package node
+package transfer
 
 import (
 	"context"
@@ -16,10 +16,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/gossip"
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/carry"
 	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/internal/apierr"
 	"github.com/filchsched/filch/node/pieces"
 	"github.com/filchsched/filch/node/store"
 	"github.com/filchsched/filch/steal/core"
@@ -72,8 +74,8 @@ func (h *handovers) at(key carry.Key) (x *handover, leave func()) {
 	}
 }
 
-// Files serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. The connection is closed when Files returns.
-func (n *Node) Files(ctx context.Context, conn net.Conn) error {
+// HandOver serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. It closes the connection.
+func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	var key carry.Key
@@ -82,7 +84,7 @@ func (n *Node) Files(ctx context.Context, conn net.Conn) error {
 		return err
 	}
 	_ = conn.SetReadDeadline(time.Time{})
-	at, leave := n.handovers.at(key)
+	at, leave := t.handovers.at(key)
 	gone := make(chan error, 1)
 	go func() { // the run answers only, so all that can come is its end
 		_, err := conn.Read(make([]byte, 1))
@@ -123,9 +125,11 @@ func join(a, b io.ReadWriteCloser) {
 	<-done
 }
 
-// serveFiles answers peers that run commands with files of this node, until ctx is done.
-func (n *Node) serveFiles(ctx context.Context) error {
-	n.network.wire.HandleStreams(filesProtocol, func(s gossip.Stream) {
+// Serve answers members that ask for the folders of jobs and runs, or for pieces of files, until ctx is done.
+func (t *Transfers) Serve(ctx context.Context) error {
+	t.node.Network.HandleStreams(piecesProtocol, t.Pieces.Serve)
+	defer t.node.Network.HandleStreams(piecesProtocol, nil)
+	t.node.Network.HandleStreams(filesProtocol, func(s gossip.Stream) {
 		var key carry.Key
 		_ = s.SetReadDeadline(time.Now().Add(keyPatience))
 		if _, err := io.ReadFull(s, key[:]); err != nil {
@@ -133,13 +137,13 @@ func (n *Node) serveFiles(ctx context.Context) error {
 			return
 		}
 		_ = s.SetReadDeadline(time.Time{})
-		files := n.filesTo(s)
-		if folder := n.work.files.Folder(key); folder != nil {
+		files := t.filesTo(s)
+		if folder := t.node.Folder(key); folder != nil {
 			_ = folder.Serve(files) // until the peer has all, or the job has ended
 			files.Close()
 			return
 		}
-		at, leave := n.handovers.at(key)
+		at, leave := t.handovers.at(key)
 		defer leave()
 		late := time.NewTimer(runPatience)
 		defer late.Stop()
@@ -152,7 +156,7 @@ func (n *Node) serveFiles(ctx context.Context) error {
 		}
 	})
 	<-ctx.Done()
-	n.network.wire.HandleStreams(filesProtocol, nil)
+	t.node.Network.HandleStreams(filesProtocol, nil)
 	return nil
 }
 
@@ -167,10 +171,10 @@ type filesStream struct {
 type movedBytes struct{ in, out atomic.Uint64 }
 
 // filesTo is for a stream on which a peer asks for files.
-func (n *Node) filesTo(s gossip.Stream) filesStream {
+func (t *Transfers) filesTo(s gossip.Stream) filesStream {
 	to := core.PeerID(s.Peer().String())
-	return filesStream{s, &n.handovers.moved, &fileLine{tell: func(bytes int64, took time.Duration) {
-		_ = n.work.driver.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // which fails when the node ends
+	return filesStream{s, &t.handovers.moved, &fileLine{tell: func(bytes int64, took time.Duration) {
+		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // which fails when the node ends
 	}}}
 }
 
@@ -182,34 +186,34 @@ func (s filesStream) Close() error {
 }
 
 func (s filesStream) Read(b []byte) (int, error) {
-	n, err := s.Stream.Read(b)
-	s.moved.in.Add(uint64(n))
-	return n, err
+	size, err := s.Stream.Read(b)
+	s.moved.in.Add(uint64(size))
+	return size, err
 }
 
 func (s filesStream) Write(b []byte) (int, error) {
 	from := time.Now()
-	n, err := s.Stream.Write(b)
-	s.moved.out.Add(uint64(n))
+	size, err := s.Stream.Write(b)
+	s.moved.out.Add(uint64(size))
 	if s.line != nil {
-		s.line.wrote(n, from, time.Now())
+		s.line.wrote(size, from, time.Now())
 	}
-	return n, err
+	return size, err
 }
 
 // dialFiles opens a stream to the folder of a key.
-func (n *Node) dialFiles(ctx context.Context, home string, key carry.Key) (io.ReadWriteCloser, error) {
-	if home == n.ID() { // a job of its own with files of another machine
-		return n.ownFiles(key)
+func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (io.ReadWriteCloser, error) {
+	if home == t.node.ID { // a job of its own with files of another machine
+		return t.ownFiles(key)
 	}
-	if n.network == nil {
-		return nil, errAlone
+	if t.node.Network == nil {
+		return nil, apierr.ErrStandalone
 	}
 	id, err := peer.Decode(home)
 	if err != nil {
-		return nil, fmt.Errorf("invalid home node ID %q: %w", clip(home), err)
+		return nil, fmt.Errorf("invalid home node ID %q: %w", task.Clip(home, 60), err)
 	}
-	s, err := n.network.wire.OpenStream(ctx, id, filesProtocol)
+	s, err := t.node.Network.OpenStream(ctx, id, filesProtocol)
 	if err != nil {
 		return nil, err
 	}
@@ -217,17 +221,17 @@ func (n *Node) dialFiles(ctx context.Context, home string, key carry.Key) (io.Re
 		s.Reset()
 		return nil, err
 	}
-	return filesStream{Stream: s, moved: &n.handovers.moved}, nil
+	return filesStream{Stream: s, moved: &t.handovers.moved}, nil
 }
 
 // ownFiles is dialFiles for a folder of this node.
-func (n *Node) ownFiles(key carry.Key) (io.ReadWriteCloser, error) {
-	folder := n.work.files.Folder(key)
+func (t *Transfers) ownFiles(key carry.Key) (io.ReadWriteCloser, error) {
+	folder := t.node.Folder(key)
 	if folder == nil {
 		return nil, errors.New("this node no longer has the job's files")
 	}
 	here, there := net.Pipe()
-	n.work.serving.Go(func() {
+	t.serving.Go(func() {
 		_ = folder.Serve(there) // until commands, or those that may follow, need no more
 		there.Close()
 	})
@@ -235,34 +239,34 @@ func (n *Node) ownFiles(key carry.Key) (io.ReadWriteCloser, error) {
 }
 
 // fetchNear is for carry.Sandboxes.
-func (n *Node) fetchNear(ctx context.Context, home string, key carry.Key, f store.File, others []string) {
-	if n.network == nil {
+func (t *Transfers) fetchNear(ctx context.Context, home string, key carry.Key, f store.File, others []string) {
+	if t.node.Network == nil {
 		return
 	}
 	at := make(map[string]gossip.Member)
-	for _, m := range n.network.cluster.Members() {
+	for _, m := range t.node.Distances() {
 		at[m.ID.String()] = m
 	}
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
-		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || !n.reached.can(ctx, id, func() error {
+		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || !t.reached.Can(ctx, id, func() error {
 			ctx, cancel := context.WithTimeout(ctx, reachPatience)
 			defer cancel()
-			s, err := n.dialPieces(ctx, id)
+			s, err := t.dialPieces(ctx, id)
 			if err == nil {
 				s.Reset() // it has not noticed the stream yet
 			}
 			return err
 		})
 	})
-	if pin, err := n.fetchFile(ctx, pieces.Key(key), f, near); err == nil { // else a part of it is here now
+	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil { // else a part of it is here now
 		pin.Release()
 	}
 }
 
-// A reach knows members that take no stream from here: two of them behind address translation have no way to each other. The home sends a file at once that such a
+// A Reachability knows members that take no stream from here: two of them behind address translation have no way to each other. The home sends a file at once that such a
 // member has, too. The zero value is ready, and safe for concurrent use.
-type reach struct {
+type Reachability struct {
 	mu  sync.Mutex
 	not map[string]time.Time // since when
 }
@@ -274,10 +278,10 @@ const (
 	reachAgain = time.Minute
 )
 
-// can reports whether open, which opens a stream to a member, has no error. Of a member that had one a short time ago it does not call open. An error after the end of
+// Can reports whether open, which opens a stream to a member, has no error. Of a member that had one a short time ago it does not call open. An error after the end of
 // ctx, which is that of open, says nothing of the member.
-func (r *reach) can(ctx context.Context, member string, open func() error) bool {
-	if r.failed(member) {
+func (r *Reachability) Can(ctx context.Context, member string, open func() error) bool {
+	if r.Failed(member) {
 		return false
 	}
 	err := open()
@@ -296,8 +300,8 @@ func (r *reach) can(ctx context.Context, member string, open func() error) bool 
 	return false
 }
 
-// failed reports whether a member had an error a short time ago.
-func (r *reach) failed(member string) bool {
+// Failed reports whether a member had an error a short time ago.
+func (r *Reachability) Failed(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	since, failed := r.not[member]
@@ -313,13 +317,13 @@ func isFarther(a, b gossip.Member) bool {
 	return a.Level > b.Level
 }
 
-// newSandboxes returns where commands run that have the files of other nodes: below the temporary directory, or, if its file system is not fit for
+// NewSandboxes returns where commands run that have the files of other nodes: below the temporary directory, or, if its file system is not fit for
 // that, in the data directory.
-func (n *Node) newSandboxes() *carry.Sandboxes {
-	s := &carry.Sandboxes{Self: string(n.peer()), Name: n.config.Name, Dial: n.dialFiles, Store: n.openStore, Near: n.fetchNear, Notice: func(what string, why error) {
-		n.log.Info(what, "why", why)
+func (t *Transfers) NewSandboxes() *carry.Sandboxes {
+	s := &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchNear, Notice: func(what string, why error) {
+		t.node.Log.Info(what, "why", why)
 	}, Rooms: []func() (string, func(), error){command.Scratch}}
-	if dir := n.self.dir; dir != "" {
+	if dir := t.node.Dir; dir != "" {
 		s.Rooms = append(s.Rooms, func() (string, func(), error) {
 			dir := filepath.Join(dir, dirCarried)
 			remove := func() { os.RemoveAll(dir) }

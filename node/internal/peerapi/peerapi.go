@@ -1,12 +1,12 @@
-package node
+package peerapi
 
 import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -15,44 +15,64 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file lets members ask each other about jobs: see control.NewMemberGuard.
+// A Peers connects a node to the control APIs of the other members. Its fields are set before its first use.
+type Peers struct {
+	Network gossip.Network
+	Streams Streams
+	Cluster Cluster
+	NameOf  func(id string) string
+	Log     *slog.Logger
+}
 
-// apiProtocol carries the control API, a connection of HTTP per stream.
-const apiProtocol protocol.ID = "/filch/api/1"
+// Streams is the same network as Peers.Network, in the form that package steal uses.
+type Streams interface {
+	steal.Network
+	steal.Prober
+}
 
-// Way implements control.Backend.
-func (a api) Way(member string) (http.RoundTripper, error) {
-	n := a.node
-	if err := a.up(); err != nil {
-		return nil, err
-	}
-	id, err := n.peerCalled(member)
-	if err != nil {
-		return nil, &control.Error{Status: http.StatusNotFound, Message: err.Error(), Reason: control.ReasonNotFound}
-	}
-	if id == core.PeerID(n.self.identity.ID().String()) {
-		return nil, nil
-	}
-	name := n.nameOf(string(id))
-	if n.network == nil {
-		return nil, &control.Error{Status: http.StatusConflict, Message: "this node runs standalone and cannot contact " + name, Reason: control.ReasonSolo, Hint: "run the command on that machine"}
-	}
-	return forSubmitter{memberWay{node: n, to: id, Transport: &http.Transport{
+// Cluster is the part of a gossip.Cluster that tells whether a member can still answer.
+type Cluster interface {
+	Member(peer.ID) (gossip.Member, bool)
+	Watch(context.Context) <-chan gossip.Change
+}
+
+// Way returns a transport for requests to the control API of another member.
+func (p *Peers) Way(id core.PeerID) http.RoundTripper {
+	name := p.NameOf(string(id))
+	return forSubmitter{memberWay{peers: p, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 			defer cancel()
-			s, err := n.openAPI(ctx, string(id))
+			s, err := p.openAPI(ctx, string(id))
 			if err != nil && strings.Contains(err.Error(), "protocols not supported") {
 				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an older release of filch, which cannot answer requests from other nodes", Reason: control.ReasonUnreachable, Hint: "run the command on that machine, or upgrade filch there"}
 			}
 			return s, err
 		},
 		DisableKeepAlives: true, DisableCompression: true,
-	}}}, nil
+	}}}
 }
+
+// Serve has server answer the requests of other members until ctx is done.
+func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *control.Guard) error {
+	l := &memberListener{some: make(chan net.Conn), over: make(chan struct{})}
+	p.Network.HandleStreams(apiProtocol, func(s gossip.Stream) {
+		select {
+		case l.some <- memberConn{s}:
+		case <-l.over:
+			s.Reset()
+		}
+	})
+	defer p.Network.HandleStreams(apiProtocol, nil)
+	return server.Serve(ctx, l, guard)
+}
+
+// apiProtocol carries the control API, a connection of HTTP per stream.
+const apiProtocol protocol.ID = "/filch/api/1"
 
 // forSubmitter names this process's user in requests to members: a job that is left with another node runs as that user.
 type forSubmitter struct{ http.RoundTripper }
@@ -64,42 +84,17 @@ func (t forSubmitter) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.RoundTripper.RoundTrip(r)
 }
 
-func (n *Node) openAPI(ctx context.Context, id string) (net.Conn, error) {
-	p, err := peer.Decode(id)
+func (p *Peers) openAPI(ctx context.Context, id string) (net.Conn, error) {
+	to, err := peer.Decode(id)
 	if err != nil {
 		return nil, err
 	}
-	s, err := n.network.wire.OpenStream(ctx, p, apiProtocol)
+	s, err := p.Network.OpenStream(ctx, to, apiProtocol)
 	if err != nil {
 		return nil, err
 	}
 	return memberConn{s}, nil
 }
-
-// serveMembers answers other members until ctx is done.
-func (n *Node) serveMembers(ctx context.Context) error {
-	l := &memberListener{some: make(chan net.Conn), over: make(chan struct{})}
-	n.network.wire.HandleStreams(apiProtocol, func(s gossip.Stream) {
-		select {
-		case l.some <- memberConn{s}:
-		case <-l.over:
-			s.Reset()
-		}
-	})
-	defer n.network.wire.HandleStreams(apiProtocol, nil)
-	return control.NewServer(api{n}, n.log).Serve(ctx, l, control.NewMemberGuard(func() error {
-		if n.answersMembers() {
-			return nil
-		}
-		return &control.Error{
-			Status: http.StatusForbidden, Message: n.config.Name + " does not accept commands from other nodes, so it cannot hold their jobs", Reason: control.ReasonForbidden,
-			Hint: "run the command on that machine, or restart its node with --accept exec",
-		}
-	}))
-}
-
-// answersMembers reports whether other members may ask the node about its jobs.
-func (n *Node) answersMembers() bool { return slices.Contains(n.config.Accept, KindExec) }
 
 // A memberConn is a stream as a connection.
 type memberConn struct{ gossip.Stream }

@@ -1,4 +1,4 @@
-package node
+package explain
 
 import (
 	"context"
@@ -14,23 +14,23 @@ import (
 const maxAskedPlaces = 64
 
 // places is what this node's state machine knows of where the tasks from to to of a job are.
-func (n *Node) places(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
+func (x *Explainer) places(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
 	all := []control.Place{}
-	err := n.work.driver.Ask(ctx, func(c *core.Core) {
+	err := x.Ask(ctx, func(c *core.Core) {
 		for _, w := range c.Whereabouts(id, core.Span{Lo: from, Hi: to}) {
 			all = append(all, control.Place{From: w.Tasks.Lo, To: w.Tasks.Hi, NodeID: string(w.Peer), Running: w.Running, FrozenFor: w.Frozen})
 		}
 	})
-	return n.timed(id, all), err
+	return x.timed(id, all), err
 }
 
 // timed adds for how long commands have run here. A place of several tasks is divided, since their commands run one after the other.
-func (n *Node) timed(id core.JobID, all []control.Place) []control.Place {
-	self := n.self.identity.ID().String()
+func (x *Explainer) timed(id core.JobID, all []control.Place) []control.Place {
+	self := x.ID
 	timed := make([]control.Place, 0, len(all))
 	for _, p := range all {
 		for p.Running && p.NodeID == self && p.From < p.To {
-			b := n.work.commands.Begun(id, p.From)
+			b := x.Begun(id, p.From)
 			if b == nil {
 				break
 			}
@@ -48,20 +48,20 @@ func (n *Node) timed(id core.JobID, all []control.Place) []control.Place {
 	return timed
 }
 
-// findTasks returns where the tasks from to to of a job of this node are. A peer that has some of them is asked, since it
+// FindTasks returns where the tasks from to to of a job of this node are. A peer that has some of them is asked, since it
 // alone knows whether they run there, wait, or were lent on. If it does not answer in time they count as running there.
-func (n *Node) findTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
+func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
 	ctx, cancel := context.WithTimeout(ctx, heldPatience)
 	defer cancel()
-	open, err := n.places(ctx, id, from, to)
+	open, err := x.places(ctx, id, from, to)
 	if err != nil {
 		return nil
 	}
-	self := n.self.identity.ID().String()
+	self := x.ID
 	answers := map[string][]control.Place{self: open}
 	var found []control.Place
 	for len(open) > 0 {
-		n.askPlaces(ctx, answers, open, fmt.Sprintf("%v/%d", id, from), to)
+		x.askPlaces(ctx, answers, open, fmt.Sprintf("%v/%d", id, from), to)
 		var further []control.Place
 		for _, p := range open {
 			switch there := answers[p.NodeID]; {
@@ -89,18 +89,18 @@ func (n *Node) findTasks(ctx context.Context, id core.JobID, from, to uint64) []
 }
 
 // askPlaces adds the answers of the nodes in open that were not asked before; that of a node that does not answer is nil.
-func (n *Node) askPlaces(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
+func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
 	var next []string
 	for _, p := range open {
 		if _, asked := answers[p.NodeID]; !asked {
-			if answers[p.NodeID] = nil; len(answers) <= maxAskedPlaces && n.network != nil {
+			if answers[p.NodeID] = nil; len(answers) <= maxAskedPlaces && x.Peers != nil {
 				next = append(next, p.NodeID)
 			}
 		}
 	}
 	found := make([][]control.Place, len(next))
 	control.AtOnce(len(next), maxAskedPlaces, func(i int) {
-		if a, err := n.askPeer(ctx, core.PeerID(next[i]), control.Explaining{Task: task, Held: true, To: to}); err == nil {
+		if a, err := x.askPeer(ctx, core.PeerID(next[i]), control.Explaining{Task: task, Held: true, To: to}); err == nil {
 			found[i] = a.Places
 		}
 	})
@@ -109,8 +109,8 @@ func (n *Node) askPlaces(ctx context.Context, answers map[string][]control.Place
 	}
 }
 
-// locate marks those tasks of a page that run, and says where.
-func (n *Node) locate(ctx context.Context, id core.JobID, page []control.Task) {
+// MarkRunning marks those tasks of a page that run, and says where.
+func (x *Explainer) MarkRunning(ctx context.Context, id core.JobID, page []control.Task) {
 	var first, last *control.Task
 	for k := range page {
 		if page[k].State != control.TaskWaiting {
@@ -123,8 +123,8 @@ func (n *Node) locate(ctx context.Context, id core.JobID, page []control.Task) {
 	if first == nil {
 		return
 	}
-	all := n.Members()
-	for _, p := range n.findTasks(ctx, id, uint64(first.Index), uint64(last.Index)+1) {
+	all := x.Members()
+	for _, p := range x.FindTasks(ctx, id, uint64(first.Index), uint64(last.Index)+1) {
 		for k := range page {
 			t := &page[k]
 			if i := uint64(t.Index); p.Running && t.State == control.TaskWaiting && p.From <= i && i < p.To {

@@ -1,0 +1,70 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file connects the node to package failover, which lets jobs outlive their home node.
+
+// dirCopies is the directory of their logs in the data directory.
+const dirCopies = "copies"
+
+// openCopies opens the logs. Without a data directory or a network there are none.
+func (w *work) openCopies(n *Node, self core.PeerID) (err error) {
+	if n.self.dir == "" || n.network == nil {
+		return nil
+	}
+	w.copies, err = copies.Open(copies.Config{
+		Self: string(self), Dir: filepath.Join(n.self.dir, dirCopies), Network: peerStreams{n.network.wire}, Clock: proc.Clock, Log: n.log,
+		Accepts: slices.Contains(n.config.Accept, KindExec), Name: n.nameOf, Until: w.commands.Leash,
+	})
+	if err == nil {
+		w.files.UseReplicas(w.copies)
+	}
+	return err
+}
+
+// submitCopied submits a job, with copies if it is to have some.
+func (w *work) submitCopied(ctx context.Context, c *CommandJob, s home.Submission) (*Job, error) {
+	if c.Copies == 0 {
+		return w.table.Submit(ctx, s)
+	}
+	if c.Keep {
+		return nil, errors.New("copies: --copies cannot be combined with --keep, because a command could then run twice if another node takes over the job")
+	}
+	dir := c.Dir
+	if c.Anywhere {
+		dir = ""
+	}
+	return w.failover.Submit(ctx, s, dir, c.Copies, c.away)
+}
+
+// Take implements control.Backend.
+func (a api) Take(ctx context.Context, name string, force bool) (t control.Taken, err error) {
+	if err := a.up(); err != nil {
+		return t, err
+	}
+	return a.node.work.failover.Take(context.WithoutCancel(ctx), name, force)
+}
+
+// Follow implements control.Backend.
+func (a api) Follow(name string) string {
+	if a.up() != nil || a.node.work.copies == nil {
+		return ""
+	}
+	id, _, err := a.node.parseJob(name, false)
+	if err != nil {
+		return ""
+	}
+	return cmp.Or(a.node.work.files.Remote.Successor(id.String()), a.node.work.copies.Next(id.String()))
+}

@@ -1,0 +1,181 @@
+package explain
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/story"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// askHolders requests the accounts of the nodes that had the task, and of those that had it from them. It leaves out a
+// node that does not answer in time.
+func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task string) {
+	if x.Peers == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, heldPatience)
+	defer cancel()
+	asked := map[string]bool{x.ID: true, "": true}
+	if e.Run != nil {
+		asked[e.Run.ID] = true
+	}
+	for from := 0; from < len(e.Accounts) && len(e.Accounts) < maxAccounts; {
+		var next []string
+		for ; from < len(e.Accounts); from++ {
+			for _, id := range story.Peers(&e.Accounts[from]) {
+				if !asked[id] && len(asked) < maxAccounts {
+					asked[id] = true
+					next = append(next, id)
+				}
+			}
+		}
+		answers := make([]*control.Account, len(next))
+		q := control.Explaining{Task: task, Held: true, FromOne: e.Run != nil}
+		control.AtOnce(len(next), maxAccounts, func(k int) {
+			if a, err := x.askPeer(ctx, core.PeerID(next[k]), q); err == nil {
+				answers[k] = a.Account
+			}
+		})
+		for k, a := range answers {
+			if a != nil && !story.Empty(a) {
+				a.ByID, a.Home = next[k], false // whatever it says it is
+				e.Accounts = append(e.Accounts, *a)
+			}
+		}
+	}
+}
+
+// askPeer asks a member.
+func (x *Explainer) askPeer(ctx context.Context, to core.PeerID, q control.Explaining) (a control.Explained, err error) {
+	err = x.Peers.Ask(ctx, to, story.Protocol, func(s steal.Stream) (err error) {
+		a, err = story.Ask(s, q)
+		return err
+	})
+	return a, err
+}
+
+// askHome asks the node where the task's job or run is.
+func (x *Explainer) askHome(ctx context.Context, home core.PeerID, task string) (e control.Explanation, err error) {
+	if x.Peers == nil {
+		return e, &control.Error{
+			Status: http.StatusConflict, Message: "this node runs standalone and cannot contact the task's home node",
+			Reason: control.ReasonSolo, Hint: "run the command on the home node's machine",
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, story.Patience)
+	defer cancel()
+	a, err := x.askPeer(ctx, home, control.Explaining{Task: task})
+	switch {
+	case err != nil:
+		return e, err
+	case a.Explanation != nil:
+		return *a.Explanation, nil
+	case a.Error != nil:
+		a.Error.Status = a.Status
+		if a.Status < 400 || a.Status > 599 {
+			a.Error.Status = http.StatusBadGateway
+		}
+		return e, a.Error
+	}
+	return e, x.Peers.NoAnswer(home, "it sent an empty reply")
+}
+
+// searchRun asks the members for a run that is a guest of one of them.
+func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanation, error) {
+	none := noRun(t.run, "on any reachable node")
+	if x.Peers == nil {
+		return control.Explanation{}, none
+	}
+	ctx, cancel := context.WithTimeout(ctx, story.Patience)
+	defer cancel()
+	var (
+		mu    sync.Mutex
+		found []control.Explanation
+		said  error // what was wrong with the index
+	)
+	members := slices.DeleteFunc(x.Members(), func(m control.Member) bool { return m.Self || m.State != control.StateAlive })
+	control.AtOnce(min(len(members), maxSearched), searchedAtOnce, func(i int) {
+		q := control.Explaining{Task: fmt.Sprintf("%s/%d", t.run, t.index)}
+		a, err := x.askPeer(ctx, core.PeerID(members[i].ID), q)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err != nil:
+		case a.Explanation != nil:
+			found = append(found, *a.Explanation)
+		case a.Error != nil && !strings.HasPrefix(a.Error.Message, noRunCalled):
+			a.Error.Status = http.StatusNotFound
+			said = a.Error
+		}
+	})
+	switch {
+	case len(found) == 1:
+		return found[0], nil
+	case len(found) > 1:
+		var where []string
+		for _, e := range found {
+			where = append(where, e.Home)
+		}
+		slices.Sort(where)
+		return control.Explanation{}, &control.Error{
+			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", apierr.Clip(t.run), apiview.ListSome(where)),
+			Reason: control.ReasonBadRequest, Hint: "add the node's name: NODE/RUN/NUMBER",
+		}
+	case said != nil:
+		return control.Explanation{}, said
+	}
+	return control.Explanation{}, none
+}
+
+// Serve answers other members, a few at a time, until ctx is done.
+func (x *Explainer) Serve(ctx context.Context) error {
+	steal.Serve(ctx, x.Peers.Streams, story.Protocol, explainedAtOnce, story.Patience, func(ctx context.Context, _ core.PeerID, s steal.Stream) error {
+		return story.Answer(s, func(q control.Explaining) control.Explained { return x.answerOne(ctx, q) })
+	})
+	return nil
+}
+
+// answerOne answers from this node's records. It asks no other node, so that no question goes round.
+func (x *Explainer) answerOne(ctx context.Context, q control.Explaining) (a control.Explained) {
+	if q.Held {
+		id, index, ok := parseHeld(q.Task)
+		switch {
+		case ok && q.To > index:
+			a.Places, _ = x.places(ctx, id, index, q.To)
+		case ok:
+			if own, _, err := x.account(ctx, id, index, q.FromOne); err == nil {
+				a.Account = &own
+			}
+		}
+		return a
+	}
+	t, err := x.parseTask(q.Task)
+	if err == nil {
+		ctx := control.Outside(ctx)
+		var e control.Explanation
+		if t.run == "" {
+			e, err = x.explainOwn(ctx, t.job, t.index)
+		} else if k, known := x.Runs.ByName(t.run); known {
+			e, err = x.explainRun(ctx, &k, t.index)
+		} else {
+			err = noRun(t.run, "here")
+		}
+		if err == nil {
+			a.Explanation = &e
+		}
+	}
+	if err != nil {
+		e := apierr.From(err).(*control.Error)
+		a.Error, a.Status = e, e.Status
+	}
+	return a
+}

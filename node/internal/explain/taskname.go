@@ -1,0 +1,86 @@
+package explain
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// A taskName is what people call a task: of a job, or of a run that this node or another one knows.
+type taskName struct {
+	job   core.JobID
+	run   string      // ID, the beginning of one, or name; "": it is of a job
+	node  core.PeerID // where the run is; "": not said
+	index uint64      // of a run: the input's number, from 1
+}
+
+// withoutChildren returns the task's name without the numbers of children (INDEX.CHILD…). A child is part of its
+// parent's account: it belongs to the parent's attempt, and no other node has a record of one that did not leave the
+// parent's node.
+func withoutChildren(s string) string {
+	head, last := "", s
+	if k := strings.LastIndexByte(s, '/'); k >= 0 {
+		head, last = s[:k+1], s[k+1:]
+	}
+	index, children, ok := strings.Cut(last, ".")
+	if !ok || head == "" || index == "" || strings.Trim(index+children, "0123456789.") != "" {
+		return s
+	}
+	return head + index
+}
+
+// parseTask reads JOB/INDEX (see Explainer.ParseTask), RUN/NUMBER or NODE/RUN/NUMBER.
+func (x *Explainer) parseTask(s string) (t taskName, err error) {
+	s = withoutChildren(s)
+	parts := strings.Split(s, "/")
+	last := len(parts) - 1
+	index, bad := strconv.ParseUint(parts[last], 10, 64)
+	if bad != nil || last == 0 || slices.Contains(parts, "") {
+		_, _, err = x.ParseTask(s)
+		if err == nil {
+			err = apierr.ErrNoJobID
+		}
+		return t, err
+	}
+	t.index = index
+	parts = parts[:last]
+	numbered := isJobNumber(parts[last-1])
+	if numbered && strings.HasPrefix(parts[0], "run-") && len(parts) > 1 { // as logs call it
+		parts, numbered = parts[:len(parts)-1], false
+		t.index++ // they count all tasks from 0
+	}
+	switch {
+	case numbered || len(parts) > 2:
+		t.job, t.index, err = x.ParseTask(s)
+	case len(parts) == 2:
+		t.run = parts[1]
+		t.node, err = x.FindNode(parts[0])
+	default:
+		t.run = parts[0]
+	}
+	return t, err
+}
+
+// isJobNumber reports whether s is START.NUMBER rather than the name of a run.
+func isJobNumber(s string) bool {
+	start, number, ok := strings.Cut(s, ".")
+	digits := func(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+	return ok && digits(start) && digits(number)
+}
+
+// parseHeld reads HOME/START.NUMBER/INDEX, where HOME is an ID and nothing else.
+func parseHeld(s string) (id core.JobID, index uint64, ok bool) {
+	parts := strings.Split(s, "/")
+	if len(parts) != 3 || !isJobNumber(parts[1]) {
+		return id, 0, false
+	}
+	start, number, _ := strings.Cut(parts[1], ".")
+	inc, bad1 := strconv.ParseUint(start, 10, 32)
+	num, bad2 := strconv.ParseUint(number, 10, 32)
+	index, bad3 := strconv.ParseUint(parts[2], 10, 64)
+	return core.JobID{Home: core.PeerID(parts[0]), Seq: inc<<32 | num}, index, errors.Join(bad1, bad2, bad3) == nil
+}

@@ -1,0 +1,232 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// A Replicas is a node's part in jobs with replicas. Its fields are set before its first use.
+type Replicas struct {
+	ID, Name string // of the node
+	Log      *slog.Logger
+
+	Logs  *copies.Copies // nil if the node has no data directory or no network
+	Table *home.Table
+	Files *jobfiles.Files
+
+	Members  func() []control.Member
+	NameOf   func(id string) string
+	FindNode func(name string) (core.PeerID, error)
+	ParseJob func(name string) (core.JobID, error)
+
+	// Ready returns an error while the node is still starting.
+	Ready func() error
+	// Describe completes a submission that was read from a log. See home.Journal.
+	Describe func(*home.Submission)
+	// ProveAgain makes a new proof of a restored job's directory and enters it in Where. It returns nil if there is none.
+	ProveAgain func(*home.Job, *core.Where) *steal.Proof
+	// Go starts a goroutine that the node waits for when it closes.
+	Go func(func())
+}
+
+// maxCopies bounds the copies of a job. More survive more nodes at once, and each costs the home a message a second.
+const maxCopies = 6
+
+// Resume goes on with the jobs that earlier processes have left.
+func (f *Replicas) Resume() {
+	for _, l := range f.Logs.Own() {
+		f.followCopied(l, nil)
+	}
+}
+
+// Submit submits a job of which the given number of other members keep replicas. dir is the directory that a node needs
+// in order to take the job over, or "" if the job runs anywhere. files is nil unless another machine has sent the job's files.
+func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, replicas int, files *jobfiles.Received) (j *home.Job, err error) {
+	head := copies.Head{Title: s.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now(), Dir: dir}
+	if files != nil {
+		head.Members, head.Files, s.Files = files.Keepers, files.Snapshot, files.Parts
+		head.Dir = command.NoDir // so a node of an earlier release does not take the job
+	} else if head.Members, err = f.ChooseKeepers(&s.Terms, replicas, ""); err != nil {
+		return nil, err
+	}
+	journal, log := f.apart(head)
+	s.Apart = journal
+	s.Terms.Idempotent = false // else other nodes would run its commands to their end although another home has taken the job
+	if j, err = f.Table.Submit(ctx, s); err != nil {
+		return nil, err
+	}
+	(*log).Keep()
+	f.Files.SetReplicatedJob(head.Files, j.ID.String())
+	f.followCopied(*log, j)
+	return j, nil
+}
+
+// ChooseKeepers chooses the members that keep the copies of a job. sender is the node that has sent the job's files, and is to be switched off; "": none.
+func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string, error) {
+	switch {
+	case k < 0 || k > maxCopies:
+		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxCopies)
+	case f.Logs == nil:
+		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
+	}
+	group, err := fit.Keepers(t, slices.DeleteFunc(slices.Clone(f.Members()), func(m control.Member) bool { return m.ID == sender }), k)
+	if err != nil && sender != "" {
+		err = fmt.Errorf("%w, not counting %s and the machine that has the files", err, f.Name)
+	}
+	return group, err
+}
+
+// apart returns the journal of a new job with copies, and where its log will be.
+func (f *Replicas) apart(head copies.Head) (journal func(core.JobID) home.Journal, log **copies.Log) {
+	log = new(*copies.Log)
+	return func(id core.JobID) home.Journal {
+		head.Job = id.String()
+		return f.journalOf(log, func(func([]byte), func(error)) (err error) {
+			*log, err = f.Logs.Create(head)
+			return err
+		})
+	}, log
+}
+
+// journalOf is the journal of a job with copies. open passes its records on, and sets the log.
+func (f *Replicas) journalOf(log **copies.Log, open func(record func([]byte), lost func(error)) error) home.Journal {
+	return home.Journal{
+		Home: core.PeerID(f.ID), Describe: f.Describe,
+		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
+			err := open(record, lost)
+			if *log != nil && (*log).Head().Files != "" {
+				return f.Files.WrapLog(*log), err
+			}
+			return *log, err
+		},
+		Leash: func() uint64 { return (*log).Key() },
+		Warn: func(_ string, err error) {
+			if err != nil {
+				f.Log.Warn("a job with replicas (--copies) is held up by an error", "job", (*log).Head().Job, "err", err)
+			}
+		},
+		Forget: func() {
+			if *log != nil {
+				(*log).Forget()
+			}
+		},
+	}
+}
+
+// followCopied runs a job for as long as its log allows. j is nil if the log has the job.
+func (f *Replicas) followCopied(l *copies.Log, j *home.Job) (there chan struct{}) {
+	there = make(chan struct{})
+	f.Go(func() {
+		l.Watch(copies.Hooks{
+			Running: j != nil,
+			Ready: func() {
+				if j == nil {
+					j = f.readCopied(l)
+				}
+				if j != nil {
+					f.Go(func() { <-j.Done(); l.Rest() })
+				}
+				close(there)
+			},
+			Run: func(on bool) {
+				if j == nil {
+					return
+				}
+				if !on {
+					f.Log.Warn("a job is suspended until a majority of its replicas can be reached", "job", j.ID, "silent", l.Missing())
+				}
+				j.Halt(!on)
+			},
+			Moved: func(next string) {
+				f.Log.Info("another node has taken over a job", "job", l.Head().Job, "as", next)
+				if j != nil {
+					f.Table.Part(j)
+				}
+			},
+			Lost: func(ctx context.Context) error {
+				if err := f.Ready(); err != nil {
+					return err
+				}
+				_, err := f.Take(ctx, l.Head().Job, false)
+				return err
+			},
+		})
+	})
+	return there
+}
+
+// readCopied takes up the job that a log has; nil: there is none.
+func (f *Replicas) readCopied(l *copies.Log) *home.Job {
+	j, err := f.Table.RestoreApart(f.journalOf(&l, l.Read))
+	if err == nil {
+		terms := j.Terms()
+		if j.Ended().IsZero() {
+			if proof := f.ProveAgain(j, &terms.Where); proof != nil {
+				f.Go(func() { <-j.Done(); proof.Remove() })
+			}
+		}
+		if c := apiview.CarriedBy(j); c != nil && c.Away != nil {
+			terms.Carries, terms.Origin = true, true
+			f.Files.RestoreReplicated(j, c, l.Head().Members)
+		}
+		err = f.Table.Enlist(j, terms)
+	}
+	switch {
+	case err == nil:
+		return j
+	case errors.Is(err, home.ErrNoJob):
+		f.Log.Warn("discarding a replicated job whose records are incomplete", "job", l.Head().Job, "err", err)
+		l.Forget()
+	case !errors.Is(err, home.ErrEnded):
+		f.Log.Error("cannot read a replicated job: the node will try again when it restarts", "job", l.Head().Job, "err", err)
+	}
+	return nil
+}
+
+// UnlistedJobs returns the jobs with copies that had their home here and go on elsewhere, and those that wait for other nodes since this one has started.
+func (f *Replicas) UnlistedJobs() (all []control.Job) {
+	if f.Logs == nil {
+		return nil
+	}
+	heads, next := f.Logs.Heads()
+	for i, h := range heads {
+		id, err := f.ParseJob(h.Job)
+		if err != nil || f.Table.Job(id) != nil {
+			continue
+		}
+		v := control.Job{ID: h.Job, Name: h.Title, Runs: h.Runs, Kind: string(task.KindProc), State: control.JobCutOff, Tasks: h.Tasks, Submitted: h.Submitted, Durable: true}
+		if next[i] != "" {
+			v.State, v.Next = control.JobMoved, next[i]
+		}
+		all = append(all, v)
+	}
+	return all
+}
+
+// Count returns how many other nodes keep a job.
+func (f *Replicas) Count(j *home.Job) int {
+	if f.Logs == nil {
+		return 0
+	}
+	for _, h := range f.Logs.HeadsOf(f.ID) {
+		if h.Job == j.ID.String() {
+			return len(h.Members)
+		}
+	}
+	return 0
+}

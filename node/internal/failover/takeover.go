@@ -1,0 +1,181 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/copies/quorum"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// Take makes this node the home of a job whose home node is gone. With force it also does so if the home node still
+// answers, or without a majority of the replicas. A refusal is a *control.Error.
+func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control.Taken, err error) {
+	if f.Logs == nil {
+		return t, apierr.Refused("this node holds no replicas of jobs, because it has no data directory or runs standalone", "run the command on another node")
+	}
+	ctx, cancel := context.WithTimeout(ctx, copies.TakeTimeout)
+	defer cancel()
+	var members []string
+	for _, m := range f.Members() {
+		if !m.Self && m.State == control.StateAlive {
+			members = append(members, m.ID)
+		}
+	}
+	head, err := f.findCopied(ctx, name, members)
+	if err != nil {
+		return t, err
+	}
+	t.Was = head.Job
+	for range copies.MaxMoves {
+		if _, err := os.Stat(head.Dir); head.Dir != "" && head.Files == "" && err != nil {
+			return t, apierr.Refused(fmt.Sprintf("the directory of job %s is not on this machine: %v", head.Job, err), `run "filch take" on a machine that has the directory`)
+		}
+		from, err := f.Logs.Take(ctx, head, force && t.Job == "")
+		if errors.As(err, new(*copies.MissingError)) && force {
+			from, err = f.Logs.Take(ctx, head, true)
+		}
+		if t.Job != "" && errors.Is(err, copies.ErrHomeAnswers) {
+			return t, nil // another node was first
+		} else if err != nil {
+			return t, f.cannotTake(head, err)
+		}
+		t.Silent = nil
+		for _, m := range from.Silent {
+			t.Silent = append(t.Silent, f.NameOf(m))
+		}
+		if from.Next == "" {
+			return t, f.succeed(ctx, &t, from, head)
+		}
+		if t.Job, err = from.Propose(ctx, nil); err != nil {
+			return t, apierr.Refused(err.Error(), "try again")
+		}
+		if head, err = f.Logs.Find(ctx, t.Job, members); err != nil { // its node may be gone as well: then its name is all that is known
+			return t, nil
+		}
+	}
+	return t, nil
+}
+
+// findCopied returns what is known of a job with copies, by its ID or as NODE/NAME.
+func (f *Replicas) findCopied(ctx context.Context, name string, members []string) (head copies.Head, err error) {
+	id, err := f.ParseJob(name)
+	job := id.String()
+	if err != nil {
+		node, title, slash := strings.Cut(name, "/")
+		if !slash {
+			return head, apierr.From(fmt.Errorf("%q does not name the job's home node: use NODE/NAME or NODE/START.NUMBER", apierr.Clip(name)))
+		}
+		at, err := f.FindNode(node)
+		if err != nil {
+			return head, apierr.From(err)
+		}
+		if job = f.Logs.Titled(ctx, string(at), title, members); job == "" {
+			return head, noCopy(apierr.Clip(name))
+		}
+	}
+	if head, err = f.Logs.Find(ctx, job, members); err != nil {
+		return head, noCopy(job)
+	}
+	return head, nil
+}
+
+func noCopy(job string) error {
+	return &control.Error{
+		Status: http.StatusNotFound, Message: "no reachable node has a replica of job " + job, Reason: control.ReasonNotFound,
+		Hint: "only jobs that were submitted with --copies can be taken over",
+	}
+}
+
+// cannotTake says why a job is not taken.
+func (f *Replicas) cannotTake(head copies.Head, err error) error {
+	var missing *copies.MissingError
+	switch {
+	case errors.Is(err, copies.ErrHomeAnswers):
+		return apierr.Refused("job "+head.Job+" still has a working home node, "+f.NameOf(copies.HomeOf(head.Job))+", so there is no need to take it over", "\"filch wait\", \"jobs\" and \"cancel\" work from any node; use --force to take the job over anyway")
+	case errors.As(err, &missing):
+		var names []string
+		for _, m := range missing.Silent {
+			names = append(names, f.NameOf(m))
+		}
+		return apierr.Refused(fmt.Sprintf("%v: %s", missing, strings.Join(names, ", ")), "start more of the nodes that hold the job's replicas, or use --force to continue without them, at the risk of running the job twice")
+	}
+	return apierr.Refused(err.Error(), "try again")
+}
+
+// succeed makes a job of this node's of one that it has ended.
+func (f *Replicas) succeed(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
+	source := f.journalOf(new(*copies.Log), func(record func([]byte), _ func(error)) error {
+		for _, r := range from.Records {
+			record(r)
+		}
+		return nil
+	})
+	was, err := f.Table.RestoreApart(source) // it says which nodes may have copies
+	if err != nil {
+		return apierr.Refused(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
+	}
+	terms, head, sender := was.Terms(), of, ""
+	c := apiview.CarriedBy(was)
+	if c != nil && c.Away != nil {
+		sender = c.Away.Node
+	}
+	head.Members, head.Of, head.OfMembers = f.successors(&terms, of, sender), of.Job, of.Members
+	if sender != "" {
+		done, err := f.Files.Inherit(context.WithoutCancel(ctx), was, c, from, head.Members)
+		if err != nil {
+			return apierr.Refused(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
+		}
+		defer done()
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), copies.TakeTimeout) // the files have taken as long as they had to
+		defer cancel()
+	}
+	journal, log := f.apart(head)
+	j, err := f.Table.Succeed(ctx, source, journal)
+	if err != nil {
+		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
+	}
+	l := *log
+	l.Keep()
+	f.Files.SetReplicatedJob(head.Files, j.ID.String())
+	there := f.followCopied(l, nil)
+	if t.Job, err = from.Propose(ctx, l); err != nil {
+		l.Conclude()
+		return apierr.Refused(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")
+	}
+	if t.Job != j.ID.String() { // another node was first
+		l.Forget()
+		return nil
+	}
+	t.WaitSeconds = quorum.Wait.Seconds()
+	select {
+	case <-there:
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// successors chooses the members that keep copies of a job that this node takes: as many as before. If fewer are there, former ones that do not answer
+// make up for them, as long as more than half of the group are there.
+func (f *Replicas) successors(t *core.Terms, of copies.Head, sender string) (group []string) {
+	for k := len(of.Members); k > 0 && group == nil; k-- {
+		group, _ = f.ChooseKeepers(t, k, sender)
+	}
+	most := min(len(of.Members), 2*len(group))
+	for _, m := range append(slices.Clone(of.Members), copies.HomeOf(of.Job)) {
+		if len(group) < most && !slices.Contains(group, m) && m != f.ID {
+			group = append(group, m)
+		}
+	}
+	return group
+}

@@ -1,0 +1,193 @@
+package liveoutput
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"slices"
+
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/story"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// MaxBytes is the size of an answer after which no further task is added to it.
+const MaxBytes = 1 << 20
+
+// askedTogether is how many holders are asked at a time: each may answer with MaxBytes.
+const askedTogether = 8
+
+// A Reader reads the output of running commands. Its fields are set before its first use.
+type Reader struct {
+	ID  string // of the node
+	Log *slog.Logger
+
+	// Begun returns the command of a task that has started on this node, or nil.
+	Begun func(job core.JobID, index uint64) *command.Begun
+	// FindTasks returns where the tasks of a job with indices in [from, to) are.
+	FindTasks func(ctx context.Context, job core.JobID, from, to uint64) []control.Place
+	// Way returns a transport to the control API of another member.
+	Way func(member string) (http.RoundTripper, error)
+
+	Members  func() []control.Member
+	ViewTask func(*home.Job, home.Outcome) control.Task
+}
+
+// Read asks the nodes that run tasks of a job what these have printed behind what was seen, and moves seen.
+func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (all []control.Output) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // of a reader that does not wait for more
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, story.Patience)
+	defer cancel()
+	asks, rest := l.holders(ctx, j, wanted, seen)
+	seen.Tasks, seen.More = rest, false
+	size := 0
+	var served []control.SeenTask
+	for len(asks) > 0 {
+		some := asks[:min(len(asks), askedTogether)]
+		if asks = asks[len(some):]; size >= MaxBytes {
+			for _, a := range some {
+				seen.Tasks = append(seen.Tasks, a.seen.Tasks...)
+			}
+			seen.More = true
+			continue
+		}
+		control.AtOnce(len(some), askedTogether, func(i int) { some[i].ask(ctx, l, j.ID) })
+		for _, a := range some {
+			for _, o := range a.printed {
+				if k := slices.IndexFunc(a.tasks, func(t control.Task) bool { return t.Index == o.Index }); k >= 0 {
+					a.tasks[k].Attempt = o.Attempt
+					o.Task = a.tasks[k]
+					size += len(o.Stdout) + len(o.Stderr)
+					all = append(all, o)
+				}
+			}
+			served = append(served, a.seen.Tasks...)
+			seen.More = seen.More || a.seen.More
+		}
+	}
+	served = slices.DeleteFunc(served, func(t control.SeenTask) bool { return t.Attempt == 0 }) // it has not begun, or its node shows nothing
+	seen.Tasks = append(seen.Tasks, served...)
+	return all
+}
+
+// A holderAsk is a question for a node that runs tasks.
+type holderAsk struct {
+	node    string
+	tasks   []control.Task
+	seen    control.Seen // of these tasks
+	printed []control.Output
+}
+
+// holders returns the questions for the nodes that run wanted tasks: all that are in seen, and others as long as there is room. rest is what runs nowhere now.
+func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (asks []*holderAsk, rest []control.SeenTask) {
+	first, last := 0, j.N-1
+	if len(wanted) > 0 {
+		first, last = wanted[0].First, min(last, wanted[len(wanted)-1].Last)
+	}
+	places := slices.DeleteFunc(l.FindTasks(ctx, j.ID, uint64(first), uint64(last)+1), func(p control.Place) bool { return !p.Running })
+	members := l.Members()
+	add := func(t control.SeenTask, p control.Place) {
+		k := slices.IndexFunc(asks, func(a *holderAsk) bool { return a.node == p.NodeID })
+		if k < 0 {
+			k = len(asks)
+			asks = append(asks, &holderAsk{node: p.NodeID})
+		}
+		v := l.ViewTask(j, home.Outcome{Index: t.Index})
+		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.NameAmong(members, p.NodeID), p.RanSeconds, p.FrozenFor
+		asks[k].tasks, asks[k].seen.Tasks = append(asks[k].tasks, v), append(asks[k].seen.Tasks, t)
+	}
+	for _, t := range seen.Tasks {
+		i := slices.IndexFunc(places, func(p control.Place) bool { return p.From <= uint64(t.Index) && uint64(t.Index) < p.To })
+		if i < 0 {
+			rest = append(rest, t)
+		} else {
+			add(t, places[i])
+		}
+	}
+	room := control.MaxSeen - len(seen.Tasks)
+	for _, p := range places {
+		for i := int(p.From); i < int(p.To) && room > 0; i++ {
+			if wanted.Has(i) && seen.Of(i) == nil {
+				add(control.SeenTask{Index: i}, p)
+				room--
+			}
+		}
+	}
+	return asks, rest
+}
+
+// ask has the node answer. If it does not, a.seen stays as it is.
+func (a *holderAsk) ask(ctx context.Context, l *Reader, job core.JobID) {
+	if a.node == l.ID {
+		a.printed = l.ReadLocal(job, &a.seen).Running
+		return
+	}
+	way, err := l.Way(a.node)
+	if err != nil || way == nil {
+		return
+	}
+	answer, err := control.AskHolder(ctx, way, job.String(), &a.seen)
+	if err != nil {
+		l.Log.Debug("cannot get live command output from a node", "node", a.node, "err", err)
+		return
+	}
+	now, err := control.ParseSeen(answer.Seen)
+	if err == nil && len(now.Tasks) == len(a.seen.Tasks) && !slices.ContainsFunc(now.Tasks, func(t control.SeenTask) bool { return a.seen.Of(t.Index) == nil }) {
+		a.seen, a.printed = *now, answer.Running
+	}
+}
+
+// ReadLocal returns what commands that run here have printed behind what was seen, and moves seen.
+func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outputs) {
+	var served, waiting []control.SeenTask
+	seen.More = false
+	size := 0
+	for _, t := range seen.Tasks {
+		if size >= MaxBytes {
+			waiting, seen.More = append(waiting, t), true
+			continue
+		}
+		o, more := l.readOn(job, &t)
+		if len(o.Stdout)+len(o.Stderr) > 0 || o.Again {
+			all.Running = append(all.Running, o)
+		}
+		size += len(o.Stdout) + len(o.Stderr)
+		served, seen.More = append(served, t), seen.More || more
+	}
+	seen.Tasks = append(waiting, served...)
+	all.Seen = seen.String()
+	return all
+}
+
+// readOn returns what the command of a task has printed behind what was seen, and moves t. more: it has printed more than that.
+func (l *Reader) readOn(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
+	b := l.Begun(job, uint64(t.Index))
+	if b == nil {
+		return o, false
+	}
+	stdout, stderr, ok := b.Printed.Streams()
+	if !ok {
+		return o, false
+	}
+	now, first := *t, t.Attempt == 0
+	if start := home.Mark(job, b.Attempt.Incarnation); now.Start != start || now.Attempt != b.Attempt.N {
+		o.Again = now.Stdout+now.Stderr > 0
+		now = control.SeenTask{Index: t.Index, Start: start, Attempt: b.Attempt.N}
+	}
+	var err1, err2 error
+	o.Stdout, now.Stdout, o.StdoutMissing, err1 = home.Next(stdout, now.Stdout, first)
+	o.Stderr, now.Stderr, o.StderrMissing, err2 = home.Next(stderr, now.Stderr, first)
+	if err1 != nil || err2 != nil { // it has ended meanwhile
+		return control.Output{}, false
+	}
+	o.Index, o.Attempt, o.StdoutBytes, o.StderrBytes = t.Index, b.Attempt.N, stdout.Size(), stderr.Size()
+	o.Stdout, o.Stderr, o.Dropped = apiview.NonNilBytes(o.Stdout), apiview.NonNilBytes(o.Stderr), o.StdoutMissing+o.StderrMissing > 0
+	*t = now
+	return o, now.Stdout < stdout.Size() || now.Stderr < stderr.Size()
+}

@@ -1,0 +1,104 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/gossip"
+	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/pieces"
+	"github.com/filchsched/filch/node/store"
+)
+
+// piecesProtocol carries pieces of files: see package pieces.
+const piecesProtocol protocol.ID = "/filch/pieces/1"
+
+// fetchFile brings a file into the store from the nearest of the members in from that has it, by peer ID. The caller releases the pin. See pieces.Exchange.Fetch.
+func (t *Transfers) fetchFile(ctx context.Context, key pieces.Key, f store.File, from []string) (*store.Pin, error) {
+	return t.Pieces.Fetch(ctx, key, f, func() []pieces.Member { return t.nearestFirst(from) })
+}
+
+// nearestFirst orders members by their distance, which the cluster knows; those that it does not know, or that have left, come last. This node is left out.
+func (t *Transfers) nearestFirst(ids []string) []pieces.Member {
+	if t.node.Network == nil {
+		return nil
+	}
+	all := t.node.Distances()
+	far := make(map[string]int, len(all))
+	slices.SortStableFunc(all, func(a, b gossip.Member) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.RTT, b.RTT)) })
+	for i, m := range all {
+		if far[m.ID.String()] = i + 1; !m.State.Present() {
+			far[m.ID.String()] += len(all)
+		}
+	}
+	known := t.MembersByID(ids)
+	slices.SortStableFunc(known, func(a, b pieces.Member) int {
+		return cmp.Compare(cmp.Or(far[a.ID], 2*len(all)+1), cmp.Or(far[b.ID], 2*len(all)+1))
+	})
+	return known
+}
+
+// MembersByID returns the members with these peer IDs, each once, and without this node.
+func (t *Transfers) MembersByID(ids []string) (all []pieces.Member) {
+	views := t.node.Members()
+	for _, id := range ids {
+		m := pieces.Member{ID: id, Name: apiview.NameAmong(views, id)}
+		if id != t.node.ID && !slices.Contains(all, m) {
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+func (t *Transfers) dialPieces(ctx context.Context, member string) (gossip.Stream, error) {
+	if t.node.Network == nil {
+		return nil, apierr.ErrStandalone
+	}
+	id, err := peer.Decode(member)
+	if err != nil {
+		return nil, fmt.Errorf("invalid node ID %q: %w", task.Clip(member, 60), err)
+	}
+	return t.node.Network.OpenStream(ctx, id, piecesProtocol)
+}
+
+const (
+	// nearerAsked is how many members are asked for a file before the one that is known to have it, because they are nearer.
+	nearerAsked = 4
+	// othersAsked is how many are asked when that one does not send it.
+	othersAsked = 8
+)
+
+// SourcesOf returns the members to ask for a file that one of them is known to have: those that are nearer, that one, and some others in case it is gone.
+func (t *Transfers) SourcesOf(known string) []pieces.Member {
+	if t.node.Network == nil {
+		return nil
+	}
+	var nearer, others []string
+	level, gone := gossipcore.Level(0), false
+	all := t.node.Distances()
+	if i := slices.IndexFunc(all, func(m gossip.Member) bool { return m.ID.String() == known }); i >= 0 {
+		level, gone = all[i].Level, !all[i].State.Present()
+	}
+	slices.SortStableFunc(all, func(a, b gossip.Member) int { return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(a.RTT, b.RTT)) })
+	for _, m := range all {
+		switch {
+		case m.Self || !m.State.Present() || m.ID.String() == known:
+		case m.Level < level && len(nearer) < nearerAsked:
+			nearer = append(nearer, m.ID.String())
+		case len(others) < othersAsked:
+			others = append(others, m.ID.String())
+		}
+	}
+	if gone {
+		return t.MembersByID(slices.Concat(nearer, others, []string{known}))
+	}
+	return t.MembersByID(slices.Concat(nearer, []string{known}, others))
+}

@@ -1,0 +1,96 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/gossip"
+	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/control"
+)
+
+// TestAMemberOutOfReachIsAskedOnce: each large file would wait for it otherwise.
+func TestAMemberOutOfReachIsAskedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Reachability
+		asked, err := 0, errors.New("no way")
+		open := func() error { asked++; return err }
+		twice := func() (yes int) {
+			for range 2 {
+				if r.Can(t.Context(), "a", open) {
+					yes++
+				}
+			}
+			return yes
+		}
+		if twice() != 0 || asked != 1 {
+			t.Errorf("it was asked %d times", asked)
+		}
+		time.Sleep(reachAgain)
+		if err = nil; twice() != 2 || asked != 3 {
+			t.Errorf("it is in reach again, and was asked %d times", asked)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err = context.Canceled; r.Can(ended, "a", open) {
+			t.Error("its stream was given up")
+		}
+		if err = nil; !r.Can(t.Context(), "a", open) {
+			t.Error("a command that has ended keeps others from the member")
+		}
+	})
+}
+
+// TestBusyNeighboursStillShareFiles: on a busy network round trips differ by milliseconds, and with them the levels that are measured.
+func TestBusyNeighboursStillShareFiles(t *testing.T) {
+	at := func(l gossipcore.Level, by gossipcore.LevelReason, ms float64) gossip.Member {
+		return gossip.Member{Level: l, Reason: by, RTT: time.Duration(ms * float64(time.Millisecond))}
+	}
+	const host, rack, zone, remote = gossipcore.LevelHost, gossipcore.LevelRack, gossipcore.LevelZone, gossipcore.LevelRemote
+	for _, c := range []struct {
+		other, home gossip.Member
+		farther     bool
+	}{
+		{at(host, gossipcore.ByBoot, 4), at(host, gossipcore.ByBoot, 0.4), false},
+		{at(zone, gossipcore.ByRTT, 2), at(rack, gossipcore.ByRTT, 0.3), false},
+		{at(remote, gossipcore.ByRTT, 4), at(zone, gossipcore.ByRTT, 3), false},
+		{at(rack, gossipcore.ByRTT, 0.3), at(host, gossipcore.ByBoot, 0.3), true},
+		{at(zone, gossipcore.ByLabels, 0.3), at(rack, gossipcore.ByLabels, 0.3), true},
+		{at(remote, gossipcore.ByRTT, 40), at(rack, gossipcore.ByRTT, 0.3), true},
+		{at(remote, gossipcore.ByRTT, 50), at(remote, gossipcore.ByRTT, 40), false},
+		{at(remote, gossipcore.ByRTT, 150), at(remote, gossipcore.ByRTT, 40), true},
+	} {
+		if got := isFarther(c.other, c.home); got != c.farther {
+			t.Errorf("%v, %v beside the home's %v, %v: farther is %v", c.other.Level, c.other.RTT, c.home.Level, c.home.RTT, got)
+		}
+	}
+}
+
+// TestTheNearestMemberIsAskedFirst checks that members which have left or are unknown come last, and that the node does
+// not ask itself.
+func TestTheNearestMemberIsAskedFirst(t *testing.T) {
+	id := func(name string) string { return peer.ID(name).String() }
+	x := New(Config{
+		ID: id("self"), Network: struct{ gossip.Network }{}, Members: func() []control.Member { return nil },
+		Distances: func() []gossip.Member {
+			return []gossip.Member{
+				{ID: "far", State: gossipcore.Alive, Level: gossipcore.LevelRemote},
+				{ID: "left", State: gossipcore.Left, Level: gossipcore.LevelHost},
+				{ID: "near", State: gossipcore.Alive, Level: gossipcore.LevelRack},
+			}
+		},
+	})
+	var got []string
+	for _, m := range x.nearestFirst([]string{id("unknown"), id("left"), id("self"), id("far"), id("near")}) {
+		got = append(got, m.ID)
+	}
+	if want := []string{id("near"), id("far"), id("left"), id("unknown")}; !slices.Equal(got, want) {
+		t.Errorf("the order is %q, want %q", got, want)
+	}
+}

@@ -1,0 +1,54 @@
+package transfer
+
+import (
+	"log/slog"
+	"sync"
+
+	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/pieces"
+	"github.com/filchsched/filch/node/store"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// Config lists what this package needs from its node.
+type Config struct {
+	ID, Name string // of the node
+	Dir      string // the data directory, or "" if the node has none
+	Log      *slog.Logger
+
+	Network   gossip.Network          // nil for a standalone node
+	Distances func() []gossip.Member  // returns the members with their distances; not called on a standalone node
+	Members   func() []control.Member // returns the members with their names
+
+	OpenStore func() (*store.Store, error)
+	Folder    func(carry.Key) *carry.Folder // returns the open folder of a submitted job, or nil
+	Tell      func(...core.Event) error     // passes events to the scheduler
+}
+
+// Transfers moves files between a node and the other members. It is safe for concurrent use.
+type Transfers struct {
+	// Pieces shares the contents of the node's store with other members, and fetches contents from them.
+	Pieces *pieces.Exchange
+
+	node      Config
+	handovers handovers
+	reached   Reachability   // by streams for pieces of files
+	serving   sync.WaitGroup // gives files of this node to commands here
+}
+
+// New returns the Transfers of a node. A node with a network also calls Serve.
+func New(c Config) *Transfers {
+	t := &Transfers{node: c}
+	t.Pieces = pieces.New(c.OpenStore, t.dialPieces)
+	return t
+}
+
+// FolderBytes returns how many bytes the node has received and sent on streams about folders.
+func (t *Transfers) FolderBytes() (in, out uint64) {
+	return t.handovers.moved.in.Load(), t.handovers.moved.out.Load()
+}
+
+// Wait returns when no folder is being served to a command on this node. The node calls it after its commands have ended.
+func (t *Transfers) Wait() { t.serving.Wait() }
