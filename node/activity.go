@@ -182,3 +182,14 @@ func (a *activeJobs) of(j history.Job) int {
 
 // hides reports whether the request gets only the name of the job with that index, and how many of its tasks run.
 func (a *activeJobs) hides(index int) bool { return index >= 0 && a.hidden[index] }
+
+// holds records that a task of Activity.Jobs has devices. seen: the request may know more of the job than its name.
+func holds(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
+	for i := range u.Devices {
+		if d := &u.Devices[i]; slices.Contains(t.Devices, d.Name) {
+			if d.Job = t.Job; seen {
+				d.Task, d.Tenant = t.Task, tenant
+			}
+		}
+	}
+}

@@ -30,7 +30,7 @@
 //	                            (exec/call) and calls the function
 //	Go, inside of a function    pushes a child onto the stack's deque; the child is in no table. Wait runs the
 //	                            child, or lends the core away while another stack has it
-//	peers wait for work         the exporter (export.go) takes out the oldest child of a deque, after it has been
+//	peers wait for work         the exporter (childexport.go) takes out the oldest child of a deque, after it has been
 //	                            the oldest for half a millisecond, and makes a live call of it
 //	functions wait elsewhere    their cores count as free (load.go). Children start before other work, so that
 //	                            what a function waits for can always run
@@ -45,7 +45,7 @@
 //
 // # What a running command prints
 //
-// It is in one place: at the node that runs the command, which captures it for the outcome. Nothing is sent until a reader asks (printed.go):
+// It is in one place: at the node that runs the command, which captures it for the outcome. Nothing is sent until a reader asks (outputsapi.go):
 //
 //	reader   asks the job's home, as for outputs of ended tasks; the request also says how many bytes of which attempt it has had of each running task
 //	home     looks up where the tasks run, and asks these nodes the same. Without anything new it looks again after 0.2 to 1 s

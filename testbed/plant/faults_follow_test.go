@@ -52,8 +52,8 @@ var followFaults = []fault{
 	},
 	{
 		name: "an answer has the outputs of all commands that run",
-		file: "node/printed.go",
-		old:  `if size >= maxOutputBytes {`,
+		file: "node/internal/liveoutput/liveoutput.go",
+		old:  `if size >= MaxBytes {`,
 		new:  `if false {`,
 		test: check{folder: "node", run: "TestAnAnswerAboutManyCommandsIsBounded"},
 		says: "an answer has",

@@ -44,7 +44,7 @@ var reclaimFaults = []fault{
 	},
 	{
 		name: "children that leave their node count for no job",
-		file: "node/export.go",
+		file: "node/childexport.go",
 		old:  `t.Child, t.Root = child, key.root`,
 		new:  `t.Child = child`,
 		test: check{folder: "node", run: "^TestAJobIsChargedForTheCoresOfItsDescendants$"},
