@@ -128,6 +128,8 @@ var plantedHouses = []planted{
 	{"replace in a comment", "go.mod has no replace", one("go.mod", "module x\n// replace a => b\n"), ""},
 
 	{"product code at the root", "the root holds no product code", one("filch.go", `package filch`), "filch.go"},
+	{"code in the root's doc.go", "the root holds no product code", one("doc.go", `package filch; var A int`), "doc.go"},
+	{"a package comment at the root", "the root holds no product code", one("doc.go", "// Package filch.\npackage filch"), ""},
 	{"tests at the root", "the root holds no product code", one("filch_test.go", `package filch_test`), ""},
 
 	{"a test that is gone", "documents name tests that exist", map[string]string{

@@ -276,9 +276,10 @@ func checkReplace(h *house) (complaints []string) {
 	return complaints
 }
 
+// checkRoot allows only tests and a package comment at the root.
 func checkRoot(h *house) (complaints []string) {
 	for _, s := range h.sources {
-		if s.dir == "." && !s.test {
+		if s.dir == "." && !s.test && (s.path != "doc.go" || len(s.file.Decls) > 0) {
 			complaints = append(complaints, s.path+": product code belongs into a folder of the house")
 		}
 	}

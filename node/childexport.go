@@ -18,6 +18,22 @@ import (
 // oldest for a while: its parent has worked on something else all that time, so the child is probably as long, and
 // worth the way. So the exporter needs no estimate of how long children take, and a recursion that is nearly over
 // keeps its last small ones.
+//
+// A typed call takes one of two ways. Outside of a function, Go puts a live call into the home table (node/home), and the
+// argument stays a Go value. If a core of this node becomes free, the function runs without any encoding. If a peer is
+// granted the call, the envelope and the argument are encoded when the grant leaves. The peer looks up the name and
+// version (node/function) and decodes within a budget (exec/call).
+//
+// Inside of a function, Go pushes a child onto the stack's deque, and the child is in no table. Wait runs the child, or
+// lends the core to other work while another stack has it. The exporter turns a child into a live call. While a function
+// waits for a child on another node, its core counts as free (load.go). Children start before other work, so whatever a
+// function waits for can always run. The job of the outermost call is charged for all its descendants (spawning.go), and
+// the engine divides its workers between such jobs at each join. When the caller's context ends, the home node records
+// the call as cancelled, holders drop the task, and the contexts of the function and of its children end on every node.
+//
+// Three designs were rejected. Exporting a child whenever a peer is idle ships the leaves at the end of every recursion.
+// Estimating a child's length from its depth needs a clock reading for each child. A job for each MapSlice inside of a
+// function would start parents before their children, until memory is full of waiting parents.
 
 // exportAge is how long a child has to have been the oldest of its deque: some times what it costs to send one and
 // have its result back, on both ends.

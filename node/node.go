@@ -59,7 +59,7 @@ type Node struct {
 	hurry    context.CancelFunc
 	problems problems
 
-	mu  sync.Mutex
+	mu  sync.Mutex // nothing is called while it is held
 	err error // guarded by mu: what Run returned, or the goodbye while it runs
 }
 
@@ -228,7 +228,10 @@ func (n *Node) isReady() bool {
 	}
 }
 
-// live is Run.
+// live is Run. It takes the data directory, counts the start on disk, opens the port, restores the jobs, and opens the
+// control socket, in this order. The start must be on disk before the port opens, because the incarnation fences off old
+// attempts and must never be used twice. The node is then ready, whether or not it has joined its cluster. The parts end
+// in the opposite order.
 func (n *Node) live(parent context.Context) (err error) {
 	dir, err := n.remember()
 	if err != nil {

@@ -1,0 +1,12 @@
+// Package filch is the root of a decentralised work-stealing scheduler for commands and Go functions. It contains no code.
+//
+// The program is [github.com/filchsched/filch/cmd/filch]. These packages are stable API:
+//
+//   - [github.com/filchsched/filch/node] runs Go functions and commands on a cluster. Start here.
+//   - [github.com/filchsched/filch/node/nodetest] runs a cluster in memory for tests.
+//   - [github.com/filchsched/filch/exec/fork] runs recursive functions on all cores of one machine.
+//   - [github.com/filchsched/filch/topology] describes the CPUs, caches and memory of a machine.
+//
+// Package [github.com/filchsched/filch/exec] names the part of itself that is stable. All other packages may change in any
+// release. ARCHITECTURE.md in the repository describes them.
+package filch
