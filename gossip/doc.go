@@ -108,4 +108,6 @@
 // waits. Calls from the transport may take Cluster.mu, so no method of
 // memberlist or Serf is called while it is held: they hold their own locks while they wait for
 // EventCh. tags.mu is a leaf under memberlist's lock.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package gossip

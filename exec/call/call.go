@@ -7,6 +7,8 @@
 //
 // Values have two encodings, called forms. The first form (MsgPack) is plain MessagePack, as the first release of filch
 // wrote it. The exact form (Exact) preserves details that the first form loses, and is described in encode.go.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package call
 
 import (

@@ -87,6 +87,8 @@
 //
 // Frigo, Leiserson and Randall 1998 (Cilk-5: the owner's store and load, and a lock for thieves); Dice, Huang and Yang
 // 2001 (asymmetric Dekker synchronisation); membarrier(2).
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package deque
 
 // pad keeps the words that thieves write away from the words that the owner writes. 128 bytes, not 64: the

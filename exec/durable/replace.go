@@ -1,5 +1,7 @@
 // Package durable replaces files atomically. After a crash or a power failure, a file has either its complete old
 // contents or its complete new contents.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package durable
 
 import (

@@ -44,6 +44,8 @@
 // EEVDF's eligibility and deadlines gained nothing over least virtual runtime in a simulation, though a latency
 // requirement could justify them. Using the weighted average V in place of the floor was also rejected: a heavily
 // weighted job that can use only a little time slows V down, which gives credit to every job that leaves and returns.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package fair
 
 import (

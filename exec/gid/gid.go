@@ -17,6 +17,8 @@
 //   - go:linkname to the runtime's getg or goid. The linker refuses symbols that the runtime does not export, and
 //     offsets within g change with each release.
 //   - Profiler labels (runtime/pprof). Goroutines inherit them, so a child would be mistaken for its parent.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package gid
 
 import (

@@ -37,4 +37,6 @@
 //   - A FUSE file, which would see every read. Programs such as gcc and git take the file's size to be the size of the
 //     input. It cannot pose as a pipe, because the kernel opens pipes without sending a FUSE request.
 //   - A system call filter that reports reads. It costs two thread switches for every read from any file.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package input

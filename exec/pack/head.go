@@ -6,6 +6,8 @@
 // A Coder uses one function for both directions, which ensures that the reader and the writer agree.
 //
 // vmihailenco/msgpack is still used for user types that encode or decode themselves through its interfaces.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package pack
 
 import (

@@ -94,6 +94,8 @@
 //     join. Searchers clear it instead, if there are any. The owner clears it only when it is searching itself, which
 //     is safe because no other stack fills its deque, and makes its next spawn check the bit.
 //   - A flag per worker instead of a count of searchers. Every announcement would have to read all the flags.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package park
 
 import "math/bits"

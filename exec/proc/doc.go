@@ -177,4 +177,6 @@
 // A peak that does not exceed the parent's own is therefore meaningless, and is reported as 0 (unknown). The parent is
 // the supervisor, which uses a few megabytes, or filch if there is no supervisor. The reported figure is the peak of
 // the largest process, not a sum. With a cgroup it is the cgroup's peak, including page cache.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package proc

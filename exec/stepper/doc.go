@@ -72,4 +72,6 @@
 //     Options.Sample serves programs that are too large.
 //   - Rewriting the code under test. Type aliases under a build tag leave a single source to read, and the linker
 //     removes anything that production does not use.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package stepper

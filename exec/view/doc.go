@@ -50,4 +50,6 @@
 //   - Processes have the numbers of the machine. A namespace for them was rejected: its first process cannot be killed from within (kill -9 $$), and package
 //     proc would see none of the others.
 //   - Pipes, sockets and devices do not travel. Neither do owners, ACLs and extended attributes: a command that sets them has to run at home.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package view

@@ -39,6 +39,8 @@
 //   - binfmt_misc, which needs root and is missing on most systems.
 //   - Caching programs with their already compiled code stripped out. They load a third faster, but this depends on the
 //     format of wazero's cache, and such a program fails if the compiled code is lost.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package wasm
 
 import (

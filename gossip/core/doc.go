@@ -94,4 +94,6 @@
 //     is always arriving, and it would never become quiet.
 //   - memberlist's periodic push/pull: its cost per node grows with the members.
 //     Digests travel in the news (reconcile.go), and only a lasting difference starts an exchange.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package core

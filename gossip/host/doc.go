@@ -68,4 +68,6 @@
 //	listen.go       where to listen;  announce.go  which addresses to announce
 //	book.go         peers remembered, and addresses at which another node answers
 //	lan.go          mDNS;  connections.go  idle connections
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package host

@@ -43,4 +43,6 @@
 //
 // All types are plain values, safe for concurrent use. Secret ones redact
 // themselves when they are printed, logged or marshalled by accident.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package identity

@@ -26,6 +26,8 @@
 //
 // Counts are payload as the caller passes it; the headers of UDP, QUIC or TLS
 // are not included.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package memnet
 
 import (

@@ -34,6 +34,8 @@
 //
 // The transport also changes what memberlist sends, in two ways. It does not repeat the announcements of newcomers that
 // have introduced themselves (introduce.go), and it makes a slow node wait for late answers (patience.go).
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package transport
 
 import (

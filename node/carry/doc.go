@@ -89,4 +89,6 @@
 // # Times
 //
 // make compares them. So each side sees times by its own clock, if the clocks differ by more than a second.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package carry

@@ -30,6 +30,8 @@
 // process keeps the deadline, and a node that is frozen does not prolong the lives of its
 // commands. Elsewhere the node's own timers do. A run that Sleeps is stopped at the end of its leash, and
 // goes on when that is moved. Halt ends it in its sleep: its task may run elsewhere. The same leash freezes a command, and takes back what it uses.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package command
 
 import (

@@ -25,4 +25,6 @@
 // A node holds a lock on a file next to the socket for as long as it runs. The lock is released when the process dies,
 // so a stale socket is detected reliably. Probing the socket with a connection would not be enough: two nodes that
 // start simultaneously would both find it unused.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package control

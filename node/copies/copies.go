@@ -14,6 +14,8 @@
 // sends a request to each member of the group once a second, and the responses entitle it to keep running the job. A
 // member accepts records and deletions only from the log's home. It accepts all other requests from any member, since
 // members may run commands on this node anyway.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package copies
 
 import (

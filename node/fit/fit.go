@@ -8,6 +8,8 @@
 // the node has not yet joined its cluster, since a suitable member may still appear.
 //
 // The scheduler (steal/core, where.go) applies these rules again, independently, when it hands over tasks.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package fit
 
 import (

@@ -11,6 +11,8 @@
 // A function is not stopped when its node is disconnected. Its only effect is its outcome, which is then delivered late
 // or not at all, so a second copy on another node does no harm. A Halt order cancels the function's context and
 // discards its result.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package function
 
 import (

@@ -17,4 +17,6 @@
 //
 //   - Using the speeds in steal/cost: only a job's home has them, and they start from a guess based on the clock rate.
 //   - Keeping the load history on each reader: a new member would have none.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package gauge

@@ -19,4 +19,6 @@
 //
 // Views draw one row per core. An attempt gets the lowest free rows, adjacent if there is a large enough gap. A row
 // does not correspond to a particular CPU, because the kernel moves commands freely.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package history

@@ -28,4 +28,6 @@
 //
 // Tasks per job and in all, calls in flight, finished jobs that are remembered, bytes of
 // tasks, and bytes of output per task and in all. What is refused says by which bound.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package home

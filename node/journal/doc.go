@@ -56,4 +56,6 @@
 //   - Retrying rejected records in this package: only the caller knows whether they are still wanted.
 //   - Truncating a torn tail and continuing in that file: it adds a state to get right and gains nothing.
 //   - Preallocating each log file: it takes space and is no faster.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package journal

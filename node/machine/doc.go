@@ -45,4 +45,6 @@
 //   - A list of changes for each asker: it grows while the asker is away, and an answer that is lost takes it along.
 //   - Following the links of a project as members list them: a result could replace a folder on the way.
 //   - os.Root: it follows links that stay within the root, and here that is the whole machine.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package machine

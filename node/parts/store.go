@@ -24,6 +24,8 @@
 //     them are also the job's heartbeat.
 //   - Mirroring the home's directory: a member would have to change many files atomically, and only for outcomes that
 //     were recorded.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package parts
 
 import (

@@ -7,6 +7,8 @@
 // The file is text. Each line holds a program and its peaks in bytes, oldest first. A node and its user's runs share
 // the file without a lock. If two processes save simultaneously, one may lose its measurements, which later
 // measurements make up for.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package peaks
 
 import (

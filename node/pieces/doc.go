@@ -19,4 +19,6 @@
 //	          or length 0, the length of a reason (2 bytes) and the reason for not sending the piece
 //
 // The fetcher sends all hashes at once, so a high-latency link is never idle between two pieces.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package pieces

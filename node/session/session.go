@@ -37,6 +37,8 @@
 // Rejected: to send descriptions ahead. Each grant would have to wait until the run has heard of it, and most tasks start here, where nothing
 // needs to be described. An answer to open: a node that cannot take the job closes the connection, which the run has to bear at any time.
 // Credit for outputs: the run reads at once, and keeps what it cannot print yet.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package session
 
 import (

@@ -33,4 +33,6 @@
 //
 //   - A list of files, with their contents in the store: results would have to be merged into that list by rules of their own, in place of carry.Folder.Take.
 //   - Hard links into the store, or into an earlier snapshot: results that are appended to a file would change the other one.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package snapshot

@@ -45,4 +45,6 @@
 //     naming it would be wasted work. Wherever output is buffered, exec/proc.Spool keeps it in memory and in unnamed
 //     files.
 //   - Hard links into sandboxes: a command that writes to its input would corrupt the store.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package store

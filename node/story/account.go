@@ -12,6 +12,8 @@
 //
 // A message is JSON preceded by a four-byte length, which is checked before the JSON is read. Each stream carries one
 // request and one response.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package story
 
 import (

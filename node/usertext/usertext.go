@@ -2,6 +2,8 @@
 // and tokens. Windows tools add a byte-order mark or write UTF-16, and end lines with CRLF. Pasted text may come with
 // quotes or with a whole command line around it. This package recovers the intended text in all these cases. It leaves
 // it to the caller to reject content that is not text or not the expected text.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package usertext
 
 import (

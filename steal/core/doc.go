@@ -260,4 +260,6 @@
 //   - Counting only leases as service. Short tasks are prefetched and mostly wait, so their jobs got almost no cores.
 //     Some history helps even for long tasks: without it, the job with the longest tasks keeps every chance gain.
 //   - Consensus among grantors. Only the home node commits, so there is nothing to agree on.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package core

@@ -53,4 +53,6 @@
 //     announced speed is only the initial estimate.
 //   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
 //     understand.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package cost

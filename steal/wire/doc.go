@@ -35,4 +35,6 @@
 //   - A string table before each frame. It needs two passes over the message.
 //   - Fragmenting frames. Fragments delay all the frames behind them. Instead, a frame that is too long is split into
 //     several complete frames (split.go).
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package wire

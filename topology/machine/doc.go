@@ -73,4 +73,6 @@
 // locates the machine's root in a copy. tree.go parses files into numbers and sets (cpuset.go). sysfs.go, numa.go,
 // kinds.go and cpuinfo.go read the hardware, and cgroup.go reads the cgroups. family.go drops contradictory sets, and
 // assemble.go numbers the rest. draw.go and drawtree.go draw the result.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package machine

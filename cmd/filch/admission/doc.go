@@ -24,4 +24,6 @@
 // A replayed message does not fit, since the other side's key and random number are new. An attacker that only asks needs a user to type words
 // that the attacker's machine shows. An attacker that only admits has a cluster of its own, and no words that were typed: therefore the new
 // machine joins only after its user has said that the member accepted the words. An attacker that can cut the connection can prevent an admission.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package admission

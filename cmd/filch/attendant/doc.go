@@ -13,6 +13,8 @@
 //	attendant   Accepts; then one byte, the exit code. Without the first one the client runs the command itself
 //
 // Rejected: to have the node do it. It may belong to another user, and has another environment.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package attendant
 
 const (

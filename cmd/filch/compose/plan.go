@@ -28,6 +28,8 @@
 // A node's data directory is in its container. A container that is stopped or killed and started again is the
 // machine with its disk; one that is created anew is a machine with a new disk, and a new identity in the
 // cluster.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package compose
 
 import (

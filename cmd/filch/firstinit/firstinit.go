@@ -12,6 +12,8 @@
 //
 // It also has a crash of the Go runtime end filch by SIGABRT. The runtime's exit code for a panic and for whatever else it dies
 // of is 2, which of a run says that two commands failed, and of exec is the command's own.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package firstinit
 
 import (

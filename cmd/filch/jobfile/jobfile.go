@@ -18,6 +18,8 @@
 // above the first [[task]] applies to all groups, and a key within a [[task]] applies to that group.
 //
 // The format has no schedules, templates or conditions. For these, call filch from make, Snakemake or systemd.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package jobfile
 
 import (

@@ -9,6 +9,8 @@
 // A script that is piped into "sh" does not work everywhere, since shells read ahead of the line that they execute, and then lose the
 // binary that follows: so the script is read by its length first (Command). A binary that a member offers is never installed, since a member is
 // trusted with commands as an ordinary user, and not with what root starts at each boot.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package machines
 
 import (

@@ -8,6 +8,8 @@
 // the list of members decides whether the page is up to date (age.js): all other answers may wait for other nodes.
 //
 // Five browser windows that watch a cluster of four nodes cost 0.5 % of two cores.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package page
 
 import (

@@ -48,4 +48,6 @@
 //
 // Nothing grows with the number of rows, except the output that a Sequencer holds back for the sake of order;
 // backlog.go bounds that.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package parallel

@@ -1,5 +1,7 @@
 // Package single runs one command as if it had been started without filch. It is what filch exec does once its flags are
 // read, and imports little: firstinit calls it before the packages that only a node needs are initialised.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package single
 
 import (

@@ -38,4 +38,6 @@
 //
 //   - Package fs of go-fuse: it has a tree of its own, in which a folder that was deleted and made again with the same inode number keeps its number.
 //   - Holes for files that do not travel: programs read zeros.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package files

@@ -6,6 +6,8 @@
 // that between fork and exec. So nothing is ever mounted on the machine itself, and all of it vanishes with the last process that has it.
 //
 // The process is this program once more: whatever imports the package can hold views.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package holder
 
 import "errors"

@@ -23,4 +23,6 @@
 //
 //   - A tree of names for each command: the kernel would look up some 600 names for a start of Python each time.
 //   - Changes as lists of paths that are searched for what lies below a folder: each rename took a look at all known folders.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package tree

@@ -57,6 +57,8 @@
 //     additional rules.
 //   - Writing on the home and the members concurrently: this saves a round trip, but after a restart the home would
 //     have to find out which member is ahead of it.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package quorum
 
 import (
