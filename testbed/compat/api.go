@@ -20,6 +20,12 @@ const module = "github.com/filchsched/filch"
 // stable are the packages that programs of others may import. The first release does not have exec/fork.
 var stable = []string{"exec/fork", "node", "node/nodetest", "topology"}
 
+// engine is a package of which only a part is stable, as its package comment says. That part consists of stableInEngine
+// and of the types that these names lead to.
+const engine = "exec"
+
+var stableInEngine = []string{"Bag", "Define", "Engine", "Job", "New", "NewBag"}
+
 // answers is the package whose types are the JSON of the control API.
 const answers = "node/control"
 
@@ -28,7 +34,7 @@ const answers = "node/control"
 // compiles what compiled before. Types of other packages are listed with what they have if the API shows them; a type is called by the
 // name that the stable API gives it, so that an alias may become the type itself.
 func Exported(dir string) ([]string, error) {
-	packages, err := load(dir, slices.DeleteFunc(slices.Clone(stable), func(folder string) bool {
+	packages, err := load(dir, slices.DeleteFunc(append(slices.Clone(stable), engine), func(folder string) bool {
 		_, err := os.Stat(filepath.Join(dir, folder))
 		return os.IsNotExist(err)
 	}))
@@ -180,7 +186,7 @@ func (l *listing) name(p *types.Package) {
 func (l *listing) scope(p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		o := p.Scope().Lookup(name)
-		if !o.Exported() {
+		if !o.Exported() || p.Path() == module+"/"+engine && !slices.Contains(stableInEngine, name) {
 			continue
 		}
 		called := p.Name() + "." + name

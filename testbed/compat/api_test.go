@@ -24,6 +24,9 @@ func TestWhatProgramsUseIsStillThere(t *testing.T) {
 		if len(want) < 500 {
 			t.Errorf("the release exports only %d things", len(want))
 		}
+		if !slices.ContainsFunc(want, func(line string) bool { return strings.HasPrefix(line, "func exec.NewBag[") }) {
+			t.Error("the stable part of package exec is not listed")
+		}
 		for _, line := range gone(want, now) {
 			t.Error("gone or changed: ", line)
 		}
@@ -94,15 +97,40 @@ func Use[T any](f func(T) Alias, more ...int) {}
 	}
 }
 
-// exports is Exported for a package that consists of this text.
+// TestOnlyTheStablePartOfTheEngineIsListed checks that a change to Spawn is seen, and that names for package node may change.
+func TestOnlyTheStablePartOfTheEngineIsListed(t *testing.T) {
+	before := `package exec
+type Fn struct{}
+func (*Fn) Spawn(int) {}
+func Define() *Fn { return nil }
+func TakeAt(place int) {}
+`
+	lost := func(old, new string) []string {
+		return gone(exportsIn(t, engine, before), exportsIn(t, engine, strings.Replace(before, old, new, 1)))
+	}
+	if len(lost("Spawn(int)", "Spawn(string)")) == 0 {
+		t.Error("a change to Spawn is not seen")
+	}
+	if lines := lost("place int", "place string"); len(lines) > 0 {
+		t.Errorf("a change to TakeAt is said to break %q", lines)
+	}
+}
+
+// exports is Exported for a stable package that consists of this text.
 func exports(t *testing.T, text string) []string {
+	t.Helper()
+	return exportsIn(t, "topology", text)
+}
+
+// exportsIn is exports for the package in a folder.
+func exportsIn(t *testing.T, folder, text string) []string {
 	t.Helper()
 	files := token.NewFileSet()
 	f, err := parser.ParseFile(files, "x.go", text, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := new(types.Config).Check(module+"/topology", files, []*ast.File{f}, nil)
+	p, err := new(types.Config).Check(module+"/"+folder, files, []*ast.File{f}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
