@@ -16,6 +16,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
+// This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
+// looked up when a viewer asks.
+
 // maxUnderWay is how many running pieces one answer has.
 const maxUnderWay = 100
 

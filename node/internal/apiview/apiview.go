@@ -46,7 +46,7 @@ func NameAmong(all []control.Member, id string) string {
 	return all[i].Name
 }
 
-// ListSome names some, and says how many more there are.
+// ListSome joins the first few names with commas, and says how many more there are.
 func ListSome(names []string) string {
 	const most = 5
 	if len(names) > most {

@@ -1,3 +1,3 @@
-// Package apiview has the small conversions that the answers of the control API share: names of nodes, states of tasks,
-// times, and the redaction of private jobs.
+// Package apiview has the small conversions that the answers of the control API share: names of nodes, headers of
+// jobs, states of tasks, times, and the redaction of private jobs.
 package apiview

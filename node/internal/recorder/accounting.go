@@ -16,7 +16,7 @@ import (
 
 // This file records each piece that ends at the node, whatever its home: for the history of a day, the use by tenant, and the node's speed.
 
-// A past is what a node has executed. tally.mu guards it.
+// A past is what a node has executed. Tally.mu guards it.
 type past struct {
 	day      history.Day
 	accounts history.Accounts

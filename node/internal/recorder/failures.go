@@ -120,7 +120,7 @@ func (f *failedJobs) failing(ctx context.Context, n *Config) map[string]failing 
 	return live
 }
 
-// FailedJob describes a job with failures, and sets was.By.
+// failedJob describes a job with failures, and sets was.By.
 func (n *Config) failedJob(j *home.Job, was *FailedJob) *control.FailedJob {
 	v := &control.FailedJob{Job: n.ViewJob(j)}
 	v.Name, v.Runs, v.Waits, v.Paused = task.Clip(v.Name, apiview.MaxLine), task.Clip(v.Runs, apiview.MaxLine), "", ""

@@ -72,6 +72,8 @@ var othersTaken = Source{}
 
 var _ steal.Executor = (*Tally)(nil)
 
+// NewTally returns a Tally that passes all work on to another executor. It calls stir, which must not block, whenever a
+// piece begins or ends.
 func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 	return &Tally{
 		Executor: to, self: self, stir: stir, NodeCores: func() int { return 1 }, Runs: new(runlist.List), OwnJob: func(core.JobID) *home.Job { return nil }, epoch: time.Now(),
@@ -224,9 +226,6 @@ func (x *Tally) Counts() (running map[task.Kind]int64, ended map[EndKey]uint64) 
 
 // FunctionCores is how many cores functions hold. A part of one counts as one.
 func (x *Tally) FunctionCores() int { return task.Amount(x.calls.Load()).Ceil() }
-
-// This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
-// looked up when a viewer asks.
 
 // maxAttempts is how many finished attempts one answer has. With their columns they take about 8 KiB.
 const maxAttempts = 256

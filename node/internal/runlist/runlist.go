@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// List are the "filch run"s that have their home at this node, or had it lately. It is safe for
+// A List holds the "filch run"s that have their home at this node, or had it lately. It is safe for
 // concurrent use.
 type List struct {
 	mu    sync.Mutex
@@ -22,12 +22,12 @@ type List struct {
 	told  int    // of them have a story, and have ended
 }
 
-// A Run is what is known of one.
+// A Run is what a node knows about one "filch run".
 type Run struct {
 	control.Run
 	JobID  core.JobID
 	Stream *home.Stream    // nil: its story is forgotten
-	left   Outcomes        // of job, when that was forgotten
+	left   Outcomes        // of Stream, when that was forgotten
 	report *session.Report // of its latest connection
 }
 
