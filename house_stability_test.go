@@ -29,7 +29,7 @@ func init() {
 }
 
 // checkStabilityNotes wants each package that other modules can import, but must not rely on, to say so in its package
-// comment. Readers of pkg.go.dev cannot tell otherwise.
+// comment. Readers of the generated documentation cannot tell otherwise.
 func checkStabilityNotes(h *house) (complaints []string) {
 	saysSo := make(map[string]bool) // by folder
 	for _, s := range h.sources {

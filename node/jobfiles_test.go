@@ -113,13 +113,16 @@ func TestCommandsWaitForResultsOfOthers(t *testing.T) {
 		}
 		return j
 	}
+	in := filepath.Join(dir, "sub")
+	if err := os.Mkdir(in, 0o755); err != nil {
+		t.Fatal(err)
+	}
 	first := submit("sleep", "60") // its folder stays open
 	place, err := n.work.files.Stage(first, TaskOutcome{State: task.Done}, steal.Memory(newFile("sub/out", "text\n")), false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	in := filepath.Join(dir, "sub") // a file, where a folder has to be
-	if err := os.WriteFile(in, nil, 0o600); err != nil {
+	if err := errors.Join(os.Remove(in), os.WriteFile(in, nil, 0o600)); err != nil { // a file, where a folder has to be
 		t.Fatal(err)
 	}
 	place()
