@@ -60,7 +60,7 @@ type Node struct {
 	problems problems
 
 	mu  sync.Mutex // nothing is called while it is held
-	err error // guarded by mu: what Run returned, or the goodbye while it runs
+	err error      // guarded by mu: what Run returned, or the goodbye while it runs
 }
 
 // ErrEnded is the error of a node that has ended, or was ended before it was ready.

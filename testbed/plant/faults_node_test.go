@@ -65,7 +65,7 @@ var nodeFaults = []fault{
 		old:  `return above + 1, errors.Join(`,
 		new:  `return above, errors.Join(`,
 		test: nodeDir,
-		says: "incarnation:0",
+		says: "Incarnation:0",
 	},
 	{
 		name: "an invitation to another cluster is followed",

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/filchsched/filch/gossip/identity"
 )
 
 // TestADataDirectoryOfTheFirstRelease opens as what it was, also if a later filch has appended to its files; a later format is
@@ -169,109 +167,5 @@ func TestAnEarlierReleaseIsNoticed(t *testing.T) {
 		if s, err := d.Load(nil); err != nil || s.AfterOlderRelease != older {
 			t.Errorf("start %d: the last one was of an earlier release: %v, want %v (%v)", start, s.AfterOlderRelease, older, err)
 		}
-	}
-}
-
-// TestDataDir: a node keeps its identity across restarts, and a directory that contradicts the configuration is refused
-// with what to do.
-func TestDataDir(t *testing.T) {
-	open := func(t *testing.T, path string, invited *identity.Secret) (State, error) {
-		t.Helper()
-		d, err := Open(path)
-		if err != nil {
-			return State{}, err
-		}
-		defer d.Close()
-		return d.Load(invited)
-	}
-	path := filepath.Join(t.TempDir(), "a", "b")
-	first, err := open(t, path, nil)
-	if err != nil || !first.Fresh || first.Incarnation != 1 {
-		t.Fatalf("%+v, %v", first, err)
-	}
-	again, err := open(t, path, new(first.Keyring.Secret()))
-	if err != nil || again.Fresh || again.Incarnation != 2 || again.Identity.ID() != first.Identity.ID() || !again.Keyring.Secret().Equal(first.Keyring.Secret()) {
-		t.Fatalf("%+v, %v", again, err)
-	}
-	other := identity.NewSecret()
-	if _, err := open(t, path, &other); err == nil || !strings.Contains(err.Error(), "belongs to cluster "+first.Keyring.Cluster().ID()) {
-		t.Errorf("another cluster: %v", err)
-	}
-	d, err := Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Open(path); !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "process ") {
-		t.Errorf("a second one: %v", err)
-	}
-	d.Close()
-	for _, c := range []struct{ file, content, says string }{
-		{"identity", "filch", "restore it from a backup"},
-		{"identity", strings.Repeat("x", maxSmallFile+1), "the file is too large"},
-		{"secret", "", "restore it from a backup"},
-	} {
-		dir := t.TempDir()
-		os.Chmod(dir, 0o700)
-		if _, err := open(t, dir, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, c.file), []byte(c.content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := open(t, dir, nil); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s with %.10q: %v", c.file, c.content, err)
-		}
-	}
-	if err := os.Chmod(filepath.Join(path, "secret"), 0o640); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := open(t, path, nil); err == nil || !strings.Contains(err.Error(), "chmod go-rwx") {
-		t.Errorf("a secret that others read: %v", err)
-	}
-}
-
-// TestDataDirOfOthers: a directory that others may only list is taken as it is; one that they
-// may write to, or that another user owns, is refused with what to do.
-func TestDataDirOfOthers(t *testing.T) {
-	for mode, says := range map[os.FileMode]string{
-		0o700: "", 0o750: "", 0o755: "", 0o770: "chmod go-w ", 0o702: "chmod go-w ", 0o777: "chmod go-w ",
-	} {
-		dir := filepath.Join(t.TempDir(), "d")
-		if err := os.Mkdir(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Chmod(dir, mode); err != nil {
-			t.Fatal(err)
-		}
-		d, err := Open(dir)
-		if says == "" && err != nil || says != "" && (err == nil || !strings.Contains(err.Error(), says+dir)) {
-			t.Errorf("mode %04o: %v, want %q", mode, err, says)
-		}
-		if err != nil {
-			continue
-		}
-		if _, err := d.Load(nil); err != nil {
-			t.Errorf("mode %04o: %v", mode, err)
-		}
-		d.Close()
-		info, err := os.Stat(dir)
-		if err != nil || info.Mode().Perm() != mode {
-			t.Errorf("mode %04o became %v, %v", mode, info.Mode(), err)
-		}
-		for _, file := range []string{fileIdentity, fileSecret, fileIncarnation} {
-			if info, err := os.Stat(filepath.Join(dir, file)); err != nil || info.Mode().Perm() != 0o600 {
-				t.Errorf("%s in a directory of mode %04o: %v, %v", file, mode, info.Mode(), err)
-			}
-		}
-	}
-	if os.Geteuid() != 0 {
-		return // only root can give a directory away
-	}
-	dir := t.TempDir()
-	if err := os.Chown(dir, 12345, -1); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Open(dir); err == nil || !strings.Contains(err.Error(), "belongs to user 12345") {
-		t.Errorf("another user's: %v", err)
 	}
 }
