@@ -34,10 +34,14 @@ const answers = "node/control"
 // compiles what compiled before. Types of other packages are listed with what they have if the API shows them; a type is called by the
 // name that the stable API gives it, so that an alias may become the type itself.
 func Exported(dir string) ([]string, error) {
-	packages, err := load(dir, slices.DeleteFunc(append(slices.Clone(stable), engine), func(folder string) bool {
+	folders := slices.DeleteFunc(slices.Clone(stable), func(folder string) bool {
 		_, err := os.Stat(filepath.Join(dir, folder))
 		return os.IsNotExist(err)
-	}))
+	})
+	if slices.Contains(folders, "exec/fork") { // the first release promised nothing about the engine
+		folders = append(folders, engine)
+	}
+	packages, err := load(dir, folders)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +51,7 @@ func Exported(dir string) ([]string, error) {
 func exportedBy(packages []*types.Package) []string {
 	l := listing{lines: make(map[string]bool), called: make(map[*types.TypeName]string), seen: make(map[*types.TypeName]bool)}
 	for _, p := range packages {
-		if p.Path() != module+"/exec/fork" { // its aliases are of types that the first release shows by their own names
+		if p.Path() != module+"/exec/fork" && p.Path() != module+"/"+engine { // the first release shows their types by their full names
 			l.name(p)
 		}
 	}

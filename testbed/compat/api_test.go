@@ -24,7 +24,7 @@ func TestWhatProgramsUseIsStillThere(t *testing.T) {
 		if len(want) < 500 {
 			t.Errorf("the release exports only %d things", len(want))
 		}
-		if !slices.ContainsFunc(want, func(line string) bool { return strings.HasPrefix(line, "func exec.NewBag[") }) {
+		if !slices.ContainsFunc(now, func(line string) bool { return strings.HasPrefix(line, "func exec.NewBag[") }) {
 			t.Error("the stable part of package exec is not listed")
 		}
 		for _, line := range gone(want, now) {

@@ -9,8 +9,8 @@ import (
 	"github.com/filchsched/filch/exec"
 )
 
-// These are the parts of package exec that programs of others may use, beside package fork, which is compared with that of
-// releases (api.go). A line that does not compile any more breaks such a program; new lines may come.
+// These are the parts of package exec that programs of others may use, beside package fork. Both are also compared with
+// those of releases (api.go). A line that does not compile any more breaks such a program; new lines may come.
 var (
 	_ = exec.Config{Workers: 2, Slice: time.Millisecond, Log: nil}
 	_ = exec.JobConfig{Name: "", Tenant: "", Nice: 0, MaxWorkers: 0, MaxQueued: 0}
