@@ -122,4 +122,6 @@
 // Cluster.mu guards the state machine, and is held while its effects are started; none of them blocks. Calls from the
 // transport may take Cluster.mu. No method of memberlist or Serf may be called while Cluster.mu is held, because they
 // hold their own locks while they wait for EventCh. tagVerifier.mu is a leaf lock, taken under memberlist's lock.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package gossip

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/filchsched/filch/exec/proc"
@@ -12,73 +11,16 @@ import (
 	"github.com/filchsched/filch/node/command"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/history"
-	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/steal/core"
 )
 
 // This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
 // looked up when a viewer asks.
 
-const (
-	maxAttempts  = 256 // of the past in one answer; with their columns about 8 KiB
-	maxUnderWay  = 100 // pieces that run now, in one answer
-	maxShownLine = 120 // bytes of a command
-)
-
-// begins records the start of a piece. x.mu is held.
-func (x *tally) begins(r *steal.Run) *history.Running {
-	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // the name that a run gives its terms
-	about := func() history.Job { return x.about(r, runs) }
-	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.size())
-	needs := &r.Terms.Needs
-	running.Cores, running.GPUs, running.Named = float64(needs.CoresOrOne())/float64(task.One), float64(needs.Of(task.GPU).Ceil()), len(needs.Named) > 0
-	if r.Terms.Kind == task.KindProc && runs != control.Private {
-		running.Bodies = r.Bodies
-	}
-	return running
-}
-
-// about describes the job of a run to the history. Of a private one that is the name.
-func (x *tally) about(r *steal.Run, runs string) history.Job {
-	j := history.Job{Runs: runs}
-	if r.Terms.Kind == task.KindProc && r.Header != nil {
-		if h, err := command.DecodeHeader(r.Header); err == nil {
-			j.Name, j.User = h.Job, command.NameOf(h.By)
-		}
-	} else if run, ok := x.runs.of(r.Piece.Job); ok { // it executes its own tasks
-		j.Name, j.User = run.Name, run.User
-	} else if own := x.job(r.Piece.Job); own != nil {
-		j.Name = own.Title
-	}
-	if j.Tenant = r.Terms.As; runs == control.Private {
-		j.User, j.Tenant = "", ""
-	}
-	return j
-}
-
-// ends records the end of a piece. x.mu is held.
-func (x *tally) ends(running *history.Running, e *steal.End) {
-	state, exit := e.State, int(e.Exit)
-	for _, one := range e.Exceptions {
-		if one.State == task.Failed {
-			state, exit = one.State, int(one.Exit)
-		}
-	}
-	at := time.Now()
-	x.past.ended(running, e, at.Sub(x.epoch), since1970(at))
-	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
-}
-
-// lately returns what runs, the oldest first, and what ran, with the time at which that held.
-func (x *tally) lately() (now time.Duration, running []history.Running, ended []history.Attempt) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	now, running = time.Since(x.epoch), x.recent.Running()
-	slices.SortFunc(running, func(a, b history.Running) int {
-		return cmp.Or(cmp.Compare(a.Start, b.Start), slices.CompareFunc(a.Rows, b.Rows, func(a, b history.Rows) int { return a.First - b.First }))
-	})
-	return now, running, x.recent.Lately(now, maxAttempts)
-}
+// maxUnderWay is how many running pieces one answer has.
+const maxUnderWay = 100
 
 // Activity implements control.Backend.
 func (a api) Activity(ctx context.Context) (control.Activity, error) { return a.activity(ctx, false) }
@@ -95,16 +37,16 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		return is, err
 	}
 	is.Cores = n.cores()
-	now, running, ended := n.work.exec.lately()
+	now, running, ended := n.work.exec.Recent()
 	jobs := n.newActiveJobs(ctx, &is)
 	silent := make(map[core.JobID]bool) // runs that do not describe their tasks
 	var frozen []core.FrozenPiece
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) { frozen = c.Frozen() }); err != nil {
-		return is, wrong(err)
+		return is, apierr.From(err)
 	}
 	use := new(control.Use)
 	if !brief {
-		use = n.use(ctx)
+		use = n.work.recorder.MachineUse(ctx)
 	}
 	var begun []proc.Process // of the commands in is.Running
 	for k := range running {
@@ -131,7 +73,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 			is.Running[k].MemoryBytes = used
 		}
 		if is.Use = use; is.More == 0 { // else one of the tasks that are not listed may have them
-			n.findOthers(use)
+			n.work.recorder.MarkDevicesOfOthers(use)
 		}
 	}
 	is.Past.WindowSeconds = history.Window.Seconds()
@@ -158,13 +100,13 @@ func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.J
 		t.Cores = append(t.Cores, [2]int{g.First, g.N})
 	}
 	for ; t.Tasks > 0; t.Task, t.Tasks = t.Task+1, t.Tasks-1 {
-		b := n.work.commands.begun(r.Job.ID, t.Task)
+		b := n.work.commands.Begun(r.Job.ID, t.Task)
 		if b == nil {
 			break
 		}
 		t.RanSeconds = time.Since(b.At).Seconds()
 		t.Devices, first = b.Used.Devices(), b.Used.Process()
-		if t.Tasks == 1 || n.work.commands.begun(r.Job.ID, t.Task+1) == nil {
+		if t.Tasks == 1 || n.work.commands.Begun(r.Job.ID, t.Task+1) == nil {
 			break
 		}
 	}
@@ -188,16 +130,16 @@ func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.J
 	if n.work.calls != nil && t.Devices == nil {
 		t.Devices = n.work.calls.Devices(r.Job.ID, t.Task)
 	}
-	t.Runs = task.Clip(cmp.Or(t.Runs, r.Job.Runs), maxShownLine)
+	t.Runs = task.Clip(cmp.Or(t.Runs, r.Job.Runs), apiview.MaxLine)
 	return t, first
 }
 
-// showLine is showCommand, without the shell that a run has put before a line of its template.
+// showLine is command.Show, without the shell that a run has put before a line of its template.
 func showLine(b *command.Body) string {
 	if len(b.Argv) == 3 && b.Argv[1] == "-c" {
 		return b.Argv[2]
 	}
-	return lineOfBody(b)
+	return b.ShownLine()
 }
 
 // activeJobs lists the jobs of an Activity once each.
@@ -228,14 +170,14 @@ func (a *activeJobs) of(j history.Job) int {
 		is.Level = a.members[i].Level
 	}
 	hidden := j.Runs == control.Private
-	if run, ok := a.node.work.runs.of(j.ID); ok {
+	if run, ok := a.node.work.runs.ByJob(j.ID); ok {
 		is.Name, is.Runs, is.Run = run.Name, run.Runs, run.ID
-		hidden = hidesRun(a.ctx, &run)
+		hidden = run.HiddenFrom(a.ctx)
 	} else if job := a.node.work.table.Job(j.ID); job != nil {
-		is.Name, hidden = job.Title, hidesJob(a.ctx, job)
+		is.Name, hidden = job.Title, apiview.HidesJob(a.ctx, job)
 	}
 	a.hidden = append(a.hidden, hidden)
-	is.Name, is.Runs = task.Clip(is.Name, maxShownLine), task.Clip(is.Runs, maxShownLine)
+	is.Name, is.Runs = task.Clip(is.Name, apiview.MaxLine), task.Clip(is.Runs, apiview.MaxLine)
 	k = len(a.is.Jobs)
 	a.index[j.ID], a.is.Jobs = k, append(a.is.Jobs, is)
 	return k
@@ -243,3 +185,14 @@ func (a *activeJobs) of(j history.Job) int {
 
 // hides reports whether the request gets only the name of the job with that index, and how many of its tasks run.
 func (a *activeJobs) hides(index int) bool { return index >= 0 && a.hidden[index] }
+
+// holds records that a task of Activity.Jobs has devices. seen: the request may know more of the job than its name.
+func holds(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
+	for i := range u.Devices {
+		if d := &u.Devices[i]; slices.Contains(t.Devices, d.Name) {
+			if d.Job = t.Job; seen {
+				d.Task, d.Tenant = t.Task, tenant
+			}
+		}
+	}
+}

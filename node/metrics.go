@@ -64,7 +64,7 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 	m.gauge("build_info", "Always 1. The labels give the filch version, Go version and platform.", 1, []string{"version", "go", "platform"}, version(), runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
 	m.gauge("workers", "Cores that this node uses for tasks.", float64(n.cores()), nil)
 	m.gauge("node_incarnation", "Number of times this node has started.", float64(n.self.incarnation), nil)
-	m.gauge("joined", "1 once the node has joined its cluster, or if it had no node to join; otherwise 0.", boolToFloat(n.joined.Load()), nil)
+	m.gauge("joined", "1 once the node has joined its cluster, or if it had no node to join; otherwise 0.", boolToFloat(n.Joined()), nil)
 	states := map[string]int{control.StateAlive: 0, control.StateSuspect: 0, control.StateLeft: 0, control.StateFailed: 0}
 	levels := map[string]int{}
 	for _, member := range n.Members() {
@@ -82,7 +82,7 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 	n.work.collect(n, m)
 	n.collectJobs(m)
 	n.collectMachine(m)
-	collectTenants(m, n.usedSinceStart())
+	collectTenants(m, n.work.exec.UsedSinceStart())
 	if n.network != nil {
 		n.network.collect(m)
 	}
@@ -112,7 +112,7 @@ func (n *Node) collectJobs(m measures) {
 // collectMachine exports what is in use of the node's machine, and its speed.
 func (n *Node) collectMachine(m measures) {
 	cpu, speed := math.NaN(), 0.0
-	if g := n.gauges(); g != nil {
+	if g := n.work.recorder.OwnGauges(n.Members()); g != nil {
 		if g.CPUPercent != nil {
 			cpu = float64(*g.CPUPercent) / 100
 		}

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,28 +15,25 @@ import (
 	"github.com/filchsched/filch/gossip"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/inmemory"
-	"github.com/filchsched/filch/node/pieces"
 )
 
 // A Node is one node of a cluster, or a node on its own. Make one with New or Start. All
 // methods may be called concurrently.
 type Node struct {
-	config    Config
-	invite    invitation // what the join strings say
-	workers   int
-	cpus      int // of the whole machine
-	coreUse   proc.CoreUse
-	memory    int64
-	log       *slog.Logger
-	names     *gossip.Names // of members, in log
-	handovers handovers
-	reached   reach   // by streams for pieces of files
-	storage   storage // of files
-	pieces    *pieces.Exchange
-	files     keptFiles
-	held      heldResults
-	started   time.Time
+	config  Config
+	invite  invitation // what the join strings say
+	workers int
+	cpus    int // of the whole machine
+	coreUse proc.CoreUse
+	memory  int64
+	log     *slog.Logger
+	names   *gossip.Names // of members, in log
+	files   keptFiles
+	held    heldResults
+	started time.Time
 
 	once  sync.Once
 	ready chan struct{} // closed when the node listens and answers
@@ -57,17 +52,15 @@ type Node struct {
 	exporter    exporter
 	resized     atomic.Int64 // cores for tasks since Resize; 0: as many as at the start
 
-	joined   atomic.Bool   // a member has answered, or there was none to join
-	met      chan struct{} // closed then
-	meet     sync.Once     // closes met
+	joined   joinState
 	leaving  atomic.Bool
 	goodbye  sync.Once       // says it
 	hurried  context.Context // over when what runs was waited for long enough
 	hurry    context.CancelFunc
 	problems problems
 
-	mu  sync.Mutex
-	err error // guarded by mu: what Run returned, or the goodbye while it runs
+	mu  sync.Mutex // nothing is called while it is held
+	err error      // guarded by mu: what Run returned, or the goodbye while it runs
 }
 
 // ErrEnded is the error of a node that has ended, or was ended before it was ready.
@@ -91,11 +84,11 @@ func New(c Config) (*Node, error) {
 	names := new(gossip.Names)
 	n := &Node{
 		config: c, invite: invite, log: names.Logger(c.Logger), names: names, started: time.Now(),
-		ready: make(chan struct{}), asked: make(chan struct{}), ended: make(chan struct{}), met: make(chan struct{}),
+		ready: make(chan struct{}), asked: make(chan struct{}), ended: make(chan struct{}),
+		joined: joinState{done: make(chan struct{})},
 	}
 	n.hurried, n.hurry = context.WithCancel(context.Background())
 	n.workers, n.cpus, n.memory = capacity(c)
-	n.pieces = n.newExchange()
 	n.exporter.init()
 	if err := defined.into(&n.functions); err != nil {
 		return nil, fmt.Errorf("%w: functions: %w", ErrConfig, err)
@@ -193,13 +186,13 @@ func (n *Node) ID() string {
 func (n *Node) Name() string { return n.config.Name }
 
 // Joined reports whether the node has reached a member of its cluster, or had none to reach.
-func (n *Node) Joined() bool { return n.joined.Load() }
+func (n *Node) Joined() bool { return n.joined.isSet() }
 
 // WaitJoined returns when Joined is true; with why the node ended if it did before; or, when
 // ctx is done, with why joining has failed so far. The member through which the node joined lists it then, and the others do a moment later.
 func (n *Node) WaitJoined(ctx context.Context) error {
 	select {
-	case <-n.met:
+	case <-n.joined.done:
 		return nil
 	case <-n.ended:
 		return cmp.Or(n.Err(), ErrEnded)
@@ -212,12 +205,7 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 	for _, p := range n.invite.peers {
 		at = append(at, control.HostPorts(orNone(announced(p.Addrs)))...)
 	}
-	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", listed(at), context.Cause(ctx))
-}
-
-func (n *Node) hasJoined() {
-	n.joined.Store(true)
-	n.meet.Do(func() { close(n.met) })
+	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.ListSome(at), context.Cause(ctx))
 }
 
 func (n *Node) beginEnd() { n.ask.Do(func() { close(n.asked) }) }
@@ -240,7 +228,10 @@ func (n *Node) isReady() bool {
 	}
 }
 
-// live is Run.
+// live is Run. It takes the data directory, counts the start on disk, opens the port, restores the jobs, and opens the
+// control socket, in this order. The start must be on disk before the port opens, because the incarnation fences off old
+// attempts and must never be used twice. The node is then ready, whether or not it has joined its cluster. The parts end
+// in the opposite order.
 func (n *Node) live(parent context.Context) (err error) {
 	dir, err := n.remember()
 	if err != nil {
@@ -249,7 +240,8 @@ func (n *Node) live(parent context.Context) (err error) {
 	if dir != nil {
 		defer dir.Close()
 	}
-	defer n.storage.close()
+	n.files.storage.dataDir = n.self.dir
+	defer n.files.storage.close()
 	if n.config.ShareCores {
 		n.workers = workersOf(n.config, n.shareCores(n.workers))
 		defer n.coreUse.Close()
@@ -278,13 +270,13 @@ func (n *Node) live(parent context.Context) (err error) {
 		defer n.network.close()
 		begin("cluster", func(ctx context.Context) error { return n.explainCopied(n.network.cluster.Run(ctx)) })
 		if r := n.network.rotation; r != nil {
-			begin("secret", r.run)
-			begin("secret distribution", r.follow)
+			begin("secret", r.Run)
+			begin("secret distribution", r.Distribute)
 		}
-		begin("join", n.join)
+		begin("join", n.network.joiner.run)
 		begin("addresses", n.followAddrs)
 	} else {
-		n.hasJoined()
+		n.joined.set()
 	}
 	if n.work, err = n.newWork(); err != nil {
 		return err
@@ -312,18 +304,6 @@ func (n *Node) explainCopied(err error) error {
 	if !errors.Is(err, ErrCopied) || n.self.dir == "" {
 		return err
 	}
-	remove := []string{"rm"}
-	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
-		remove = append(remove, shellWord(filepath.Join(n.self.dir, file)))
-	}
 	return fmt.Errorf("%w: %s is probably a copy of that node's data directory; to start this node with a new identity, first run: %s",
-		err, n.self.dir, strings.Join(remove, " "))
-}
-
-// shellWord quotes a path for a shell, where it needs that.
-func shellWord(path string) string {
-	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		err, n.self.dir, datadir.ResetIdentityCommand(n.self.dir))
 }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -15,9 +14,13 @@ import (
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/gossip/host"
 	"github.com/filchsched/filch/gossip/identity"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/follower"
 	"github.com/filchsched/filch/node/internal/inmemory"
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	stealing "github.com/filchsched/filch/steal/wire"
 )
 
 // A wire is the network below a node's cluster, with what a node needs besides.
@@ -50,7 +53,7 @@ const DefaultPort = host.DefaultPort
 func PrivateListen(port int) ([]string, error) { return host.PrivateListen(port) }
 
 // openWire opens the node's port. dir is nil without a disk.
-func openWire(n *Node, dir *dataDir) (wire, error) {
+func openWire(n *Node, dir *datadir.Dir) (wire, error) {
 	if open := n.config.inMemory; open != nil {
 		return memoryWire{open(n.self.identity.ID())}, nil
 	}
@@ -63,7 +66,7 @@ func openWire(n *Node, dir *dataDir) (wire, error) {
 		Logger: n.log,
 	}
 	if dir != nil {
-		c.BookFile = dir.file(filePeers)
+		c.BookFile = dir.File(datadir.PeersFile)
 	}
 	h, err := host.New(c)
 	if err != nil {
@@ -90,12 +93,12 @@ func (w hostWire) Unreached(id peer.ID) bool { return w.host.Unreached(id) }
 // Down implements downs.
 func (w hostWire) Down(ctx context.Context, id peer.ID) bool { return w.host.Down(ctx, id) }
 
-// Speaks implements speaks.
+// Speaks reports whether a peer knows a protocol. Package rotation asks for it.
 func (w hostWire) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
 	return w.host.Speaks(ctx, id, p)
 }
 
-// Rekey implements rekeys.
+// Rekey has the host admit connections with new keys. Package rotation calls it.
 func (w hostWire) Rekey(k identity.Keys) { w.host.Rekey(k) }
 
 // Close implements wire.
@@ -227,12 +230,20 @@ func (p peerStreams) Down(ctx context.Context, of core.PeerID) bool {
 // noStreams is the network of a node on its own.
 type noStreams struct{}
 
-var errAlone = errors.New("this node runs standalone, without a network connection to other nodes")
-
 // Open implements steal.Network.
 func (noStreams) Open(context.Context, core.PeerID, string) (steal.Stream, error) {
-	return nil, errAlone
+	return nil, apierr.ErrStandalone
 }
 
 // Handle implements steal.Network.
 func (noStreams) Handle(string, func(core.PeerID, steal.Stream)) {}
+
+// speaks returns the versions of the stealing protocol that a member has announced. Guests have announced nothing: what their link to this node carries is of the oldest version.
+func (n *Node) speaks(p core.PeerID) (unknown stealing.Versions) {
+	id, err := peer.Decode(string(p))
+	if err != nil || n.network == nil {
+		return unknown
+	}
+	m, _ := n.network.cluster.Member(id)
+	return follower.VersionsOf(m.Record)
+}

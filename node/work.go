@@ -24,6 +24,16 @@ import (
 	"github.com/filchsched/filch/node/fit"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/crews"
+	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/explain"
+	"github.com/filchsched/filch/node/internal/failover"
+	"github.com/filchsched/filch/node/internal/follower"
+	"github.com/filchsched/filch/node/internal/jobfiles"
+	"github.com/filchsched/filch/node/internal/liveoutput"
+	"github.com/filchsched/filch/node/internal/recorder"
+	"github.com/filchsched/filch/node/internal/runlist"
+	"github.com/filchsched/filch/node/internal/transfer"
 	"github.com/filchsched/filch/node/journal"
 	"github.com/filchsched/filch/node/peaks"
 	"github.com/filchsched/filch/node/session"
@@ -37,31 +47,30 @@ import (
 type work struct {
 	driver   *steal.Driver
 	table    *home.Table
-	exec     *tally
-	runs     runs
+	exec     *recorder.Tally
+	runs     runlist.List
 	load     *load
-	recorder *recorder
+	recorder *recorder.Recorder
 	slack    slack
 	decider  *decider
-	files    *jobFiles
-	// snapshots are the files of jobs that other machines have left here, left the jobs that this one has left elsewhere.
-	snapshots *snapshots
-	left      *leftJobs
-	cordoned  atomic.Bool
-	cpus      proc.CPUMeter
-	count     func() int    // cores that are for tasks now
-	changed   chan struct{} // has a value when a member has changed since failStranded looked
+	files    *jobfiles.Files
+	cordoned atomic.Bool
+	count    func() int    // cores that are for tasks now
+	changed  chan struct{} // has a value when a member has changed since failStranded looked
 
-	engine   *exec.Engine       // nil without functions
-	calls    *function.Executor // nil without functions
-	commands *commands
-	watchers sync.WaitGroup // for jobs to end
-	serving  sync.WaitGroup // gives files of this node to commands here
-	journal  *journal.Log   // of jobs that survive the node; nil without a data directory
-	proofs   []jobProof     // of jobs that the journal had
-	naming   sync.Mutex     // held while Durable calls look for the job of their name, or make it
-	retrying sync.Mutex     // held while tasks to retry are chosen and submitted
-	copies   *copies.Copies // of jobs with copies; nil without a data directory, and without a network
+	engine     *exec.Engine       // nil without functions
+	calls      *function.Executor // nil without functions
+	commands   *crews.Executor
+	watchers   sync.WaitGroup // for jobs to end
+	transfers  *transfer.Transfers
+	failover   *failover.Replicas
+	explainer  *explain.Explainer
+	liveOutput *liveoutput.Reader
+	journal    *journal.Log   // of jobs that survive the node; nil without a data directory
+	proofs     []jobProof     // of jobs that the journal had
+	naming     sync.Mutex     // held while Durable calls look for the job of their name, or make it
+	retrying   sync.Mutex     // held while tasks to retry are chosen and submitted
+	copies     *copies.Copies // of jobs with copies; nil without a data directory, and without a network
 
 	patience time.Duration // Config.DrainTimeout
 	until    time.Time     // when functions are left to themselves; zero: patience from close on
@@ -70,36 +79,48 @@ type work struct {
 // watch runs f, which ends when a job does, or the table.
 func (w *work) watch(f func()) { w.watchers.Go(f) }
 
+// tell passes events to the driver. Parts that are made before the driver use it.
+func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
+
+// ask runs f on the scheduler's state. Parts that are made before the driver use it.
+func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
+
 func (w *work) cores() int { return w.count() }
 
 // stir notifies the goroutines that look at the node: something was submitted, began or ended.
 func (w *work) stir() {
-	w.load.stir()
-	w.recorder.stir()
+	w.load.Stir()
+	w.recorder.Stir()
 }
 
 // newWork composes it. The network is there already; nothing runs yet.
 func (n *Node) newWork() (*work, error) {
-	w := &work{load: newLoad(), recorder: newRecorder(n), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
+	w := &work{load: newLoad(), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
 	w.table = home.New(w.stir)
 	w.table.Remember = n.config.Remember
-	w.files = newJobFiles(n)
-	w.table.Stage, w.files.steer = w.files, w.table.Steer
-	w.table.Wanted = func() { n.exporter.want(w.exec.busy() > 0) }
+	w.table.Wanted = func() { n.exporter.want(w.exec.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
-	w.commands = &commands{log: n.log, name: n.config.Name, boxes: n.newSandboxes(), has: n.config.supplies, users: n.config.users, names: n.namesOf}
+	w.transfers = w.newTransfers(n)
+	n.files.connect(n, w.transfers, w.table)
+	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
 	if n.config.confines() {
-		w.commands.guard = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
-		w.commands.boxes.Plain = true
+		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
+		w.commands.Sandboxes.Plain = true
 	}
-	w.snapshots = newSnapshots(n, w.commands.boxes, func() { w.files.steer() })
-	w.files.snapshots = w.snapshots
-	w.left = newLeftJobs(n, w.files)
-	w.commands.passOn = n.passToOrigin
+	var streams steal.Network = noStreams{}
+	if n.network != nil {
+		streams = peerStreams{n.network.wire}
+	}
+	w.files = jobfiles.New(jobfiles.Config{
+		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
+		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.watch,
+	})
+	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.PassToOrigin
 	if n.self.dir != "" {
-		w.commands.peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
+		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
 	if n.knowsFunctions() {
@@ -113,22 +134,20 @@ func (n *Node) newWork() (*work, error) {
 		w.calls.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
 		kinds[task.KindFunc] = w.calls
 	}
+	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
+	w.exec.NodeCores, w.exec.Runs, w.exec.OwnJob = n.cores, &w.runs, w.table.Job
+	w.slack.exec.Store(w.exec)
+	w.recorder = w.newRecorder(n)
 	if err := w.openCopies(n, self); err != nil {
 		w.close()
 		return nil, fmt.Errorf("job replicas: %w", err)
 	}
+	w.failover = w.newFailover(n)
 	restored, err := w.restore(n, self)
 	if err != nil {
 		w.close()
 		return nil, fmt.Errorf("jobs: %w", err)
 	}
-	var streams steal.Network = noStreams{}
-	if n.network != nil {
-		streams = peerStreams{n.network.wire}
-	}
-	w.exec = newTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
-	w.exec.size, w.exec.runs, w.exec.job = n.cores, &w.runs, w.table.Job
-	w.slack.exec.Store(w.exec)
 	config := n.coreConfig(self)
 	config.Restored = restored
 	w.driver, err = steal.New(steal.Config{
@@ -139,9 +158,11 @@ func (n *Node) newWork() (*work, error) {
 		w.close()
 		return nil, fmt.Errorf("tasks: %w", err)
 	}
+	w.explainer = w.newExplainer(n)
+	w.liveOutput = w.newLiveOutput(n)
 	w.table.Begin(w.driver)
-	w.recorder.restore(&w.exec.past)
-	if n.wasCordoned() {
+	w.recorder.Restore()
+	if datadir.IsCordoned(n.self.dir) {
 		w.cordon(true)
 	}
 	return w, nil
@@ -170,19 +191,15 @@ func seed() uint64 {
 func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
-	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.run(ctx) }) })
+	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
 		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
 	}
-	begin("results of commands", w.files.placeLater)
-	begin("cannot follow jobs submitted with --home", w.left.run)
-	begin("cannot maintain the files of jobs from other machines", func(ctx context.Context) error { return w.snapshots.supply(ctx, n) })
+	begin("files of jobs", w.files.Run)
 	if w.copies != nil {
 		begin("copies of jobs", w.copies.Run)
-		begin("copies of files", w.snapshots.parts.Run)
-		begin("cannot run commands that need this machine's files", w.left.serve)
-		w.followCopies(n)
+		w.failover.Resume()
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })
 	begin("memory", func(ctx context.Context) error { return w.followMemory(ctx, n, new(proc.Pressure).Short) })
@@ -196,15 +213,12 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		_ = w.driver.Tell(core.Functions{Hashes: hashes})
 	}
 	if n.network != nil {
-		begin("members of stealing", n.followMembers)
-		begin("former members", func(ctx context.Context) error {
-			return w.recorder.roster.follow(ctx, n.network.cluster, w.recorder.stir)
-		})
-		begin("explain", n.answerExplain)
+		begin("members of stealing", follower.New(n.network.cluster, w.driver.Tell, w.memberChanged).Run)
+		begin("former members", w.recorder.FollowMembers)
+		begin("explain", w.explainer.Serve)
 		begin("questions of members", n.serveMembers)
-		begin("files for members", n.serveFiles)
-		begin("cannot serve file chunks to other nodes", n.servePieces)
-		begin("files in results", n.serveResults)
+		begin("files for members", w.transfers.Serve)
+		begin("files in results", n.files.serveResults)
 		begin("results that stay", n.serveHeld)
 		begin("load", func(ctx context.Context) error {
 			return w.load.run(ctx, n.loadNow, func(l gossipcore.Load) { n.network.cluster.SetLoad(l) })
@@ -223,13 +237,13 @@ func (w *work) drain(ctx context.Context) error {
 	others := ""
 	if again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
 		var held uint64
-		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.away(c) }) != nil {
+		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.TasksAway(c) }) != nil {
 			return ctx.Err() == nil, ctx.Err() // held may be written yet; without an end of ctx the driver has ended
 		}
 		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
-		return held == 0 && w.exec.busy() == 0, nil
+		return held == 0 && w.exec.BusyCores() == 0, nil
 	}) != nil {
-		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.exec.busy(), others)
+		return fmt.Errorf("stopped waiting for tasks to finish: tasks were still running on %d cores%s", w.exec.BusyCores(), others)
 	}
 	return nil
 }
@@ -249,8 +263,8 @@ func (w *work) close() {
 	w.watchers.Wait()
 	w.closeFunctions()
 	w.commands.Close()
-	w.serving.Wait()
-	w.recorder.close()
+	w.transfers.Wait()
+	w.recorder.Close()
 	if w.journal != nil {
 		_ = w.journal.Close() // what counts is synced
 	}
@@ -274,7 +288,7 @@ func (w *work) closeFunctions() {
 	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.until), returnTime))
 	defer cancel()
 	if w.engine.CloseWithin(ctx) != nil {
-		w.commands.log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
+		w.commands.Log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
 			"functions", strings.Join(w.calls.Running(), ", "))
 	}
 }
@@ -284,6 +298,12 @@ func (a api) Session(ctx context.Context, conn net.Conn) error { return a.node.S
 
 // Files implements control.Backend.
 func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.Files(ctx, conn) }
+
+// Files serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. The connection is closed when Files returns.
+func (n *Node) Files(ctx context.Context, conn net.Conn) error {
+	defer conn.Close()
+	return n.whenReady(ctx, func() error { return n.work.transfers.HandOver(ctx, conn) })
+}
 
 // Session serves the connection of a "filch run" that has its job's home at this node, until it ends or ctx is done. It is closed when Session
 // returns.
@@ -348,7 +368,7 @@ func (n *Node) Resize(workers int) error {
 	if err := n.work.driver.Tell(core.Resize{Cores: workers}); err != nil {
 		return ErrEnded
 	}
-	n.work.load.stir()
+	n.work.load.Stir()
 	if n.network == nil {
 		return nil
 	}

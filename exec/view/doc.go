@@ -65,4 +65,6 @@
 //     killed from within (kill -9 $$), and package proc would see none of the other processes.
 //   - Pipes, sockets and devices are not transferred. Neither are owners, ACLs and extended attributes: a command that
 //     sets them has to run on the home node.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package view

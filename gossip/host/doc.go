@@ -67,4 +67,6 @@
 //	addressbook.go   peers saved on disk, and stale addresses
 //	mdns.go          finding members on the local network
 //	foreign.go       running on another program's libp2p host
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package host

@@ -39,4 +39,6 @@
 //
 // All types but [Turnover] are safe for concurrent use. Types that hold secrets redact themselves when they are
 // printed, logged or marshalled by accident.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package identity

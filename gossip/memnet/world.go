@@ -23,6 +23,8 @@
 // machine, which resets its streams.
 //
 // The traffic counts include only the payload that callers pass, without the headers of UDP, QUIC or TLS.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package memnet
 
 import (

@@ -129,4 +129,6 @@
 //
 // Tools such as make compare modification times. So if the clocks of the home and the peer differ by more than a
 // second, times are converted, and each side sees them by its own clock.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package carry

@@ -29,6 +29,8 @@
 // timers enforce it. If steal.Run.Sleeps is set, the command is suspended at its deadline and resumes when the deadline
 // is extended. A Halt order kills it even while it is suspended, because its task may be running on another node. The
 // leash is also used to freeze a command and to take back its resources.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package command
 
 import (

@@ -55,4 +55,6 @@
 //   - A list of changes for each client: it grows while the client is away, and a lost answer would lose the changes.
 //   - Following the project's links when members list them: a result could replace a directory on the path.
 //   - os.Root: it follows links that stay within the root, and the root would be the whole machine.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package machine

@@ -56,6 +56,8 @@
 //   - Waiting for an answer to Open: a node that cannot accept the job closes the connection, which the run has to
 //     handle at any time anyway.
 //   - Flow control for outputs: the run reads them at once, and stores any that it cannot print yet.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package session
 
 import (

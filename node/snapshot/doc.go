@@ -10,7 +10,7 @@
 //
 // Files therefore reach commands in one way, results return in one way, and there is one rule for conflicts: the
 // submitter's machine later applies the same packed changes that the snapshot received. A node that takes over a
-// replicated job does the same (node/copiedfiles.go).
+// replicated job does the same (node/internal/jobfiles/replicas.go).
 //
 // # Contents
 //
@@ -42,4 +42,6 @@
 //     instead of carry.Folder.Take.
 //   - Hard links into the store or into an earlier snapshot: a result that appends to a file would also change the
 //     other file.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package snapshot

@@ -11,7 +11,7 @@ func compatCheck(run string) check {
 var compatFaults = []fault{
 	{
 		name: "a field in the record of a left job is renamed",
-		file: "node/leftrecord.go",
+		file: "node/internal/jobfiles/remoterecord.go",
 		old:  `json:"fetched"`,
 		new:  `json:"progress"`,
 		test: compatCheck("TestLeftJobsSurviveAnUpgrade"),
@@ -19,7 +19,7 @@ var compatFaults = []fault{
 	},
 	{
 		name: "the files with the usage of each day are renamed",
-		file: "node/recorder.go",
+		file: "node/internal/recorder/recorder.go",
 		old:  `= "day"`,
 		new:  `= "usage"`,
 		test: compatCheck("TestHistorySurvivesAnUpgrade"),

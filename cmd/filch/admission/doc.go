@@ -29,4 +29,6 @@
 // only poses as a member offers a cluster of its own, but no user has typed the words on a real member. The new machine
 // therefore joins only after its user has confirmed that the member accepted the words. An attacker that can cut the
 // connection can prevent an admission.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package admission

@@ -20,6 +20,8 @@
 //
 // Letting the node act as the attendant was rejected, because it may belong to another user and has another
 // environment.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package attendant
 
 const (

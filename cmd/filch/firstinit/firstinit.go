@@ -14,6 +14,8 @@
 //
 // It also makes a crash of the Go runtime end filch with SIGABRT. The runtime would otherwise exit with code 2, which
 // for filch run means that two commands failed, and for filch exec looks like the command's own exit code.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package firstinit
 
 import (

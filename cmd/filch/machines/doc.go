@@ -11,6 +11,8 @@
 // they execute and would swallow the binary that follows. The script is therefore read by its length first (see
 // Command). Finally, a binary that a member offers is never installed, because members are trusted to run commands as
 // an ordinary user, but not to supply a program that root starts at each boot.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package machines
 
 import (

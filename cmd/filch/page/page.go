@@ -11,6 +11,8 @@
 // counts as up to date (age.js), because all other responses may have to wait for other nodes.
 //
 // Five browser windows that watch a cluster of four nodes cost 0.5 % of two cores.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package page
 
 import (

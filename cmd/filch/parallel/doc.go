@@ -45,4 +45,6 @@
 //
 // Nothing grows with the number of rows, except the output that a Sequencer buffers to print it in order. backlog.go
 // limits that.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package parallel

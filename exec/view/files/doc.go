@@ -49,4 +49,6 @@
 //   - Package fs of go-fuse. It has its own tree, in which a directory that is deleted and recreated with the same
 //     inode number retains its node ID.
 //   - Showing withheld files as sparse files, because programs would read zeros.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package files

@@ -9,6 +9,8 @@
 // that uses them.
 //
 // The process is a second instance of the running program, so any program that imports this package can hold views.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package holder
 
 import "errors"

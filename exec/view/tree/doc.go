@@ -28,4 +28,6 @@
 //   - A separate tree of names for each command. The kernel would look up some 600 names for every start of Python.
 //   - Storing changes as lists of paths and searching them by prefix. Each rename then had to examine all known
 //     directories.
+//
+// This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package tree

@@ -1,0 +1,273 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/transfer"
+	"github.com/filchsched/filch/node/pieces"
+	"github.com/filchsched/filch/node/store"
+)
+
+// keptFiles are the contents of the Files that this process has. Each is given up with the last File that refers to it.
+type keptFiles struct {
+	places  store.Places
+	storage storage
+
+	// connect sets these before the node is ready.
+	node      *Node // is only stored in Files, as their keeper
+	self      string
+	log       *slog.Logger
+	wire      wire // nil for a standalone node
+	transfers *transfer.Transfers
+	table     *home.Table
+
+	mu sync.Mutex // guards the rest
+	by map[pieces.Key]*keptFile
+}
+
+// connect gives k what it needs to share files with other members.
+func (k *keptFiles) connect(n *Node, t *transfer.Transfers, table *home.Table) {
+	k.node, k.self, k.log, k.transfers, k.table = n, string(n.peer()), n.log, t, table
+	if n.network != nil {
+		k.wire = n.network.wire
+	}
+}
+
+// A keptFile is in the store, and pinned there, or in its place.
+type keptFile struct {
+	pin  *store.Pin
+	path string // "": it is in the store
+	refs int    // that refer to it; guarded by keptFiles.mu, like what follows
+
+	durable bool // a durable job refers to it: Release does not end it
+}
+
+// keepFile makes r the first reference to a file that this node has, and gives the file out to members that have the key.
+func (k *keptFiles) keepFile(r *fileRef, kept *keptFile) {
+	var from pieces.Source
+	if path, f := kept.path, r.contents; path != "" {
+		from = func(i int) (io.ReadCloser, error) { return store.OpenPlace(path, f, i) }
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.transfers.Pieces.Share(r.key, r.contents, from) // with the lock: what drops the last reference to the file unshares it
+	if k.by == nil {
+		k.by = make(map[pieces.Key]*keptFile)
+	}
+	if k.by[r.key] != nil { // it was brought twice
+		kept.pin.Release()
+	} else {
+		k.by[r.key] = kept
+	}
+	k.referLocked(r)
+}
+
+// referTo has the node keep a file for as long as r is reachable; false: it does not have the file.
+func (k *keptFiles) referTo(r *fileRef) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.referLocked(r)
+}
+
+// referLocked is referTo with k.mu held.
+func (k *keptFiles) referLocked(r *fileRef) bool {
+	kept := k.by[r.key]
+	if kept == nil {
+		return false
+	}
+	kept.refs++
+	r.keeper, r.from = k.node, k.self
+	runtime.AddCleanup(r, func(key pieces.Key) { k.unrefer(key, kept) }, r.key)
+	return true
+}
+
+func (k *keptFiles) unrefer(key pieces.Key, kept *keptFile) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if kept.refs--; kept.refs == 0 && k.by[key] == kept {
+		k.dropLocked(key, kept)
+	}
+}
+
+// dropFile gives up a file now.
+func (k *keptFiles) dropFile(key pieces.Key) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if kept := k.by[key]; kept != nil && !kept.durable {
+		k.dropLocked(key, kept)
+	}
+}
+
+// dropLocked is dropFile with k.mu held.
+func (k *keptFiles) dropLocked(key pieces.Key, kept *keptFile) {
+	delete(k.by, key)
+	k.transfers.Pieces.Unshare(key)
+	kept.pin.Release()
+}
+
+// placeOf returns where a file of this node is outside of the store; "": it is in the store, or not here.
+func (k *keptFiles) placeOf(key pieces.Key) string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if kept := k.by[key]; kept != nil {
+		return kept.path
+	}
+	return ""
+}
+
+// forJob has a file stay for a durable job, and returns where it is, as placeOf does. here is false if it was released meanwhile.
+func (k *keptFiles) forJob(key pieces.Key) (path string, here bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	kept := k.by[key]
+	if kept == nil {
+		return "", false
+	}
+	kept.durable = true
+	return kept.path, true
+}
+
+// collectFiles gives up the Files that are garbage: the store has no room for another one.
+func collectFiles() {
+	done := make(chan struct{})
+	runtime.AddCleanup(new(fileRef), func(done chan struct{}) { close(done) }, done)
+	runtime.GC()
+	select {
+	case <-done:
+	case <-time.After(time.Second):
+	}
+}
+
+// bring has the node keep files for as long as each of refs is reachable, and fetches those that are not here. Nothing else refers to refs yet. from returns the members to ask
+// for a file. Small files come together: each takes a round trip, whatever the line has room for.
+func (k *keptFiles) bring(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var large sync.Mutex // held while a file comes that fills the line, and the memory of a fetch
+	var next atomic.Int64
+	var fetching sync.WaitGroup
+	for range min(broughtAtOnce, len(refs)) {
+		fetching.Go(func() {
+			for i := int(next.Add(1)) - 1; i < len(refs) && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
+				if err := k.bringOne(ctx, refs[i], from, &large); err != nil {
+					cancel(fmt.Errorf("%s: cannot copy the file to the caller's node: %w", refs[i].name, err))
+				}
+			}
+		})
+	}
+	fetching.Wait()
+	return context.Cause(ctx)
+}
+
+const (
+	// broughtAtOnce is how many small files a node fetches at once for a result.
+	broughtAtOnce = 32
+	// broughtAlone is from how many bytes on a file is none of them.
+	broughtAlone = 256 << 10
+)
+
+func (k *keptFiles) bringOne(ctx context.Context, r *fileRef, from func(*fileRef) []pieces.Member, large *sync.Mutex) error {
+	if k.referTo(r) {
+		return nil
+	}
+	if r.contents.Size >= broughtAlone {
+		large.Lock()
+		defer large.Unlock()
+	}
+	pin, err := k.transfers.Pieces.Fetch(ctx, r.key, r.contents, func() []pieces.Member { return from(r) })
+	if err == nil {
+		k.keepFile(r, &keptFile{pin: pin})
+	}
+	return err
+}
+
+// readFile opens a file for this process, and fetches it first if it is not here.
+func (k *keptFiles) readFile(ctx context.Context, r *fileRef) (*FileReader, error) {
+	if path := k.placeOf(r.key); path != "" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		info, err := f.Stat()
+		if err == nil && (info.Size() != r.contents.Size || info.ModTime().UnixNano() != r.modified) {
+			err = fmt.Errorf("%s: %w", path, store.ErrChanged)
+		}
+		if err != nil {
+			f.Close()
+			return nil, err
+		}
+		return newFileReader(r, f, f.Close), nil
+	}
+	s, err := k.storage.open()
+	if err != nil {
+		return nil, err
+	}
+	var pin *store.Pin
+	Blocking(ctx, func() {
+		pin, err = k.transfers.Pieces.Fetch(ctx, r.key, r.contents, func() []pieces.Member { return k.transfers.SourcesOf(r.from) })
+	})
+	if err != nil {
+		return nil, err
+	}
+	contents := s.Open(r.contents)
+	return newFileReader(r, contents, func() error {
+		defer pin.Release()
+		return contents.Close()
+	}), nil
+}
+
+// dirStore is a directory in the data directory.
+const dirStore = "store"
+
+// A storage is the store of a node. It is opened when it is first needed: in the data directory, else in a temporary one.
+type storage struct {
+	dataDir string // "" if the node has none
+
+	mu     sync.Mutex // guards the rest
+	store  *store.Store
+	remove func() // nil: the store stays
+}
+
+// open may be called concurrently. An error is no reason not to try again.
+func (s *storage) open() (*store.Store, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.store != nil {
+		return s.store, nil
+	}
+	dir, remove := filepath.Join(s.dataDir, dirStore), func() {}
+	if s.dataDir == "" {
+		var err error
+		if dir, remove, err = command.Scratch(); err != nil {
+			return nil, fmt.Errorf("cannot create a directory for task files: %w", err)
+		}
+	}
+	opened, err := store.Open(dir)
+	if err != nil {
+		remove()
+		return nil, fmt.Errorf("file store: %w", err)
+	}
+	opened.Relieve = collectFiles
+	s.store, s.remove = opened, remove
+	return opened, nil
+}
+
+// close removes what was temporary. Nothing uses the store any more.
+func (s *storage) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.remove != nil {
+		s.remove()
+	}
+}

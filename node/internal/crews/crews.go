@@ -1,0 +1,221 @@
+package crews
+
+import (
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/peaks"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// Executor runs commands. Runners are made when they are needed: a node that never runs a command opens no
+// file and has no supervisor for them.
+//
+// Each job that has commands here now has a crew of its own, so that what its commands leave in the background ends with the
+// last of them: an orphan tells no more than which supervisor it is below. A crew without work takes the next job; of those only
+// maxIdleCrews stay, because each has a supervisor, a process of its own.
+type Executor struct {
+	Log         *slog.Logger
+	Name        string // of this node
+	Sandboxes   *carry.Sandboxes
+	Has         []task.Supply // of this node
+	Users       *command.Users
+	Confinement *command.Confinement // of commands of others; nil: none
+	Names       func([]core.PeerID) []string
+	PassOn      command.PassOn
+	Peaks       *peaks.Peaks // nil without a data directory
+
+	retiring sync.WaitGroup // crews that are not in crews any more and end their supervisors
+
+	mu      sync.Mutex
+	closed  bool                     // guarded by mu, like what follows
+	crews   []*crew                  // one for each job that is here, and idle ones
+	leashes map[uint64]time.Duration // of the driver; those that are over are forgotten
+	told    bool                     // the log has what the kernel does not enforce
+}
+
+// maxIdleCrews is how many crews wait for the next job.
+const maxIdleCrews = 4
+
+// A crew runs the commands of one job. The fields below to are guarded by commands.mu.
+type crew struct {
+	runner *proc.Runner
+	to     *command.Executor
+
+	job      core.JobID
+	runs     int  // pieces that have not ended
+	cleaning bool // it ends what the job left behind, and takes nothing
+}
+
+var _ steal.Executor = (*Executor)(nil)
+
+// Wants implements steal.Executor.
+func (c *Executor) Wants(core.JobID) bool { return true }
+
+// Start implements steal.Executor.
+func (c *Executor) Start(r steal.Run, end func(steal.End)) {
+	w, err := c.enter(r)
+	if err != nil {
+		end(steal.End{Finished: core.Finished{Piece: r.Piece, State: task.Failed, Smell: true, Reason: err.Error()}})
+		return
+	}
+	w.to.Start(r, func(e steal.End) {
+		retire := c.leave(w)
+		end(e)
+		retire()
+	})
+}
+
+// enter returns the crew of a job for one more run.
+func (c *Executor) enter(r steal.Run) (*crew, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return nil, home.ErrEnded
+	}
+	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs > 0 && !w.cleaning && w.job == r.Piece.Job })
+	if i < 0 {
+		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs == 0 })
+	}
+	if i < 0 {
+		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.Log.Warn(why) }})
+		if err != nil {
+			return nil, err
+		}
+		w := &crew{runner: runner, to: command.NewExecutor(runner, c.Log)}
+		w.to.Host, w.to.Boxes, w.to.Has, w.to.Users, w.to.Peaks, w.to.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
+		w.to.Confined, w.to.PassOn = c.Confinement, c.PassOn
+		i = len(c.crews)
+		c.crews = append(c.crews, w)
+	}
+	w := c.crews[i]
+	w.job = r.Piece.Job
+	w.runs++
+	if until, ok := c.leashes[r.Leash]; ok {
+		w.to.Leash(r.Leash, until)
+	}
+	return w, nil
+}
+
+// leave is called when a run has ended. After the last one of its job nothing that the job started here is left. The caller
+// calls retire when it has reported the end of the run: that ends the crew if there are enough idle ones.
+func (c *Executor) leave(w *crew) (retire func()) {
+	c.mu.Lock()
+	w.cleaning = w.runs == 1
+	if !w.cleaning {
+		w.runs--
+		c.mu.Unlock()
+		return func() {}
+	}
+	tell := !c.told
+	c.told = true
+	c.mu.Unlock()
+	w.runner.EndStrays()
+	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); tell && (memory != nil || cores != nil) {
+		c.Log.Info("the kernel cannot enforce memory or CPU limits on commands", "memory", memory, "cores", cores)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w.runs, w.cleaning = 0, false
+	idle := 0
+	for _, other := range c.crews {
+		if other.runs == 0 {
+			idle++
+		}
+	}
+	if idle <= maxIdleCrews || c.closed {
+		return func() {}
+	}
+	c.crews = slices.DeleteFunc(c.crews, func(other *crew) bool { return other == w })
+	c.retiring.Add(1)
+	return func() {
+		defer c.retiring.Done()
+		if err := w.runner.Close(); err != nil {
+			c.Log.Warn("cannot stop an idle helper process that filch started to supervise commands", "err", err)
+		}
+	}
+}
+
+// Order implements steal.Executor.
+func (c *Executor) Order(p core.Piece, o steal.Order) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.crews {
+		w.to.Order(p, o)
+	}
+}
+
+// Leash implements steal.Executor. What is leashed before the first command counts, too.
+func (c *Executor) Leash(key uint64, until time.Duration) {
+	if key == 0 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := proc.Clock()
+	maps.DeleteFunc(c.leashes, func(_ uint64, until time.Duration) bool { return until < now })
+	if c.leashes == nil {
+		c.leashes = make(map[uint64]time.Duration)
+	}
+	c.leashes[key] = until
+	for _, w := range c.crews {
+		w.to.Leash(key, until)
+	}
+}
+
+// Begun returns the command of a task; nil: it does not run here.
+func (c *Executor) Begun(job core.JobID, index uint64) (b *command.Begun) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.crews {
+		if b = w.to.Begun(job, index); b != nil {
+			break
+		}
+	}
+	return b
+}
+
+// Waiting returns how many commands of a job wait here for what other programs of this machine have, and for what one
+// of them does.
+func (c *Executor) Waiting(job core.JobID) (n int, why string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.crews {
+		if k, its := w.to.Waiting(job); k > 0 {
+			n, why = n+k, its
+		}
+	}
+	return n, why
+}
+
+// Close ends what runs and what it left behind, and returns when it has ended.
+func (c *Executor) Close() (err error) {
+	c.mu.Lock()
+	c.closed = true
+	crews := c.crews
+	c.mu.Unlock()
+	var all sync.WaitGroup
+	errs := make([]error, len(crews))
+	for i, w := range crews {
+		all.Go(func() { errs[i] = errors.Join(w.to.Close(), w.runner.Close()) })
+	}
+	all.Wait()
+	c.retiring.Wait()
+	if err := c.Peaks.Save(); err != nil {
+		c.Log.Warn("cannot save the measured memory use of commands", "err", err)
+	}
+	if c.Sandboxes != nil {
+		c.Sandboxes.Close()
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,171 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestADataDirectoryOfTheFirstRelease opens as what it was, also if a later filch has appended to its files; a later format is
+// refused with what to do, and nothing is changed.
+func TestADataDirectoryOfTheFirstRelease(t *testing.T) {
+	const id, cluster = "12D3KooWHWMDcknyvo34gNT8sNpSim74tCGJXQcLu1962Tc9Dg9V", "hemwlna6c4vy6k5b"
+	appended := func(string) string { return "since: 2030\n" }
+	for name, change := range map[string]func(file string) string{
+		"as it was": func(string) string { return "" },
+		"appended":  appended,
+	} {
+		d := oldDataDir(t, func(file, text string) string {
+			if file == fileIdentity || file == fileSecret || file == PeersFile {
+				return text // these have formats of their own
+			}
+			return text + change(file)
+		})
+		s, err := d.Load(nil)
+		if err != nil || s.Identity.ID().String() != id || s.Keyring.Cluster().ID() != cluster || s.Incarnation != 2 || s.TaskKey[0] != 0x78 || s.Fresh {
+			t.Errorf("%s: %v of %v, start %d, fresh %v: %v", name, s.Identity, s.Keyring.Cluster().ID(), s.Incarnation, s.Fresh, err)
+		}
+	}
+	for _, file := range []string{fileIncarnation, fileTaskKey} {
+		d := oldDataDir(t, func(f, text string) string {
+			if f == file {
+				return "format 2\n" + text
+			}
+			return text
+		})
+		if _, err := d.Load(nil); err == nil || !strings.Contains(err.Error(), file+" has format 2, but this version of filch reads only format 1: use the newer filch") {
+			t.Errorf("%s of the next format: %v", file, err)
+		}
+	}
+}
+
+// oldDataDir is a copy of testdata/first, which a node of the first release has written, with its files changed.
+func oldDataDir(t *testing.T, change func(file, text string) string) *Dir {
+	t.Helper()
+	dir := t.TempDir()
+	for _, file := range []string{fileIdentity, fileSecret, fileIncarnation, fileTaskKey, PeersFile} {
+		text, err := os.ReadFile(filepath.Join("testdata/first", file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, file), []byte(change(file, string(text))), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Chmod(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	d, err := Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { d.Close() })
+	return d
+}
+
+// TestDataDirIsSwept: what was left half written by a node that was killed does not gather,
+// and nothing else is touched.
+func TestDataDirIsSwept(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "a [b]*")
+	if err := os.Mkdir(path, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"incarnation.new-12", "identity.new-3", "secret.new-", "peers.new77", "control-token.new-1", "notes.new", "peers.old"} {
+		if err := os.WriteFile(filepath.Join(path, name), []byte("x"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	var left []string
+	there, err := os.ReadDir(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, entry := range there {
+		left = append(left, entry.Name())
+	}
+	if want := []string{"lock", "notes.new", "peers.old"}; !slices.Equal(left, want) {
+		t.Errorf("there is %q, want %q", left, want)
+	}
+}
+
+// TestDeletedLocksLetNoSecondNodeIn: whatever is deleted in the directory of a node, no other one starts there, and one
+// that has ended gives it up.
+func TestDeletedLocksLetNoSecondNodeIn(t *testing.T) {
+	path := t.TempDir()
+	for _, deleted := range []bool{false, true} {
+		d, err := Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if deleted {
+			if err := os.Remove(d.File(fileLock)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if second, err := Open(path); !errors.Is(err, ErrInUse) {
+			t.Errorf("lock deleted: %v: a second node gets %v, %v", deleted, second, err)
+		}
+		if err := d.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// TestStartsAreCountedTwice: no start has the number of an earlier one, whatever one of the two files holds. Without
+// both the number is higher than any count.
+func TestStartsAreCountedTwice(t *testing.T) {
+	for what, damage := range map[string]func(path string) error{
+		"deleted": os.Remove,
+		"empty":   func(path string) error { return os.Truncate(path, 0) },
+		"cut":     func(path string) error { return os.Truncate(path, 1) },
+		"lower":   func(path string) error { return os.WriteFile(path, []byte("02\n"), 0o600) },
+		"bytes":   func(path string) error { return os.WriteFile(path, []byte{0xff, '2', '\n'}, 0o600) },
+	} {
+		for _, damaged := range [][]string{{fileIncarnation}, {fileStarts}, {fileIncarnation, fileStarts}} {
+			d, err := Open(t.TempDir())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer d.Close()
+			if _, err := d.Load(nil); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := d.RaiseIncarnation(11); err != nil {
+				t.Fatal(err)
+			}
+			for _, name := range damaged {
+				if err := damage(d.File(name)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s, err := d.Load(nil)
+			unknown := len(damaged) == 2 && what != "cut" && what != "lower"
+			if err != nil || len(damaged) == 1 && s.Incarnation != 13 || unknown && s.Incarnation < 1e9 {
+				t.Errorf("%s %v: start %d: %v", what, damaged, s.Incarnation, err)
+			}
+		}
+	}
+}
+
+// TestAnEarlierReleaseIsNoticed: it counts its starts in one file only.
+func TestAnEarlierReleaseIsNoticed(t *testing.T) {
+	d := oldDataDir(t, func(_, text string) string { return text })
+	for start, older := range []bool{false, false, true, false} {
+		if start == 2 {
+			if err := os.WriteFile(d.File(fileIncarnation), []byte("9\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if s, err := d.Load(nil); err != nil || s.AfterOlderRelease != older {
+			t.Errorf("start %d: the last one was of an earlier release: %v, want %v (%v)", start, s.AfterOlderRelease, older, err)
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package explain
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// maxAskedPlaces is how many peers are asked where tasks are. What others have counts as running there.
+const maxAskedPlaces = 64
+
+// places is what this node's state machine knows of where the tasks from to to of a job are.
+func (x *Explainer) places(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
+	all := []control.Place{}
+	err := x.Ask(ctx, func(c *core.Core) {
+		for _, w := range c.Whereabouts(id, core.Span{Lo: from, Hi: to}) {
+			all = append(all, control.Place{From: w.Tasks.Lo, To: w.Tasks.Hi, NodeID: string(w.Peer), Running: w.Running, FrozenFor: w.Frozen})
+		}
+	})
+	return x.timed(id, all), err
+}
+
+// timed adds for how long commands have run here. A place of several tasks is divided, since their commands run one after the other.
+func (x *Explainer) timed(id core.JobID, all []control.Place) []control.Place {
+	self := x.ID
+	timed := make([]control.Place, 0, len(all))
+	for _, p := range all {
+		for p.Running && p.NodeID == self && p.From < p.To {
+			b := x.Begun(id, p.From)
+			if b == nil {
+				break
+			}
+			one := p
+			one.To, one.Running = p.From+1, b.Waits() == ""
+			if one.Running {
+				one.RanSeconds = time.Since(b.At).Seconds()
+			}
+			timed, p.From = append(timed, one), one.To
+		}
+		if p.From < p.To {
+			timed = append(timed, p)
+		}
+	}
+	return timed
+}
+
+// FindTasks returns where the tasks from to to of a job of this node are. A peer that has some of them is asked, since it
+// alone knows whether they run there, wait, or were lent on. If it does not answer in time they count as running there.
+func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
+	ctx, cancel := context.WithTimeout(ctx, heldPatience)
+	defer cancel()
+	open, err := x.places(ctx, id, from, to)
+	if err != nil {
+		return nil
+	}
+	self := x.ID
+	answers := map[string][]control.Place{self: open}
+	var found []control.Place
+	for len(open) > 0 {
+		x.askPlaces(ctx, answers, open, fmt.Sprintf("%v/%d", id, from), to)
+		var further []control.Place
+		for _, p := range open {
+			switch there := answers[p.NodeID]; {
+			case p.NodeID == self:
+				found = append(found, p)
+			case there == nil:
+				p.Running = true
+				found = append(found, p)
+			default:
+				for _, q := range there {
+					if q.From, q.To = max(q.From, p.From), min(q.To, p.To); q.From >= q.To {
+						continue
+					}
+					if _, asked := answers[q.NodeID]; asked { // also where two nodes name each other
+						found = append(found, q)
+					} else {
+						further = append(further, q)
+					}
+				}
+			}
+		}
+		open = further
+	}
+	return found
+}
+
+// askPlaces adds the answers of the nodes in open that were not asked before; that of a node that does not answer is nil.
+func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
+	var next []string
+	for _, p := range open {
+		if _, asked := answers[p.NodeID]; !asked {
+			if answers[p.NodeID] = nil; len(answers) <= maxAskedPlaces && x.Peers != nil {
+				next = append(next, p.NodeID)
+			}
+		}
+	}
+	found := make([][]control.Place, len(next))
+	control.AtOnce(len(next), maxAskedPlaces, func(i int) {
+		if a, err := x.askPeer(ctx, core.PeerID(next[i]), control.Explaining{Task: task, Held: true, To: to}); err == nil {
+			found[i] = a.Places
+		}
+	})
+	for i, id := range next {
+		answers[id] = found[i]
+	}
+}
+
+// MarkRunning marks those tasks of a page that run, and says where.
+func (x *Explainer) MarkRunning(ctx context.Context, id core.JobID, page []control.Task) {
+	var first, last *control.Task
+	for k := range page {
+		if page[k].State != control.TaskWaiting {
+			continue
+		}
+		if last = &page[k]; first == nil {
+			first = last
+		}
+	}
+	if first == nil {
+		return
+	}
+	all := x.Members()
+	for _, p := range x.FindTasks(ctx, id, uint64(first.Index), uint64(last.Index)+1) {
+		for k := range page {
+			t := &page[k]
+			if i := uint64(t.Index); p.Running && t.State == control.TaskWaiting && p.From <= i && i < p.To {
+				t.State, t.HostID, t.Host, t.RanSeconds = control.TaskRunning, p.NodeID, apiview.NameAmong(all, p.NodeID), p.RanSeconds
+				t.FrozenFor = p.FrozenFor
+			}
+		}
+	}
+}

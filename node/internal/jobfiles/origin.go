@@ -1,0 +1,135 @@
+package jobfiles
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/copies"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file runs commands of a job that was left with another node on the machine that has left it, if they need what may not leave that machine. The machine need not accept
+// commands: it runs only those that it has submitted itself, for the job's home.
+
+// originProtocol carries one such command: see command.Passed.
+const originProtocol = "/filch/origin/1"
+
+const (
+	// maxPassed is how many commands may wait for their turn. Further ones are passed on again later.
+	maxPassed = 256
+	// passedFor is how long a command may wait and run.
+	passedFor = 30 * 24 * time.Hour
+)
+
+// PassToOrigin implements command.PassOn.
+func (l *RemoteJobs) PassToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
+	members := l.node.Members()
+	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
+	if i < 0 {
+		return errors.New("the node that submitted the job is not in the cluster")
+	}
+	if why := fit.KeepsFromOrigin(t, &members[i]); why != "" {
+		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
+	}
+	if members[i].Self { // it has taken the job
+		here, there := pipeStreams()
+		defer context.AfterFunc(ctx, func() { here.Reset() })()
+		answered := make(chan error, 1)
+		go func() { answered <- l.answer(ctx, core.PeerID(to.Node), there) }()
+		err := talk(here)
+		here.Reset()
+		<-answered
+		return err
+	}
+	return steal.Ask(ctx, l.node.Network, core.PeerID(to.Node), originProtocol, talk)
+}
+
+// A pipeStream is a steal.Stream within this process.
+type pipeStream struct{ net.Conn }
+
+func pipeStreams() (a, b pipeStream) {
+	a.Conn, b.Conn = net.Pipe()
+	return a, b
+}
+
+func (p pipeStream) CloseWrite() error { return errors.ErrUnsupported }
+func (p pipeStream) Reset() error      { return p.Close() }
+
+// serve runs the commands that homes pass on, until ctx is done.
+func (l *RemoteJobs) serve(ctx context.Context) {
+	steal.Serve(ctx, l.node.Network, originProtocol, maxPassed, passedFor, l.answer)
+}
+
+// answer runs one of them.
+func (l *RemoteJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream) error {
+	defer s.Reset()
+	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
+		j := l.find(func(j *remoteJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
+		if j == nil {
+			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.node.Name)
+		}
+		select {
+		case l.turn <- struct{}{}:
+			defer func() { <-l.turn }()
+		case <-ctx.Done():
+			return proc.Result{}, ctx.Err()
+		}
+		j.fetching.Lock() // results that came meanwhile would count as changes of the command
+		defer j.fetching.Unlock()
+		if err := l.update(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.now()) != string(from) { // the command may need what others have made
+			l.node.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
+			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
+		}
+		return l.runPassed(ctx, j, p, changes)
+	})
+}
+
+// runPassed runs a command if this node has submitted it. The caller holds j.fetching.
+func (l *RemoteJobs) runPassed(ctx context.Context, j *remoteJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
+	b, err := command.DecodeBody(p.Body)
+	if err != nil {
+		return res, err
+	}
+	of, err := l.submitted(j, &b)
+	if err != nil {
+		return res, fmt.Errorf("%s refused to run the command: %w", l.node.Name, err)
+	}
+	folder, err := l.folderOf(j)
+	if err != nil {
+		return res, err
+	}
+	runner, err := proc.New(proc.Config{ForOthers: true})
+	if err != nil {
+		return res, err
+	}
+	defer runner.Close()
+	h := *j.header
+	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
+	l.node.Log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
+	l.setRuns(j, true)
+	defer l.setRuns(j, false)
+	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
+		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.node.Name, err)
+	}
+	if res.State != task.Cancelled {
+		l.record(j, func(r *remoteRecord) { r.Fetched.RanHere++ })
+	}
+	return res, nil
+}
+
+func (l *RemoteJobs) setRuns(j *remoteJob, runs bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	j.runs = runs
+}

@@ -1,0 +1,138 @@
+package peerapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	gossipcore "github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// slowAnswer is after how long without an answer a node looks whether the asked member's process has ended: that is known
+// seconds before the cluster takes the member for failed.
+const slowAnswer = 300 * time.Millisecond
+
+// Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is known
+// to be gone. The error is a *control.Error that names the member.
+func (p *Peers) Ask(ctx context.Context, to core.PeerID, protocol string, talk func(steal.Stream) error) error {
+	ctx, end := p.asking(ctx, to)
+	defer end()
+	if err := steal.Ask(ctx, p.Streams, to, protocol, talk); err != nil {
+		return p.unanswered(ctx, to, err)
+	}
+	return nil
+}
+
+// asking returns a context for a question to a member. It ends as soon as no answer can come, because the member has left
+// or failed: its cause says so. The caller calls end.
+func (p *Peers) asking(ctx context.Context, id core.PeerID) (asked context.Context, end func()) {
+	asked, cancel := context.WithCancelCause(ctx)
+	changes := p.Cluster.Watch(asked)
+	if err := p.gone(id); err != nil {
+		cancel(err)
+		return asked, func() {}
+	}
+	go func() {
+		look := time.NewTimer(slowAnswer)
+		defer look.Stop()
+		for {
+			select {
+			case <-look.C:
+				if p.Streams.Down(asked, id) {
+					cancel(p.NoAnswer(id, "it has shut down"))
+				}
+			case _, more := <-changes:
+				if !more {
+					return
+				}
+				if err := p.gone(id); err != nil {
+					cancel(err)
+				}
+			}
+		}
+	}()
+	return asked, func() { cancel(nil) }
+}
+
+// gone returns the error of a question to a member that has left or failed; nil: it may answer.
+func (p *Peers) gone(id core.PeerID) error {
+	member, err := peer.Decode(string(id))
+	if err != nil {
+		return nil
+	}
+	switch m, known := p.Cluster.Member(member); {
+	case !known || m.State.Present():
+		return nil
+	case m.State == gossipcore.Left:
+		return p.NoAnswer(id, "it has left the cluster")
+	}
+	return p.NoAnswer(id, "it is marked as failed")
+}
+
+// NoAnswer is the error of a question that a member does not answer.
+func (p *Peers) NoAnswer(id core.PeerID, why string) error {
+	return &control.Error{
+		Status: http.StatusBadGateway, Message: p.NameOf(string(id)) + " does not answer: " + why, Reason: control.ReasonUnreachable,
+		Hint: "its submitted jobs resume when it restarts; if a job has replicas, \"filch take JOB\" resumes it on this node",
+	}
+}
+
+// unanswered returns the error of a question to a member, in words for people. asked is its context.
+func (p *Peers) unanswered(asked context.Context, id core.PeerID, err error) error {
+	if refusal := new(control.Error); errors.As(context.Cause(asked), &refusal) || errors.As(err, &refusal) {
+		return refusal
+	}
+	p.Log.Debug("a node does not answer", "member", id, "err", err)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return p.NoAnswer(id, "it may be busy or unreachable")
+	}
+	return p.NoAnswer(id, "the connection failed or was lost")
+}
+
+// A memberWay carries requests to a member.
+type memberWay struct {
+	*http.Transport
+	peers *Peers
+	to    core.PeerID
+}
+
+// RoundTrip implements http.RoundTripper.
+func (w memberWay) RoundTrip(r *http.Request) (*http.Response, error) {
+	asked, end := w.peers.asking(r.Context(), w.to)
+	resp, err := w.Transport.RoundTrip(r.WithContext(asked))
+	if err != nil {
+		defer end()
+		if r.Context().Err() != nil {
+			return nil, err
+		}
+		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.peers.isFirstRelease(w.to) { // it refuses the protocol only after the request is sent
+			return nil, w.peers.NoAnswer(w.to, "it runs an older release of filch, which cannot answer requests from other nodes")
+		}
+		return nil, w.peers.unanswered(asked, w.to, err)
+	}
+	resp.Body = answerBody{resp.Body, end}
+	return resp, nil
+}
+
+// isFirstRelease reports whether a member is of the release that announced no versions.
+func (p *Peers) isFirstRelease(id core.PeerID) bool {
+	member, _ := peer.Decode(string(id)) // no member has the empty ID
+	m, known := p.Cluster.Member(member)
+	return known && m.Record != nil && m.Record.Stealing == (gossipcore.VersionRange{})
+}
+
+// An answerBody ends the question when it is closed.
+type answerBody struct {
+	io.ReadCloser
+	end func()
+}
+
+// Close implements io.Closer.
+func (b answerBody) Close() error { defer b.end(); return b.ReadCloser.Close() }

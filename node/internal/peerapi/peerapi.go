@@ -1,0 +1,135 @@
+package peerapi
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// A Peers connects a node to the control APIs of the other members. Its fields are set before its first use.
+type Peers struct {
+	Network gossip.Network
+	Streams Streams
+	Cluster Cluster
+	NameOf  func(id string) string
+	Log     *slog.Logger
+}
+
+// Streams is the same network as Peers.Network, in the form that package steal uses.
+type Streams interface {
+	steal.Network
+	steal.Prober
+}
+
+// Cluster is the part of a gossip.Cluster that tells whether a member can still answer.
+type Cluster interface {
+	Member(peer.ID) (gossip.Member, bool)
+	Watch(context.Context) <-chan gossip.Change
+}
+
+// Way returns a transport for requests to the control API of another member.
+func (p *Peers) Way(id core.PeerID) http.RoundTripper {
+	name := p.NameOf(string(id))
+	return forSubmitter{memberWay{peers: p, to: id, Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
+			defer cancel()
+			s, err := p.openAPI(ctx, string(id))
+			if err != nil && strings.Contains(err.Error(), "protocols not supported") {
+				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an older release of filch, which cannot answer requests from other nodes", Reason: control.ReasonUnreachable, Hint: "run the command on that machine, or upgrade filch there"}
+			}
+			return s, err
+		},
+		DisableKeepAlives: true, DisableCompression: true,
+	}}}
+}
+
+// Serve has server answer the requests of other members until ctx is done.
+func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *control.Guard) error {
+	l := &memberListener{some: make(chan net.Conn), over: make(chan struct{})}
+	p.Network.HandleStreams(apiProtocol, func(s gossip.Stream) {
+		select {
+		case l.some <- memberConn{s}:
+		case <-l.over:
+			s.Reset()
+		}
+	})
+	defer p.Network.HandleStreams(apiProtocol, nil)
+	return server.Serve(ctx, l, guard)
+}
+
+// apiProtocol carries the control API, a connection of HTTP per stream.
+const apiProtocol protocol.ID = "/filch/api/1"
+
+// forSubmitter names this process's user in requests to members: a job that is left with another node runs as that user.
+type forSubmitter struct{ http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t forSubmitter) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Set(control.ForSubmitter, command.Submitter())
+	return t.RoundTripper.RoundTrip(r)
+}
+
+func (p *Peers) openAPI(ctx context.Context, id string) (net.Conn, error) {
+	to, err := peer.Decode(id)
+	if err != nil {
+		return nil, err
+	}
+	s, err := p.Network.OpenStream(ctx, to, apiProtocol)
+	if err != nil {
+		return nil, err
+	}
+	return memberConn{s}, nil
+}
+
+// A memberConn is a stream as a connection.
+type memberConn struct{ gossip.Stream }
+
+// LocalAddr implements net.Conn.
+func (memberConn) LocalAddr() net.Addr { return memberAddr("cluster") }
+
+// RemoteAddr implements net.Conn.
+func (c memberConn) RemoteAddr() net.Addr { return memberAddr(c.Peer().String()) }
+
+// A memberAddr is the ID of a member.
+type memberAddr string
+
+// Network implements net.Addr.
+func (memberAddr) Network() string  { return "filch" }
+func (a memberAddr) String() string { return string(a) }
+
+// A memberListener gets its connections from the cluster.
+type memberListener struct {
+	some chan net.Conn
+	over chan struct{} // closed by Close, which is called once
+}
+
+// Accept implements net.Listener.
+func (l *memberListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.some:
+		return c, nil
+	case <-l.over:
+		return nil, fmt.Errorf("this node no longer accepts control API requests from other nodes: %w", io.EOF)
+	}
+}
+
+// Close implements net.Listener.
+func (l *memberListener) Close() error { close(l.over); return nil }
+
+// Addr implements net.Listener.
+func (*memberListener) Addr() net.Addr { return memberAddr("cluster") }

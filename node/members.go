@@ -1,0 +1,128 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/internal/follower"
+)
+
+// Member is what a node knows of one member of its cluster. It is the form in which the
+// control API tells it, too.
+type Member = control.Member
+
+// Members returns what the node knows of every member, itself included, by name and then
+// ID. It is empty before the node is ready.
+func (n *Node) Members() []Member {
+	if !n.isReady() {
+		return nil
+	}
+	if n.network == nil {
+		return []Member{n.alone()}
+	}
+	all := []Member{}
+	for _, m := range n.network.cluster.Members() {
+		all = append(all, n.view(m))
+	}
+	slices.SortFunc(all, func(a, b Member) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
+	return all
+}
+
+// The name of a new member is in its record, which arrives some 100 ms after the member itself.
+const (
+	introduceWithin = 2 * time.Second // how long lists of members wait for it
+	nameWithin      = 7 * time.Second // how long a name that no other member has waits for it: a fetch that times out, and the next
+)
+
+// introduced is Members for callers that look for names. It waits for those of members that have just joined.
+func (n *Node) introduced(ctx context.Context) []Member { return n.membersNamed(ctx, introduceWithin) }
+
+// membersNamed returns Members as soon as all have names that came less than within ago, and after within at the latest.
+func (n *Node) membersNamed(ctx context.Context, within time.Duration) []Member {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	isNew := func(m gossip.Member) bool { return m.Record == nil && m.State == core.Alive && m.Since < within }
+	for n.isReady() && n.network != nil && slices.ContainsFunc(n.network.cluster.Members(), isNew) {
+		select {
+		case <-ctx.Done():
+			return n.Members()
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	return n.Members()
+}
+
+// byName returns what find makes of the members. If a name may be that of a new member, it tries again when that has arrived.
+func byName[T any](n *Node, find func([]Member) (T, error)) (T, error) {
+	if found, err := find(n.introduced(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
+		return found, err
+	}
+	return find(n.membersNamed(context.Background(), nameWithin))
+}
+
+// alone is how a node without a network sees itself.
+func (n *Node) alone() Member {
+	free, age := max(0, n.cores()-n.work.exec.BusyCores()), 0.0
+	return Member{
+		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
+		Addrs: []string{}, Labels: orEmpty(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
+		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(),
+		Cores: n.cores(), MemoryBytes: n.memory, Kinds: orNone(n.kinds()), Has: texts(n.config.supplies),
+		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
+	}
+}
+
+// view is a member as it is told.
+func (n *Node) view(m gossip.Member) Member {
+	v := Member{
+		Name: m.Name, ID: m.ID.String(), Self: m.Self, State: m.State.String(),
+		Addrs: orNone(m.Addrs), Labels: orEmpty(m.Labels),
+		Kinds: []string{}, Cordoned: m.Marks&core.Cordoned != 0, Working: m.Marks&core.Working != 0,
+	}
+	if m.Level != 0 || m.Self {
+		v.Level, v.LevelReason = m.Level.String(), m.Reason.String()
+	}
+	if !m.State.Present() {
+		v.Gone = new(time.Now().Add(-m.Since).Round(time.Second))
+	}
+	if m.RTT > 0 {
+		seconds := m.RTT.Seconds()
+		v.RTTSeconds = &seconds
+	}
+	if r := m.Record; r != nil {
+		v.OS, v.Arch, v.Version = r.OS, r.Arch, r.Version
+		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, orNone(r.Kinds), r.Has
+		v.Conflict = follower.Conflict(r)
+	}
+	if m.Heard {
+		free, age := m.News.FreeCores, m.News.Age.Seconds()
+		v.FreeCores, v.AgeSeconds = &free, &age
+		v.Load = &control.Load{
+			QueuedCoreSeconds: m.News.Queued.Seconds(),
+			Surplus:           m.News.Standing&core.Surplus != 0,
+			Starved:           m.News.Standing&core.Starved != 0,
+		}
+	}
+	return v
+}
+
+// orNone copies a list; the copy is never nil, so that JSON has [] and not null.
+func orNone(list []string) []string { return append([]string{}, list...) }
+
+// orEmpty copies a map; the copy is never nil, so that JSON has {} and not null.
+func orEmpty(m map[string]string) map[string]string {
+	all := make(map[string]string, len(m))
+	maps.Copy(all, m)
+	return all
+}

@@ -1,0 +1,136 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/liveoutput"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// maxOutputs is how many tasks one answer with outputs has at most.
+const maxOutputs = 1000
+
+const (
+	// firstLook is how long the lines of running commands gather between two answers to the same reader.
+	firstLook = 200 * time.Millisecond
+	// lastLook is the pause between two looks at commands that print nothing: it grows up to that.
+	lastLook = time.Second
+)
+
+// Outputs implements control.Backend.
+func (a api) Outputs(ctx context.Context, name string, after int, wanted control.Tasks, seen *control.Seen) (control.Outputs, error) {
+	j, err := a.findOpen(ctx, name)
+	if err != nil {
+		if id, _, unnamed := a.node.parseJob(name, false); seen != nil && unnamed == nil && a.node.isReady() && id.Home != core.PeerID(a.node.self.identity.ID().String()) {
+			return a.node.work.liveOutput.ReadLocal(id, seen), nil
+		}
+		return control.Outputs{}, err
+	}
+	if seen == nil || j.Kind != task.KindProc {
+		return a.ended(ctx, j, after, wanted, nil, nil)
+	}
+	pause := firstLook
+	if len(seen.Tasks) == 0 || seen.More {
+		pause = 0
+	}
+	for ; ; pause = min(lastLook, max(firstLook, 2*pause)) {
+		waiting, over := context.WithTimeout(ctx, pause)
+		all, err := a.ended(waiting, j, after, wanted, seen, nil)
+		over()
+		if err != nil {
+			return all, err
+		}
+		if len(all.Outputs) == 0 && !all.Over && !errors.Is(ctx.Err(), context.Canceled) {
+			if running := a.node.work.liveOutput.Read(ctx, j, wanted, seen); len(running) > 0 { // perhaps of tasks that began when others had ended
+				at := all.After
+				if all, err = a.ended(noTime, j, at, wanted, seen, running); err != nil {
+					return all, err
+				}
+				all.Running = running
+			}
+		}
+		if all.Seen = seen.String(); len(all.Outputs)+len(all.Running) > 0 || all.Over || ctx.Err() != nil {
+			return all, nil
+		}
+		after = all.After
+	}
+}
+
+// noTime is a context that has ended.
+var noTime = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+// ended returns tasks that have ended, with what they printed behind what was seen; none from the first on of which running has something.
+func (a api) ended(ctx context.Context, j *Job, after int, wanted control.Tasks, seen *control.Seen, running []control.Output) (control.Outputs, error) {
+	all := control.Outputs{Outputs: []control.Output{}, After: after}
+	size := 0
+	// With what there is the answer leaves.
+	waiting, enough := context.WithCancel(ctx)
+	var stuck sync.WaitGroup
+	if j.Follows() { // nothing more comes while it is stuck
+		stuck.Go(func() { _ = j.Await(waiting); enough() })
+	}
+	defer stuck.Wait()
+	defer enough()
+	for o := range j.ResultsAfter(waiting, after) {
+		if slices.ContainsFunc(running, func(r control.Output) bool { return r.Index == o.Index }) {
+			break
+		}
+		all.After++
+		if !wanted.Has(o.Index) {
+			continue
+		}
+		again := cutSeen(j, &o, seen)
+		v := a.node.viewOutput(j, o)
+		v.Again = again
+		all.Outputs = append(all.Outputs, v)
+		size += len(o.Stdout) + len(o.Stderr)
+		if len(all.Outputs) == maxOutputs || size >= liveoutput.MaxBytes {
+			break
+		}
+		enough()
+	}
+	select {
+	case <-j.Done():
+		if j.Ended().IsZero() && len(all.Outputs) == 0 {
+			return all, apierr.From(home.ErrEnded)
+		}
+	default:
+	}
+	if all.Over = all.After >= j.N; !all.Over && j.Follows() {
+		_, stuck := j.Links()
+		all.Over = stuck && all.After >= j.Counts().Ended()
+	}
+	return all, nil
+}
+
+// cutSeen removes from the output of a task that ended what a reader has seen while it ran, and the task from seen. It reports whether the reader saw the output of
+// another attempt.
+func cutSeen(j *Job, o *TaskOutcome, seen *control.Seen) (again bool) {
+	if seen == nil {
+		return false
+	}
+	t := seen.Of(o.Index)
+	if t == nil {
+		return false
+	}
+	if j.Counted(o.Index, t.Start, t.Attempt) {
+		o.Without(t.Stdout, t.Stderr)
+		o.OutputDropped = o.OutputDropped && (t.Stdout < o.StdoutLength || t.Stderr < o.StderrLength)
+	} else {
+		again = t.Stdout+t.Stderr > 0 && o.State != task.Cancelled
+	}
+	seen.Tasks = slices.DeleteFunc(seen.Tasks, func(t control.SeenTask) bool { return t.Index == o.Index })
+	return again
+}

@@ -1,0 +1,154 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/gossip"
+	"github.com/filchsched/filch/gossip/core"
+	"github.com/filchsched/filch/gossip/host"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/internal/apiview"
+)
+
+// This file says what is wrong between this node and others: where one is not reached, and why nothing comes of it.
+
+// reaches is what a wire may offer besides: whether there is any way to a peer.
+type reaches interface{ Unreached(id peer.ID) bool }
+
+// reachProblems lists what is wrong with the ways to other members now, each as "about: what; what to do".
+func (n *Node) reachProblems() (all []string) {
+	if n.network == nil {
+		return nil
+	}
+	members := n.network.cluster.Members()
+	w, isHost := n.network.wire.(hostWire)
+	if isHost {
+		if why := w.host.Unreachable(); why != "" {
+			all = append(all, "listen: "+why)
+		}
+	}
+	var dark, noUDP []string
+	for _, m := range members {
+		switch r, ok := n.network.wire.(reaches); {
+		case m.Self || !m.State.Present():
+		case ok && r.Unreached(m.ID):
+			dark = append(dark, callName(m))
+		case isHost && w.host.PacketsOver(m.ID) == "stream":
+			noUDP = append(noUDP, callName(m))
+		}
+	}
+	if len(dark) > 0 {
+		slices.Sort(dark)
+		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", apiview.ListSome(dark)))
+	}
+	if len(noUDP) > 0 {
+		slices.Sort(noUDP)
+		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.ListSome(noUDP)))
+	}
+	if missing := n.network.joiner.missing(); missing != "" {
+		all = append(all, missing)
+	}
+	stats := n.network.cluster.Stats()
+	if lost := lostAll(members, n.network.wire.Known(), stats.Core.Redials); lost != "" {
+		if refused := whyRefused(stats.Redials); refused != "" {
+			lost = "lost: this node has lost contact with its cluster: " + refused
+		}
+		all = append(all, lost)
+	}
+	return all
+}
+
+// whyRefused says why a member refuses this node; "": the error is another one.
+func whyRefused(err error) string {
+	if rotated := new(host.RotatedError); errors.As(err, &rotated) {
+		return rotated.Error()
+	}
+	if refused := new(host.RefusedError); errors.As(err, &refused) {
+		return fmt.Sprintf("%s refused this node, either because this node was expelled or because one machine's clock is wrong: see the other node's log", refused.Peer)
+	}
+	return ""
+}
+
+// callName is what a member is called in a message.
+func callName(m gossip.Member) string { return cmp.Or(m.Name, m.ID.String()) }
+
+// triesToBelieve is after how many rounds of dialling the remembered members a node takes them for lost: the first begins after a second.
+const triesToBelieve = 2
+
+// lostAll returns the problem of a node that is alone although it remembers others; "" if it is not.
+func lostAll(members []gossip.Member, known []peer.AddrInfo, tries uint64) string {
+	left := make(map[peer.ID]bool)
+	for _, m := range members {
+		if !m.Self && m.State.Present() {
+			return ""
+		}
+		left[m.ID] = m.Self || m.State == core.Left
+	}
+	var at []string
+	lost := 0
+	for _, p := range known {
+		if !left[p.ID] {
+			lost++
+			for _, hostPort := range control.HostPorts(announced(p.Addrs)) {
+				at = append(at, hostPort)
+				break
+			}
+		}
+	}
+	if lost == 0 || tries < triesToBelieve {
+		return ""
+	}
+	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.ListSome(at))
+}
+
+// problems are what is wrong with a node right now, by what it is about, for the control
+// API and doctor. It may be used concurrently.
+type problems struct {
+	mu  sync.Mutex
+	now map[string]string
+}
+
+// Note records a problem in place of an earlier one about the same; it returns whether
+// it is another than that.
+func (p *problems) Note(about, what string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.now == nil {
+		p.now = make(map[string]string)
+	}
+	was := p.now[about]
+	p.now[about] = what
+	return was != what
+}
+
+// Solve forgets a problem.
+func (p *problems) Solve(about string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.now, about)
+}
+
+// about is the problem of that kind; "" is none.
+func (p *problems) about(about string) string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.now[about]
+}
+
+// list returns all, as "about: what", in order; never nil.
+func (p *problems) list() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := []string{}
+	for _, about := range slices.Sorted(maps.Keys(p.now)) {
+		all = append(all, about+": "+p.now[about])
+	}
+	return all
+}

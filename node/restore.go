@@ -1,0 +1,164 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/journal"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// This file has the node's part in jobs that survive it: package home keeps them in the journal.
+
+// A jobProof proves a job's directory to peers until the job ends.
+type jobProof struct {
+	job   *Job
+	proof *steal.Proof
+}
+
+// restore opens the journal, and returns the jobs that earlier starts of the node have left there. Without a data directory there is none.
+func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err error) {
+	if n.self.dir == "" {
+		return nil, nil
+	}
+	former := formerProcess(n.self.dir)
+	if n.self.older { // it did not write the list
+		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
+	}
+	jobs, err := w.table.Restore(home.Journal{
+		Home: self,
+		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
+			w.journal, err = journal.Open(filepath.Join(n.self.dir, datadir.JournalDir), record, lost)
+			return w.journal, err
+		},
+		Accepted: filepath.Join(n.self.dir, datadir.AcceptedFile), Describe: describeCommands,
+		Warn: func(what string, err error) {
+			if err == nil {
+				n.log.Info(what)
+				return
+			}
+			n.log.Warn(what, "err", err)
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.files.keepAgain(jobs)
+	w.files.Restore(jobs)
+	open := 0
+	for _, j := range jobs {
+		r := j.Restored()
+		c := apiview.CarriedBy(j)
+		r.Terms.Carries, r.Terms.Origin = c != nil, c != nil && c.Away != nil
+		if j.Ended().IsZero() {
+			open++
+			if proof := proveAgain(n, j, &r.Terms.Where); proof != nil {
+				w.proofs = append(w.proofs, jobProof{j, proof})
+			}
+		}
+		restored = append(restored, r)
+	}
+	if open > 0 {
+		n.log.Info("resuming jobs from before the restart", "jobs", open)
+		ctx, cancel := context.WithTimeout(context.Background(), formerPatience)
+		defer cancel()
+		if proc.AwaitCommands(ctx, former) != nil {
+			n.log.Warn("commands from before this node's restart are still running, so they may run twice", "process", former)
+		}
+	}
+	return restored, nil
+}
+
+// fullJournal returns why the journal cannot be written; empty: it can be. w is nil before the node is ready.
+func (w *work) fullJournal() string {
+	if w == nil {
+		return ""
+	}
+	return w.table.Full()
+}
+
+// lost returns the jobs that this node has accepted, and of which its disk has nothing any more.
+func (a api) lost() (all []control.Job) {
+	for _, j := range a.node.work.table.Lost() {
+		at := apiview.ByClock(j.Lost)
+		all = append(all, control.Job{
+			ID:   core.JobID{Home: core.PeerID(a.node.ID()), Seq: j.Seq}.String(),
+			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: apiview.ByClock(j.Submitted), Ended: &at, Durable: true,
+		})
+	}
+	return all
+}
+
+// lostJobs says that there are some; empty: there are none.
+func (n *Node) lostJobs() string {
+	const most = 5
+	all := api{n}.lost()
+	if len(all) == 0 {
+		return ""
+	}
+	var names []string
+	for _, j := range all[:min(most, len(all))] {
+		names = append(names, strings.TrimSpace(j.ID[strings.LastIndexByte(j.ID, '/')+1:]+" "+j.Name))
+	}
+	const todo = "list them with \"filch jobs --state lost\" and submit them again"
+	return fmt.Sprintf("submitted jobs: the records of some jobs (%d) have disappeared from %s, including %s; %s",
+		len(all), filepath.Join(n.self.dir, datadir.JournalDir), strings.Join(names, ", "), todo)
+}
+
+// formerPatience is how long a node waits for the commands of a process that was killed. They have two seconds to end before they are killed, too.
+const formerPatience = 5 * time.Second
+
+// formerProcess returns the number of the process that had the journal last; 0: none is known.
+func formerProcess(dir string) int {
+	text, _ := os.ReadFile(filepath.Join(dir, datadir.JournalDir, "lock"))
+	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+	return n
+}
+
+func describeCommands(s *home.Submission) {
+	if s.Series != nil {
+		describeSeries(s.Series)
+	}
+	if s.Terms.Kind == task.KindProc {
+		s.Show, s.Open = command.Show, openResult
+	}
+}
+
+// proveAgain makes a new proof of a job's directory, if it needs one: the old one may be gone with the process that made it.
+func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
+	if at.Dir == nil {
+		return nil
+	}
+	header, err := command.DecodeHeader(j.Header())
+	var proof *steal.Proof
+	if err == nil {
+		proof, err = n.prove(header.By, at.Dir.Path)
+	}
+	if err != nil {
+		n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "job", j.ID, "dir", at.Dir.Path, "err", err)
+		at.Dir, at.Local = nil, true
+		return nil
+	}
+	at.Dir = &proof.Dir
+	return proof
+}
+
+// watchProofs removes the proofs of restored jobs when these end.
+func (w *work) watchProofs() {
+	for _, p := range w.proofs {
+		w.watch(func() { <-p.job.Done(); p.proof.Remove() })
+	}
+}

@@ -1,0 +1,64 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/apierr"
+	"github.com/filchsched/filch/node/internal/apiview"
+	"github.com/filchsched/filch/node/session"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// runCame lists a run. The caller calls left when the run has left.
+func (n *Node) runCame(job *home.Stream, about session.About) (left func()) {
+	if !session.IsRun(about.ID) {
+		about.ID = session.NewID()
+	}
+	n.work.runs.Add(about, job, time.Now())
+	n.work.stir()
+	return func() {
+		n.work.runs.End(about.ID, time.Now())
+		n.work.stir()
+	}
+}
+
+// Runs returns the runs of command lines ("filch run") that have their home at this node, or lately had, the oldest first.
+func (n *Node) Runs() []control.Run {
+	all := []control.Run{}
+	if !n.isReady() {
+		return all
+	}
+	for _, k := range n.work.runs.All() {
+		all = append(all, k.View(n.config.Name, n.ID()))
+	}
+	return all
+}
+
+// Runs implements control.Backend.
+func (a api) Runs(ctx context.Context) ([]control.Run, error) {
+	if err := a.up(); err != nil {
+		return []control.Run{}, err
+	}
+	known, members := a.node.work.runs.All(), a.node.Members()
+	cores, shares := coresOf(members), a.node.jobShares(ctx, members)
+	all := make([]control.Run, len(known))
+	err := a.node.work.driver.Ask(ctx, func(c *core.Core) {
+		for i := range known {
+			if all[i] = known[i].View(a.node.config.Name, a.node.ID()); known[i].HiddenFrom(ctx) {
+				all[i].User, all[i].Tenant = "", ""
+			}
+			if known[i].Stream != nil {
+				known[i].AddProgress(&all[i], c, cores)
+				all[i].Share = shares[known[i].JobID]
+				all[i].NextWaits = a.node.inNames(apiview.WithCompetitor(all[i].Share, lastWaits(c, known[i].JobID))...)
+			}
+		}
+	})
+	if err != nil {
+		return []control.Run{}, apierr.From(err) // the question may still be answered, into all
+	}
+	return all, nil
+}
