@@ -270,3 +270,30 @@ func TestRobinNeedsNotAllCommands(t *testing.T) {
 		}
 	})
 }
+
+// TestASlowHeaderIsAwaited checks that the timeout of a block is no error while the header is being read.
+func TestASlowHeaderIsAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, w := io.Pipe()
+		p, err := OpenPipe(r, Blocks{Marks: Marks{End: "\n"}, Header: ".*\n", Patience: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			io.WriteString(w, "na")
+			time.Sleep(time.Minute)
+			io.WriteString(w, "me\na\n")
+		}()
+		b, err := p.nextBlock()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if string(b.header) != "name\n" || string(b.data) != "a\n" {
+			t.Errorf("the block is %q with the header %q", b.data, b.header)
+		}
+		w.Close()
+		if _, err := p.nextBlock(); err != io.EOF {
+			t.Errorf("at the end: %v", err)
+		}
+	})
+}

@@ -148,8 +148,8 @@ const maxHeaderSize = 1 << 20
 func (c *blockCutter) readHeader(pattern *regexp.Regexp) ([]byte, error) {
 	size := c.blockSize
 	defer func() { c.blockSize = size }()
-	for {
-		if c.readErr != nil || len(c.buf) >= c.blockSize {
+	for timedOut := false; ; {
+		if timedOut || c.readErr != nil || len(c.buf) >= c.blockSize {
 			if found := pattern.FindIndex(c.buf); found != nil && found[1] > 0 {
 				header := slices.Clone(c.buf[:found[1]])
 				c.buf = c.buf[found[1]:]
@@ -160,7 +160,11 @@ func (c *blockCutter) readHeader(pattern *regexp.Regexp) ([]byte, error) {
 			}
 			c.blockSize = 2 * len(c.buf)
 		}
-		if err := c.fill(); err != nil {
+		if err := c.fill(); errors.Is(err, errReadTimeout) {
+			// The header may still grow, unless a whole record follows it.
+			found := pattern.FindIndex(c.buf)
+			timedOut = found != nil && found[1] > 0 && c.separator.lastBoundary(c.buf) > found[1]
+		} else if err != nil {
 			return nil, err
 		}
 	}
