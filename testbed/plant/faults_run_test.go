@@ -103,7 +103,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "a run with a long program name passes its node by",
-		file: "cmd/filch/internal/run/spread.go",
+		file: "cmd/filch/internal/run/distributor.go",
 		old:  `return task.Clip(filepath.Base(name), maxProgram)`,
 		new:  `return filepath.Base(name)`,
 		test: engineTest("TestALongProgramNameReachesTheNode"),
