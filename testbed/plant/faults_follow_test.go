@@ -69,8 +69,8 @@ var followFaults = []fault{
 	{
 		name: "a detached run drops a flag silently",
 		file: "cmd/filch/internal/run/submit.go",
-		old:  `if o.given(f.flag) {`,
-		new:  `if o.given(f.flag) && f.flag != "halt" {`,
+		old:  `if o.isSet(f.flag) {`,
+		new:  `if o.isSet(f.flag) && f.flag != "halt" {`,
 		test: runTest("TestADetachedRun"),
 		says: "--halt: exit 0",
 	},

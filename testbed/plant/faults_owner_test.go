@@ -141,8 +141,8 @@ var ownerFaults = []fault{
 	{
 		name: "an interrupted run beside a node ends its commands",
 		file: "cmd/filch/internal/run/yield.go",
-		old:  `u.stop != nil && !p.client.ended:`,
-		new:  `u.stop != nil:`,
+		old:  `u.cancel != nil && !h.client.startsStopped:`,
+		new:  `u.cancel != nil:`,
 		test: check{folder: "cmd/filch/internal/run", run: "^TestAnInterruptEndsNoCommand$"},
 		says: "0 commands came to their end",
 	},

@@ -31,16 +31,16 @@ var runFaults = []fault{
 	{
 		name: "commands with shell syntax get sh, whatever shell calls",
 		file: "cmd/filch/internal/shell/shell.go",
-		old:  `		if path := c.shell(words[0], login); path != "" {`,
-		new:  `		if path := c.shell("sh", login); path != "" {`,
+		old:  `		if path := c.shellPath(words[0], login); path != "" {`,
+		new:  `		if path := c.shellPath("sh", login); path != "" {`,
 		test: runTest("TestABashScriptGetsBash"),
 		says: "TestABashScriptGetsBash",
 	},
 	{
 		name: "--halt starts what its home had a core for already",
 		file: "cmd/filch/internal/run/client.go",
-		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pace.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {`,
-		new:  `if !c.run.gates.pace.wait(context.Background()) {`,
+		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {`,
+		new:  `if !c.run.gates.pacer.wait(context.Background()) {`,
 		test: engineTest("TestHaltStartsNothingMore"),
 		says: "commands, want 2",
 	},
@@ -55,8 +55,8 @@ var runFaults = []fault{
 	{
 		name: "-q is ignored",
 		file: "cmd/filch/internal/run/inputs.go",
-		old:  `Quote: o.quote, Literal: w.literal,`,
-		new:  `Literal: w.literal,`,
+		old:  `Quote: o.quote, Literal: env.literal,`,
+		new:  `Literal: env.literal,`,
 		test: runTest("TestRunFlags/quote"),
 		says: "TestRunFlags/quote",
 	},
@@ -79,24 +79,24 @@ var runFaults = []fault{
 	{
 		name: "commands start although no output is read",
 		file: "cmd/filch/internal/run/client.go",
-		old: `		f := c.execute(u)
+		old: `		f := c.executeRow(u)
 `,
-		new:  "\t\tgo c.execute(u)\n\t\tf := core.Finished{State: task.Done}\n",
+		new:  "\t\tgo c.executeRow(u)\n\t\tf := core.Finished{State: task.Done}\n",
 		test: engineTest("TestNothingStartsWhileOutputIsNotRead"),
 		says: "started 3 commands",
 	},
 	{
 		name: "--delay holds the core that it waits for",
 		file: "cmd/filch/internal/run/client.go",
-		old:  `	if u.post != nil {`,
-		new:  "	if u.post = c.at; true {",
+		old:  `	if u.session != nil {`,
+		new:  "\tif u.session = c.currentSession; true {",
 		test: engineTest("TestDelayHoldsNoCore"),
 		says: "for the core of a run that waits for its delay",
 	},
 	{
 		name: "a halted run waits for ever for a copy of its last row",
 		file: "cmd/filch/internal/run/client.go",
-		old:  `		close(c.ending) // a`,
+		old:  `		close(c.noMoreStarts) // a`,
 		new:  `		// a`,
 		test: engineTest("TestAHaltedRunEndsWithTheLastOutcome"),
 		says: "deadlock: ",
@@ -104,7 +104,7 @@ var runFaults = []fault{
 	{
 		name: "a run with a long program name passes its node by",
 		file: "cmd/filch/internal/run/distributor.go",
-		old:  `return task.Clip(filepath.Base(name), maxProgram)`,
+		old:  `return task.Clip(filepath.Base(name), maxProgramName)`,
 		new:  `return filepath.Base(name)`,
 		test: engineTest("TestALongProgramNameReachesTheNode"),
 		says: "a program of 10000 bytes",
@@ -112,7 +112,7 @@ var runFaults = []fault{
 	{
 		name: "a run whose node ends starts its commands again",
 		file: "cmd/filch/internal/run/homesession.go",
-		old:  `	case u.runs: // since`,
+		old:  `	case u.isRunning: // since`,
 		new:  `	case false: // since`,
 		test: engineTest("TestARunGoesOnWithoutItsNode"),
 		says: "ran 2 times",
@@ -192,8 +192,8 @@ var runFaults = []fault{
 	{
 		name: "+FILE of --joblog adds nothing",
 		file: "cmd/filch/internal/run/joblog.go",
-		old:  "checkJoblog(f, add || resume || p.options.log.retryFailed)",
-		new:  "checkJoblog(f, add && resume || resume)",
+		old:  "prepareJoblog(f, add || resume || p.options.joblog.retryFailed)",
+		new:  "prepareJoblog(f, add && resume || resume)",
 		test: runTest("TestJoblogIsReplacedOrAddedTo"),
 		says: `the log has "echo a", want "echo a, echo a"`,
 	},
@@ -264,7 +264,7 @@ var runFaults = []fault{
 	{
 		name: "--bar stays on the line where output comes",
 		file: "cmd/filch/internal/run/progress.go",
-		old:  `if b.s.shown {`,
+		old:  `if b.s.onScreen {`,
 		new:  `if false {`,
 		test: runTest("TestProgressBesideOutput"),
 		says: "progress disturbs the output",
@@ -288,7 +288,7 @@ var runFaults = []fault{
 	{
 		name: "--delay holds nothing up",
 		file: "cmd/filch/internal/run/execution.go",
-		old:  `x.gates.pace.every = x.plan.delay`,
+		old:  `x.gates.pacer.interval = x.plan.delay`,
 		new:  ``,
 		test: runTest("TestDelayKeepsStartsApart"),
 		says: "--delay: the third command started after",

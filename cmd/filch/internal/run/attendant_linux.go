@@ -52,14 +52,14 @@ func ServeAttendant(socket *os.File) int {
 		serving.Go(func() {
 			defer served.Add(-1)
 			defer conn.Close()
-			serveClient(conn, runner)
+			serveAttendantClient(conn, runner)
 		})
 	}
 }
 
-// serveClient runs one command. It does not answer what a process has to run itself.
-func serveClient(conn *net.UnixConn, runner *proc.Runner) {
-	client, ok := clientOf(conn)
+// serveAttendantClient runs one command. It does not answer what a process has to run itself.
+func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
+	client, ok := peerPID(conn)
 	if !ok {
 		return
 	}
@@ -68,7 +68,7 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 	if err != nil {
 		return
 	}
-	std, err := streamsOf(rights[:rn])
+	std, err := receivedStreams(rights[:rn])
 	if err != nil {
 		return
 	}
@@ -76,8 +76,8 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 	args := strings.Split(strings.TrimSuffix(string(text[:n]), "\x00"), "\x00")
 	var o execOptions
 	var c cobra.Command
-	o.flags(&c)
-	if c.ParseFlags(args) != nil || !o.carries() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
+	o.registerFlags(&c)
+	if c.ParseFlags(args) != nil || !o.carriesFiles() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
 		return // what there is to say is said there
 	}
 	if _, err := conn.Write([]byte{attendant.Accepts}); err != nil {
@@ -89,8 +89,8 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 		_, _ = conn.Read(make([]byte, 1))
 		cancel()
 	}()
-	o.caller = client
-	err = o.runAnywhere(ctx, c.Flags().Args(), std, runner)
+	o.callerPID = client
+	err = o.runCarried(ctx, c.Flags().Args(), std, runner)
 	if ctx.Err() != nil {
 		return // the client was killed or interrupted
 	}
@@ -99,8 +99,8 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 	_, _ = conn.Write([]byte{byte(code)})
 }
 
-// clientOf returns the process at the other end; false: it is not this user's.
-func clientOf(conn *net.UnixConn) (pid int, own bool) {
+// peerPID returns the process at the other end; false: it is not this user's.
+func peerPID(conn *net.UnixConn) (pid int, own bool) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return 0, false
@@ -114,8 +114,8 @@ func clientOf(conn *net.UnixConn) (pid int, own bool) {
 	return pid, err == nil && own
 }
 
-// streamsOf returns the standard streams that came with a message.
-func streamsOf(rights []byte) (s streams, err error) {
+// receivedStreams returns the standard streams that came with a message.
+func receivedStreams(rights []byte) (s streams, err error) {
 	messages, err := unix.ParseSocketControlMessage(rights)
 	if err != nil {
 		return s, err

@@ -63,7 +63,7 @@ func TestStalledFirstTask(t *testing.T) {
 	var peak int64
 	last := make(chan struct{})
 	var out lineChecker
-	x := &execution{options: options, plan: plan, shell: shell.New([]string{"sh"}, os.Getenv), inputs: &intake{template: template, rows: rows}, jobs: 4, jobsOf: func(int) int { return 4 }, stopper: cli.NewStopper(t.Context())}
+	x := &execution{options: options, plan: plan, shell: shell.New([]string{"sh"}, os.Getenv), inputs: &runInputs{template: template, rows: rows}, maxJobs: 4, jobsForCPUs: func(int) int { return 4 }, stopper: cli.NewStopper(t.Context())}
 	x.runCommand = func(_ context.Context, c proc.Command) proc.Result {
 		switch c.Argv[1] {
 		case "1":

@@ -8,21 +8,21 @@ import (
 	"strings"
 )
 
-// builders are programs that start the commands of a project, perhaps by way of shells and of each other.
-var builders = []string{"make", "gmake", "ninja", "samu", "cmake", "ctest", "scons", "waf"}
+// buildTools are programs that start the commands of a project, perhaps by way of shells and of each other.
+var buildTools = []string{"make", "gmake", "ninja", "samu", "cmake", "ctest", "scons", "waf"}
 
 // maxAncestors bounds how far up a builder is looked for.
 const maxAncestors = 64
 
-// buildFolder returns where the uppermost builder runs from which a process descends; "": it descends from none, or this system does not say.
-func buildFolder(pid int) (dir string) {
+// buildRoot returns where the uppermost builder runs from which a process descends; "": it descends from none, or this system does not say.
+func buildRoot(pid int) (dir string) {
 	for range maxAncestors {
 		stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat")) // such as "77 (make) S 70 77 …"
 		open, end := strings.IndexByte(string(stat), '('), strings.LastIndexByte(string(stat), ')')
 		if err != nil || open < 0 || end < open {
 			return dir
 		}
-		if slices.Contains(builders, string(stat[open+1:end])) {
+		if slices.Contains(buildTools, string(stat[open+1:end])) {
 			if at, err := os.Readlink(filepath.Join("/proc", strconv.Itoa(pid), "cwd")); err == nil {
 				dir = at
 			}

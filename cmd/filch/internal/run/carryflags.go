@@ -24,12 +24,12 @@ type carryOptions struct {
 	carry       bool
 	send, fetch []string
 	show        []string
-	caller      int // the process that has asked for the command; 0: this one
+	callerPID   int // the process that has asked for the command; 0: this one
 
 	explicit explicitFlags
 
-	transfer                          bool
-	transferred, returned, based, trc []string
+	transfer                                                   bool
+	transferFiles, returnFiles, baseFiles, transferReturnFiles []string
 }
 
 func (o *carryOptions) register(f *pflag.FlagSet) {
@@ -55,7 +55,7 @@ var transferFlags = []string{"transferfile", "transfer", "return", "basefile", "
 
 func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
 	for name, to := range map[string]*[]string{
-		"transferfile": &o.transferred, "return": &o.returned, "basefile": &o.based, "trc": &o.trc,
+		"transferfile": &o.transferFiles, "return": &o.returnFiles, "basefile": &o.baseFiles, "trc": &o.transferReturnFiles,
 	} {
 		f.StringArrayVar(to, name, nil, "")
 	}
@@ -66,15 +66,15 @@ func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
 	}
 }
 
-// carries reports whether files travel: each of the flags asks for that.
-func (o *carryOptions) carries() bool {
-	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferred)+len(o.returned)+len(o.based)+len(o.trc) > 0
+// carriesFiles reports whether files travel: each of the flags asks for that.
+func (o *carryOptions) carriesFiles() bool {
+	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
 }
 
-// byDefault has files travel if the settings say so and the flags nothing. It is false, with a notice, for a directory that cannot be carried.
-func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
-	if o.carries() || o.explicit.has("carry") {
-		return o.carries()
+// applyCarryDefault has files travel if the settings say so and the flags nothing. It is false, with a notice, for a directory that cannot be carried.
+func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
+	if o.carriesFiles() || o.explicit.has("carry") {
+		return o.carriesFiles()
 	}
 	settings, err := cli.ReadConfigFile("", os.Getenv)
 	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
@@ -99,14 +99,14 @@ func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
 }
 
 // A travel is what the flags name: patterns for all commands, and names that each command has for itself.
-type travel struct {
-	choice      carry.Choice
-	send, fetch []*parallel.Template
+type fileSelection struct {
+	choice                        carry.Choice
+	sendTemplates, fetchTemplates []*parallel.Template
 }
 
-// travel reads the flags. literal: there are no replacement strings.
-func (o *carryOptions) travel(literal bool) *travel {
-	t := new(travel)
+// selection reads the flags. literal: there are no replacement strings.
+func (o *carryOptions) selection(literal bool) *fileSelection {
+	t := new(fileSelection)
 	add := func(to *[]string, each *[]*parallel.Template, names []string, pattern func(string) string) {
 		for _, name := range names {
 			if one, found := parallel.ParseName(name); found && !literal {
@@ -117,40 +117,40 @@ func (o *carryOptions) travel(literal bool) *travel {
 			}
 		}
 	}
-	sent, back := slices.Concat(o.transferred, o.based), slices.Concat(o.returned, o.trc)
-	if o.transfer || len(o.trc) > 0 && len(o.transferred) == 0 {
+	sent, back := slices.Concat(o.transferFiles, o.baseFiles), slices.Concat(o.returnFiles, o.transferReturnFiles)
+	if o.transfer || len(o.transferReturnFiles) > 0 && len(o.transferFiles) == 0 {
 		sent = append(sent, "{}")
 	}
 	if len(sent)+len(back) > 0 {
 		t.choice.Send, t.choice.Fetch = []string{carry.Nothing}, []string{carry.Nothing}
 	}
 	same := func(pattern string) string { return pattern }
-	add(&t.choice.Send, &t.send, sent, carry.Path)
-	add(&t.choice.Fetch, &t.fetch, back, carry.Path)
-	add(&t.choice.Send, &t.send, o.send, same)
-	add(&t.choice.Fetch, &t.fetch, o.fetch, same)
+	add(&t.choice.Send, &t.sendTemplates, sent, carry.Path)
+	add(&t.choice.Fetch, &t.fetchTemplates, back, carry.Path)
+	add(&t.choice.Send, &t.sendTemplates, o.send, same)
+	add(&t.choice.Fetch, &t.fetchTemplates, o.fetch, same)
 	return t
 }
 
-// isChosen reports whether the flags name files.
-func (t *travel) isChosen() bool {
+// namesFiles reports whether the flags name files.
+func (t *fileSelection) namesFiles() bool {
 	return t.choice.More || len(t.choice.Send)+len(t.choice.Fetch) > 0
 }
 
-// of returns the names for the command of a row.
-func (t *travel) of(row parallel.Row) (send, fetch []string) {
-	for _, one := range t.send {
+// rowPaths returns the names for the command of a row.
+func (t *fileSelection) rowPaths(row parallel.Row) (send, fetch []string) {
+	for _, one := range t.sendTemplates {
 		send = append(send, carry.Path(one.Line(row)))
 	}
-	for _, one := range t.fetch {
+	for _, one := range t.fetchTemplates {
 		fetch = append(fetch, carry.Path(one.Line(row)))
 	}
 	return send, fetch
 }
 
-// name adds the names of a row to the choice for a job that is submitted.
-func (t *travel) name(row parallel.Row, c *carry.Choice) error {
-	send, fetch := t.of(row)
+// addRowPaths adds the names of a row to the choice for a job that is submitted.
+func (t *fileSelection) addRowPaths(row parallel.Row, c *carry.Choice) error {
+	send, fetch := t.rowPaths(row)
 	for _, name := range slices.Concat(send, fetch) {
 		if !utf8.ValidString(name) {
 			return fmt.Errorf("the file name %q is not valid UTF-8, so it cannot be stored in a job: select the file with a wildcard such as * instead of {}", name)

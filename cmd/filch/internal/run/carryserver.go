@@ -23,83 +23,83 @@ import (
 )
 
 // A carried folder is that of a run with --carry: peers get its files, and bring results. A nil one is none.
-type carried struct {
-	folder    *carry.Folder
-	located   *located
-	name, key carry.Key // of the folder, and of this run
-	travel    *travel
-	told      map[string]bool  // notices, which are printed once; for settle
-	machine   *machine.Machine // what commands elsewhere may see of this machine; nil: only the folder
-	unname    func()           // ends the right to see what the command names
+type carryServer struct {
+	folder           *carry.Folder
+	locator          *fileLocator
+	folderID, runKey carry.Key // of the folder, and of this run
+	selection        *fileSelection
+	printedNotices   map[string]bool  // notices, which are printed once; for settle
+	machine          *machine.Machine // what commands elsewhere may see of this machine; nil: only the folder
+	revokeArgAccess  func()           // ends the right to see what the command names
 
-	returns   returns      // commands that other nodes have sent back
-	receiving atomic.Int32 // interrupted commands whose files are on their way
+	returnStats      returnStats  // commands that other nodes have sent back
+	pendingTransfers atomic.Int32 // interrupted commands whose files are on their way
 
 	ctx     context.Context
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 	serving sync.WaitGroup
 }
 
-func newCarried(dir string, t *travel) (*carried, error) {
+func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 	f, err := carry.Open(dir, t.choice)
 	if err != nil {
 		return nil, err
 	}
-	c := &carried{folder: f, located: newLocated(f), travel: t, told: make(map[string]bool), unname: func() {}}
-	f.WhenReturned(c.returns.add)
-	rand.Read(c.key[:]) // never fails
-	c.name = folderName(f.Root() + "/./" + f.Dir())
-	c.ctx, c.end = context.WithCancel(context.Background())
+	c := &carryServer{folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
+	f.WhenReturned(c.returnStats.add)
+	rand.Read(c.runKey[:]) // never fails
+	c.folderID = folderIDOf(f.Root() + "/./" + f.Dir())
+	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
 
-// see has commands elsewhere see this machine, unless the flags name files. caller is the process that has asked for the command, args are its words,
+// enableView has commands elsewhere see this machine, unless the flags name files. caller is the process that has asked for the command, args are its words,
 // and env is what it has here. It returns the environment for nodes that can show this machine; nil: they do not.
-func (c *carried) see(caller int, args, show, env []string) ([]string, error) {
-	if !carry.Views(env) || c.travel.isChosen() {
+func (c *carryServer) enableView(caller int, args, show, env []string) ([]string, error) {
+	if !carry.Views(env) || c.selection.namesFiles() {
 		return nil, nil
 	}
-	m, err := machineOf(filepath.Join(c.folder.Root(), c.folder.Dir()), buildFolder(caller), show)
+	m, err := cachedMachine(filepath.Join(c.folder.Root(), c.folder.Dir()), buildRoot(caller), show)
 	if err != nil {
 		return nil, err
 	}
 	c.folder.See(m, true)
-	c.unname = m.Name(args)
-	c.machine, c.name = m, folderName("machine of "+m.Project())
+	c.revokeArgAccess = m.Name(args)
+	c.machine, c.folderID = m, folderIDOf("machine of "+m.Project())
 	return slices.DeleteFunc(env, func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		return name == "" || name == "PWD"
 	}), nil
 }
 
-// givenOut are the machines that this process shows to others: one for each folder and --show. They stay, so that the commands of a build need not
+// machineCache are the machines that this process shows to others: one for each folder and --show. They stay, so that the commands of a build need not
 // look for changes one after the other.
-var givenOut struct {
+var machineCache struct {
 	mu sync.Mutex
 	by map[string]*machine.Machine
 }
 
-func machineOf(dir, above string, show []string) (*machine.Machine, error) {
-	givenOut.mu.Lock()
-	defer givenOut.mu.Unlock()
+func cachedMachine(dir, above string, show []string) (*machine.Machine, error) {
+	machineCache.mu.Lock()
+	defer machineCache.mu.Unlock()
 	key := strings.Join(append([]string{dir, above}, show...), "\x00")
-	if m := givenOut.by[key]; m != nil {
+	if m := machineCache.by[key]; m != nil {
 		return m, nil
 	}
 	m, err := machine.Open(machine.Project{Dir: dir, Above: above, Show: show})
 	if err != nil {
 		return nil, err
 	}
-	if givenOut.by == nil {
-		givenOut.by = make(map[string]*machine.Machine)
+	if machineCache.by == nil {
+		machineCache.by = make(map[string]*machine.Machine)
 	}
-	givenOut.by[key] = m
+	machineCache.by[key] = m
 	return m, nil
 }
 
-// folderName names a folder for peers, so that they use its files again for the next run there. Other users cannot guess it: it is made of a secret of this
+// folderIDOf names a folder for peers, so that they use its files again for the next run there. Other users cannot guess it: it is made of a secret of this
 // user. Where that cannot be kept each run has its own.
-func folderName(dir string) (name carry.Key) {
+func folderIDOf(dir string) (name carry.Key) {
 	secret := make([]byte, 32)
 	rand.Read(secret)
 	if cache, err := os.UserCacheDir(); err == nil {
@@ -121,58 +121,58 @@ func folderName(dir string) (name carry.Key) {
 	return name
 }
 
-// files has those travel that a row names, until drop. template makes its command. A nil *carried has none.
-func (c *carried) files(row parallel.Row, template *parallel.Template) (drop func(), err error) {
+// shareRowFiles has those travel that a row names, until drop. template makes its command. A nil *carried has none.
+func (c *carryServer) shareRowFiles(row parallel.Row, template *parallel.Template) (drop func(), err error) {
 	switch {
 	case c != nil && c.machine != nil:
 		return c.machine.Name([]string{template.Line(row)}), nil
-	case c == nil || !c.travel.choice.More:
+	case c == nil || !c.selection.choice.More:
 		return func() {}, nil
 	}
-	return c.folder.Add(c.travel.of(row))
+	return c.folder.Add(c.selection.rowPaths(row))
 }
 
-// files is the same for a run, which may have no folder.
-func (x *execution) files(row parallel.Row) (drop func(), err error) {
-	if x.spread == nil {
+// shareRowFiles is the same for a run, which may have no folder.
+func (x *execution) shareRowFiles(row parallel.Row) (drop func(), err error) {
+	if x.distributor == nil {
 		return func() {}, nil
 	}
-	return x.spread.carried.files(row, x.inputs.template)
+	return x.distributor.carry.shareRowFiles(row, x.inputs.template)
 }
 
-// A filesHome is a node that passes peers on: a *control.Client.
-type filesHome interface {
+// A fileRelay is a node that passes peers on: a *control.Client.
+type fileRelay interface {
 	Files(context.Context) (net.Conn, error)
 }
 
 // serve answers peers until close. One connection to the node is always ready for the next peer.
-func (c *carried) serve(at filesHome) {
+func (c *carryServer) serve(at fileRelay) {
 	if c != nil {
-		c.serving.Go(func() { c.answer(at) })
+		c.serving.Go(func() { c.acceptLoop(at) })
 	}
 }
 
-func (c *carried) answer(at filesHome) {
+func (c *carryServer) acceptLoop(at fileRelay) {
 	for {
-		if conn, err := at.Files(c.ctx); err == nil && c.talk(at, conn) {
+		if conn, err := at.Files(c.ctx); err == nil && c.servePeer(at, conn) {
 			return
 		}
 		select {
-		case <-time.After(filesAgain):
+		case <-time.After(filesRetryDelay):
 		case <-c.ctx.Done():
 			return
 		}
 	}
 }
 
-// filesAgain is the pause before a run turns to its node again, which may be restarting.
-const filesAgain = 200 * time.Millisecond
+// filesRetryDelay is the pause before a run turns to its node again, which may be restarting.
+const filesRetryDelay = 200 * time.Millisecond
 
-// talk answers the peer that comes on a connection; false: none has.
-func (c *carried) talk(at filesHome, conn net.Conn) bool {
+// servePeer answers the peer that comes on a connection; false: none has.
+func (c *carryServer) servePeer(at fileRelay, conn net.Conn) bool {
 	defer conn.Close()
 	defer context.AfterFunc(c.ctx, func() { conn.Close() })()
-	if _, err := conn.Write(c.key[:]); err != nil {
+	if _, err := conn.Write(c.runKey[:]); err != nil {
 		return false
 	}
 	r := bufio.NewReader(conn)
@@ -187,31 +187,31 @@ func (c *carried) talk(at filesHome, conn net.Conn) bool {
 	return true
 }
 
-func (c *carried) close() {
+func (c *carryServer) close() {
 	if c != nil {
-		c.end()
+		c.cancel()
 		c.serving.Wait()
 		c.folder.Close()
-		c.unname()
+		c.revokeArgAccess()
 	}
 }
 
-// first reports whether a notice is new.
-func (c *carried) first(notice string) bool {
-	is := !c.told[notice]
-	c.told[notice] = true
+// isNewNotice reports whether a notice is new.
+func (c *carryServer) isNewNotice(notice string) bool {
+	is := !c.printedNotices[notice]
+	c.printedNotices[notice] = true
 	return is
 }
 
-// hint returns the reason for which a command has failed at a peer, without one that names the same flag as an earlier command's.
-func (c *carried) hint(reason string) string {
+// failureHint returns the reason for which a command has failed at a peer, without one that names the same flag as an earlier command's.
+func (c *carryServer) failureHint(reason string) string {
 	if c != nil && c.machine != nil {
 		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machine.IsPrivate(path) })
 	}
 	if c != nil {
 		reason = carry.Printable(reason) // nodes of earlier releases do not escape file names
 	}
-	if _, flag, ok := strings.Cut(reason, carry.Named); c != nil && ok && !c.first(flag) {
+	if _, flag, ok := strings.Cut(reason, carry.Named); c != nil && ok && !c.isNewNotice(flag) {
 		return ""
 	}
 	return reason

@@ -28,111 +28,111 @@ import (
 // run commands, too. If the node ends, or there is none, the home is in this process. It gets all rows that have no outcome and that no peer can have. A command
 // that runs by then goes on; when the new home starts its row, that is this command. Rows that a peer may run follow when the peer's lease is over.
 type client struct {
-	run     *execution
-	most    int            // rows that may be read ahead
-	room    chan struct{}  // has a value when rows may be read again
-	running sync.WaitGroup // goroutines that execute commands
-	over    chan struct{}  // closed when all rows have their outcomes
-	ending  chan struct{}  // closed when the home starts nothing more
-	gone    chan struct{}  // closed when the run is over
-	id      core.PeerID    // of the run, for its node
+	run           *execution
+	maxUnfinished int            // rows that may be read ahead
+	feedRoom      chan struct{}  // has a value when rows may be read again
+	workers       sync.WaitGroup // goroutines that execute commands
+	allDone       chan struct{}  // closed when all rows have their outcomes
+	noMoreStarts  chan struct{}  // closed when the home starts nothing more
+	closed        chan struct{}  // closed when the run is over
+	id            core.PeerID    // of the run, for its node
 
-	feeding sync.Mutex // guards what follows; before mu
-	at      *post      // gets new rows
-	posts   []*post    // that and the former ones
-	table   *home.Table
-	own     *steal.Local // drives the home in this process; nil: there is none
-	held    []uint64     // rows that --delay keeps from the home, by index
-	due     bool         // the home may have the next one at once
+	feedMu         sync.Mutex     // guards what follows; before mu
+	currentSession *homeSession   // gets new rows
+	sessions       []*homeSession // that and the former ones
+	jobTable       *home.Table
+	inProcessHome  *steal.Local // drives the home in this process; nil: there is none
+	delayedRows    []uint64     // rows that --delay keeps from the home, by index
+	delayElapsed   bool         // the home may have the next one at once
 
-	mu      sync.Mutex           // guards what follows
-	open    map[uint64]*underway // rows without an outcome, by index in the job, which is the row's number less 1
-	fed     bool                 // no more rows come
-	some    bool                 // one has its outcome
-	ended   bool                 // nothing more starts
-	started []*underway          // that a goroutine of those that are free will execute
-	free    int                  // goroutines that tell the home of an end, and will look for the next start
+	mu            sync.Mutex                // guards what follows
+	unfinished    map[uint64]*unfinishedRow // rows without an outcome, by index in the job, which is the row's number less 1
+	inputDone     bool                      // no more rows come
+	hasOutcome    bool                      // one has its outcome
+	startsStopped bool                      // nothing more starts
+	readyRows     []*unfinishedRow          // that a goroutine of those that are free will execute
+	freeWorkers   int                       // goroutines that tell the home of an end, and will look for the next start
 }
 
-// A localHome is a node that can be the home of a run: a *control.Client.
-type localHome interface {
+// A sessionDialer is a node that can be the home of a run: a *control.Client.
+type sessionDialer interface {
 	Session(context.Context) (net.Conn, error)
 }
 
 // An underway row has no outcome.
-type underway struct {
+type unfinishedRow struct {
 	parallel.Row
-	post    *post              // that has it; nil: --delay keeps it
-	tries   int                // that have failed
-	runs    bool               // its command, here
-	away    bool               // a peer may run it: it has been described
-	claimed bool               // its outcome is being written
-	end     func(steal.End)    // tells the home that started it; nil: none has
-	piece   core.Piece         // as the home calls it
-	stop    context.CancelFunc // ends its command; nil: it cannot have an outcome from elsewhere
-	leash   *proc.Leash        // stops its command for others; nil: the job does not allow that
-	used    *proc.Used         // what its command uses
-	taker   *post              // has taken back what its command used
-	failed  *finished          // it could not start here; its home looks for another node
-	sent    int64              // bytes that left for a peer
-	limit   time.Duration      // its time-out there
-	drop    func()             // the files that it names need not travel any more
+	session        *homeSession       // that has it; nil: --delay keeps it
+	failedAttempts int                // that have failed
+	isRunning      bool               // its command, here
+	sentToPeer     bool               // a peer may run it: it has been described
+	outcomeClaimed bool               // its outcome is being written
+	reportEnd      func(steal.End)    // tells the home that started it; nil: none has
+	piece          core.Piece         // as the home calls it
+	cancel         context.CancelFunc // ends its command; nil: it cannot have an outcome from elsewhere
+	leash          *proc.Leash        // stops its command for others; nil: the job does not allow that
+	usage          *proc.Used         // what its command uses
+	preemptedBy    *homeSession       // has taken back what its command used
+	startFailure   *finishedTask      // it could not start here; its home looks for another node
+	bytesSent      int64              // bytes that left for a peer
+	remoteTimeout  time.Duration      // its time-out there
+	releaseFiles   func()             // the files that it names need not travel any more
 }
 
-// maxAhead is how many rows are read ahead of those that have ended: enough for peers to take many
+// maxReadAhead is how many rows are read ahead of those that have ended: enough for peers to take many
 // at once, and each is a few hundred bytes.
-const maxAhead = 4096
+const maxReadAhead = 4096
 
-// ahead is how many rows may be under way.
-func (x *execution) ahead() int {
-	if x.plan.wantsTotal() {
-		return manyQueued
+// readAheadLimit is how many rows may be under way.
+func (x *execution) readAheadLimit() int {
+	if x.plan.needsTotal() {
+		return maxReadAheadForTotal
 	}
-	return maxAhead
+	return maxReadAhead
 }
 
 func newClient(x *execution) *client {
 	return &client{
-		run: x, most: x.ahead(), id: session.NewID(), due: true, open: make(map[uint64]*underway),
-		room: make(chan struct{}, 1), over: make(chan struct{}), ending: make(chan struct{}), gone: make(chan struct{}),
+		run: x, maxUnfinished: x.readAheadLimit(), id: session.NewID(), delayElapsed: true, unfinished: make(map[uint64]*unfinishedRow),
+		feedRoom: make(chan struct{}, 1), allDone: make(chan struct{}), noMoreStarts: make(chan struct{}), closed: make(chan struct{}),
 	}
 }
 
 // runRows runs the command of every row, and returns when none runs any more.
 func (x *execution) runRows() error {
-	defer x.nameStrangers()()
-	size := x.capacity(x.jobs)
-	if n := x.plan.needs; x.spread == nil && (n.CoresOrOne() > size.Cores || size.Memory > 0 && n.Memory > size.Memory) {
+	defer x.warnOfForeignNodes()()
+	size := x.capacity(x.maxJobs)
+	if n := x.plan.needs; x.distributor == nil && (n.CoresOrOne() > size.Cores || size.Memory > 0 && n.Memory > size.Memory) {
 		return fmt.Errorf("no command can ever start: each needs %v, but only %v are available (see --cores, --mem and --jobs)", n, size)
 	}
-	if name := x.plan.needs.Lacking(x.supplies()); x.spread == nil && name != "" {
+	if name := x.plan.needs.Lacking(x.namedResources()); x.distributor == nil && name != "" {
 		return fmt.Errorf("no command can ever start: each needs %v, but this machine does not have enough %s (see --need, and \"filch up --has\")", x.plan.needs, name)
 	}
-	if all := x.plan.counted(); len(all) > 0 && x.node == nil {
+	if all := x.plan.clusterResources(); len(all) > 0 && x.node == nil {
 		return fmt.Errorf("--need %s=%v: a cluster-wide resource requires a node, and this run is not using one: start a node with \"filch up\", or omit --local", all[0].Name, all[0].Amount)
 	}
 	c := newClient(x)
-	if err := c.enter(); err != nil {
+	if err := c.openFirstSession(); err != nil {
 		return err
 	}
-	defer c.leave()
-	defer c.followCPUs()()
+	defer c.close()
+	defer c.watchCPUs()()
 	defer x.gates.suspender.Watch()()
 	defer c.listOnSignal()()
-	if x.spread != nil {
-		defer x.spread.follow(c)()
+	if x.distributor != nil {
+		defer x.distributor.start(c)()
 	}
 	return c.feedAndWait()
 }
 
-// enter makes the job, at the node of this machine if there is one.
-func (c *client) enter() error {
-	c.feeding.Lock()
-	defer c.feeding.Unlock()
+// openFirstSession makes the job, at the node of this machine if there is one.
+func (c *client) openFirstSession() error {
+	c.feedMu.Lock()
+	defer c.feedMu.Unlock()
 	if c.run.node != nil {
-		p, err := c.settleAt(c.run.node, nil)
+		h, err := c.openNodeSession(c.run.node, nil)
 		if err == nil {
-			c.at = p
+			c.currentSession = h
 			return nil
 		}
 		why := "(if the node runs an earlier release of filch, restart it)"
@@ -144,73 +144,73 @@ func (c *client) enter() error {
 		}
 		c.run.notice("commands run on this machine only, and may compete for cores with the node's own tasks: %v %s", err, why)
 	}
-	return c.settleHere()
+	return c.openInProcessSession()
 }
 
-// ownHome is the name of a home in this process.
-const ownHome = "here"
+// inProcessHomeID is the name of a home in this process.
+const inProcessHomeID = "here"
 
-// terms are those at a home in this process.
-func (c *client) terms() core.Terms {
-	if c.run.spread != nil {
-		t := c.run.spread.terms
+// inProcessTerms are those at a home in this process.
+func (c *client) inProcessTerms() core.Terms {
+	if c.run.distributor != nil {
+		t := c.run.distributor.terms
 		t.Where = core.Where{}
 		return t
 	}
-	t := c.run.plan.asks
-	t.Name, t.Kind, t.Where = "exec "+c.run.shownProgram(), task.KindProc, core.Where{}
-	t.Needs, t.Yield = c.run.plan.needs, c.run.yields()
+	t := c.run.plan.terms
+	t.Name, t.Kind, t.Where = "exec "+c.run.publicProgramName(), task.KindProc, core.Where{}
+	t.Needs, t.Yield = c.run.plan.needs, c.run.yieldPolicy()
 	if t.Needs.CoresOrOne() < task.One {
-		t.Here = uint32(c.run.jobs) // more may fit into the cores
+		t.Here = uint32(c.run.maxJobs) // more may fit into the cores
 	}
 	return t
 }
 
-// settleHere makes a job at a home in this process, for new rows. The caller has feeding.
-func (c *client) settleHere() error {
-	if c.own == nil {
-		size := c.run.capacity(c.run.jobs)
-		c.table = home.New(nil)
-		c.own = steal.NewLocal(core.Config{ID: ownHome, Incarnation: 1, Cores: size.Cores.Ceil(), Memory: size.Memory, Has: c.run.supplies()}, home.Owners{Table: c.table}, c.table)
-		c.table.Begin(c.own)
+// openInProcessSession makes a job at a home in this process, for new rows. The caller has feeding.
+func (c *client) openInProcessSession() error {
+	if c.inProcessHome == nil {
+		size := c.run.capacity(c.run.maxJobs)
+		c.jobTable = home.New(nil)
+		c.inProcessHome = steal.NewLocal(core.Config{ID: inProcessHomeID, Incarnation: 1, Cores: size.Cores.Ceil(), Memory: size.Memory, Has: c.run.namedResources()}, home.Owners{Table: c.jobTable}, c.jobTable)
+		c.jobTable.Begin(c.inProcessHome)
 	}
-	p := c.newPost()
-	job, err := c.table.Stream(context.Background(), c.terms(), nil, p)
+	h := c.newSession()
+	job, err := c.jobTable.Stream(context.Background(), c.inProcessTerms(), nil, h)
 	if err != nil {
 		return err
 	}
-	p.job, c.at = job, p
+	h.job, c.currentSession = job, h
 	return nil
 }
 
 // resize follows a change of what --jobs means.
 func (c *client) resize(jobs int) {
-	c.feeding.Lock()
-	defer c.feeding.Unlock()
-	if c.own != nil {
-		_ = c.own.Tell(core.Resize{Cores: c.run.capacity(jobs).Cores.Ceil()})
+	c.feedMu.Lock()
+	defer c.feedMu.Unlock()
+	if c.inProcessHome != nil {
+		_ = c.inProcessHome.Tell(core.Resize{Cores: c.run.capacity(jobs).Cores.Ceil()})
 	}
 }
 
-// leave ends the connections with nodes, and the home in this process.
-func (c *client) leave() {
-	c.end()
-	close(c.gone)
-	c.feeding.Lock()
-	posts := c.posts
-	c.feeding.Unlock()
-	for _, p := range posts {
-		p.close()
+// close ends the connections with nodes, and the home in this process.
+func (c *client) close() {
+	c.stopStarting()
+	close(c.closed)
+	c.feedMu.Lock()
+	posts := c.sessions
+	c.feedMu.Unlock()
+	for _, h := range posts {
+		h.close()
 	}
-	if c.own != nil { // no post makes one any more
-		c.own.Close()
+	if c.inProcessHome != nil { // no post makes one any more
+		c.inProcessHome.Close()
 	}
 }
 
 // run feeds the home and waits until every row has its outcome or the run is cut short. What then runs comes to its
 // end, unless the run is stopped, which ends it.
 func (c *client) feedAndWait() error {
-	defer c.running.Wait()
+	defer c.workers.Wait()
 	fed := make(chan error, 1)
 	go func() { fed <- c.feedAll() }() // may wait for input that never comes, and is left behind then
 	var err error
@@ -220,73 +220,73 @@ func (c *client) feedAndWait() error {
 	}
 	c.endFeed()
 	select {
-	case <-c.over:
-		close(c.ending) // a second copy of a row may wait for that
+	case <-c.allDone:
+		close(c.noMoreStarts) // a second copy of a row may wait for that
 		return err
 	case <-c.run.stopper.Feeding.Done():
 	}
-	c.end()
+	c.stopStarting()
 	c.cancelAll()
-	close(c.ending)
-	c.running.Wait()
-	c.run.spread.settled()
-	for _, u := range c.open { // no other goroutine changes it any more
-		c.run.pass(u.Row)
+	close(c.noMoreStarts)
+	c.workers.Wait()
+	c.run.distributor.flushOutcomes()
+	for _, u := range c.unfinished { // no other goroutine changes it any more
+		c.run.skipOutput(u.Row)
 	}
 	return err
 }
 
-// end has no further command start.
-func (c *client) end() {
+// stopStarting has no further command start.
+func (c *client) stopStarting() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ended = true
+	c.startsStopped = true
 }
 
-// hasEnded reports whether nothing more starts. No home is made then, since leave would not close it. The caller has feeding.
-func (c *client) hasEnded() bool {
+// hasStoppedStarting reports whether nothing more starts. No home is made then, since leave would not close it. The caller has feeding.
+func (c *client) hasStoppedStarting() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ended
+	return c.startsStopped
 }
 
-// add waits for room and gives a row to the home.
-func (c *client) add(row parallel.Row) error {
+// addRow waits for room and gives a row to the home.
+func (c *client) addRow(row parallel.Row) error {
 	c.mu.Lock()
-	for len(c.open) >= c.most && !c.fed {
+	for len(c.unfinished) >= c.maxUnfinished && !c.inputDone {
 		c.mu.Unlock()
 		select {
-		case <-c.room:
+		case <-c.feedRoom:
 		case <-c.run.stopper.Feeding.Done():
 		}
 		c.mu.Lock()
 	}
 	c.mu.Unlock()
-	drop, err := c.run.files(row)
+	drop, err := c.run.shareRowFiles(row)
 	if err != nil {
 		return err
 	}
-	c.feeding.Lock()
-	defer c.feeding.Unlock()
+	c.feedMu.Lock()
+	defer c.feedMu.Unlock()
 	c.mu.Lock()
-	fed := c.fed
-	u := &underway{Row: row, post: c.at, drop: drop, used: new(proc.Used)}
-	if c.run.gates.pace.every > 0 {
-		u.post = nil
+	fed := c.inputDone
+	u := &unfinishedRow{Row: row, session: c.currentSession, releaseFiles: drop, usage: new(proc.Used)}
+	if c.run.gates.pacer.interval > 0 {
+		u.session = nil
 	}
 	if !fed {
-		c.open[row.Seq-1] = u
+		c.unfinished[row.Seq-1] = u
 	}
 	c.mu.Unlock()
 	if fed {
 		return context.Cause(c.run.stopper.Feeding)
 	}
-	if u.post != nil {
-		return c.at.extend(row.Seq - 1)
+	if u.session != nil {
+		return c.currentSession.addRow(row.Seq - 1)
 	}
-	c.held = append(c.held, row.Seq-1)
-	if c.due {
-		return c.giveHeld()
+	c.delayedRows = append(c.delayedRows, row.Seq-1)
+	if c.delayElapsed {
+		return c.releaseDelayedRow()
 	}
 	return nil
 }
@@ -295,54 +295,54 @@ func (c *client) add(row parallel.Row) error {
 func (c *client) endFeed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.fed = true; len(c.open) == 0 {
-		close(c.over)
+	if c.inputDone = true; len(c.unfinished) == 0 {
+		close(c.allDone)
 	}
 }
 
-// forget makes room for another row. The caller has mu.
-func (c *client) forget(u *underway) {
-	if c.open[u.Seq-1] != u {
+// removeRow makes room for another row. The caller has mu.
+func (c *client) removeRow(u *unfinishedRow) {
+	if c.unfinished[u.Seq-1] != u {
 		return
 	}
-	delete(c.open, u.Seq-1)
-	u.drop()
+	delete(c.unfinished, u.Seq-1)
+	u.releaseFiles()
 	u.Free()
-	c.run.spread.unlocate(u.Seq - 1)
-	c.some = true
-	if len(c.open) == 0 && c.fed {
-		close(c.over)
+	c.run.distributor.forgetRowFiles(u.Seq - 1)
+	c.hasOutcome = true
+	if len(c.unfinished) == 0 && c.inputDone {
+		close(c.allDone)
 	}
-	if len(c.open) == c.most/2 {
+	if len(c.unfinished) == c.maxUnfinished/2 {
 		select {
-		case c.room <- struct{}{}:
+		case c.feedRoom <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// newest is the index of the row that was added last and has no outcome; false: there is none.
-func (c *client) newest() (index uint64, ok bool) {
+// newestRow is the index of the row that was added last and has no outcome; false: there is none.
+func (c *client) newestRow() (index uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for i := range c.open {
+	for i := range c.unfinished {
 		index, ok = max(index, i), true
 	}
 	return index, ok
 }
 
-func (c *client) anyEnded() bool {
+func (c *client) hasAnyOutcome() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.some
+	return c.hasOutcome
 }
 
-// work executes the command of a row, and then those for which there is a core by then.
-func (c *client) work(u *underway) {
-	defer c.running.Done()
+// runWorker executes the command of a row, and then those for which there is a core by then.
+func (c *client) runWorker(u *unfinishedRow) {
+	defer c.workers.Done()
 	for u != nil {
-		f := c.execute(u)
-		end, anew := c.settle(u, &f)
+		f := c.executeRow(u)
+		end, anew := c.finishAttempt(u, &f)
 		if anew {
 			continue
 		}
@@ -350,142 +350,142 @@ func (c *client) work(u *underway) {
 			end(steal.End{Finished: f})
 		}
 		c.mu.Lock()
-		if n := len(c.started); n > 0 {
-			u, c.started = c.started[n-1], c.started[:n-1]
+		if n := len(c.readyRows); n > 0 {
+			u, c.readyRows = c.readyRows[n-1], c.readyRows[:n-1]
 		} else {
 			u = nil
-			c.free--
+			c.freeWorkers--
 		}
 		c.mu.Unlock()
 	}
 }
 
-// settle takes in that a row's command has ended, and returns what tells the home; nil: it has not started the row. The caller has a place among
+// finishAttempt takes in that a row's command has ended, and returns what tells the home; nil: it has not started the row. The caller has a place among
 // those that are free then. anew: the command runs again at once, since another home has started it than the one that took back what it used.
-func (c *client) settle(u *underway, f *core.Finished) (end func(steal.End), anew bool) {
+func (c *client) finishAttempt(u *unfinishedRow, f *core.Finished) (end func(steal.End), anew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if taker := u.taker; taker != nil {
-		u.taker = nil
-		if f.State == 0 && u.end != nil && u.post != taker && !c.ended {
+	if taker := u.preemptedBy; taker != nil {
+		u.preemptedBy = nil
+		if f.State == 0 && u.reportEnd != nil && u.session != taker && !c.startsStopped {
 			u.leash = c.newLeash()
 			return nil, true
 		}
 	}
 	f.Piece, f.Owner = u.piece, true
-	end, u.end, u.runs, u.stop = u.end, nil, false, nil
-	c.free++
+	end, u.reportEnd, u.isRunning, u.cancel = u.reportEnd, nil, false, nil
+	c.freeWorkers++
 	if f.Again || f.Smell || f.State == 0 {
 		f.State = cmp.Or(f.State, task.Cancelled)
 		return end, false
 	}
-	c.forget(u)
+	c.removeRow(u)
 	return end, false
 }
 
-// claim has one outcome of a row be written, if it has several.
-func (c *client) claim(u *underway) bool {
+// claimOutcome has one outcome of a row be written, if it has several.
+func (c *client) claimOutcome(u *unfinishedRow) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	first := !u.claimed
-	u.claimed = true
+	first := !u.outcomeClaimed
+	u.outcomeClaimed = true
 	return first
 }
 
-// execute runs the command of a row, for which there is a core, and prints what it left. It returns what the home is to
+// executeRow runs the command of a row, for which there is a core, and prints what it left. It returns what the home is to
 // know; without a state the command did not start, because the run ends, or has its outcome from elsewhere.
-func (c *client) execute(u *underway) (end core.Finished) {
-	if _, halted := c.run.halted(); halted || !c.run.gates.pace.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {
-		<-c.ending // or the home would start the row again
+func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
+	if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {
+		<-c.noMoreStarts // or the home would start the row again
 		return end
 	}
-	if c.run.gates.pace.every > 0 && u.tries == 0 {
-		c.delayNext()
+	if c.run.gates.pacer.interval > 0 && u.failedAttempts == 0 {
+		c.scheduleNextRow()
 	}
-	f := finished{row: u.Row, attempts: u.tries + 1, leash: u.leash, used: u.used}
+	f := finishedTask{row: u.Row, attempts: u.failedAttempts + 1, leash: u.leash, usage: u.usage}
 	if u.Stdin != nil && !u.Part { // the command reads a part from its file
-		f.sent = u.Stdin.Len()
+		f.bytesSent = u.Stdin.Len()
 	}
 	if c.run.slots != nil {
-		f.row.Slot = c.run.slots.Acquire(c.run.wishedSlot(f.row.Seq))
+		f.row.Slot = c.run.slots.Acquire(c.run.preferredSlot(f.row.Seq))
 		defer c.run.slots.Release(f.row.Slot)
-		if err := c.run.inputs.renew(&f.row); err != nil {
+		if err := c.run.inputs.reevaluateWithSlot(&f.row); err != nil {
 			c.run.stopper.Stop(err)
 		}
 	}
 	ctx := c.run.stopper.Running
-	if c.run.spread != nil {
+	if c.run.distributor != nil {
 		c.mu.Lock()
-		ctx, u.stop = context.WithCancel(ctx)
-		stop := u.stop
+		ctx, u.cancel = context.WithCancel(ctx)
+		stop := u.cancel
 		c.mu.Unlock()
 		defer stop()
 	}
-	again, elsewhere := c.try(ctx, &f)
+	again, elsewhere := c.runAttempt(ctx, &f)
 	end = core.Finished{State: f.result.State, Exit: int32(f.result.Exit), Ran: f.result.Wall, Again: again, Smell: elsewhere}
 	switch {
 	case errors.Is(f.result.Err, proc.ErrTakenBack): // it starts again, and half an output is of no use
-		discard(f.result)
+		discardOutput(f.result)
 		return core.Finished{}
 	case elsewhere:
 		end.Reason = command.Why(&f.result)
 		c.mu.Lock()
-		u.failed = &f
+		u.startFailure = &f
 		c.mu.Unlock()
 	case again:
-		discard(f.result)
-		u.tries++
+		discardOutput(f.result)
+		u.failedAttempts++
 	case f.result.State == task.Cancelled && ctx.Err() != nil && c.run.stopper.Running.Err() == nil: // it has its outcome from a peer
-		discard(f.result)
+		discardOutput(f.result)
 		return core.Finished{}
 	case f.result.State == task.Cancelled: // the run is over; half an output is of no use
-		discard(f.result)
-		c.run.pass(f.row)
-	case !c.claim(u): // a peer was quicker
-		discard(f.result)
+		discardOutput(f.result)
+		c.run.skipOutput(f.row)
+	case !c.claimOutcome(u): // a peer was quicker
+		discardOutput(f.result)
 		return core.Finished{}
 	default:
-		if err := c.commitHere(u, f, end); err != nil {
+		if err := c.commitLocal(u, f, end); err != nil {
 			c.run.stopper.Stop(err)
 		}
 	}
 	return end
 }
 
-// try runs the command of a row once, and tells whether it is to be tried again. elsewhere: it could not start, and its home looks for another node.
-func (c *client) try(ctx context.Context, f *finished) (again, elsewhere bool) {
-	c.run.status.started()
-	f.line = c.run.inputs.template.Line(f.row)
+// runAttempt runs the command of a row once, and tells whether it is to be tried again. elsewhere: it could not start, and its home looks for another node.
+func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewhere bool) {
+	c.run.status.taskStarted()
+	f.commandLine = c.run.inputs.template.Line(f.row)
 	if f.attempts == 1 && c.run.options.terminal.interactive {
-		yes, err := c.run.gates.asker.ask(f.line, c.run.errors)
+		yes, err := c.run.gates.prompter.confirm(f.commandLine, c.run.stderr)
 		if err != nil {
 			c.run.stopper.Stop(err)
 		}
 		if f.skipped = !yes; f.skipped {
-			f.result = unmade(err)
-			c.run.status.ended(true, true)
+			f.result = notStartedResult(err)
+			c.run.status.taskEnded(true, true)
 			return false, false
 		}
 	} else if f.attempts == 1 {
-		c.run.announce(f.line)
+		c.run.echoCommand(f.commandLine)
 	}
-	cmd, err := c.run.command(f.row, f.line)
+	cmd, err := c.run.buildCommand(f.row, f.commandLine)
 	if err != nil {
-		f.result = unmade(err)
+		f.result = notStartedResult(err)
 	} else {
 		cmd.Attempt.N = uint32(f.attempts)
 		c.run.attemptOnce(ctx, cmd, f)
-		if c.run.plan.cleanup {
-			c.run.inputs.removeCopies(f.row)
+		if c.run.plan.removesTemplateCopies {
+			c.run.inputs.removeTemplateCopies(f.row)
 		}
-		elsewhere = c.run.spread != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.Feeding.Err() == nil &&
+		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.Feeding.Err() == nil &&
 			(c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError))) // else it may have read our standard input
 		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.Feeding.Err() == nil
 	}
 	over := !again && !elsewhere
 	if over && f.result.State != task.Cancelled {
-		c.run.status.took(f.result.Wall)
+		c.run.status.recordRunTime(f.result.Wall)
 	}
-	c.run.status.ended(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
+	c.run.status.taskEnded(f.result.State == task.Failed && over, f.result.State != task.Cancelled && over)
 	return again, elsewhere
 }

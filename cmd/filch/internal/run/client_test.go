@@ -40,8 +40,8 @@ func executionOf(t *testing.T, jobs int, values []string, run func(row string) p
 		t.Fatal(err)
 	}
 	return &execution{
-		options: options, plan: plan, shell: shell.New([]string{"sh"}, func(string) string { return "" }), inputs: &intake{template: template, rows: rows},
-		jobs: jobs, jobsOf: func(int) int { return jobs }, stopper: cli.NewStopper(t.Context()),
+		options: options, plan: plan, shell: shell.New([]string{"sh"}, func(string) string { return "" }), inputs: &runInputs{template: template, rows: rows},
+		maxJobs: jobs, jobsForCPUs: func(int) int { return jobs }, stopper: cli.NewStopper(t.Context()),
 		runCommand: func(_ context.Context, c proc.Command) proc.Result { return run(c.Argv[1]) },
 	}
 }
@@ -86,7 +86,7 @@ type mortalNode struct {
 	mayClose chan struct{} // if not nil, the node's connections stay open until this channel is closed
 }
 
-// Session implements localHome.
+// Session implements sessionDialer.
 func (n *mortalNode) Session(context.Context) (net.Conn, error) {
 	if n.ctx.Err() != nil {
 		return nil, errors.New("it is dead")
@@ -199,19 +199,19 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 		}
 		x.halter = parallel.NewHalter(rule)
 		row, err := x.inputs.rows.Next()
-		if err != nil || !x.halts(1) {
+		if err != nil || !x.countForHalt(1) {
 			t.Fatal("no halt", err)
 		}
 		c := newClient(x)
-		u := &underway{Row: row, runs: true, drop: func() {}}
-		c.open[0] = u
-		c.running.Add(1)
-		go c.work(u)
+		u := &unfinishedRow{Row: row, isRunning: true, releaseFiles: func() {}}
+		c.unfinished[0] = u
+		c.workers.Add(1)
+		go c.runWorker(u)
 		go func() {
 			synctest.Wait()
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.forget(u)
+			c.removeRow(u)
 		}()
 		if err := c.feedAndWait(); err != nil {
 			t.Error(err)
@@ -222,8 +222,8 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 // TestARowIsDescribedOnlyToPeersThatMayStartIt: not while its command runs that an earlier home has started. What a user is shown leaves for no peer.
 func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 	x := executionOf(t, 1, []string{"a"}, nil)
-	x.times = new(timekeeper)
-	x.spread = &spread{run: x}
+	x.timeouts = new(timeoutTracker)
+	x.distributor = &distributor{run: x}
 	row, err := x.inputs.rows.Next()
 	if err != nil {
 		t.Fatal(err)
@@ -242,12 +242,12 @@ func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 		{"runs since an earlier home, for a user", 0, true, nil, true, false},
 		{"runs, and its home wants another attempt", peer, true, func(steal.End) {}, true, true},
 	} {
-		p := &post{client: &client{run: x, open: make(map[uint64]*underway)}}
-		u := &underway{Row: row, post: p, runs: c.runs, end: c.end, used: new(proc.Used)}
-		p.client.open[0] = u
+		p := &homeSession{client: &client{run: x, unfinished: make(map[uint64]*unfinishedRow)}}
+		u := &unfinishedRow{Row: row, session: p, isRunning: c.runs, reportEnd: c.end, usage: new(proc.Used)}
+		p.client.unfinished[0] = u
 		bodies, err := p.Bodies(core.Span{Lo: 0, Hi: 1}, c.most)
-		if told := err == nil && len(bodies) == 1; told != c.told || u.away != c.away {
-			t.Errorf("%s: described %v (%v), may be away %v", c.name, told, err, u.away)
+		if told := err == nil && len(bodies) == 1; told != c.told || u.sentToPeer != c.away {
+			t.Errorf("%s: described %v (%v), may be away %v", c.name, told, err, u.sentToPeer)
 		}
 	}
 }
@@ -279,9 +279,9 @@ func TestAnInterruptEndsNoCommand(t *testing.T) {
 					return proc.Result{Outcome: task.Outcome{State: task.Done}}
 				}
 			}
-			x.node, x.times = node, new(timekeeper)
-			x.spread = &spread{run: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
-			x.spread.outcomes.init()
+			x.node, x.timeouts = node, new(timeoutTracker)
+			x.distributor = &distributor{run: x, canRunLocally: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+			x.distributor.outcomes.init()
 			_ = x.execute(io.Discard, io.Discard)
 			if ended != 1 {
 				t.Errorf("the node is killed %v: %d commands came to their end after an interrupt, want the one that ran", killed, ended)
@@ -297,7 +297,7 @@ type forgetfulNode struct {
 	starts atomic.Int64 // that it has decided
 }
 
-// Session implements localHome.
+// Session implements sessionDialer.
 func (n *forgetfulNode) Session(context.Context) (net.Conn, error) {
 	n.ctx, n.kill = context.WithCancel(n.t.Context())
 	n.table = home.New(nil)
@@ -341,9 +341,9 @@ func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
 			}
 			return proc.Result{Outcome: task.Outcome{State: task.Done}}
 		})
-		x.node, x.times = node, new(timekeeper)
-		x.spread = &spread{run: x, here: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
-		x.spread.outcomes.init()
+		x.node, x.timeouts = node, new(timeoutTracker)
+		x.distributor = &distributor{run: x, canRunLocally: true, cluster: &localCluster{}, terms: core.Terms{Kind: task.KindProc}}
+		x.distributor.outcomes.init()
 		if err := x.execute(io.Discard, io.Discard); err != nil {
 			t.Error(err)
 		}
@@ -370,7 +370,7 @@ func newSharedNode(t *testing.T, cores int) *sharedNode {
 	return n
 }
 
-// Session implements localHome.
+// Session implements sessionDialer.
 func (n *sharedNode) Session(context.Context) (net.Conn, error) {
 	here, there := net.Pipe()
 	go (&session.Desk{Table: n.table}).Serve(n.t.Context(), there)

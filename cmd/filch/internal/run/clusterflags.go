@@ -16,14 +16,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// spreadOptions are the flags of run that say how far commands may go, and what happens if a line breaks.
-type spreadOptions struct {
+// clusterOptions are the flags of run that say how far commands may go, and what happens if a line breaks.
+type clusterOptions struct {
 	jobOptions
-	maxLevel   string
-	cutOff     string
-	crashLimit int
-	join       []string
-	joinFile   string
+	maxLevel     string
+	cutOffAction string
+	crashLimit   int
+	join         []string
+	joinFile     string
 }
 
 // Values of --max-level and --cut-off.
@@ -32,7 +32,7 @@ const (
 	cutOffStop, cutOffKeep                       = "stop", "keep"
 )
 
-func (o *spreadOptions) register(c *cobra.Command) {
+func (o *clusterOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	o.jobOptions.register(f, "with --detach, ")
 	o.cores = "" // without the flag a command does not say how many it uses
@@ -44,7 +44,7 @@ func (o *spreadOptions) register(c *cobra.Command) {
 	f.StringVar(&o.maxLevel, "max-level", levelRemote,
 		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
 			"(the same rack), zone (the same zone) or remote (any node)")
-	f.StringVar(&o.cutOff, "cut-off", cutOffStop,
+	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
 		"choose what a node does with your commands if it loses contact with this machine: the `ACTION` \"stop\" "+
 			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
 	f.IntVar(&o.crashLimit, "crash-limit", 0,
@@ -60,7 +60,7 @@ func (o *spreadOptions) register(c *cobra.Command) {
 }
 
 // check refuses what cannot be meant.
-func (o *spreadOptions) check(given func(string) bool) error {
+func (o *clusterOptions) check(given func(string) bool) error {
 	switch {
 	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && given("max-running"):
 		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.demands.MaxRunning)
@@ -68,13 +68,13 @@ func (o *spreadOptions) check(given func(string) bool) error {
 		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
 	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
 		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
-	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOff):
-		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOff)
-	case o.files.carries() && o.anywhere:
+	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOffAction):
+		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOffAction)
+	case o.files.carriesFiles() && o.anywhere:
 		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
-	case o.joins() && (given("socket") || given("data-dir")):
+	case o.hasJoinFlag() && (given("socket") || given("data-dir")):
 		return errors.New("--join cannot be used with --socket or --data-dir: those flags select a running node, and --join starts a temporary one")
-	case o.demands.Local && (o.spreads(given) || o.joins() || o.anywhere || o.files.carries() || given("socket") ||
+	case o.demands.Local && (o.selectsNodes(given) || o.hasJoinFlag() || o.anywhere || o.files.carriesFiles() || given("socket") ||
 		given("data-dir")):
 		return errors.New("--local keeps commands on this machine, so it cannot be used with flags that select a node or send commands to other nodes")
 	}
@@ -86,10 +86,10 @@ func (o *spreadOptions) check(given func(string) bool) error {
 	return nil
 }
 
-// apply sets the variables of --env for commands that have this process's environment.
-func (o *spreadOptions) apply() error {
+// exportEnv sets the variables of --env for commands that have this process's environment.
+func (o *clusterOptions) exportEnv() error {
 	for _, kv := range o.env {
-		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.files.carries() {
+		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.files.carriesFiles() {
 			if err := os.Setenv(name, value); err != nil {
 				return fmt.Errorf("--env: %w", err)
 			}
@@ -98,14 +98,14 @@ func (o *spreadOptions) apply() error {
 	return nil
 }
 
-// spreads tells whether flags make sense only with a node.
-func (o *spreadOptions) spreads(given func(string) bool) bool {
+// selectsNodes tells whether flags make sense only with a node.
+func (o *clusterOptions) selectsNodes(given func(string) bool) bool {
 	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
 }
 
-// among returns what the flags ask for as terms, with the nodes that they name, as a node sees its cluster.
-func (o *spreadOptions) among(node control.Node, members []control.Member) (t core.Terms, err error) {
-	d, _, err := o.asked()
+// resolveTerms returns what the flags ask for as terms, with the nodes that they name, as a node sees its cluster.
+func (o *clusterOptions) resolveTerms(node control.Node, members []control.Member) (t core.Terms, err error) {
+	d, _, err := o.parseDemands()
 	if err != nil {
 		return t, err
 	}
@@ -136,11 +136,11 @@ func (o *spreadOptions) among(node control.Node, members []control.Member) (t co
 	return t, nil
 }
 
-// homebound says what of the command line needs this machine, as the flag that says so; "" is
+// localOnlyFlag says what of the command line needs this machine, as the flag that says so; "" is
 // nothing.
-func (p *runPlan) homebound(t *parallel.Template) string {
+func (p *runPlan) localOnlyFlag(t *parallel.Template) string {
 	o := p.options
-	flag, pipes := o.pipe.pipes()
+	flag, pipes := o.pipe.activeFlag()
 	switch {
 	case pipes:
 		return flag
@@ -156,7 +156,7 @@ func (p *runPlan) homebound(t *parallel.Template) string {
 		return "--ungroup"
 	case p.delay > 0:
 		return "--delay"
-	case p.ending != nil:
+	case p.termSequence != nil:
 		return "--term-seq"
 	case t.UsesSlot():
 		return "{%}"

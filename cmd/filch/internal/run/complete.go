@@ -15,15 +15,15 @@ func completeCommand(_ *cobra.Command, args []string, word string) ([]string, co
 	if len(args) > 0 || strings.Contains(word, "/") || word == "" {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
-	names := programs(filepath.SplitList(os.Getenv("PATH")), word)
+	names := programsWithPrefix(filepath.SplitList(os.Getenv("PATH")), word)
 	if len(names) == 0 {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// programs lists what can be executed in dirs and begins with prefix.
-func programs(dirs []string, prefix string) []string {
+// programsWithPrefix lists what can be executed in dirs and begins with prefix.
+func programsWithPrefix(dirs []string, prefix string) []string {
 	var names []string
 	for _, d := range dirs {
 		entries, _ := os.ReadDir(d) // those that cannot be read have nothing to run

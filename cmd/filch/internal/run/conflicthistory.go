@@ -10,10 +10,10 @@ import (
 
 // recentConflicts is shared by all "filch exec --carry" of a build or a loop, because one attendant runs them. Each is a
 // job of its own, so the scheduler cannot learn that they always conflict.
-var recentConflicts conflictMemory
+var recentConflicts conflictHistory
 
-// A conflictMemory knows which programs have recently been restarted on this machine. It is safe for concurrent use.
-type conflictMemory struct {
+// A conflictHistory knows which programs have recently been restarted on this machine. It is safe for concurrent use.
+type conflictHistory struct {
 	mu      sync.Mutex
 	streaks map[programInProject]conflictStreak
 }
@@ -25,15 +25,15 @@ type programInProject struct {
 
 // A conflictStreak counts the conflicts since the results of a program were last accepted from another node.
 type conflictStreak struct {
-	count int
-	until time.Time // before then the program's commands stay on this machine
+	count      int
+	localUntil time.Time // before then the program's commands stay on this machine
 }
 
 // maxStreaks bounds the programs that are remembered.
 const maxStreaks = 1000
 
 // add records a conflict of a command that ran for the given time in vain.
-func (m *conflictMemory) add(p programInProject, ran time.Duration, now time.Time) {
+func (m *conflictHistory) add(p programInProject, ran time.Duration, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.streaks == nil || len(m.streaks) >= maxStreaks {
@@ -41,33 +41,33 @@ func (m *conflictMemory) add(p programInProject, ran time.Duration, now time.Tim
 	}
 	s := m.streaks[p]
 	if s.count > 0 { // commands that stay cannot leave later, so a single conflict is not enough
-		s.until = now.Add(core.StayAtHome(s.count, ran))
+		s.localUntil = now.Add(core.StayAtHome(s.count, ran))
 	}
 	s.count++
 	m.streaks[p] = s
 }
 
-// forget records that the results of a program were accepted.
-func (m *conflictMemory) forget(p programInProject) {
+// reset records that the results of a program were accepted.
+func (m *conflictHistory) reset(p programInProject) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.streaks, p)
 }
 
-// staysHere reports whether the next command of a program should start on this machine.
-func (m *conflictMemory) staysHere(p programInProject, now time.Time) bool {
+// shouldStayLocal reports whether the next command of a program should start on this machine.
+func (m *conflictHistory) shouldStayLocal(p programInProject, now time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return now.Before(m.streaks[p].until)
+	return now.Before(m.streaks[p].localUntil)
 }
 
-func (s *spread) programInProject() programInProject {
-	return programInProject{s.carried.name, s.run.program()}
+func (d *distributor) programInProject() programInProject {
+	return programInProject{d.carry.folderID, d.run.programName()}
 }
 
 // avoidConflicts keeps the command of filch exec on this machine if the latest ones like it have conflicted.
-func (s *spread) avoidConflicts() {
-	if s.carried != nil && s.run.options.literal && !s.needsPeers() && recentConflicts.staysHere(s.programInProject(), time.Now()) {
-		s.terms.Where.Local = true
+func (d *distributor) avoidConflicts() {
+	if d.carry != nil && d.run.options.literal && !d.needsPeers() && recentConflicts.shouldStayLocal(d.programInProject(), time.Now()) {
+		d.terms.Where.Local = true
 	}
 }

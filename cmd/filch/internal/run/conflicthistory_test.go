@@ -7,16 +7,16 @@ import (
 
 // TestAProgramThatKeepsConflictingStaysHere checks that this takes two conflicts, spares other programs, and ends.
 func TestAProgramThatKeepsConflictingStaysHere(t *testing.T) {
-	var m conflictMemory
+	var m conflictHistory
 	now, gcov, gcc := time.Now(), programInProject{program: "gcov"}, programInProject{program: "gcc"}
-	if m.add(gcov, time.Second, now); m.staysHere(gcov, now) {
+	if m.add(gcov, time.Second, now); m.shouldStayLocal(gcov, now) {
 		t.Error("it stays after one conflict")
 	}
 	m.add(gcov, time.Second, now)
-	if !m.staysHere(gcov, now) || m.staysHere(gcc, now) || m.staysHere(gcov, now.Add(time.Hour)) {
+	if !m.shouldStayLocal(gcov, now) || m.shouldStayLocal(gcc, now) || m.shouldStayLocal(gcov, now.Add(time.Hour)) {
 		t.Errorf("after two conflicts: %+v", m.streaks)
 	}
-	if m.forget(gcov); m.staysHere(gcov, now) {
+	if m.reset(gcov); m.shouldStayLocal(gcov, now) {
 		t.Error("it stays after its results were accepted")
 	}
 }

@@ -40,9 +40,9 @@ type decideOptions struct {
 	jobOptions
 	output cli.OutputFormat
 
-	function, in, out, deadline, takes string
-	zones                              []string
-	energy                             float64
+	function, inputSize, outputSize, deadline, assumedRunTime string
+	zones                                                     []string
+	energyWeight                                              float64
 }
 
 // NewDecideCmd returns the command "filch decide".
@@ -70,31 +70,31 @@ func (o *decideOptions) register(c *cobra.Command) {
 	f.SortFlags = false
 	f.StringVar(&o.function, "function", "",
 		"estimate a call of the registered Go function `NAME` instead of a command")
-	f.StringVar(&o.in, "in", "", "assume that the command needs `SIZE` of input data, such as 20M")
-	f.StringVar(&o.out, "out", "",
+	f.StringVar(&o.inputSize, "in", "", "assume that the command needs `SIZE` of input data, such as 20M")
+	f.StringVar(&o.outputSize, "out", "",
 		"assume that the command returns `SIZE` of output data (default: estimated from earlier runs)")
 	f.StringVar(&o.deadline, "deadline", "",
 		"rule out nodes that are unlikely to deliver the result within `TIME`, such as 2s or 1m30s")
-	f.StringVar(&o.takes, "takes", "",
+	f.StringVar(&o.assumedRunTime, "takes", "",
 		"assume that the command runs for `TIME` on a node of typical speed; if filch has measured earlier runs "+
 			"of the command, it uses those times instead")
 	f.StringArrayVar(&o.zones, "zone", nil, "consider only nodes in the zone `NAME`; may be repeated")
-	f.Float64Var(&o.energy, "energy", 0,
+	f.Float64Var(&o.energyWeight, "energy", 0,
 		"save battery by preferring other nodes: accept up to `N` seconds of extra waiting for each second of CPU "+
 			"time that this machine saves")
-	o.registerBounds(f)
+	o.registerPlacement(f)
 	f.BoolVar(&o.demands.Local, "local", false, "consider only this machine's node")
 	o.node.Register(c)
 	o.output.Register(c)
 	cli.CompleteWords(c, map[string][]string{"function": nil, "in": nil, "out": nil, "deadline": nil, "takes": nil,
 		"zone": nil, "energy": nil})
-	o.complete(c)
+	o.registerCompletions(c)
 	c.SetFlagErrorFunc(cli.ExplainFlagError)
 }
 
 // decide asks the local node and prints what it says.
 func (o *decideOptions) decide(ctx context.Context, c *cobra.Command, args []string) error {
-	q, err := o.question(args)
+	q, err := o.buildRequest(args)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (o *decideOptions) decide(ctx context.Context, c *cobra.Command, args []str
 	if err != nil {
 		return err
 	}
-	if err := o.checkCounted(ctx, client, &q); err != nil {
+	if err := o.checkClusterResources(ctx, client, &q); err != nil {
 		return err
 	}
 	d, err := client.Decide(ctx, q)
@@ -115,9 +115,9 @@ func (o *decideOptions) decide(ctx context.Context, c *cobra.Command, args []str
 	return err
 }
 
-// checkCounted returns why the local node cannot decide about what is asked: another one counts what it needs of the
+// checkClusterResources returns why the local node cannot decide about what is asked: another one counts what it needs of the
 // whole cluster.
-func (o *decideOptions) checkCounted(ctx context.Context, client *control.Client, q *control.Deciding) error {
+func (o *decideOptions) checkClusterResources(ctx context.Context, client *control.Client, q *control.Deciding) error {
 	t, err := fit.Terms(&q.Demands)
 	if err != nil || len(t.Needs.ClusterWide()) == 0 {
 		return err
@@ -137,16 +137,16 @@ func (o *decideOptions) checkCounted(ctx context.Context, client *control.Client
 	}
 }
 
-// question is what the command line asks.
-func (o *decideOptions) question(args []string) (q control.Deciding, err error) {
-	q = control.Deciding{Function: o.function, Zones: o.zones, Energy: o.energy}
+// buildRequest is what the command line asks.
+func (o *decideOptions) buildRequest(args []string) (q control.Deciding, err error) {
+	q = control.Deciding{Function: o.function, Zones: o.zones, Energy: o.energyWeight}
 	switch {
 	case o.function == "" && len(args) == 0:
 		return q, errors.New("decide: give a command or --function (see filch decide --help)")
 	case o.function != "" && len(args) > 0:
 		return q, errors.New("decide: give either a command or --function, not both")
 	}
-	if q.Demands, _, err = o.asked(); err != nil {
+	if q.Demands, _, err = o.parseDemands(); err != nil {
 		return q, err
 	}
 	if len(args) > 0 {
@@ -156,7 +156,7 @@ func (o *decideOptions) question(args []string) (q control.Deciding, err error) 
 		text string
 		to   func(int64)
 	}{
-		"in": {o.in, func(n int64) { q.InBytes = n }}, "out": {o.out, func(n int64) { q.OutBytes = &n }},
+		"in": {o.inputSize, func(n int64) { q.InBytes = n }}, "out": {o.outputSize, func(n int64) { q.OutBytes = &n }},
 	} {
 		if size.text == "" {
 			continue
@@ -170,7 +170,7 @@ func (o *decideOptions) question(args []string) (q control.Deciding, err error) 
 	for flag, t := range map[string]struct {
 		text string
 		to   *float64
-	}{"deadline": {o.deadline, &q.DeadlineSeconds}, "takes": {o.takes, &q.TakesSeconds}} {
+	}{"deadline": {o.deadline, &q.DeadlineSeconds}, "takes": {o.assumedRunTime, &q.TakesSeconds}} {
 		if t.text == "" {
 			continue
 		}

@@ -29,40 +29,40 @@ import (
 
 // A spread is what a run needs to have peers run commands, too: on what terms they may, what all commands have in common, and
 // the proof that a peer has the run's directory. The node of this machine deals with the peers (client.go).
-type spread struct {
-	run     *execution
-	cluster *localCluster
-	terms   core.Terms
-	header  []byte
-	proof   *steal.Proof
-	carried *carried // the files of this folder, for peers; nil: they stay
+type distributor struct {
+	run           *execution
+	cluster       *localCluster
+	terms         core.Terms
+	encodedHeader []byte
+	dirProof      *steal.Proof
+	carry         *carryServer // the files of this folder, for peers; nil: they stay
 
-	here     bool                   // this machine may run commands of this run
-	unfit    atomic.Pointer[string] // why no node can take a command; nil: one can
-	extra    int                    // cores that --jobs has beyond those of the node
-	outcomes outcomes
-	parts    sync.WaitGroup // writes them
-	watching sync.WaitGroup
-	names    names
+	canRunLocally bool                   // this machine may run commands of this run
+	unfitReason   atomic.Pointer[string] // why no node can take a command; nil: one can
+	extraCores    int                    // cores that --jobs has beyond those of the node
+	outcomes      outcomeQueue
+	committer     sync.WaitGroup // writes them
+	watchers      sync.WaitGroup
+	nodeNames     nodeNames
 
 	conflictNotice sync.Once // for noteConflict
 }
 
-// newSpread prepares a run over the cluster of the local node, or over one that the run joins by a node of its own. It is
+// newDistributor prepares a run over the cluster of the local node, or over one that the run joins by a node of its own. It is
 // nil when there is neither, or the command line needs this machine.
-func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread, error) {
+func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*distributor, error) {
 	o := &x.options.job
 	if o.demands.Local {
 		return nil, nil
 	}
-	home, away := x.plan.homebound(x.inputs.template), o.spreads(x.options.given) || o.anywhere || o.joins()
+	home, away := x.plan.localOnlyFlag(x.inputs.template), o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
 	if home != "" && away {
 		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", home)
 	}
-	s := &spread{run: x}
+	d := &distributor{run: x}
 	var err error
-	s.cluster, err = s.enter(ctx, home)
-	if errors.Is(err, errNodeSilent) && !away {
+	d.cluster, err = d.findOrJoinCluster(ctx, home)
+	if errors.Is(err, errNodeUnresponsive) && !away {
 		if !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, and may compete for cores with the node's own tasks: %v\n", err)
 		}
@@ -71,67 +71,67 @@ func newSpread(ctx context.Context, x *execution, runner *proc.Runner) (*spread,
 	if err != nil {
 		return nil, err
 	}
-	if s.cluster != nil && s.cluster.node.Has == nil && x.plan.asks.Every > 0 {
+	if d.cluster != nil && d.cluster.node.Has == nil && x.plan.terms.Every > 0 {
 		return nil, errors.New("this machine's node runs an earlier release, which does not support --rate: restart the node with this release, or omit --rate")
 	}
-	if s.cluster != nil && s.cluster.node.Has == nil && !x.plan.needs.Whole() {
+	if d.cluster != nil && d.cluster.node.Has == nil && !x.plan.needs.Whole() {
 		return nil, errors.New("this machine's node runs an earlier release, which supports only whole cores and memory as resources: restart the node with this release, or omit --need")
 	}
-	if s.cluster != nil {
-		if err := s.checkCounted(); err != nil {
+	if d.cluster != nil {
+		if err := d.checkClusterResources(); err != nil {
 			return nil, err
 		}
 	}
 	switch {
-	case s.cluster == nil && away && s.run.strangers != nil:
-		return nil, s.run.strangers
-	case s.cluster == nil && away:
+	case d.cluster == nil && away && d.run.foreignNodes != nil:
+		return nil, d.run.foreignNodes
+	case d.cluster == nil && away:
 		return nil, errNoNode
-	case s.cluster == nil:
+	case d.cluster == nil:
 		return nil, nil
 	case home != "":
-		if othersExecute(s.cluster.members) && !x.options.quiet {
+		if peersRunCommands(d.cluster.members) && !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", home)
 		}
-		if most := s.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most { // else no command could start there
-			x.node = s.cluster.client
+		if most := d.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most { // else no command could start there
+			x.node = d.cluster.client
 		}
 		return nil, nil
 	}
-	if !o.anywhere && s.cluster.node.Cluster != "" && othersExecute(s.cluster.members) {
+	if !o.anywhere && d.cluster.node.Cluster != "" && peersRunCommands(d.cluster.members) {
 		notices := io.Writer(x.streams.err)
 		if x.options.quiet {
 			notices = io.Discard
 		}
-		o.files.byDefault(s.directory(), notices)
+		o.files.applyCarryDefault(d.directory(), notices)
 	}
-	if s.terms, err = s.makeTerms(); err == nil {
-		err = s.makeHeader(runner)
+	if d.terms, err = d.makeTerms(); err == nil {
+		err = d.makeHeader(runner)
 	}
 	if err == nil {
-		s.extra = s.beyond()
-		err = s.takers()
+		d.extraCores = d.countExtraCores()
+		err = d.checkEligibleNodes()
 	}
 	if err != nil {
-		s.close()
+		d.close()
 		return nil, err
 	}
-	s.avoidConflicts()
-	x.node = s.cluster.client
-	s.names.init(s.cluster)
-	s.outcomes.init()
-	return s, nil
+	d.avoidConflicts()
+	x.node = d.cluster.client
+	d.nodeNames.init(d.cluster)
+	d.outcomes.init()
+	return d, nil
 }
 
-// enter finds the cluster that the run spreads over: that of this machine's node, else the one that the run is
+// findOrJoinCluster finds the cluster that the run spreads over: that of this machine's node, else the one that the run is
 // told to join; nil is none. home is what needs this machine, if anything does.
-func (s *spread) enter(ctx context.Context, home string) (*localCluster, error) {
-	o := &s.run.options.job
+func (d *distributor) findOrJoinCluster(ctx context.Context, home string) (*localCluster, error) {
+	o := &d.run.options.job
 	environment := node.EnvironmentSettings(os.LookupEnv)
-	var invited invitation
+	var invited joinRequest
 	if home == "" && o.node.SocketPath() == "" {
 		var err error
-		if invited, err = o.invitation(&environment); err != nil {
+		if invited, err = o.parseJoinRequest(&environment); err != nil {
 			return nil, err
 		}
 	}
@@ -140,20 +140,20 @@ func (s *spread) enter(ctx context.Context, home string) (*localCluster, error) 
 		return nil, err
 	}
 	if absent != nil && len(absent.Others) > 0 && home == "" {
-		s.run.strangers = absent
+		d.run.foreignNodes = absent
 	}
 	if cluster != nil {
-		if err := invited.beside(cluster.node); err != nil {
+		if err := invited.checkLocalNode(cluster.node); err != nil {
 			return nil, err
 		}
 	}
-	if !s.run.options.quiet {
-		invited.announce(s.run.streams.err, cluster)
+	if !d.run.options.quiet {
+		invited.printWarnings(d.run.streams.err, cluster)
 	}
-	if cluster != nil || len(invited.strings) == 0 {
+	if cluster != nil || len(invited.joinStrings) == 0 {
 		return cluster, nil
 	}
-	own, err := invited.joinAs(ctx, s.run.capacity(s.run.jobs).Cores.Ceil(), &environment)
+	own, err := invited.startTempNode(ctx, d.run.capacity(d.run.maxJobs).Cores.Ceil(), &environment)
 	if err != nil {
 		return nil, err
 	}
@@ -161,155 +161,155 @@ func (s *spread) enter(ctx context.Context, home string) (*localCluster, error) 
 		own.close()
 		return nil, err
 	}
-	cluster.own = own
+	cluster.tempNode = own
 	return cluster, nil
 }
 
-// othersExecute reports whether any other node runs commands for its peers.
-func othersExecute(members []control.Member) bool {
+// peersRunCommands reports whether any other node runs commands for its peers.
+func peersRunCommands(members []control.Member) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		return !m.Self && m.State != control.StateLeft && (slices.Contains(m.Kinds, node.KindExec) || render.OnlyWebAssembly(m.Kinds))
 	})
 }
 
-// beyond is how many commands --jobs allows at a time that the node has no cores for: users ask for
+// countExtraCores is how many commands --jobs allows at a time that the node has no cores for: users ask for
 // more than there are for commands that mostly wait.
-func (s *spread) beyond() int {
-	w := &s.terms.Where
-	self := core.PeerID(s.cluster.node.ID)
-	if !s.run.plan.setsJobs || s.elsewhere(self) || w.MaxRunning > 0 {
+func (d *distributor) countExtraCores() int {
+	w := &d.terms.Where
+	self := core.PeerID(d.cluster.node.ID)
+	if !d.run.plan.setsJobs || d.excludesNode(self) || w.MaxRunning > 0 {
 		return 0
 	}
-	return max(0, s.run.capacity(s.run.jobs).Cores.Ceil()-s.cluster.node.Workers)
+	return max(0, d.run.capacity(d.run.maxJobs).Cores.Ceil()-d.cluster.node.Workers)
 }
 
-// elsewhere tells whether commands are to run on others than this machine.
-func (s *spread) elsewhere(self core.PeerID) bool {
-	w := &s.terms.Where
+// excludesNode tells whether commands are to run on others than this machine.
+func (d *distributor) excludesNode(self core.PeerID) bool {
+	w := &d.terms.Where
 	return len(w.On) > 0 && !slices.Contains(w.On, self) || slices.Contains(w.Avoid, self)
 }
 
 // makeTerms says on what terms commands may be had.
-func (s *spread) makeTerms() (core.Terms, error) {
-	o := &s.run.options.job
-	t, err := o.among(s.cluster.node, s.cluster.members)
+func (d *distributor) makeTerms() (core.Terms, error) {
+	o := &d.run.options.job
+	t, err := o.resolveTerms(d.cluster.node, d.cluster.members)
 	if err != nil {
 		return t, err
 	}
-	t.Name, t.Kind, t.Needs, t.Yield = "exec "+s.run.shownProgram(), task.KindProc, s.run.plan.needs, s.run.yields()
-	t.Keep, t.Retries, t.CrashLimit = o.cutOff == cutOffKeep, uint8(s.run.options.job.retries-1), uint8(o.crashLimit)
-	t.Carries = o.files.carries()
+	t.Name, t.Kind, t.Needs, t.Yield = "exec "+d.run.publicProgramName(), task.KindProc, d.run.plan.needs, d.run.yieldPolicy()
+	t.Keep, t.Retries, t.CrashLimit = o.cutOffAction == cutOffKeep, uint8(d.run.options.job.retries-1), uint8(o.crashLimit)
+	t.Carries = o.files.carriesFiles()
 	if !o.anywhere {
-		s.requireProgram(&t)
+		d.requireProgram(&t)
 	}
-	if o.anywhere || o.files.carries() || t.Where.Local {
+	if o.anywhere || o.files.carriesFiles() || t.Where.Local {
 		return t, nil
 	}
-	if s.cluster.node.Cluster == "" { // a node on its own has no peers that need a proof
+	if d.cluster.node.Cluster == "" { // a node on its own has no peers that need a proof
 		t.Where.Local = true
 		return t, nil
 	}
-	if s.proof, err = steal.NewProof(s.directory()); err != nil {
+	if d.dirProof, err = steal.NewProof(d.directory()); err != nil {
 		t.Where.Local = true
-		if !s.run.options.quiet {
-			fmt.Fprintf(s.run.streams.err, "filch: commands run on this machine only, because filch cannot check whether other nodes share this directory: %v (use --carry to send them the files)\n", err)
+		if !d.run.options.quiet {
+			fmt.Fprintf(d.run.streams.err, "filch: commands run on this machine only, because filch cannot check whether other nodes share this directory: %v (use --carry to send them the files)\n", err)
 		}
 		return t, nil
 	}
-	t.Where.Dir = &s.proof.Dir
+	t.Where.Dir = &d.dirProof.Dir
 	return t, nil
 }
 
 // requireProgram has commands go to nodes that can execute their program.
-func (s *spread) requireProgram(t *core.Terms) {
-	runs, why := fit.Program(s.directory(), strings.Join(s.run.words, " ")), ""
+func (d *distributor) requireProgram(t *core.Terms) {
+	runs, why := fit.Program(d.directory(), strings.Join(d.run.commandWords, " ")), ""
 	switch isWasm := slices.Contains(runs, task.WebAssembly); {
-	case isWasm && (s.run.inputs.template.Program() == "" || strings.Contains(s.run.inputs.template.Program(), "=")): // a shell assigns variables
+	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")): // a shell assigns variables
 		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
-	case isWasm && !s.cluster.node.WebAssembly:
+	case isWasm && !d.cluster.node.WebAssembly:
 		t.Where.Local = true
 		why = "commands run on this machine only: its node runs an earlier release, which does not support WebAssembly: restart the node with this release"
-	case t.Carries && fit.WebAssemblyOutside(s.directory(), strings.Join(s.run.words, " ")):
+	case t.Carries && fit.WebAssemblyOutside(d.directory(), strings.Join(d.run.commandWords, " ")):
 		why = "the WebAssembly program is outside this directory, so it is treated like a native program of this machine: to run it on all nodes, start filch in a directory that contains it"
 	case isWasm || t.Carries:
 		t.Where.Require = append(t.Where.Require, runs...)
 	}
-	if why != "" && !s.run.options.quiet {
-		fmt.Fprintf(s.run.streams.err, "filch: %s\n", why)
+	if why != "" && !d.run.options.quiet {
+		fmt.Fprintf(d.run.streams.err, "filch: %s\n", why)
 	}
 }
 
-// program is what estimates are kept by: the first word of the command, even if a shell runs it.
-func (x *execution) program() string {
+// programName is what estimates are kept by: the first word of the command, even if a shell runs it.
+func (x *execution) programName() string {
 	name := "sh"
 	if p := x.inputs.template.Program(); p != "" {
 		name = p
-	} else if words := strings.Fields(strings.Join(x.words, " ")); len(words) > 0 {
+	} else if words := strings.Fields(strings.Join(x.commandWords, " ")); len(words) > 0 {
 		name = words[0]
 	}
-	return task.Clip(filepath.Base(name), maxProgram)
+	return task.Clip(filepath.Base(name), maxProgramName)
 }
 
-// shownProgram is what nodes know the program by.
-func (x *execution) shownProgram() string {
+// publicProgramName is what nodes know the program by.
+func (x *execution) publicProgramName() string {
 	if x.options.job.private {
 		return control.Private
 	}
-	return x.program()
+	return x.programName()
 }
 
-// maxProgram is the length of a program's name in bytes, well below what nodes take for the name of a job.
-const maxProgram = 128
+// maxProgramName is the length of a program's name in bytes, well below what nodes take for the name of a job.
+const maxProgramName = 128
 
 // directory is where commands run.
-func (s *spread) directory() string {
-	dir, err := filepath.Abs(s.run.plan.dir)
+func (d *distributor) directory() string {
+	dir, err := filepath.Abs(d.run.plan.dir)
 	if err != nil {
-		return s.run.plan.dir
+		return d.run.plan.dir
 	}
 	return dir
 }
 
 // makeHeader encodes what all commands have in common.
-func (s *spread) makeHeader(runner *proc.Runner) (err error) {
+func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
 	h := &command.Header{
-		Umask: ownUmask(), Cores: s.run.plan.needs.Cores.Ceil(), Memory: s.run.plan.needs.MostMemory(),
-		Job: s.run.options.jobName, Nice: ownNice(), By: command.Submitter(), Grow: s.run.plan.grow,
+		Umask: readUmask(), Cores: d.run.plan.needs.Cores.Ceil(), Memory: d.run.plan.needs.MostMemory(),
+		Job: d.run.options.jobName, Nice: currentNice(), By: command.Submitter(), Grow: d.run.plan.memoryRetries,
 	}
-	declared, missing := s.run.options.job.declared()
-	if len(missing) > 0 && !s.run.options.quiet {
-		fmt.Fprintf(s.run.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
+	declared, missing := d.run.options.job.resolveEnv()
+	if len(missing) > 0 && !d.run.options.quiet {
+		fmt.Fprintf(d.run.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
 	}
 	switch {
-	case s.run.options.job.files.carries():
-		if s.carried, err = newCarried(s.directory(), s.run.options.job.files.travel(s.run.options.literal)); err != nil {
+	case d.run.options.job.files.carriesFiles():
+		if d.carry, err = newCarryServer(d.directory(), d.run.options.job.files.selection(d.run.options.literal)); err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
-		s.carried.folder.WhenInUse(func(c *carry.ConflictError) { s.noteConflict(c.Error(), 0) })
-		s.carried.folder.Give(s.carried.ctx, s.run.options.stdin)
-		if render.IsTerminal(s.run.streams.err) {
-			p := deliveries{notify: func(line string) { s.run.notice("%s", line) }}
-			s.carried.folder.WhenSent(func(node string, bytes int, from time.Time) { p.sent(node, bytes, from, time.Now()) })
+		d.carry.folder.WhenInUse(func(c *carry.ConflictError) { d.noteConflict(c.Error(), 0) })
+		d.carry.folder.Give(d.carry.ctx, d.run.options.stdin)
+		if render.IsTerminal(d.run.streams.err) {
+			p := downloadTracker{notify: func(line string) { d.run.notice("%s", line) }}
+			d.carry.folder.WhenSent(func(node string, bytes int, from time.Time) { p.recordChunk(node, bytes, from, time.Now()) })
 		}
 		var env []string
-		if !slices.Contains(s.terms.Where.Require, task.WebAssembly) { // such a program needs nothing of this machine but its files
-			env, err = s.carried.see(cmp.Or(s.run.options.job.files.caller, os.Getpid()), s.run.words, s.run.options.job.files.show, append(os.Environ(), declared...))
+		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) { // such a program needs nothing of this machine but its files
+			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.show, append(os.Environ(), declared...))
 		}
 		if err != nil {
 			return fmt.Errorf("--carry: %w", err)
 		}
 		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(os.Environ()), declared...), &command.Carry{
-			Folder: s.carried.name, Key: s.carried.key, Root: s.carried.folder.Root(), Dir: s.carried.folder.Dir(),
-			Env: env, Input: s.run.options.stdin != nil, Short: s.run.options.stdin.IsShort(), Checks: true,
+			Folder: d.carry.folderID, Key: d.carry.runKey, Root: d.carry.folder.Root(), Dir: d.carry.folder.Dir(),
+			Env: env, Input: d.run.options.stdin != nil, Short: d.run.options.stdin.IsShort(), Checks: true,
 		}
-		if s.run.shown != nil {
-			s.carried.folder.Show(s.run.shown.show)
-			h.Carry.Shows, h.Carry.Joined = s.run.shown.from, s.run.shown.joined
+		if d.run.liveOutput != nil {
+			d.carry.folder.Show(d.run.liveOutput.show)
+			h.Carry.Shows, h.Carry.Joined = d.run.liveOutput.thresholds, d.run.liveOutput.sameFile
 		}
-	case s.run.options.job.anywhere:
+	case d.run.options.job.anywhere:
 		h.Anywhere, h.Env = true, declared
 	default:
-		h.Dir = s.directory()
+		h.Dir = d.directory()
 		for _, kv := range os.Environ() {
 			if name, _, _ := strings.Cut(kv, "="); name != "" && name != "PWD" {
 				h.Env = append(h.Env, kv)
@@ -318,69 +318,69 @@ func (s *spread) makeHeader(runner *proc.Runner) (err error) {
 		h.Env = append(h.Env, "PWD="+h.Dir)
 	}
 	if h.Anywhere {
-		s.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
+		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
 	}
-	s.header, err = h.Append(nil)
+	d.encodedHeader, err = h.Append(nil)
 	return err
 }
 
 // close removes the proof, and leaves a cluster that the run joined. A nil *spread is none.
-func (s *spread) close() {
-	if s == nil {
+func (d *distributor) close() {
+	if d == nil {
 		return
 	}
-	s.proof.Remove()
-	s.carried.close()
-	s.cluster.own.close()
+	d.dirProof.Remove()
+	d.carry.close()
+	d.cluster.tempNode.close()
 }
 
 // needsPeers reports whether commands may not run in this process alone.
-func (s *spread) needsPeers() bool {
-	return s != nil && (!s.here || len(s.terms.Where.On) > 0 || s.elsewhere(core.PeerID(s.cluster.node.ID)))
+func (d *distributor) needsPeers() bool {
+	return d != nil && (!d.canRunLocally || len(d.terms.Where.On) > 0 || d.excludesNode(core.PeerID(d.cluster.node.ID)))
 }
 
-// follow writes what peers have run, and prints what keeps them from it. The caller calls end when every row has its outcome.
-func (s *spread) follow(c *client) (end func()) {
+// start writes what peers have run, and prints what keeps them from it. The caller calls end when every row has its outcome.
+func (d *distributor) start(c *client) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s.parts.Go(func() { s.settleAll(c) })
-	s.acceptInterrupted(c)
-	s.carried.serve(s.cluster.client)
-	s.watching.Go(func() { s.watchTakers(ctx, c) })
+	d.committer.Go(func() { d.commitLoop(c) })
+	d.acceptInterrupted(c)
+	d.carry.serve(d.cluster.client)
+	d.watchers.Go(func() { d.watchEligibility(ctx, c) })
 	return func() {
 		cancel()
-		s.watching.Wait()
-		s.settled()
-		if s.here {
-			for _, line := range s.carried.stayed() {
-				s.run.notice("%s", line)
+		d.watchers.Wait()
+		d.flushOutcomes()
+		if d.canRunLocally {
+			for _, line := range d.carry.returnNotices() {
+				d.run.notice("%s", line)
 			}
 		}
 	}
 }
 
-// settled writes the outcomes that have come, and no more. A nil *spread has none.
-func (s *spread) settled() {
-	if s != nil {
-		s.outcomes.close()
-		s.parts.Wait()
+// flushOutcomes writes the outcomes that have come, and no more. A nil *spread has none.
+func (d *distributor) flushOutcomes() {
+	if d != nil {
+		d.outcomes.close()
+		d.committer.Wait()
 	}
 }
 
-// failUnmade commits a row that an expression leaves out, and one that cannot be made a command, so that no peer has to hear why.
-func (x *execution) failUnmade(row parallel.Row) (failed bool, err error) {
-	f := finished{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
-	if x.spread == nil && !f.skipped {
+// commitIfUnrunnable commits a row that an expression leaves out, and one that cannot be made a command, so that no peer has to hear why.
+func (x *execution) commitIfUnrunnable(row parallel.Row) (failed bool, err error) {
+	f := finishedTask{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
+	if x.distributor == nil && !f.skipped {
 		return false, nil // it fails when it is to start
 	}
-	f.line = x.inputs.template.Line(row)
-	if _, why := x.command(row, f.line); f.skipped {
-		f.result = unmade(nil)
+	f.commandLine = x.inputs.template.Line(row)
+	if _, why := x.buildCommand(row, f.commandLine); f.skipped {
+		f.result = notStartedResult(nil)
 	} else if why != nil {
-		f.result = unmade(why)
+		f.result = notStartedResult(why)
 	} else {
 		return false, nil
 	}
-	x.status.started()
-	x.status.ended(true, true)
+	x.status.taskStarted()
+	x.status.taskEnded(true, true)
 	return true, x.commit(f)
 }

@@ -27,8 +27,8 @@ func TestHowFarCommandsMayGo(t *testing.T) {
 		{level: levelZone, labels: labels, want: core.Where{Require: []string{"zone=z1"}}},
 		{level: levelRack, err: `has no label "rack": restart it with filch up --label rack=…`},
 	} {
-		o := spreadOptions{maxLevel: c.level}
-		got, err := o.among(control.Node{Labels: c.labels}, nil)
+		o := clusterOptions{maxLevel: c.level}
+		got, err := o.resolveTerms(control.Node{Labels: c.labels}, nil)
 		if c.err == "" && (err != nil || !slices.Equal(got.Where.Require, c.want.Require) ||
 			got.Where.Local != c.want.Local) ||
 			c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
@@ -40,11 +40,11 @@ func TestHowFarCommandsMayGo(t *testing.T) {
 // TestNodesWithAnAvoidedLabelAreNamed, too: the home of the run may be of an earlier release, which knows no such
 // labels.
 func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
-	var o spreadOptions
+	var o clusterOptions
 	o.demands.Avoid = []string{"battery=yes"}
 	battery := map[string]string{"battery": "yes"}
 	members := []control.Member{{ID: "id-a", Labels: battery}, {ID: "id-b"}, {ID: "id-c", Labels: battery}}
-	got, err := o.among(control.Node{}, members)
+	got, err := o.resolveTerms(control.Node{}, members)
 	if want := []core.PeerID{"battery=yes", "id-a", "id-c"}; err != nil || !slices.Equal(got.Where.Avoid, want) {
 		t.Errorf("avoided are %q, %v; want %q", got.Where.Avoid, err, want)
 	}
@@ -53,8 +53,8 @@ func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
 // TestALongProgramNameReachesTheNode: what estimates are kept by fits into the terms of a job, however long the user's command is.
 func TestALongProgramNameReachesTheNode(t *testing.T) {
 	for _, name := range []string{strings.Repeat("a", 10_000), strings.Repeat("é", 10_000) + " b"} {
-		x := &execution{inputs: &intake{template: new(parallel.Template)}, options: new(runOptions), plan: new(runPlan), words: []string{name}}
-		terms := (&client{run: x}).terms()
+		x := &execution{inputs: &runInputs{template: new(parallel.Template)}, options: new(runOptions), plan: new(runPlan), commandWords: []string{name}}
+		terms := (&client{run: x}).inProcessTerms()
 		if _, err := wire.AppendTerms(nil, &terms); err != nil || !utf8.ValidString(terms.Name) {
 			t.Errorf("a program of %d bytes: %q, %v", len(name), terms.Name, err)
 		}

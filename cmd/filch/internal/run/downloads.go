@@ -6,46 +6,46 @@ import (
 	"time"
 )
 
-// deliveries are the programs of this machine that other nodes fetch since they do not have them. The user hears of a node that takes long. Its methods may be called concurrently.
-type deliveries struct {
+// downloadTracker are the programs of this machine that other nodes fetch since they do not have them. The user hears of a node that takes long. Its methods may be called concurrently.
+type downloadTracker struct {
 	notify func(line string)
 
-	mu sync.Mutex
-	to map[string]*delivery // by the name of the node
+	mu     sync.Mutex
+	byNode map[string]*download // by the name of the node
 }
 
 // A delivery is what a node has fetched so far.
-type delivery struct {
-	bytes       int
-	since, last time.Time // when it began to fetch one after the other, and when the last part was sent
-	told        bool
+type download struct {
+	bytes                   int
+	burstStart, lastChunkAt time.Time // when it began to fetch one after the other, and when the last part was sent
+	notified                bool
 }
 
 const (
-	// longDelivery is after what time the user is told.
-	longDelivery = 3 * time.Second
-	// deliveryPause is how long a node asks for no part before it begins anew.
-	deliveryPause = 2 * time.Second
+	// downloadNoticeDelay is after what time the user is told.
+	downloadNoticeDelay = 3 * time.Second
+	// maxDownloadGap is how long a node asks for no part before it begins anew.
+	maxDownloadGap = 2 * time.Second
 )
 
-// sent takes in that a part of a program went to a node from a time until now, and tells the user once if all of them take long.
-func (p *deliveries) sent(node string, bytes int, from, now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.to == nil {
-		p.to = make(map[string]*delivery)
+// recordChunk takes in that a part of a program went to a node from a time until now, and tells the user once if all of them take long.
+func (t *downloadTracker) recordChunk(node string, bytes int, from, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byNode == nil {
+		t.byNode = make(map[string]*download)
 	}
-	d := p.to[node]
+	d := t.byNode[node]
 	if d == nil {
-		d = new(delivery)
-		p.to[node] = d
+		d = new(download)
+		t.byNode[node] = d
 	}
-	if from.Sub(d.last) > deliveryPause {
-		d.since = from
+	if from.Sub(d.lastChunkAt) > maxDownloadGap {
+		d.burstStart = from
 	}
-	d.last = now
-	if d.bytes += bytes; !d.told && now.Sub(d.since) >= longDelivery && d.bytes >= 1e6 {
-		d.told = true
-		p.notify(fmt.Sprintf("%s is downloading programs from this machine: %d MB so far", node, d.bytes/1e6))
+	d.lastChunkAt = now
+	if d.bytes += bytes; !d.notified && now.Sub(d.burstStart) >= downloadNoticeDelay && d.bytes >= 1e6 {
+		d.notified = true
+		t.notify(fmt.Sprintf("%s is downloading programs from this machine: %d MB so far", node, d.bytes/1e6))
 	}
 }

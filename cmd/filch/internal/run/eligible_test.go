@@ -24,7 +24,7 @@ func TestARunNamesTheNodeThatItCannotAsk(t *testing.T) {
 	}{{ann, time.Second, ""}, {ann, time.Minute, says}, {nil, time.Minute, ""}} {
 		synctest.Test(t, func(t *testing.T) {
 			var said strings.Builder
-			end := (&execution{notices: &said, strangers: c.strangers}).nameStrangers()
+			end := (&execution{notices: &said, foreignNodes: c.strangers}).warnOfForeignNodes()
 			time.Sleep(c.lasts)
 			end()
 			if said.String() != c.says {
@@ -63,7 +63,7 @@ func TestARestartingNodeIsAwaited(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			begun, said := time.Now(), []string(nil)
 			s := control.Submission{Demands: control.Demands{Where: control.Where{On: []string{c.on}}}}
-			awaitBack(t.Context(), restarting{begun.Add(c.after)}, func(m []control.Member) []string { return awaited(&s, m) },
+			awaitReturningNodes(t.Context(), restarting{begun.Add(c.after)}, func(m []control.Member) []string { return returningNodesFor(&s, m) },
 				func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) })
 			if waited := time.Since(begun); waited != c.waits || !slices.Equal(said, c.says) {
 				t.Errorf("%+v: waits %v, says %q", c, waited, said)

@@ -43,7 +43,7 @@ type execOptions struct {
 	workdir string
 	nice    int
 	carryOptions
-	on []string
+	allowedNodes []string
 }
 
 // NewExecCmd returns the command "filch exec".
@@ -55,25 +55,25 @@ func NewExecCmd() *cobra.Command {
 		Long:              execLong,
 		ValidArgsFunction: completeCommand,
 		RunE: func(c *cobra.Command, args []string) error {
-			if len(o.on) > 0 && !o.carries() {
+			if len(o.allowedNodes) > 0 && !o.carriesFiles() {
 				return cli.SetupError{Err: errors.New("--on requires --carry, so that the other node can get the command's files")}
 			}
-			if o.carries() && len(args) > 0 {
-				return o.runAnywhere(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
+			if o.carriesFiles() && len(args) > 0 {
+				return o.runCarried(c.Context(), args, streams{os.Stdin, os.Stdout, os.Stderr}, nil)
 			}
 			code, err := o.exec(args, c.Flags().Changed("nice"))
 			single.Report(err)
 			return cli.ExitCode(code)
 		},
 	}
-	o.flags(c)
+	o.registerFlags(c)
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		return cli.SetupError{Err: cli.ExplainFlagError(c, err)}
 	})
 	return c
 }
 
-func (o *execOptions) flags(c *cobra.Command) {
+func (o *execOptions) registerFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
 	f.SortFlags = false
@@ -82,7 +82,7 @@ func (o *execOptions) flags(c *cobra.Command) {
 	f.StringVar(&o.workdir, "workdir", "", "run the command in the directory `DIR`")
 	f.IntVar(&o.nice, "nice", 0, "run the command with the nice value `N`, from -20 (highest priority) to 19 (lowest)")
 	o.register(f)
-	f.StringArrayVar(&o.on, "on", nil,
+	f.StringArrayVar(&o.allowedNodes, "on", nil,
 		"with --carry, run the command on `NODE`; repeat the flag to allow several nodes")
 }
 
@@ -109,7 +109,7 @@ func (o *execOptions) exec(args []string, niced bool) (int, error) {
 // apply gives c what the flags say.
 func (o *execOptions) apply(c *proc.Command, niced bool) (err error) {
 	if o.workdir != "" {
-		if c.Dir, err = workingDir(o.workdir); err != nil {
+		if c.Dir, err = checkWorkdir(o.workdir); err != nil {
 			return fmt.Errorf("--workdir: %w", err)
 		}
 	}
@@ -143,10 +143,10 @@ func checkNice(n int) error {
 	return nil
 }
 
-// runAnywhere runs the command as a run with one task, which may be on another node. runner is that of an attendant, or
+// runCarried runs the command as a run with one task, which may be on another node. runner is that of an attendant, or
 // nil. An attendant is in the background, where no process can read from a terminal.
-func (o *execOptions) runAnywhere(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
-	r := o.asRun()
+func (o *execOptions) runCarried(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
+	r := o.toRunOptions()
 	r.runner, r.input.quote = runner, !shell.IsLine(o.workdir, args)
 	if s := input.New(std.in); runner == nil || !s.IsTerminal() {
 		r.stdin = s
@@ -159,15 +159,15 @@ func (o *execOptions) runAnywhere(ctx context.Context, args []string, std stream
 	return plan.start(ctx, args, []parallel.Source{{Values: []string{""}}}, std)
 }
 
-// asRun returns the options of the run that executes the command. That run passes no input to the command, and halts
+// toRunOptions returns the options of the run that executes the command. That run passes no input to the command, and halts
 // when the command fails, so that it exits with the command's exit code.
-func (o *execOptions) asRun() *runOptions {
+func (o *execOptions) toRunOptions() *runOptions {
 	r := defaultRunOptions()
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"
 	r.input.pack.maxArgs = 0
 	r.job.timeout, r.job.workdir = o.timeout, o.workdir
-	r.job.demands.Nice, r.job.demands.On = o.nice, o.on
-	r.job.files = carryOptions{carry: true, send: o.send, fetch: o.fetch, show: o.show, caller: o.caller}
+	r.job.demands.Nice, r.job.demands.On = o.nice, o.allowedNodes
+	r.job.files = carryOptions{carry: true, send: o.send, fetch: o.fetch, show: o.show, callerPID: o.callerPID}
 	r.explicit = func(name string) bool { return name == "nice" && o.nice != 0 }
 	return r
 }

@@ -17,7 +17,7 @@ func parsedRunOptions(t *testing.T, flags string) *runOptions {
 		t.Fatal(err)
 	}
 	o.explicit, o.input.explicit, o.job.files.explicit = nil, nil, nil
-	o.alwaysOn, o.input.renamed = nil, nil
+	o.alwaysOn, o.input.renamedReplacements = nil, nil
 	return o
 }
 
@@ -28,10 +28,10 @@ func TestDefaultOptionsAreThoseOfTheFlags(t *testing.T) {
 }
 
 func TestExecWithCarryIsARunOfOneTask(t *testing.T) {
-	exec := execOptions{timeout: "5", workdir: "d", nice: 3, on: []string{"a", "b"}}
+	exec := execOptions{timeout: "5", workdir: "d", nice: 3, allowedNodes: []string{"a", "b"}}
 	exec.send, exec.fetch, exec.show = []string{"s"}, []string{"f"}, []string{"p"}
-	got := exec.asRun()
-	if !got.given("nice") || new(execOptions).asRun().given("nice") {
+	got := exec.toRunOptions()
+	if !got.isSet("nice") || new(execOptions).toRunOptions().isSet("nice") {
 		t.Error("the run must change the nice value exactly if --nice is not 0")
 	}
 	got.explicit = nil

@@ -30,36 +30,36 @@ import (
 // sequencer. Back-pressure holds it together: Submit blocks while enough
 // rows wait, and tasks block in the sequencer while our output is not read.
 type execution struct {
-	options *runOptions // those of plan
-	plan    *runPlan
-	words   []string     // the command, word by word
-	peaks   *peaks.Peaks // with --mem auto
-	shell   *shell.Shell
-	inputs  *intake            // its rows are used by feedAll only
-	jobs    int                // at once, at most
-	jobsOf  func(cpus int) int // what jobs is with so many usable CPUs
-	stopper *cli.Stopper
+	options      *runOptions // those of plan
+	plan         *runPlan
+	commandWords []string     // the command, word by word
+	memoryPeaks  *peaks.Peaks // with --mem auto
+	shell        *shell.Shell
+	inputs       *runInputs         // its rows are used by feedAll only
+	maxJobs      int                // at once, at most
+	jobsForCPUs  func(cpus int) int // what jobs is with so many usable CPUs
+	stopper      *cli.Stopper
 
-	runCommand func(context.Context, proc.Command) proc.Result
-	streams    streams // of filch, for commands that print there themselves
-	output     *parallel.Sequencer
-	notices    io.Writer
-	errors     io.Writer       // standard error, beside the status
-	slots      *parallel.Slots // nil if the template does not ask
-	times      *timekeeper
-	log        *joblog
-	listing    chan os.Signal // asks for the commands that run; nil: there is no such signal
-	status     *status
-	latest     *parallel.Latest // nil: commands have no lines of their own on the terminal
-	shown      *liveOutput      // what the command of filch exec has printed so far; nil: outputs are printed as a whole
-	gates      startGates
-	failed     atomic.Int64
-	atOnce     atomic.Int32 // commands that run
-	places     sync.Once    // for takePlaces
-	spread     *spread      // nil: the run is on its own
+	runCommand     func(context.Context, proc.Command) proc.Result
+	streams        streams // of filch, for commands that print there themselves
+	output         *parallel.Sequencer
+	notices        io.Writer
+	stderr         io.Writer       // standard error, beside the status
+	slots          *parallel.Slots // nil if the template does not ask
+	timeouts       *timeoutTracker
+	joblog         *joblog
+	listRequests   chan os.Signal // asks for the commands that run; nil: there is no such signal
+	status         *statusLine
+	latestLines    *parallel.Latest // nil: commands have no lines of their own on the terminal
+	liveOutput     *liveOutput      // what the command of filch exec has printed so far; nil: outputs are printed as a whole
+	gates          startGates
+	failedCount    atomic.Int64
+	runningCount   atomic.Int32 // commands that run
+	raiseProcsOnce sync.Once    // for raiseMaxProcs
+	distributor    *distributor // nil: the run is on its own
 
-	node      localHome                // of this machine, which counts the commands that run here; nil: there is none
-	strangers *control.NotRunningError // nodes of this machine that a run on its own could not ask; nil: none
+	node         sessionDialer            // of this machine, which counts the commands that run here; nil: there is none
+	foreignNodes *control.NotRunningError // nodes of this machine that a run on its own could not ask; nil: none
 
 	haltMu sync.Mutex // guards halter
 	halter *parallel.Halter
@@ -67,15 +67,15 @@ type execution struct {
 
 // startGates are the conditions that hold a command back although it has a core.
 type startGates struct {
-	pace      pace                // for --delay
+	pacer     startPacer          // for --delay
 	throttle  *throttle.Throttle  // for --load, --memfree and similar flags
 	suspender *throttle.Suspender // nil: commands are not stopped for want of memory
-	asker     asker               // for --interactive
+	prompter  prompter            // for --interactive
 }
 
-// execute runs the command of every row and returns when all have ended, or
+// setUpAndExecute runs the command of every row and returns when all have ended, or
 // when the run was stopped, and with it every command that was running.
-func execute(x *execution, std streams) error {
+func setUpAndExecute(x *execution, std streams) error {
 	if x.plan.setsNice {
 		if err := setNice(x.options.job.demands.Nice); err != nil {
 			return fmt.Errorf("--nice: %w", err)
@@ -83,35 +83,35 @@ func execute(x *execution, std streams) error {
 	}
 	runner, err := x.options.runner, error(nil)
 	if runner == nil {
-		if runner, err = proc.New(proc.Config{Notice: func(why string) { x.notice("%s", why) }, Ending: x.plan.ending}); err != nil {
+		if runner, err = proc.New(proc.Config{Notice: func(why string) { x.notice("%s", why) }, Ending: x.plan.termSequence}); err != nil {
 			return err
 		}
 		defer runner.Close()
 		runner.WarmUp()
-		defer stopTogether(runner)()
+		defer forwardJobControl(runner)()
 	}
 	x.runCommand, x.streams = runner.Run, std
 	if x.options.literal {
-		x.shown = newLiveOutput(std)
+		x.liveOutput = newLiveOutput(std)
 	}
-	if x.peaks = x.options.job.measured(); x.peaks != nil {
-		x.plan.grow = x.peaks.Give(&x.plan.needs, x.program())
-		defer x.peaks.Save()
+	if x.memoryPeaks = x.options.job.memoryPeaks(); x.memoryPeaks != nil {
+		x.plan.memoryRetries = x.memoryPeaks.Give(&x.plan.needs, x.programName())
+		defer x.memoryPeaks.Save()
 	}
-	if x.log, err = x.plan.openJoblog(); err != nil {
+	if x.joblog, err = x.plan.openJoblog(); err != nil {
 		return err
 	}
-	defer x.log.close()
-	if x.spread, err = newSpread(x.stopper.Feeding, x, runner); err != nil {
+	defer x.joblog.close()
+	if x.distributor, err = newDistributor(x.stopper.Feeding, x, runner); err != nil {
 		return err
 	}
-	defer x.spread.close()
+	defer x.distributor.close()
 	if x.options.runner == nil && len(listSignals) > 0 {
-		x.listing = make(chan os.Signal, 1)
-		signal.Notify(x.listing, listSignals...)
-		defer signal.Stop(x.listing)
+		x.listRequests = make(chan os.Signal, 1)
+		signal.Notify(x.listRequests, listSignals...)
+		defer signal.Stop(x.listRequests)
 	}
-	x.status = x.newStatus(std.err)
+	x.status = x.startStatusLine(std.err)
 	defer x.status.close()
 	if !x.options.quiet {
 		for _, n := range limitNotices(runner, x.plan.needs) {
@@ -130,19 +130,19 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	if x.usesSlot() {
 		x.slots = new(parallel.Slots)
 	}
-	x.times = newTimekeeper(x.plan.timeout)
+	x.timeouts = newTimeoutTracker(x.plan.timeout)
 	halt := x.plan.halt
-	halt.AllWell = x.options.speaks().wellExit
+	halt.AllWell = x.options.activeDialect().haltDoneExitCode
 	x.halter = parallel.NewHalter(halt)
-	x.gates.pace.every = x.plan.delay
-	x.errors = x.status.beside(stderr)
+	x.gates.pacer.interval = x.plan.delay
+	x.stderr = x.status.wrapWriter(stderr)
 	if x.options.print.latestLine && x.options.print.lineBuffer && render.IsTerminal(x.streams.out) {
-		x.latest = parallel.NewLatest(x.status.beside(stdout), func() (int, int) { return render.TerminalSize(x.streams.out) })
+		x.latestLines = parallel.NewLatest(x.status.wrapWriter(stdout), func() (int, int) { return render.TerminalSize(x.streams.out) })
 		if render.IsTerminal(x.streams.err) {
-			x.errors = x.latest.Beside(x.errors)
+			x.stderr = x.latestLines.Beside(x.stderr)
 		}
 	}
-	x.notices = x.errors
+	x.notices = x.stderr
 	if x.options.quiet {
 		x.notices = io.Discard
 	}
@@ -151,29 +151,29 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 		return err
 	}
 	x.gates.suspender = x.options.throttle.NewSuspender()
-	x.output = parallel.NewSequencer(x.status.beside(x.inputs.saved.printed(stdout)), x.errors,
-		parallel.Arrange{KeepOrder: x.options.print.keepOrder, Tag: x.inputs.tags && x.plan.parset == nil, TagReturns: x.options.speaks().tagsReturns})
+	x.output = parallel.NewSequencer(x.status.wrapWriter(x.inputs.results.outputWriter(stdout)), x.stderr,
+		parallel.Arrange{KeepOrder: x.options.print.keepOrder, Tag: x.inputs.tagsOutput && x.plan.parset == nil, TagReturns: x.options.activeDialect().tagsAfterCR})
 	defer x.output.Close()
-	defer x.inputs.saved.close()
-	if x.shown != nil {
-		x.shown.to, x.shown.stop = [2]io.Writer{x.status.beside(stdout), x.errors}, func(err error) { x.stopper.Stop(asWriteError(err)) }
+	defer x.inputs.results.close()
+	if x.liveOutput != nil {
+		x.liveOutput.writers, x.liveOutput.onWriteError = [2]io.Writer{x.status.wrapWriter(stdout), x.stderr}, func(err error) { x.stopper.Stop(asWriteError(err)) }
 	}
 
 	if x.plan.parset != nil { // writing nothing fails, too, where standard output does
-		if _, err := io.WriteString(stdout, x.plan.parset.begin()); err != nil {
+		if _, err := io.WriteString(stdout, x.plan.parset.preamble()); err != nil {
 			return asWriteError(err)
 		}
 	}
 	if err = x.runRows(); errors.Is(err, cli.ErrNoMoreCommands) {
 		err = nil
 	}
-	if x.cutShort() {
+	if x.wasCutShort() {
 		err = errors.Join(err, x.output.Drain())
 	}
 	if err != nil {
 		return err
 	}
-	if n := x.failed.Load(); n > 0 {
+	if n := x.failedCount.Load(); n > 0 {
 		x.haltMu.Lock()
 		defer x.haltMu.Unlock()
 		return cli.ExitCode(x.halter.AtEnd(n))
@@ -181,9 +181,9 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	return nil
 }
 
-// begin does what has to wait for the first row.
-func (x *execution) begin(row parallel.Row) error {
-	header, err := x.inputs.saved.begin(row)
+// writeResultsHeader does what has to wait for the first row.
+func (x *execution) writeResultsHeader(row parallel.Row) error {
+	header, err := x.inputs.results.openTable(row)
 	if err != nil || header == "" {
 		return err
 	}
@@ -192,9 +192,9 @@ func (x *execution) begin(row parallel.Row) error {
 	return errors.Join(err, finish())
 }
 
-// cutShort reports whether the run ended before its inputs did, although the reader of its output is still
+// wasCutShort reports whether the run ended before its inputs did, although the reader of its output is still
 // interested.
-func (x *execution) cutShort() bool {
+func (x *execution) wasCutShort() bool {
 	_, halted := x.halted()
 	return x.stopper.Writing.Err() == nil && (halted || x.stopper.Feeding.Err() != nil && x.stopper.Running.Err() == nil)
 }
@@ -212,34 +212,34 @@ func (x *execution) capacity(jobs int) task.Resources {
 	return r
 }
 
-// procsFor is the GOMAXPROCS of a run. A goroutine that waits for a command is in a system call.
+// maxProcsFor is the GOMAXPROCS of a run. A goroutine that waits for a command is in a system call.
 // As long as one place in the Go scheduler is free, the runtime leaves a goroutine its place for the first 10 ms of
 // that; with none free, a thread of the runtime wakes every 20 µs to find one to take over, which
 // costs a tenth of what a short command does.
-func procsFor(jobs int) int {
+func maxProcsFor(jobs int) int {
 	return max(runtime.GOMAXPROCS(0), min(2*jobs, 4*runtime.NumCPU()))
 }
 
-// takePlaces raises GOMAXPROCS when a second command starts beside the first. It stays: every change stops the whole program.
-func (x *execution) takePlaces() {
-	x.places.Do(func() { runtime.GOMAXPROCS(procsFor(x.jobs)) })
+// raiseMaxProcs raises GOMAXPROCS when a second command starts beside the first. It stays: every change stops the whole program.
+func (x *execution) raiseMaxProcs() {
+	x.raiseProcsOnce.Do(func() { runtime.GOMAXPROCS(maxProcsFor(x.maxJobs)) })
 }
 
-// manyQueued is how many inputs are read ahead to know how many there are: about 100 MB of
+// maxReadAheadForTotal is how many inputs are read ahead to know how many there are: about 100 MB of
 // memory.
-const manyQueued = 1 << 20
+const maxReadAheadForTotal = 1 << 20
 
-// halts counts the end of a task with this exit code, and reports whether the run halts because of it. From then on
+// countForHalt counts the end of a task with this exit code, and reports whether the run halts because of it. From then on
 // halted says so; halt follows when the output of the task is written.
-func (x *execution) halts(exit int) bool {
+func (x *execution) countForHalt(exit int) bool {
 	x.haltMu.Lock()
 	defer x.haltMu.Unlock()
 	return x.halter.Ended(exit)
 }
 
-// knowTotal tells the halter how many tasks there are.
-func (x *execution) knowTotal(n int64) {
-	x.status.total(n)
+// setTotal tells the halter how many tasks there are.
+func (x *execution) setTotal(n int64) {
+	x.status.setTotal(n)
 	x.haltMu.Lock()
 	halts := x.halter.Total(n)
 	x.haltMu.Unlock()
@@ -252,7 +252,7 @@ func (x *execution) knowTotal(n int64) {
 func (x *execution) halt() {
 	code, _ := x.halted()
 	if x.plan.halt.Now {
-		if !x.options.literal && !x.options.asksSemaphore() { // exec has one command, and halts for its exit code
+		if !x.options.literal && !x.options.usesSemaphore() { // exec has one command, and halts for its exit code
 			x.notice("halting: stopping the running commands (--halt %s)", x.options.halt)
 		}
 		x.stopper.Stop(cli.ExitCode(code))
@@ -273,9 +273,9 @@ func (x *execution) notice(format string, args ...any) {
 	fmt.Fprintf(x.notices, "filch: %s\n", carry.Printable(fmt.Sprintf(format, args...)))
 }
 
-// complaint is what to say about a command that failed: nothing if it ran, for then
+// failureMessage is what to say about a command that failed: nothing if it ran, for then
 // it has spoken for itself.
-func complaint(err error) string {
+func failureMessage(err error) string {
 	var ran *proc.ExitError
 	if err == nil || errors.As(err, &ran) && !errors.As(err, new(*proc.Failure)) {
 		return ""
@@ -284,25 +284,25 @@ func complaint(err error) string {
 }
 
 // A pace keeps the starts of commands apart. It is safe for concurrent use.
-type pace struct {
-	every time.Duration
+type startPacer struct {
+	interval time.Duration
 
-	mu   sync.Mutex
-	next time.Time
+	mu        sync.Mutex
+	nextStart time.Time
 }
 
 // wait waits for the caller's turn to start; false if ctx ends first.
-func (p *pace) wait(ctx context.Context) bool {
-	if p.every == 0 {
+func (p *startPacer) wait(ctx context.Context) bool {
+	if p.interval == 0 {
 		return ctx.Err() == nil
 	}
 	p.mu.Lock()
 	now := time.Now()
-	if p.next.Before(now) {
-		p.next = now
+	if p.nextStart.Before(now) {
+		p.nextStart = now
 	}
-	mine := p.next
-	p.next = mine.Add(p.every)
+	mine := p.nextStart
+	p.nextStart = mine.Add(p.interval)
 	p.mu.Unlock()
 	timer := time.NewTimer(time.Until(mine))
 	defer timer.Stop()
@@ -314,29 +314,29 @@ func (p *pace) wait(ctx context.Context) bool {
 	}
 }
 
-// giveHeld gives the home the next row of a run with --delay. The home has no other one that waits, so that none holds a core until its time has come. The
+// releaseDelayedRow gives the home the next row of a run with --delay. The home has no other one that waits, so that none holds a core until its time has come. The
 // caller has feeding.
-func (c *client) giveHeld() error {
-	if c.due = len(c.held) == 0; c.due {
+func (c *client) releaseDelayedRow() error {
+	if c.delayElapsed = len(c.delayedRows) == 0; c.delayElapsed {
 		return nil
 	}
 	var i uint64
-	i, c.held = c.held[0], c.held[1:]
+	i, c.delayedRows = c.delayedRows[0], c.delayedRows[1:]
 	c.mu.Lock()
-	c.open[i].post = c.at
+	c.unfinished[i].session = c.currentSession
 	c.mu.Unlock()
-	return c.at.extend(i)
+	return c.currentSession.addRow(i)
 }
 
-// delayNext has the home get the next row when --delay has passed.
-func (c *client) delayNext() {
-	time.AfterFunc(c.run.gates.pace.every, func() {
-		c.feeding.Lock()
-		defer c.feeding.Unlock()
-		if c.hasEnded() {
+// scheduleNextRow has the home get the next row when --delay has passed.
+func (c *client) scheduleNextRow() {
+	time.AfterFunc(c.run.gates.pacer.interval, func() {
+		c.feedMu.Lock()
+		defer c.feedMu.Unlock()
+		if c.hasStoppedStarting() {
 			return
 		}
-		if err := c.giveHeld(); err != nil {
+		if err := c.releaseDelayedRow(); err != nil {
 			c.run.stopper.Stop(err)
 		}
 	})

@@ -72,7 +72,7 @@ name.`,
 					failed = errors.Join(failed, fmt.Errorf("fetch: node %s no longer has job %s, so results may be missing: submit the job again", render.Sanitize(f.Home), job))
 				}
 				if all = append(all, f); output != cli.OutputJSON {
-					showFetched(c.OutOrStdout(), c.ErrOrStderr(), &f)
+					printFetched(c.OutOrStdout(), c.ErrOrStderr(), &f)
 				}
 			}
 			if output == cli.OutputJSON {
@@ -86,8 +86,8 @@ name.`,
 	return c
 }
 
-// showFetched says what has come, and what is left to do.
-func showFetched(out, notices io.Writer, f *control.Fetched) {
+// printFetched says what has come, and what is left to do.
+func printFetched(out, notices io.Writer, f *control.Fetched) {
 	fmt.Fprintf(out, "%s: %d new files, %d changed\n", render.Sanitize(f.Dir), f.New, f.Changed-f.New)
 	for _, path := range f.Conflicts {
 		fmt.Fprintf(notices, "filch: fetch: %s was changed both on this machine and by the job: the job's version is saved as %[1]s.filch-…\n", render.Sanitize(path))
@@ -106,13 +106,13 @@ func showFetched(out, notices io.Writer, f *control.Fetched) {
 	}
 }
 
-// isLeftHere reports whether --home names this machine's own node.
-func (o *submitOptions) isLeftHere(members []control.Member) bool {
+// homeIsLocal reports whether --home names this machine's own node.
+func (o *submitOptions) homeIsLocal(members []control.Member) bool {
 	return o.home != "" && slices.ContainsFunc(members, func(m control.Member) bool { return m.Self && (m.Name == o.home || m.ID == o.home) })
 }
 
-// send leaves jobs with another node together with their files, and says how far these are.
-func send(ctx context.Context, client *control.Client, home string, all []control.Submission, notices io.Writer) ([]control.Job, error) {
+// sendToHome leaves jobs with another node together with their files, and says how far these are.
+func sendToHome(ctx context.Context, client *control.Client, home string, all []control.Submission, notices io.Writer) ([]control.Job, error) {
 	s := all[0]
 	if len(all) > 1 {
 		s = control.Submission{Together: all}
@@ -120,11 +120,11 @@ func send(ctx context.Context, client *control.Client, home string, all []contro
 	shows, began, last := render.IsTerminal(os.Stderr), time.Now(), ""
 	j, err := client.Send(ctx, home, s, func(p control.Sent) {
 		if last == "" && len(p.Keepers) > 0 {
-			fmt.Fprintf(notices, "filch: the job's files take %s of disk space on %s and on each node with a replica (%s); results are replicated too\n", megabytes(p.Size), home, render.Sanitize(strings.Join(p.Keepers, ", ")))
+			fmt.Fprintf(notices, "filch: the job's files take %s of disk space on %s and on each node with a replica (%s); results are replicated too\n", formatSize(p.Size), home, render.Sanitize(strings.Join(p.Keepers, ", ")))
 		}
-		text := fmt.Sprintf("filch: sending %s to %s", megabytes(p.Size), home)
+		text := fmt.Sprintf("filch: sending %s to %s", formatSize(p.Size), home)
 		if shows {
-			text += sendingLeft(&p, time.Since(began))
+			text += formatSendProgress(&p, time.Since(began))
 		}
 		if shows && text != last {
 			fmt.Fprintf(notices, "\r\x1b[K%s", text)
@@ -146,25 +146,25 @@ func send(ctx context.Context, client *control.Client, home string, all []contro
 	return []control.Job{j.Job}, err
 }
 
-// sendingLeft says how far files are that have been on their way for a time, and how long the rest takes.
-func sendingLeft(p *control.Sent, took time.Duration) string {
+// formatSendProgress says how far files are that have been on their way for a time, and how long the rest takes.
+func formatSendProgress(p *control.Sent, took time.Duration) string {
 	done, all := p.Done+p.Copied, p.Size*int64(1+len(p.Keepers))
 	if done <= 0 || done >= all {
 		return ""
 	}
 	left := time.Duration(float64(took) * float64(all-done) / float64(done)).Round(time.Second)
 	if p.Copied > 0 {
-		return fmt.Sprintf(": %s sent to replicas, %v left", megabytes(p.Copied), left)
+		return fmt.Sprintf(": %s sent to replicas, %v left", formatSize(p.Copied), left)
 	}
-	return fmt.Sprintf(": %s, %v left", megabytes(p.Done), left)
+	return fmt.Sprintf(": %s, %v left", formatSize(p.Done), left)
 }
 
-// firstPatience is how long submit waits for the end of a first command that was left with its files.
-const firstPatience = 15 * time.Second
+// firstCommandTimeout is how long submit waits for the end of a first command that was left with its files.
+const firstCommandTimeout = 15 * time.Second
 
-// sayClose says when this machine may be closed: when a command has ended, others of the job will hardly need files that are not there yet.
-func sayClose(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
-	for late := time.Now().Add(firstPatience); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(late); time.Sleep(firstPatience / 50) {
+// adviseDisconnect says when this machine may be closed: when a command has ended, others of the job will hardly need files that are not there yet.
+func adviseDisconnect(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
+	for late := time.Now().Add(firstCommandTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(late); time.Sleep(firstCommandTimeout / 50) {
 		d, err := client.Job(ctx, j.ID, 0, 0)
 		if err == nil && d.Done > 0 {
 			fmt.Fprintf(notices, "filch: you can now disconnect this machine: %s keeps the results until you return\n", home)
@@ -174,7 +174,7 @@ func sayClose(ctx context.Context, client *control.Client, home string, j contro
 	fmt.Fprintf(notices, "filch: keep this machine connected until the first command has finished, because %s may need more files from it. That node keeps the results until you return\n", home)
 }
 
-func megabytes(n int64) string {
+func formatSize(n int64) string {
 	if n < 1e6 {
 		return fmt.Sprintf("%d kB", (n+999)/1000)
 	}

@@ -22,22 +22,22 @@ func GNUCommandLine(program string, args []string) (c *cobra.Command, run []stri
 	if name == "" {
 		return nil, nil, false, nil
 	}
-	c = newRunCmdOf(gnuParallel)
+	c = newRunCmdForDialect(gnuDialect)
 	c.Use = name + " [flags] [command [argument…]] [::: value…] [:::: file…]"
 	c.SilenceUsage, c.SilenceErrors = true, true
-	if args, err = shebang(args); err != nil {
+	if args, err = expandShebang(args); err != nil {
 		return nil, nil, true, err
 	}
-	run, err = withProfiles(c, args)
+	run, err = prependProfiles(c, args)
 	if name == "sem" {
 		run = append([]string{"--semaphore"}, run...)
 	}
 	return c, run, true, err
 }
 
-// shebang returns the command line of a script that begins with "#!/usr/bin/parallel --shebang …", or --shebang-wrap and a program: the system passes what
+// expandShebang returns the command line of a script that begins with "#!/usr/bin/parallel --shebang …", or --shebang-wrap and a program: the system passes what
 // follows the first word of that line as one argument, and the name of the script. Without either, args are returned.
-func shebang(args []string) ([]string, error) {
+func expandShebang(args []string) ([]string, error) {
 	if len(args) < 2 {
 		return args, nil
 	}
@@ -46,12 +46,12 @@ func shebang(args []string) ([]string, error) {
 		first, wraps = strings.CutPrefix(args[0], "--shebangwrap")
 	}
 	if wraps { // the program runs the script for each argument
-		words, err := shellWords(first + "\n")
+		words, err := splitShellWords(first + "\n")
 		return append(append(words, args[1], ":::"), args[2:]...), err
 	}
 	for _, name := range []string{"--shebang", "--hashbang"} {
 		if rest, ok := strings.CutPrefix(args[0], name); ok { // the other lines of the script are inputs
-			words, err := shellWords(rest + "\n")
+			words, err := splitShellWords(rest + "\n")
 			last := len(args) - 1
 			return append(append([]string{"--skip-first-line", "-a", args[last]}, words...), args[1:last]...), err
 		}
@@ -59,14 +59,14 @@ func shebang(args []string) ([]string, error) {
 	return args, nil
 }
 
-// definitionsName is the variable of env_parallel.
-const definitionsName = "PARALLEL_ENV"
+// definitionsVariable is the variable of env_parallel.
+const definitionsVariable = "PARALLEL_ENV"
 
-// definitions returns what env_parallel, a function in the user's shell, has the commands know: its variables, functions and aliases, or the name of a file
+// takeEnvDefinitions returns what env_parallel, a function in the user's shell, has the commands know: its variables, functions and aliases, or the name of a file
 // with them. Commands do not find the variable itself.
-func definitions() (string, error) {
-	text := os.Getenv(definitionsName)
-	os.Unsetenv(definitionsName)
+func takeEnvDefinitions() (string, error) {
+	text := os.Getenv(definitionsVariable)
+	os.Unsetenv(definitionsVariable)
 	if _, err := os.Stat(text); err == nil {
 		file, err := os.ReadFile(text)
 		if err != nil {
@@ -77,30 +77,30 @@ func definitions() (string, error) {
 	return strings.ReplaceAll(text, "\x01", "\n"), nil
 }
 
-// withProfiles puts what profiles and $PARALLEL say before the command line: flags before its flags, and words before its command.
-func withProfiles(c *cobra.Command, args []string) ([]string, error) {
+// prependProfiles puts what profiles and $PARALLEL say before the command line: flags before its flags, and words before its command.
+func prependProfiles(c *cobra.Command, args []string) ([]string, error) {
 	others := func(name string) (known, value bool) {
 		f := c.Flags().Lookup(name)
 		return f != nil, f != nil && f.NoOptDefVal == ""
 	}
-	flags, words, err := gnuArgs(args, others)
+	flags, words, err := normalizeGNUArgs(args, others)
 	if err != nil {
 		return nil, err
 	}
 	var texts []string
 	if !slices.Contains(flags, "--plain") {
-		if texts, err = profiles(flags); err != nil {
+		if texts, err = readProfiles(flags); err != nil {
 			return nil, err
 		}
 		texts = append(texts, os.Getenv("PARALLEL"))
 	}
 	var before, command []string
 	for _, text := range texts {
-		split, err := shellWords(text)
+		split, err := splitShellWords(text)
 		if err != nil {
 			return nil, err
 		}
-		f, w, err := gnuArgs(split, others)
+		f, w, err := normalizeGNUArgs(split, others)
 		if err != nil {
 			return nil, err
 		}
@@ -110,8 +110,8 @@ func withProfiles(c *cobra.Command, args []string) ([]string, error) {
 	return append(append(flags, command...), words...), nil
 }
 
-// profiles returns the contents of the profiles that --profile names, or of the configuration files.
-func profiles(flags []string) (texts []string, err error) {
+// readProfiles returns the contents of the profiles that --profile names, or of the configuration files.
+func readProfiles(flags []string) (texts []string, err error) {
 	dirs := configDirs()
 	var files []string
 	var named bool
@@ -170,8 +170,8 @@ func parallelHome() string {
 	return filepath.Join(os.Getenv("HOME"), ".parallel")
 }
 
-// shellWords splits a text at white space that neither quotes nor a backslash protect. A line that begins with # is a comment.
-func shellWords(text string) (words []string, err error) {
+// splitShellWords splits a text at white space that neither quotes nor a backslash protect. A line that begins with # is a comment.
+func splitShellWords(text string) (words []string, err error) {
 	var word strings.Builder
 	var in bool
 	var quote byte

@@ -10,9 +10,9 @@ import (
 	"sync"
 )
 
-// gnuFlags are the flags of GNU parallel 20221122: the name in filch, what follows it (- nothing, = a value, ? perhaps a value, 9 perhaps a
+// gnuFlagTable are the flags of GNU parallel 20221122: the name in filch, what follows it (- nothing, = a value, ? perhaps a value, 9 perhaps a
 // number), and its other names there. A letter is a short flag.
-const gnuFlags = `
+const gnuFlagTable = `
 	arg-file = a argfile
 	arg-file-sep = argfilesep
 	arg-sep = argsep
@@ -173,14 +173,14 @@ const gnuFlags = `
 
 // A gnuFlag is a flag of GNU parallel.
 type gnuFlag struct {
-	name  string // in filch
-	value byte   // - = ? or 9
+	name      string // in filch
+	valueKind byte   // - = ? or 9
 }
 
-// gnuNames returns the flags by each of their names there, without the letters if long.
-func gnuNames(long bool) map[string]gnuFlag {
+// gnuFlagsByName returns the flags by each of their names there, without the letters if long.
+func gnuFlagsByName(long bool) map[string]gnuFlag {
 	all := make(map[string]gnuFlag)
-	for line := range strings.Lines(gnuFlags) {
+	for line := range strings.Lines(gnuFlagTable) {
 		f := strings.Fields(line)
 		if len(f) < 2 {
 			continue
@@ -198,7 +198,7 @@ func gnuNames(long bool) map[string]gnuFlag {
 // flagAliases are GNU parallel's other names of flags.
 var flagAliases = sync.OnceValue(func() map[string]string {
 	aliases := make(map[string]string)
-	for name, f := range gnuNames(true) {
+	for name, f := range gnuFlagsByName(true) {
 		if name != f.name {
 			aliases[name] = f.name
 		}
@@ -206,15 +206,15 @@ var flagAliases = sync.OnceValue(func() map[string]string {
 	return aliases
 })
 
-// optional flags are those that may have a value, with the flag that they stand for and the value without one.
-var optional = map[string]struct{ name, value string }{
+// optionalValueFlags flags are those that may have a value, with the flag that they stand for and the value without one.
+var optionalValueFlags = map[string]struct{ name, value string }{
 	"eof-optional": {"eof", ""}, "max-lines-optional": {"max-lines-optional", "1"}, "replace-optional": {"replace", "{}"},
 }
 
-// gnuArgs rewrites a command line of GNU parallel into one of "filch run": bundled and abbreviated flags in full, with their values in the same word. What
+// normalizeGNUArgs rewrites a command line of GNU parallel into one of "filch run": bundled and abbreviated flags in full, with their values in the same word. What
 // begins with the first word of the command is returned as words. Other flags of run may stand between; of these values returns whether a value follows.
-func gnuArgs(args []string, values func(name string) (known, value bool)) (out, words []string, err error) {
-	names := gnuNames(false)
+func normalizeGNUArgs(args []string, values func(name string) (known, value bool)) (out, words []string, err error) {
+	names := gnuFlagsByName(false)
 	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"] // their values may be left out, unlike those of -E, -L and -I
 	for len(args) > 0 {
 		arg := args[0]
@@ -225,7 +225,7 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 			break
 		}
 		if !strings.HasPrefix(arg, "--") {
-			more, rest, err := gnuLetters(names, arg[1:], args)
+			more, rest, err := expandShortFlags(names, arg[1:], args)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -233,7 +233,7 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 			continue
 		}
 		given, value, hasValue := strings.Cut(arg[2:], "=")
-		flag, err := gnuLong(names, given)
+		flag, err := lookupLongFlag(names, given)
 		if err != nil {
 			if known, wants := values(given); known {
 				if out = append(out, arg); wants && !hasValue && len(args) > 0 {
@@ -243,16 +243,16 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 			}
 			return nil, nil, err
 		}
-		if flag.value == '=' && !hasValue {
+		if flag.valueKind == '=' && !hasValue {
 			if len(args) == 0 {
 				return nil, nil, fmt.Errorf("--%s: give a value", given)
 			}
 			value, args = args[0], args[1:]
 		}
-		if !hasValue && flag.takes(args) {
+		if !hasValue && flag.consumesNextArg(args) {
 			value, hasValue, args = args[0], true, args[1:]
 		}
-		out = append(out, flag.with(value, hasValue))
+		out = append(out, flag.longForm(value, hasValue))
 	}
 	if slices.ContainsFunc(out, func(f string) bool { return strings.HasPrefix(f, "--max-lines-optional") }) {
 		out = append(out, "--xargs") // it does not repeat words with {}, as -L does
@@ -260,27 +260,27 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 	return out, args, nil
 }
 
-// aNumber is what may follow -l.
-var aNumber = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]*)?`)
+// numberPrefix is what may follow -l.
+var numberPrefix = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]*)?`)
 
-// takes reports whether the next word is the value of a flag that may have one.
-func (f gnuFlag) takes(args []string) bool {
+// consumesNextArg reports whether the next word is the value of a flag that may have one.
+func (f gnuFlag) consumesNextArg(args []string) bool {
 	switch {
 	case len(args) == 0:
 		return false
-	case f.value == '9':
-		return aNumber.FindString(args[0]) == args[0] && args[0] != ""
+	case f.valueKind == '9':
+		return numberPrefix.FindString(args[0]) == args[0] && args[0] != ""
 	}
-	return f.value == '?' && (args[0] == "-" || !strings.HasPrefix(args[0], "-"))
+	return f.valueKind == '?' && (args[0] == "-" || !strings.HasPrefix(args[0], "-"))
 }
 
-// with is the flag in full.
-func (f gnuFlag) with(value string, given bool) string {
+// longForm is the flag in full.
+func (f gnuFlag) longForm(value string, given bool) string {
 	switch {
-	case f.value == '-':
+	case f.valueKind == '-':
 		return "--" + f.name
-	case f.value == '?', f.value == '9':
-		o := optional[f.name]
+	case f.valueKind == '?', f.valueKind == '9':
+		o := optionalValueFlags[f.name]
 		if !given {
 			value = o.value
 		}
@@ -299,8 +299,8 @@ func (f gnuFlag) with(value string, given bool) string {
 	return "--" + f.name + "=" + value
 }
 
-// gnuLong finds a flag by its name or the beginning of it.
-func gnuLong(names map[string]gnuFlag, given string) (gnuFlag, error) {
+// lookupLongFlag finds a flag by its name or the beginning of it.
+func lookupLongFlag(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	if f, ok := names[given]; ok {
 		return f, nil
 	}
@@ -322,8 +322,8 @@ func gnuLong(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	return flag, fmt.Errorf("--%s is ambiguous: it could mean %s", given, strings.Join(found, " or "))
 }
 
-// gnuLetters takes bundled letters apart, of which the last may have a value: the rest of the word, or the next one.
-func gnuLetters(names map[string]gnuFlag, letters string, args []string) (out, rest []string, err error) {
+// expandShortFlags takes bundled letters apart, of which the last may have a value: the rest of the word, or the next one.
+func expandShortFlags(names map[string]gnuFlag, letters string, args []string) (out, rest []string, err error) {
 	for letters != "" {
 		f, ok := names[letters[:1]]
 		if !ok {
@@ -331,25 +331,25 @@ func gnuLetters(names map[string]gnuFlag, letters string, args []string) (out, r
 		}
 		letters = letters[1:]
 		switch {
-		case f.value == '-':
-			out = append(out, f.with("", false))
+		case f.valueKind == '-':
+			out = append(out, f.longForm("", false))
 			continue
-		case f.value == '=' && letters == "" && len(args) == 0:
+		case f.valueKind == '=' && letters == "" && len(args) == 0:
 			return nil, nil, fmt.Errorf("--%s: give a value", f.name)
-		case f.value == '9' && letters != "": // -l2k is -l2 -k
-			n := aNumber.FindString(letters)
-			out, letters = append(out, f.with(n, n != "")), letters[len(n):]
+		case f.valueKind == '9' && letters != "": // -l2k is -l2 -k
+			n := numberPrefix.FindString(letters)
+			out, letters = append(out, f.longForm(n, n != "")), letters[len(n):]
 			continue
-		case letters == "" && (f.value == '=' || f.takes(args)):
+		case letters == "" && (f.valueKind == '=' || f.consumesNextArg(args)):
 			letters, args = args[0], args[1:]
 		}
-		return append(out, f.with(letters, letters != "")), args, nil
+		return append(out, f.longForm(letters, letters != "")), args, nil
 	}
 	return out, args, nil
 }
 
-// substitutes are what to do instead of flags of GNU parallel that filch does not have.
-var substitutes = map[string]string{
+// unsupportedFlagAdvice are what to do instead of flags of GNU parallel that filch does not have.
+var unsupportedFlagAdvice = map[string]string{
 	"sshlogin": "filch does not log in to run commands: join that machine to the cluster once (\"filch add HOST\" or \"filch up --join\"), then omit this flag",
 	"sql":      "filch stores jobs on a node instead of in a database: use \"filch run --detach\", \"filch jobs\" and \"filch attach\"",
 	"tmux":     "use --tag --line-buffer to watch the output of all commands while they run",
@@ -361,21 +361,21 @@ var substitutes = map[string]string{
 	"version":  "use \"filch version\"",
 }
 
-// substituteOf names the entry of substitutes for the flags that have one.
-var substituteOf = map[string]string{
+// adviceKeyByFlag names the entry of substitutes for the flags that have one.
+var adviceKeyByFlag = map[string]string{
 	"sshloginfile": "sshlogin", "hostgroups": "sshlogin",
 	"sql-master": "sql", "sql-worker": "sql", "sql-and-worker": "sql", "tmux-pane": "tmux", "shebang-wrap": "shebang", "onall": "nonall",
 	"session": "ignored", "record-env": "ignored",
 }
 
-// insteadOf returns what to do instead of a flag of GNU parallel; "" if there is no such flag.
-func insteadOf(name string) string {
-	f, ok := gnuNames(false)[name]
+// adviceForFlag returns what to do instead of a flag of GNU parallel; "" if there is no such flag.
+func adviceForFlag(name string) string {
+	f, ok := gnuFlagsByName(false)[name]
 	if !ok {
 		return ""
 	}
-	if _, ok := optional[f.name]; ok {
+	if _, ok := optionalValueFlags[f.name]; ok {
 		return "use --" + strings.TrimSuffix(f.name, "-optional")
 	}
-	return cmp.Or(substitutes[f.name], substitutes[substituteOf[f.name]], "filch does not support this flag; see docs/parallel.md")
+	return cmp.Or(unsupportedFlagAdvice[f.name], unsupportedFlagAdvice[adviceKeyByFlag[f.name]], "filch does not support this flag; see docs/parallel.md")
 }

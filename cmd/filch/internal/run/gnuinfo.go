@@ -19,52 +19,52 @@ import (
 // gnuVersion is the release of GNU parallel that filch follows.
 const gnuVersion = 20221122
 
-// accepted are flags of GNU parallel that a run has no use for, and takes all the same: what they ask for is so, or happens in another way that
+// ignoredGNUFlags are flags of GNU parallel that a run has no use for, and takes all the same: what they ask for is so, or happens in another way that
 // docs/parallel.md describes.
-var accepted = strings.Fields(`compress compress-program decompress-program ctrl-c no-ctrl-c session plain profile ssh ssh-delay rsync-opts controlmaster filter-hosts debug`)
+var ignoredGNUFlags = strings.Fields(`compress compress-program decompress-program ctrl-c no-ctrl-c session plain profile ssh ssh-delay rsync-opts controlmaster filter-hosts debug`)
 
 // hostOptions are the flags of GNU parallel that name machines or ask about this one.
 type hostOptions struct {
-	logins     []string
-	loginFiles []string
-	nonall     bool
-	onall      bool
+	sshLogins     []string
+	sshLoginFiles []string
+	nonall        bool
+	onall         bool
 
-	version                                bool
-	minVersion                             int
-	countCores, countSockets, countThreads bool
-	longest                                bool
-	limits                                 bool
-	citation, recordEnv                    bool
-	shellQuote                             int
+	showVersion                                     bool
+	minVersion                                      int
+	showCoreCount, showSocketCount, showThreadCount bool
+	showMaxLineLength                               bool
+	showLimits                                      bool
+	showCitation, recordEnv                         bool
+	shellQuote                                      int
 
-	noOrder           bool // -k, perhaps of a profile, has no effect
-	byCores, bySocket bool // what --jobs counts in place of CPUs
+	noKeepOrder                bool // -k, perhaps of a profile, has no effect
+	jobsByCores, jobsBySockets bool // what --jobs counts in place of CPUs
 }
 
 func (o *hostOptions) register(f *pflag.FlagSet) {
 	before := make(map[string]bool)
 	f.VisitAll(func(f *pflag.Flag) { before[f.Name] = true })
-	f.StringArrayVarP(&o.logins, "sshlogin", "S", nil, "")
-	f.StringArrayVar(&o.loginFiles, "sshloginfile", nil, "")
+	f.StringArrayVarP(&o.sshLogins, "sshlogin", "S", nil, "")
+	f.StringArrayVar(&o.sshLoginFiles, "sshloginfile", nil, "")
 	f.BoolVar(&o.nonall, "nonall", false, "")
 	f.BoolVar(&o.onall, "onall", false, "")
-	f.BoolVarP(&o.version, "version", "V", false, "")
+	f.BoolVarP(&o.showVersion, "version", "V", false, "")
 	f.IntVar(&o.minVersion, "minversion", 0, "")
-	f.BoolVar(&o.countCores, "number-of-cores", false, "")
-	f.BoolVar(&o.countSockets, "number-of-sockets", false, "")
-	f.BoolVar(&o.countThreads, "number-of-threads", false, "")
-	f.BoolVar(&o.longest, "max-line-length-allowed", false, "")
-	f.BoolVar(&o.limits, "show-limits", false, "")
-	f.BoolVar(&o.citation, "citation", false, "")
+	f.BoolVar(&o.showCoreCount, "number-of-cores", false, "")
+	f.BoolVar(&o.showSocketCount, "number-of-sockets", false, "")
+	f.BoolVar(&o.showThreadCount, "number-of-threads", false, "")
+	f.BoolVar(&o.showMaxLineLength, "max-line-length-allowed", false, "")
+	f.BoolVar(&o.showLimits, "show-limits", false, "")
+	f.BoolVar(&o.showCitation, "citation", false, "")
 	f.BoolVar(&o.recordEnv, "record-env", false, "")
 	f.CountVar(&o.shellQuote, "shell-quote", "")
-	f.BoolVar(&o.noOrder, "no-keep-order", false, "")
-	f.BoolVar(&o.byCores, "use-cores-instead-of-threads", false, "")
-	f.BoolVar(&o.bySocket, "use-sockets-instead-of-threads", false, "")
-	names := gnuNames(false)
-	for _, name := range accepted {
-		if names[name].value == '=' {
+	f.BoolVar(&o.noKeepOrder, "no-keep-order", false, "")
+	f.BoolVar(&o.jobsByCores, "use-cores-instead-of-threads", false, "")
+	f.BoolVar(&o.jobsBySockets, "use-sockets-instead-of-threads", false, "")
+	names := gnuFlagsByName(false)
+	for _, name := range ignoredGNUFlags {
+		if names[name].valueKind == '=' {
 			f.String(name, "", "")
 		} else {
 			f.Bool(name, false, "")
@@ -75,8 +75,8 @@ func (o *hostOptions) register(f *pflag.FlagSet) {
 
 // check refuses other machines: filch reaches them by its nodes.
 func (o *hostOptions) check() error {
-	logins := strings.Split(strings.Join(o.logins, ","), ",")
-	for _, name := range o.loginFiles {
+	logins := strings.Split(strings.Join(o.sshLogins, ","), ",")
+	for _, name := range o.sshLoginFiles {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			return fmt.Errorf("--sshloginfile: %w", err)
@@ -89,35 +89,35 @@ func (o *hostOptions) check() error {
 	}
 	for _, login := range logins {
 		if host := login[strings.LastIndexByte(login, '/')+1:]; host != "" && host != ":" {
-			return fmt.Errorf("--sshlogin %s: %s", login, substitutes["sshlogin"])
+			return fmt.Errorf("--sshlogin %s: %s", login, unsupportedFlagAdvice["sshlogin"])
 		}
 	}
 	return nil
 }
 
-// inform answers the flags that ask something, and reports whether there was one.
-func (o *hostOptions) inform(out io.Writer) (informed bool, err error) {
+// printInfo answers the flags that ask something, and reports whether there was one.
+func (o *hostOptions) printInfo(out io.Writer) (informed bool, err error) {
 	answer := ""
 	switch {
-	case o.version:
-		answer = fmt.Sprintf("GNU parallel %d\nThis is filch %s. Its command line follows that of GNU parallel.", gnuVersion, version())
+	case o.showVersion:
+		answer = fmt.Sprintf("GNU parallel %d\nThis is filch %s. Its command line follows that of GNU parallel.", gnuVersion, filchVersion())
 	case o.minVersion > 0:
 		answer = strconv.Itoa(gnuVersion)
 		if o.minVersion > gnuVersion {
 			err = cli.ExitCode(parallel.ExitError)
 		}
-	case o.countThreads:
+	case o.showThreadCount:
 		answer = strconv.Itoa(cli.UsableCPUs())
-	case o.countCores, o.countSockets:
-		answer = strconv.Itoa(countUnits(o.countSockets))
-	case o.longest:
-		answer = strconv.Itoa(maxLine)
-	case o.citation:
+	case o.showCoreCount, o.showSocketCount:
+		answer = strconv.Itoa(countCoresOrSockets(o.showSocketCount))
+	case o.showMaxLineLength:
+		answer = strconv.Itoa(maxCommandLength)
+	case o.showCitation:
 		answer = "filch does not ask to be cited. To cite GNU parallel, run its own --citation."
 	case o.recordEnv: // commands get the whole environment
 		return true, nil
-	case o.limits:
-		fmt.Fprintf(out, "Maximal size of command: %d\nMaximal usable size of command: %d\n", maxLine, gnuParallel.chars)
+	case o.showLimits:
+		fmt.Fprintf(out, "Maximal size of command: %d\nMaximal usable size of command: %d\n", maxCommandLength, gnuDialect.defaultMaxChars)
 		return false, nil
 	default:
 		return false, nil
@@ -126,8 +126,8 @@ func (o *hostOptions) inform(out io.Writer) (informed bool, err error) {
 	return true, errors.Join(err, failed)
 }
 
-// countUnits returns the number of cores or sockets; where the machine does not show them, that of CPUs.
-func countUnits(sockets bool) int {
+// countCoresOrSockets returns the number of cores or sockets; where the machine does not show them, that of CPUs.
+func countCoresOrSockets(sockets bool) int {
 	machine, err := topology.Read()
 	if err != nil {
 		return cli.UsableCPUs()
@@ -143,10 +143,10 @@ func countUnits(sockets bool) int {
 	return len(units)
 }
 
-func version() string {
+func filchVersion() string {
 	info, _ := debug.ReadBuildInfo()
 	return cli.VersionOf(info).Version
 }
 
-// maxLine is the longest argument that Linux passes to a command, 128 KiB, less what parallel leaves free.
-const maxLine = 130329
+// maxCommandLength is the longest argument that Linux passes to a command, 128 KiB, less what parallel leaves free.
+const maxCommandLength = 130329

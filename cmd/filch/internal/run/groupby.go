@@ -15,12 +15,12 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// keyOptions are the flags of run that divide lines by a key: a column, by its number or name, and perhaps an expression in Perl that changes it.
-type keyOptions struct {
+// partitionOptions are the flags of run that divide lines by a key: a column, by its number or name, and perhaps an expression in Perl that changes it.
+type partitionOptions struct {
 	groupBy, bin, shard string
 }
 
-func (o *keyOptions) register(f *pflag.FlagSet) {
+func (o *partitionOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.groupBy, "group-by", "",
 		"with --pipe, keep consecutive lines that have the same `KEY` in one block; KEY is a column, a Perl "+
 			"expression, or both; for example, '2 s/ .*//' compares the first word of column 2")
@@ -31,8 +31,8 @@ func (o *keyOptions) register(f *pflag.FlagSet) {
 		"with --pipe, send all lines that have the same value in the column `KEY` to the same command")
 }
 
-// divides returns the flag that is given, and its key.
-func (o *keyOptions) divides() (how, key string) {
+// partitionMode returns the flag that is given, and its key.
+func (o *partitionOptions) partitionMode() (how, key string) {
 	switch {
 	case o.groupBy != "":
 		return "group", o.groupBy
@@ -44,37 +44,37 @@ func (o *keyOptions) divides() (how, key string) {
 	return "", ""
 }
 
-// keyedScript reads lines and writes them with their divisions.
+// groupByScript reads lines and writes them with their divisions.
 //
 //go:embed groupby.pl
-var keyedScript string
+var groupByScript string
 
-// keyed is a command that reads a stream and divides it by key. It writes to files of these names, or puts the only word behind the last line of a key.
-func (o *runOptions) keyed(in io.Reader, names ...string) (*exec.Cmd, error) {
+// partitionCommand is a command that reads a stream and divides it by key. It writes to files of these names, or puts the only word behind the last line of a key.
+func (o *runOptions) partitionCommand(in io.Reader, names ...string) (*exec.Cmd, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
 		return nil, errors.New("--group-by, --bin and --shard require Perl, which is not installed: install perl, or sort the input and use --recstart")
 	}
-	how, key := o.pipe.divides()
+	how, key := o.pipe.partitionMode()
 	between := o.input.colsep
 	switch {
 	case between == "" && o.input.csv:
 		between = ","
 	case between == "" && how == "group":
 		between = `\t`
-	case between == "" && o.speaks().lenient:
+	case between == "" && o.activeDialect().gnuQuirks:
 		between = ","
 	case between == "":
 		between = `[,\t]`
 	}
 	headed, repeats := "", ""
-	if o.given("header") && o.input.header != "0" {
+	if o.isSet("header") && o.input.header != "0" {
 		headed = "1"
 	}
-	if !o.speaks().lenient {
+	if !o.activeDialect().gnuQuirks {
 		repeats = "1"
 	}
-	c := exec.Command(program, append([]string{"-e", keyedScript, "--", how, key, between, headed, repeats}, names...)...)
+	c := exec.Command(program, append([]string{"-e", groupByScript, "--", how, key, between, headed, repeats}, names...)...)
 	c.Env = append(os.Environ(), "PERL_HASH_SEED=0") // the same lines are divided in the same way each time
 	c.Stderr = os.Stderr
 	to, err := c.StdinPipe()
@@ -88,12 +88,12 @@ func (o *runOptions) keyed(in io.Reader, names ...string) (*exec.Cmd, error) {
 	return c, nil
 }
 
-// groupEnd ends a group of lines in the stream that --pipe cuts. No text has it.
-const groupEnd = "\n\x1bfilch: the next group\x1b\n"
+// groupSeparator ends a group of lines in the stream that --pipe cuts. No text has it.
+const groupSeparator = "\n\x1bfilch: the next group\x1b\n"
 
 // openGroups returns blocks of whole groups.
 func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe, error) {
-	c, err := o.keyed(in, groupEnd)
+	c, err := o.partitionCommand(in, groupSeparator)
 	if err != nil {
 		return nil, err
 	}
@@ -104,17 +104,17 @@ func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe
 	if err != nil {
 		return nil, fmt.Errorf("--group-by: %w", err)
 	}
-	b.Marks, b.Remove, b.Text = parallel.Marks{End: groupEnd}, true, false
-	return parallel.OpenPipe(&outputOf{out, c}, b)
+	b.Marks, b.Remove, b.Text = parallel.Marks{End: groupSeparator}, true, false
+	return parallel.OpenPipe(&commandReader{out, c}, b)
 }
 
-// An outputOf a command ends with an error if the command failed.
-type outputOf struct {
+// An commandReader a command ends with an error if the command failed.
+type commandReader struct {
 	io.Reader
 	command *exec.Cmd
 }
 
-func (r *outputOf) Read(p []byte) (int, error) {
+func (r *commandReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if err == io.EOF && n == 0 {
 		if failed := r.command.Wait(); failed != nil && r.command.ProcessState != nil && !r.command.ProcessState.Success() {
@@ -135,7 +135,7 @@ func (o *runOptions) openBins(in io.Reader, jobs int) (parallel.Feed, error) {
 	for i := range names {
 		names[i] = filepath.Join(dir, strconv.Itoa(i))
 	}
-	c, err := o.keyed(in, names...)
+	c, err := o.partitionCommand(in, names...)
 	if err == nil {
 		err = c.Run()
 	}

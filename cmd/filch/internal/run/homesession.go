@@ -21,16 +21,16 @@ import (
 
 // A post is a job of the run at a home, and the home.Owner of that job. A run has more than one if its node ends. A row belongs to one post at a time, and
 // what another one says of the row is ignored.
-type post struct {
-	client *client
-	job    homeJob
-	link   *session.Job  // the same; nil: the home is in this process
-	next   uint64        // tasks of it. Guarded by feeding
-	left   bool          // the home starts nothing more. Guarded by mu
-	lost   bool          // rows come back from peers. Guarded by mu
-	idle   chan struct{} // closed when no peer has a row any more, nor will
-	told   chan core.Effect
-	late   sync.WaitGroup // for leases of peers to end
+type homeSession struct {
+	client         *client
+	job            homeJob
+	nodeJob        *session.Job  // the same; nil: the home is in this process
+	nextIndex      uint64        // tasks of it. Guarded by feeding
+	homeStopped    bool          // the home starts nothing more. Guarded by mu
+	reclaimPending bool          // rows come back from peers. Guarded by mu
+	peersIdle      chan struct{} // closed when no peer has a row any more, nor will
+	cancelReplies  chan core.Effect
+	recovery       sync.WaitGroup // for leases of peers to end
 }
 
 // A homeJob is the job at its home: a *home.Stream or a *session.Job.
@@ -40,78 +40,78 @@ type homeJob interface {
 	Cancel() error
 }
 
-// joinTimeout bounds how long a run waits for its node: one that
+// nodeRequestTimeout bounds how long a run waits for its node: one that
 // is there answers within a millisecond.
-const joinTimeout = 5 * time.Second
+const nodeRequestTimeout = 5 * time.Second
 
-// newPost returns a post without a job. The caller has feeding.
-func (c *client) newPost() *post {
-	p := &post{client: c, idle: make(chan struct{}), told: make(chan core.Effect, 1)}
-	c.posts = append(c.posts, p)
-	return p
+// newSession returns a post without a job. The caller has feeding.
+func (c *client) newSession() *homeSession {
+	h := &homeSession{client: c, peersIdle: make(chan struct{}), cancelReplies: make(chan core.Effect, 1)}
+	c.sessions = append(c.sessions, h)
+	return h
 }
 
-// settleAt makes a job at a node. past, if not nil, is what to take up there again of a job that the run had at the node's earlier process. The caller has feeding.
-func (c *client) settleAt(node localHome, past *session.Past) (*post, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), joinTimeout)
+// openNodeSession makes a job at a node. past, if not nil, is what to take up there again of a job that the run had at the node's earlier process. The caller has feeding.
+func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeSession, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), nodeRequestTimeout)
 	defer cancel()
 	conn, err := node.Session(ctx)
 	if err != nil {
 		return nil, err
 	}
-	terms, header := c.terms(), []byte(nil)
+	terms, header := c.inProcessTerms(), []byte(nil)
 	terms.Where.Local = true
-	if c.run.spread != nil {
-		terms, header = c.run.spread.terms, c.run.spread.header
+	if c.run.distributor != nil {
+		terms, header = c.run.distributor.terms, c.run.distributor.encodedHeader
 	}
 	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) { // a command around this run has the rest, on this machine
 		terms.Needs, terms.Where = needs, core.Where{Local: true}
 	}
-	terms.Here, terms.Over = uint32(max(1, c.run.jobs)), c.run.plan.setsJobs
-	about := session.About{ID: c.id, Job: c.run.options.jobName, Runs: strings.Join(c.run.words, " ")}
+	terms.Here, terms.Over = uint32(max(1, c.run.maxJobs)), c.run.plan.setsJobs
+	about := session.About{ID: c.id, Job: c.run.options.jobName, Runs: strings.Join(c.run.commandWords, " ")}
 	if c.run.options.job.private {
 		about.Runs = control.Private
 	}
-	p := c.newPost()
+	h := c.newSession()
 	if past == nil {
-		_, err = session.Open(conn, terms, header, about, p)
+		_, err = session.Open(conn, terms, header, about, h)
 	} else {
-		_, err = session.Resume(conn, terms, header, about, *past, p)
+		_, err = session.Resume(conn, terms, header, about, *past, h)
 	}
 	if err != nil {
-		c.posts = c.posts[:len(c.posts)-1]
+		c.sessions = c.sessions[:len(c.sessions)-1]
 		return nil, err
 	}
-	return p, nil
+	return h, nil
 }
 
 // Opened implements session.Owner.
-func (p *post) Opened(j *session.Job) { p.link, p.job = j, j }
+func (h *homeSession) Opened(j *session.Job) { h.nodeJob, h.job = j, j }
 
-// extend adds a row to the job. The caller has feeding.
-func (p *post) extend(index uint64) error {
-	p.locate(index)
-	past := index - p.next
-	p.next = index + 1
-	if err := p.job.Add(past, 1); err != nil && p.link == nil {
+// addRow adds a row to the job. The caller has feeding.
+func (h *homeSession) addRow(index uint64) error {
+	h.announceRowFiles(index)
+	past := index - h.nextIndex
+	h.nextIndex = index + 1
+	if err := h.job.Add(past, 1); err != nil && h.nodeJob == nil {
 		return err
 	}
 	return nil // what a node has not got is moved to the next home
 }
 
-func (p *post) close() {
-	if p.link != nil {
-		p.link.Close() // Left has returned then
+func (h *homeSession) close() {
+	if h.nodeJob != nil {
+		h.nodeJob.Close() // Left has returned then
 	}
-	p.late.Wait()
+	h.recovery.Wait()
 }
 
 // Start implements home.Owner. A goroutine executes the next command after its own has ended: that is quicker than a new goroutine.
-func (p *post) Start(r core.Run, end func(steal.End)) {
-	c := p.client
+func (h *homeSession) Start(r core.Run, end func(steal.End)) {
+	c := h.client
 	c.mu.Lock()
-	u := c.open[r.Piece.Lo]
-	if u == nil || u.post != p || u.claimed || c.ended {
+	u := c.unfinished[r.Piece.Lo]
+	if u == nil || u.session != h || u.outcomeClaimed || c.startsStopped {
 		c.mu.Unlock()
 		f := core.Finished{Piece: r.Piece, State: task.Cancelled, Owner: true}
 		if u == nil { // it has had its outcome since the home changed
@@ -121,246 +121,246 @@ func (p *post) Start(r core.Run, end func(steal.End)) {
 		return
 	}
 	defer c.mu.Unlock()
-	u.piece, u.end, u.tries = r.Piece, end, max(u.tries, int(r.Fails))
-	if u.failed != nil {
-		u.failed.discard()
-		u.failed = nil
+	u.piece, u.reportEnd, u.failedAttempts = r.Piece, end, max(u.failedAttempts, int(r.Fails))
+	if u.startFailure != nil {
+		u.startFailure.discardOutput()
+		u.startFailure = nil
 	}
-	if !u.runs {
+	if !u.isRunning {
 		u.leash = c.newLeash()
 	}
 	switch {
-	case u.runs: // since an earlier home has started it
-	case c.free > 0:
-		c.free--
-		u.runs = true
-		c.started = append(c.started, u)
+	case u.isRunning: // since an earlier home has started it
+	case c.freeWorkers > 0:
+		c.freeWorkers--
+		u.isRunning = true
+		c.readyRows = append(c.readyRows, u)
 	default:
-		u.runs = true
-		c.running.Add(1)
-		go c.work(u)
+		u.isRunning = true
+		c.workers.Add(1)
+		go c.runWorker(u)
 	}
 }
 
-var errNotHere = errors.New("the task is no longer part of the run")
+var errRowGone = errors.New("the task is no longer part of the run")
 
 // Bodies implements home.Owner. A row that has been described to a peer may run there until its outcome is here. So one that an earlier home has
 // started is not: its command runs.
-func (p *post) Bodies(s core.Span, most int) ([][]byte, error) {
+func (h *homeSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	leaves := most > 0
 	return steal.Bodies(s, max(most, 1), func(index uint64) ([]byte, error) {
-		p.client.mu.Lock()
-		u := p.client.open[index]
-		if u == nil || u.post != p || p.left || p.client.ended || leaves && u.runs && u.end == nil {
-			p.client.mu.Unlock()
-			return nil, errNotHere
+		h.client.mu.Lock()
+		u := h.client.unfinished[index]
+		if u == nil || u.session != h || h.homeStopped || h.client.startsStopped || leaves && u.isRunning && u.reportEnd == nil {
+			h.client.mu.Unlock()
+			return nil, errRowGone
 		}
-		u.away = u.away || leaves
-		p.client.mu.Unlock()
-		body, err := p.client.run.body(u.Row)
+		u.sentToPeer = u.sentToPeer || leaves
+		h.client.mu.Unlock()
+		body, err := h.client.run.remoteBody(u.Row)
 		if err != nil {
 			return nil, err
 		}
 		if !leaves {
-			body.Process, body.Devices = u.used.Process(), u.used.Devices()
+			body.Process, body.Devices = u.usage.Process(), u.usage.Devices()
 		}
 		b, err := body.Append(nil)
 		if leaves {
-			p.client.mu.Lock()
-			u.sent, u.limit = int64(len(b)), body.Timeout
-			p.client.mu.Unlock()
+			h.client.mu.Lock()
+			u.bytesSent, u.remoteTimeout = int64(len(b)), body.Timeout
+			h.client.mu.Unlock()
 		}
 		return b, err
 	})
 }
 
 // Ended implements home.Owner.
-func (p *post) Ended(e core.Commit, outputs []steal.Output) {
-	p.client.mu.Lock()
-	u := p.client.open[e.Piece.Lo]
-	mine := u != nil && u.post == p
-	lost := mine && e.State == task.Cancelled && u.away
+func (h *homeSession) Ended(e core.Commit, outputs []steal.Output) {
+	h.client.mu.Lock()
+	u := h.client.unfinished[e.Piece.Lo]
+	mine := u != nil && u.session == h
+	lost := mine && e.State == task.Cancelled && u.sentToPeer
 	if lost {
-		u.away = false
-		lost = !p.lost
-		p.lost = true
+		u.sentToPeer = false
+		lost = !h.reclaimPending
+		h.reclaimPending = true
 	}
-	if mine && u.failed != nil && e.State == task.Failed && p.client.run.spread.names.isHere(e.Host) { // no node can start it: before the next start, which comes at once
-		u.failed.counted, u.failed.halts = true, p.client.run.halts(u.failed.exit(p.client.run.options.speaks().lateExit))
+	if mine && u.startFailure != nil && e.State == task.Failed && h.client.run.distributor.nodeNames.isLocal(e.Host) { // no node can start it: before the next start, which comes at once
+		u.startFailure.countedForHalt, u.startFailure.triggersHalt = true, h.client.run.countForHalt(u.startFailure.exitCode(h.client.run.options.activeDialect().timeoutExitCode))
 	}
-	p.client.mu.Unlock()
+	h.client.mu.Unlock()
 	if lost {
-		p.late.Go(p.retrieve)
+		h.recovery.Go(h.reclaimRows)
 	}
-	o := outcome{Commit: e, outputs: outputs, row: u, from: p}
-	if p.link != nil && p.client.run.spread != nil && p.client.run.spread.terms.Carries {
-		o.kept = func() { p.link.Kept(e.Piece.Lo) }
+	o := outcome{Commit: e, outputs: outputs, row: u, session: h}
+	if h.nodeJob != nil && h.client.run.distributor != nil && h.client.run.distributor.terms.Carries {
+		o.ack = func() { h.nodeJob.Kept(e.Piece.Lo) }
 	}
-	if mine && p.client.run.spread != nil && e.State != task.Cancelled {
-		p.client.run.spread.outcomes.put(o)
+	if mine && h.client.run.distributor != nil && e.State != task.Cancelled {
+		h.client.run.distributor.outcomes.put(o)
 	} else {
-		o.drop()
+		o.release()
 	}
 }
 
-// retrieve gives the rows to another home that peers had, and have no more. Most come together.
-func (p *post) retrieve() {
-	if !p.pause(retrieveAfter) {
+// reclaimRows gives the rows to another home that peers had, and have no more. Most come together.
+func (h *homeSession) reclaimRows() {
+	if !h.sleep(reclaimDelay) {
 		return
 	}
-	p.client.feeding.Lock()
-	defer p.client.feeding.Unlock()
-	p.client.mu.Lock()
-	p.lost = false
-	p.client.mu.Unlock()
-	if !p.client.hasEnded() {
-		p.move(false)
+	h.client.feedMu.Lock()
+	defer h.client.feedMu.Unlock()
+	h.client.mu.Lock()
+	h.reclaimPending = false
+	h.client.mu.Unlock()
+	if !h.client.hasStoppedStarting() {
+		h.failOver(false)
 	}
 }
 
-// pause waits for a time; false: the run ends before.
-func (p *post) pause(d time.Duration) bool {
+// sleep waits for a time; false: the run ends before.
+func (h *homeSession) sleep(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
 		return true
-	case <-p.client.gone:
+	case <-h.client.closed:
 		return false
 	}
 }
 
 // Told implements home.Owner.
-func (p *post) Told(e core.Effect) {
+func (h *homeSession) Told(e core.Effect) {
 	select {
-	case p.told <- e:
+	case h.cancelReplies <- e:
 	default:
 	}
 }
 
 // Idle implements session.Owner.
-func (p *post) Idle() {
+func (h *homeSession) Idle() {
 	select {
-	case <-p.idle:
+	case <-h.peersIdle:
 	default:
-		close(p.idle)
+		close(h.peersIdle)
 	}
 }
 
 const (
-	retrieveAfter = 50 * time.Millisecond
-	// seekEvery is how often a run looks whether its node is back.
-	seekEvery = 100 * time.Millisecond
-	// maxPosts bounds the jobs of a run: after so many it does not return to a node that ends again and again.
-	maxPosts = 64
+	reclaimDelay = 50 * time.Millisecond
+	// reconnectInterval is how often a run looks whether its node is back.
+	reconnectInterval = 100 * time.Millisecond
+	// maxSessions bounds the jobs of a run: after so many it does not return to a node that ends again and again.
+	maxSessions = 64
 )
 
 // Left implements session.Owner: it gives the rows to another home.
-func (p *post) Left(closed bool) {
-	p.client.feeding.Lock()
-	defer p.client.feeding.Unlock()
-	p.client.mu.Lock()
-	ended, first := p.client.ended, !p.left
-	p.left = true
-	p.thaw()
-	p.client.mu.Unlock()
+func (h *homeSession) Left(closed bool) {
+	h.client.feedMu.Lock()
+	defer h.client.feedMu.Unlock()
+	h.client.mu.Lock()
+	ended, first := h.client.startsStopped, !h.homeStopped
+	h.homeStopped = true
+	h.thawAll()
+	h.client.mu.Unlock()
 	if closed {
-		defer p.Idle()
-		p.Told(core.Unconfirmed{})
+		defer h.Idle()
+		h.Told(core.Unconfirmed{})
 	}
 	if ended {
 		return
 	}
-	if closed && len(p.client.run.plan.counted()) > 0 {
-		p.client.run.stopper.Stop(errUncounted)
+	if closed && len(h.client.run.plan.clusterResources()) > 0 {
+		h.client.run.stopper.Stop(errResourceManagerLost)
 		return
 	}
-	if first && !p.client.needsNode() {
-		if p == p.client.at {
-			p.client.run.notice("this machine's node stopped responding: continuing on this machine only")
+	if first && !h.client.needsNode() {
+		if h == h.client.currentSession {
+			h.client.run.notice("this machine's node stopped responding: continuing on this machine only")
 		}
-		p.move(false)
+		h.failOver(false)
 	}
 	if closed {
-		p.late.Go(p.seek)
+		h.recovery.Go(h.reconnect)
 	}
 }
 
 var errNodeGone = errors.New("this machine's node stopped responding, and the run cannot reach other nodes without it")
 
-// seek has the run return to its node, if that answers again in time. A node that has restarted goes on with the rows that its peers may have. Else these
+// reconnect has the run return to its node, if that answers again in time. A node that has restarted goes on with the rows that its peers may have. Else these
 // start anew at the present home when the peers' lease is over.
-func (p *post) seek() {
+func (h *homeSession) reconnect() {
 	end := time.Now().Add(core.LeaseTTL)
 	back := false
-	for ; !back && time.Now().Before(end); back = p.comeBack() {
-		if !p.pause(seekEvery) {
+	for ; !back && time.Now().Before(end); back = h.tryReconnect() {
+		if !h.sleep(reconnectInterval) {
 			return
 		}
 	}
-	if len(p.rows(true)) > 0 && !p.pause(time.Until(end)) {
+	if len(h.rowIndexes(true)) > 0 && !h.sleep(time.Until(end)) {
 		return
 	}
-	p.client.feeding.Lock()
-	defer p.client.feeding.Unlock()
-	if p.client.hasEnded() {
+	h.client.feedMu.Lock()
+	defer h.client.feedMu.Unlock()
+	if h.client.hasStoppedStarting() {
 		return
 	}
-	if !back && p.client.run.spread.needsPeers() {
-		p.client.run.stopper.Stop(errNodeGone)
+	if !back && h.client.run.distributor.needsPeers() {
+		h.client.run.stopper.Stop(errNodeGone)
 		return
 	}
-	if n := len(p.rows(true)); n > 0 {
-		p.client.run.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
-		p.move(true)
+	if n := len(h.rowIndexes(true)); n > 0 {
+		h.client.run.notice("restarting %d commands that were on other nodes, because this machine's node lost track of them and cannot collect their results", n)
+		h.failOver(true)
 	}
 }
 
-// comeBack opens the run's jobs at a node that answers again; false: it does not.
-func (p *post) comeBack() bool {
-	p.client.feeding.Lock()
-	defer p.client.feeding.Unlock()
-	if p.client.hasEnded() || len(p.client.posts) > maxPosts {
+// tryReconnect opens the run's jobs at a node that answers again; false: it does not.
+func (h *homeSession) tryReconnect() bool {
+	h.client.feedMu.Lock()
+	defer h.client.feedMu.Unlock()
+	if h.client.hasStoppedStarting() || len(h.client.sessions) > maxSessions {
 		return false
 	}
-	if away := p.rows(true); len(away) > 0 {
-		past := session.Past{Job: p.link.Number(), Tasks: p.next}
+	if away := h.rowIndexes(true); len(away) > 0 {
+		past := session.Past{Job: h.nodeJob.Number(), Tasks: h.nextIndex}
 		for _, i := range away {
 			past.Out = append(past.Out, core.Span{Lo: i, Hi: i + 1})
 		}
-		if again, err := p.client.settleAt(p.client.run.node, &past); err == nil { // else it is the same process, which has cancelled the job, or is not back
-			again.next = p.next
-			p.client.mu.Lock()
+		if again, err := h.client.openNodeSession(h.client.run.node, &past); err == nil { // else it is the same process, which has cancelled the job, or is not back
+			again.nextIndex = h.nextIndex
+			h.client.mu.Lock()
 			for _, i := range away {
-				if u := p.client.open[i]; u != nil && u.post == p {
-					u.post = again
+				if u := h.client.unfinished[i]; u != nil && u.session == h {
+					u.session = again
 				}
 			}
-			p.client.mu.Unlock()
+			h.client.mu.Unlock()
 		}
 	}
-	if p.client.at != p && p.client.at.link != nil {
+	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
 		return true // another post has found the node
 	}
-	at, err := p.client.settleAt(p.client.run.node, &session.Past{})
+	at, err := h.client.openNodeSession(h.client.run.node, &session.Past{})
 	if err != nil {
 		return false
 	}
-	old := p.client.at
-	p.client.at = at
-	if old.link == nil {
-		p.client.run.notice("this machine's node is responding again")
+	old := h.client.currentSession
+	h.client.currentSession = at
+	if old.nodeJob == nil {
+		h.client.run.notice("this machine's node is responding again")
 	}
-	old.moveTo(at, false)
+	old.moveRowsTo(at, false)
 	return true
 }
 
-// rows lists those of a post, by index: those that peers may run, or the others.
-func (p *post) rows(away bool) (all []uint64) {
-	p.client.mu.Lock()
-	defer p.client.mu.Unlock()
-	for i, u := range p.client.open {
-		if u.post == p && u.away == away && !u.claimed {
+// rowIndexes lists those of a post, by index: those that peers may run, or the others.
+func (h *homeSession) rowIndexes(away bool) (all []uint64) {
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	for i, u := range h.client.unfinished {
+		if u.session == h && u.sentToPeer == away && !u.outcomeClaimed {
 			all = append(all, i)
 		}
 	}
@@ -368,52 +368,52 @@ func (p *post) rows(away bool) (all []uint64) {
 	return all
 }
 
-// move gives rows of a post to a new job where the run has its home now: those that no peer may run, or else these. The caller has feeding.
-func (p *post) move(away bool) {
-	if p.client.at != p && p.client.at.link != nil {
-		if at, err := p.client.settleAt(p.client.run.node, nil); err == nil {
-			p.client.at = at
-			p.moveTo(at, away)
+// failOver gives rows of a post to a new job where the run has its home now: those that no peer may run, or else these. The caller has feeding.
+func (h *homeSession) failOver(away bool) {
+	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
+		if at, err := h.client.openNodeSession(h.client.run.node, nil); err == nil {
+			h.client.currentSession = at
+			h.moveRowsTo(at, away)
 			return
 		}
 	}
-	if p.client.run.spread.needsPeers() {
-		p.client.run.stopper.Stop(errNodeGone)
+	if h.client.run.distributor.needsPeers() {
+		h.client.run.stopper.Stop(errNodeGone)
 		return
 	}
-	if err := p.client.settleHere(); err != nil {
-		p.client.run.stopper.Stop(err)
+	if err := h.client.openInProcessSession(); err != nil {
+		h.client.run.stopper.Stop(err)
 		return
 	}
-	p.moveTo(p.client.at, away)
+	h.moveRowsTo(h.client.currentSession, away)
 }
 
-// moveTo gives them to another post. Commands that run go on: when that home starts their rows, they are meant. The caller has feeding.
-func (p *post) moveTo(at *post, away bool) {
-	rows := p.rows(away)
+// moveRowsTo gives them to another post. Commands that run go on: when that home starts their rows, they are meant. The caller has feeding.
+func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
+	rows := h.rowIndexes(away)
 	var ends []func()
-	p.client.mu.Lock()
+	h.client.mu.Lock()
 	for _, i := range rows {
-		u := p.client.open[i]
-		if u == nil || u.post != p {
+		u := h.client.unfinished[i]
+		if u == nil || u.session != h {
 			continue
 		}
-		if end := u.end; end != nil { // for the former home it has ended
+		if end := u.reportEnd; end != nil { // for the former home it has ended
 			f := core.Finished{Piece: u.piece, State: task.Cancelled, Owner: true}
 			ends = append(ends, func() { end(steal.End{Finished: f}) })
 		}
-		u.post, u.end, u.away = at, nil, false
+		u.session, u.reportEnd, u.sentToPeer = at, nil, false
 	}
-	p.client.mu.Unlock()
-	if p.link == nil {
-		_ = p.job.Cancel() // it halts nothing, since the rows are of another post now
+	h.client.mu.Unlock()
+	if h.nodeJob == nil {
+		_ = h.job.Cancel() // it halts nothing, since the rows are of another post now
 	}
 	for _, end := range ends {
 		end()
 	}
 	for _, i := range rows {
-		if err := at.extend(i); err != nil {
-			p.client.run.stopper.Stop(err)
+		if err := at.addRow(i); err != nil {
+			h.client.run.stopper.Stop(err)
 			return
 		}
 	}
@@ -421,29 +421,29 @@ func (p *post) moveTo(at *post, away bool) {
 
 // cancelAll ends all jobs of a run that is cut short. Commands that peers run come to their end first, unless the run is stopped.
 func (c *client) cancelAll() {
-	c.feeding.Lock()
-	posts := slices.Clone(c.posts)
-	c.feeding.Unlock()
-	var away []*post
-	for _, p := range posts {
-		p.client.mu.Lock()
-		p.thaw()
-		p.client.mu.Unlock()
-		if p.link != nil && len(p.rows(true)) > 0 {
-			away = append(away, p)
-			_ = p.job.Pause()
+	c.feedMu.Lock()
+	posts := slices.Clone(c.sessions)
+	c.feedMu.Unlock()
+	var away []*homeSession
+	for _, h := range posts {
+		h.client.mu.Lock()
+		h.thawAll()
+		h.client.mu.Unlock()
+		if h.nodeJob != nil && len(h.rowIndexes(true)) > 0 {
+			away = append(away, h)
+			_ = h.job.Pause()
 		}
 	}
-	for _, p := range away {
+	for _, h := range away {
 		select {
-		case <-p.idle:
+		case <-h.peersIdle:
 		case <-c.run.stopper.Running.Done():
 		}
 	}
-	for _, p := range posts {
-		_ = p.job.Cancel() // a node that is gone starts nothing either
+	for _, h := range posts {
+		_ = h.job.Cancel() // a node that is gone starts nothing either
 	}
-	late := time.NewTimer(stopWithin)
+	late := time.NewTimer(stopConfirmTimeout)
 	defer late.Stop()
 	for waited := false; len(away) > 0; {
 		var impatient chan struct{}
@@ -453,36 +453,36 @@ func (c *client) cancelAll() {
 		select {
 		case <-impatient:
 			return
-		case e := <-away[0].told:
+		case e := <-away[0].cancelReplies:
 			away = away[1:]
 			if u, ok := e.(core.Unconfirmed); ok && len(u.Peers) == 0 {
 				c.run.notice("this machine's node has stopped: commands of this run on other nodes will stop within %v", core.LeaseTTL)
 			} else if ok {
-				c.run.notice("could not confirm that all commands have stopped on %s", c.run.spread.names.list(u.Peers))
+				c.run.notice("could not confirm that all commands have stopped on %s", c.run.distributor.nodeNames.joinNames(u.Peers))
 			}
 		case <-late.C:
-			if c.run.spread.awaitsFiles(!waited) {
+			if c.run.distributor.hasPendingFiles(!waited) {
 				waited = true
-				late.Reset(stopWithin)
+				late.Reset(stopConfirmTimeout)
 				continue
 			}
-			c.run.notice("some nodes did not confirm within %v that their commands have stopped", stopWithin)
+			c.run.notice("some nodes did not confirm within %v that their commands have stopped", stopConfirmTimeout)
 			return
 		}
 	}
 }
 
-// stopWithin is how long a run that is stopped waits for peers to confirm that. What they had is
+// stopConfirmTimeout is how long a run that is stopped waits for peers to confirm that. What they had is
 // stopped all the same when the node sees that we are gone.
-const stopWithin = 5 * time.Second
+const stopConfirmTimeout = 5 * time.Second
 
-// body is a row as it travels.
-func (x *execution) body(row parallel.Row) (*command.Body, error) {
+// remoteBody is a row as it travels.
+func (x *execution) remoteBody(row parallel.Row) (*command.Body, error) {
 	line := x.inputs.template.Line(row)
-	if _, err := x.command(row, line); err != nil {
+	if _, err := x.buildCommand(row, line); err != nil {
 		return nil, err
 	}
-	b := &command.Body{Seq: row.Seq, Timeout: x.times.limit()}
-	b.Argv, b.Line = x.shell.RemoteCommand(x.variables(&row), shell.WordsOf(x.inputs.template, row, line), line)
+	b := &command.Body{Seq: row.Seq, Timeout: x.timeouts.limit()}
+	b.Argv, b.Line = x.shell.RemoteCommand(x.rowEnv(&row), shell.WordsOf(x.inputs.template, row, line), line)
 	return b, nil
 }

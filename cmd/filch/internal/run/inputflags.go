@@ -16,52 +16,52 @@ import (
 
 // inputOptions are the flags of run that say what inputs are, how many of them a command gets, and which replacement strings stand for them.
 type inputOptions struct {
-	argFiles  []string
-	null      bool
-	skipBlank bool
-	quote     bool
+	argFiles      []string
+	nullDelimited bool
+	skipBlank     bool
+	quote         bool
 
-	delimiter  string
-	endOfFile  string
-	colsep     string
-	csv        bool
-	header     string
-	trim       string
-	skipFirst  bool
-	raw        bool
-	link       bool
-	linkEach   []int
-	shuffle    bool
-	totalJobs  uint64 // how many commands there will be; 0: they are counted
-	argSep     string
-	argFileSep string
+	delimiter        string
+	eofMarker        string
+	colsep           string
+	csv              bool
+	header           string
+	trim             string
+	skipFirst        bool
+	raw              bool
+	linkSources      bool
+	linkInputSources []int
+	shuffle          bool
+	totalJobs        uint64 // how many commands there will be; 0: they are counted
+	argSep           string
+	argFileSep       string
 
 	pack packOptions
 
-	renamed map[string]*string // replacement strings by the plain ones
-	defined []string
-	plus    bool
-	parens  string
-	filter  []string
+	renamedReplacements map[string]*string // replacement strings by the plain ones
+	customReplacements  []string
+	plusReplacements    bool
+	perlDelimiters      string
+	filter              []string
 
-	fileNames []string // of the sources, "" for values: replacement strings with --header 0
-	explicit  explicitFlags
+	sourceFileNames []string // of the sources, "" for values: replacement strings with --header 0
+	explicit        explicitFlags
 }
 
 // packOptions are the flags that say how many inputs each command gets.
 type packOptions struct {
-	maxArgs     int    // -n
-	replaceArgs int    // -N
-	maxLines    string // -L
-	fill        bool   // -X
-	fillOne     bool   // -m
-	xargs       bool
-	maxChars    string
-	exit        bool
+	maxArgs       int    // -n
+	replaceArgs   int    // -N
+	maxLines      string // -L
+	fill          bool   // -X
+	fillWords     bool   // -m
+	xargs         bool
+	maxChars      string
+	exitIfTooLong bool
 }
 
-// renamedFlags are the flags that give replacement strings another text.
-var renamedFlags = []struct{ name, short, text string }{
+// replacementFlags are the flags that give replacement strings another text.
+var replacementFlags = []struct{ name, short, text string }{
 	{"replace", "I", "{}"}, {"extensionreplace", "", "{.}"}, {"basenamereplace", "", "{/}"}, {"dirnamereplace", "", "{//}"},
 	{"basenameextensionreplace", "", "{/.}"}, {"seqreplace", "", "{#}"}, {"slotreplace", "", "{%}"},
 }
@@ -70,10 +70,10 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	o.explicit = f.Changed
 	f.StringArrayVarP(&o.argFiles, "arg-file", "a", nil,
 		"read inputs from `FILE`, one per line, or from standard input if FILE is -; may be repeated")
-	f.BoolVarP(&o.null, "null", "0", false, "separate inputs with NUL bytes instead of newlines, as find -print0 does")
+	f.BoolVarP(&o.nullDelimited, "null", "0", false, "separate inputs with NUL bytes instead of newlines, as find -print0 does")
 	f.StringVarP(&o.delimiter, "delimiter", "d", "",
 		"separate inputs with `TEXT` instead of newlines; escapes such as \\t and \\0 are understood")
-	f.StringVarP(&o.endOfFile, "eof", "E", "", "stop reading inputs at the first line that equals `TEXT`")
+	f.StringVarP(&o.eofMarker, "eof", "E", "", "stop reading inputs at the first line that equals `TEXT`")
 	f.BoolVarP(&o.skipBlank, "no-run-if-empty", "r", false, "skip inputs that are empty or contain only white space")
 	f.StringVarP(&o.colsep, "colsep", "C", "",
 		"split each input at the regular expression `REGEXP` into the columns {1}, {2} and so on")
@@ -88,9 +88,9 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.raw, "raw", false,
 		"leave the inputs exactly as they are, without decoding UTF-16 or removing carriage returns, byte-order "+
 			"marks and quotes around columns")
-	f.BoolVar(&o.link, "link", false,
+	f.BoolVar(&o.linkSources, "link", false,
 		"pair the input sources line by line instead of running every combination; shorter sources are repeated")
-	f.IntSliceVar(&o.linkEach, "link-input-source", nil, "")
+	f.IntSliceVar(&o.linkInputSources, "link-input-source", nil, "")
 	f.BoolVar(&o.shuffle, "shuf", false, "run the commands in random order")
 	f.Uint64Var(&o.totalJobs, "total-jobs", 0, "")
 	f.IntVarP(&o.pack.maxArgs, "max-args", "n", 1,
@@ -105,25 +105,25 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	f.BoolVarP(&o.pack.fill, "fill", "X", false,
 		"like --xargs, but divide the last inputs evenly among the parallel commands, and repeat any text "+
 			"attached to {} for each input, as -N does")
-	f.BoolVarP(&o.pack.fillOne, "fill-words", "m", false,
+	f.BoolVarP(&o.pack.fillWords, "fill-words", "m", false,
 		"like --xargs, but divide the last inputs evenly among the parallel commands; with the inputs 1 and 2, "+
 			"a{} becomes a1 2, whereas -X gives a1 a2")
 	f.BoolVar(&o.pack.xargs, "xargs", false, "pass as many inputs to each command as fit on its command line")
 	f.StringVarP(&o.pack.maxChars, "max-chars", "s", "", "limit a command line with several inputs to `N` characters")
-	f.BoolVarP(&o.pack.exit, "exit", "x", false, "")
+	f.BoolVarP(&o.pack.exitIfTooLong, "exit", "x", false, "")
 	f.BoolVarP(&o.quote, "quote", "q", false,
 		"quote each word of the command, so that the shell does not split or interpret it")
-	o.renamed = make(map[string]*string)
-	for _, r := range renamedFlags {
-		o.renamed[r.text] = f.StringP(r.name, r.short, "",
+	o.renamedReplacements = make(map[string]*string)
+	for _, r := range replacementFlags {
+		o.renamedReplacements[r.text] = f.StringP(r.name, r.short, "",
 			"use `TEXT` instead of "+r.text+" as the replacement string in the command")
 	}
-	f.StringArrayVar(&o.defined, "rpl", nil,
+	f.StringArrayVar(&o.customReplacements, "rpl", nil,
 		"define your own replacement string, given as `'TAG EXPRESSION'`; filch replaces TAG with the result of "+
 			"applying the Perl expression to the input; may be repeated")
-	f.BoolVar(&o.plus, "plus", false,
+	f.BoolVar(&o.plusReplacements, "plus", false,
 		"enable GNU parallel's extra replacement strings, such as {..}, {+/}, {##}, {%.gz} and {/from/to}")
-	f.StringVar(&o.parens, "parens", "", "enclose Perl expressions in the two halves of `TEXT` instead of {= and =}")
+	f.StringVar(&o.perlDelimiters, "parens", "", "enclose Perl expressions in the two halves of `TEXT` instead of {= and =}")
 	f.StringArrayVar(&o.filter, "filter", nil,
 		"run only the commands for which the Perl `EXPRESSION` is true, such as '{1} < {2}'")
 	f.StringVar(&o.argSep, "arg-sep", "", "use `TEXT` instead of ::: to introduce input values")
@@ -133,8 +133,8 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	}
 }
 
-// rare lists the flags that "filch submit" has, and does not list.
-func (o *inputOptions) rare() (names []string) {
+// advancedFlags lists the flags that "filch submit" has, and does not list.
+func (o *inputOptions) advancedFlags() (names []string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(inputOptions).register(f)
 	f.VisitAll(func(f *pflag.Flag) {
@@ -145,7 +145,7 @@ func (o *inputOptions) rare() (names []string) {
 	return names
 }
 
-func (o *inputOptions) given(name string) bool { return o.explicit.has(name) }
+func (o *inputOptions) isSet(name string) bool { return o.explicit.has(name) }
 
 // check refuses what cannot be meant.
 func (o *inputOptions) check() error {
@@ -154,22 +154,22 @@ func (o *inputOptions) check() error {
 		return fmt.Errorf("--max-args: %d must not be negative", o.pack.maxArgs)
 	case o.pack.replaceArgs < 0:
 		return fmt.Errorf("--max-replace-args: %d must not be negative", o.pack.replaceArgs)
-	case o.given("header") && !o.given("pipe") && !o.given("pipe-part") && o.header != ":" && o.header != "0" && o.header != ".*\\n":
+	case o.isSet("header") && !o.isSet("pipe") && !o.isSet("pipe-part") && o.header != ":" && o.header != "0" && o.header != ".*\\n":
 		if n, err := strconv.Atoi(o.header); err != nil || n < 0 {
 			return fmt.Errorf("--header: invalid value %q: use \"--header :\" to take the column names from the first line", o.header)
 		}
-	case o.null && o.delimiter != "":
+	case o.nullDelimited && o.delimiter != "":
 		return errors.New("--null and --delimiter cannot be used together")
 	}
 	_, err := o.packing(1)
 	if err == nil {
-		_, err = o.reading(nil, filchRun)
+		_, err = o.readOptions(nil, filchDialect)
 	}
 	return err
 }
 
-// split splits args into command and sources. The files of --arg-file come first.
-func (o *inputOptions) split(args []string) (command []string, sources []parallel.Source) {
+// splitArgs splits args into command and sources. The files of --arg-file come first.
+func (o *inputOptions) splitArgs(args []string) (command []string, sources []parallel.Source) {
 	for _, f := range o.argFiles {
 		sources = append(sources, parallel.Source{File: f})
 	}
@@ -177,11 +177,11 @@ func (o *inputOptions) split(args []string) (command []string, sources []paralle
 	return command, append(sources, given...)
 }
 
-// linkByPlace links sources as GNU parallel does: --link-input-source counts from the first source on, and the plus signs of :::+ and ::::+ follow behind these
+// linkByPosition links sources as GNU parallel does: --link-input-source counts from the first source on, and the plus signs of :::+ and ::::+ follow behind these
 // flags. So after an --arg-file they belong to an earlier source than the one that they stand at.
-func (o *inputOptions) linkByPlace(sources []parallel.Source) {
+func (o *inputOptions) linkByPosition(sources []parallel.Source) {
 	var links []bool
-	for _, n := range o.linkEach {
+	for _, n := range o.linkInputSources {
 		links = append(links, n != 0)
 	}
 	for _, s := range sources[len(o.argFiles):] {
@@ -192,10 +192,10 @@ func (o *inputOptions) linkByPlace(sources []parallel.Source) {
 	}
 }
 
-// reading is how sources are read.
-func (o *inputOptions) reading(stdin io.Reader, d *dialect) (parallel.Options, error) {
-	r := parallel.Options{Stdin: stdin, SkipBlank: o.skipBlank, Link: o.link, SkipFirst: o.skipFirst, Tidy: d.tidyInput && !o.raw, Delimiter: unescape(o.delimiter)}
-	if o.null {
+// readOptions is how sources are read.
+func (o *inputOptions) readOptions(stdin io.Reader, d *dialect) (parallel.Options, error) {
+	r := parallel.Options{Stdin: stdin, SkipBlank: o.skipBlank, Link: o.linkSources, SkipFirst: o.skipFirst, Tidy: d.normalizesInput && !o.raw, Delimiter: unescape(o.delimiter)}
+	if o.nullDelimited {
 		r.Delimiter = "\x00"
 	}
 	trim, err := parallel.ParseTrim(o.trim)
@@ -204,7 +204,7 @@ func (o *inputOptions) reading(stdin io.Reader, d *dialect) (parallel.Options, e
 	}
 	r.SplitValues = d.splitsValues
 	r.Columns = parallel.Columns{
-		Separator: o.colsep, Trim: trim, End: o.endOfFile, Continued: o.pack.maxLines != "", Header: o.given("header") && o.header != "0",
+		Separator: o.colsep, Trim: trim, End: o.eofMarker, Continued: o.pack.maxLines != "", Header: o.isSet("header") && o.header != "0",
 	}
 	switch {
 	case o.csv:
@@ -217,7 +217,7 @@ func (o *inputOptions) reading(stdin io.Reader, d *dialect) (parallel.Options, e
 	case r.Header && r.Separator == "":
 		r.Separator = "\t"
 	}
-	if (o.colsep != "" || o.csv) && !o.given("trim") { // --header alone changes no values
+	if (o.colsep != "" || o.csv) && !o.isSet("trim") { // --header alone changes no values
 		r.Trim = parallel.TrimLeft | parallel.TrimRight
 	}
 	return r, nil
@@ -251,21 +251,21 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// fills reports whether a command gets as many inputs as fit, whatever their number.
-func (o *inputOptions) fills() bool {
-	return (o.pack.fill || o.pack.fillOne || o.pack.xargs) && !o.given("max-args") && !o.given("max-replace-args") && o.pack.maxLines == ""
+// fillsCommandLine reports whether a command gets as many inputs as fit, whatever their number.
+func (o *inputOptions) fillsCommandLine() bool {
+	return (o.pack.fill || o.pack.fillWords || o.pack.xargs) && !o.isSet("max-args") && !o.isSet("max-replace-args") && o.pack.maxLines == ""
 }
 
 // packing is how many inputs a command gets. jobs are as many as run at a time.
 func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	const all = 1 << 30
 	p := parallel.Packing{Most: o.pack.maxArgs, None: o.pack.maxArgs == 0, Share: 1}
-	fills := o.pack.fill || o.pack.fillOne || o.pack.xargs
-	counted := o.given("max-args")
-	if o.given("max-replace-args") {
+	fills := o.pack.fill || o.pack.fillWords || o.pack.xargs
+	counted := o.isSet("max-args")
+	if o.isSet("max-replace-args") {
 		p.Most, p.None, counted = o.pack.replaceArgs, o.pack.replaceArgs == 0, true
 	}
-	if o.pack.maxLines != "" && (!counted || p.None && !o.given("max-replace-args")) { // -N and -n go first
+	if o.pack.maxLines != "" && (!counted || p.None && !o.isSet("max-replace-args")) { // -N and -n go first
 		n, err := parseCount(o.pack.maxLines)
 		if err != nil {
 			return p, fmt.Errorf("--max-lines: %w", err)
@@ -276,7 +276,7 @@ func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 		p.Most = all
 		p.None = counted
 	}
-	if (o.pack.fill || o.pack.fillOne) && !o.pack.xargs {
+	if (o.pack.fill || o.pack.fillWords) && !o.pack.xargs {
 		p.Share = jobs
 	}
 	if o.pack.maxChars != "" {
@@ -326,17 +326,17 @@ func parseCount(s string) (int, error) {
 	}
 }
 
-// repeats reports whether a word with {} is repeated for each input.
-func (o *inputOptions) repeats() bool {
-	return o.given("max-replace-args") || (o.pack.fill || o.pack.maxLines != "") && !o.pack.fillOne && !o.pack.xargs
+// repeatsWords reports whether a word with {} is repeated for each input.
+func (o *inputOptions) repeatsWords() bool {
+	return o.isSet("max-replace-args") || (o.pack.fill || o.pack.maxLines != "") && !o.pack.fillWords && !o.pack.xargs
 }
 
-// language returns the replacement strings. names are those of the columns.
-func (o *inputOptions) language(names []string, d *dialect) (*parallel.Language, error) {
-	r := parallel.Replacements{Renamed: make(map[string]string), Defined: o.defined, Plus: o.plus, Parens: o.parens, Names: names, Wraps: d.wraps, Strict: !d.lenient && o.header != "0"}
-	for _, f := range renamedFlags {
-		if o.given(f.name) {
-			r.Renamed[f.text] = *o.renamed[f.text]
+// buildLanguage returns the replacement strings. names are those of the columns.
+func (o *inputOptions) buildLanguage(names []string, d *dialect) (*parallel.Language, error) {
+	r := parallel.Replacements{Renamed: make(map[string]string), Defined: o.customReplacements, Plus: o.plusReplacements, Parens: o.perlDelimiters, Names: names, Wraps: d.wrapsColumnIndex, Strict: !d.gnuQuirks && o.header != "0"}
+	for _, f := range replacementFlags {
+		if o.isSet(f.name) {
+			r.Renamed[f.text] = *o.renamedReplacements[f.text]
 		}
 	}
 	return parallel.NewLanguage(r)

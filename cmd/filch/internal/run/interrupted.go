@@ -15,36 +15,36 @@ import (
 //
 // A run under make takes none. make deletes unfinished targets at the moment of the signal, and would consider a partial target that arrived
 // afterwards up to date.
-func (s *spread) acceptInterrupted(c *client) {
-	if s.carried == nil || os.Getenv("MAKELEVEL") != "" {
+func (d *distributor) acceptInterrupted(c *client) {
+	if d.carry == nil || os.Getenv("MAKELEVEL") != "" {
 		return
 	}
-	s.carried.folder.WhenInterrupted(func(index uint64, receive func() (*proc.Capture, error)) {
-		if s.run.stopper.Writing.Err() == nil || !c.claimAway(index) {
+	d.carry.folder.WhenInterrupted(func(index uint64, receive func() (*proc.Capture, error)) {
+		if d.run.stopper.Writing.Err() == nil || !c.claimForPeer(index) {
 			return
 		}
-		s.carried.receiving.Add(1)
-		defer s.carried.receiving.Add(-1)
-		if err := s.carried.takeInterrupted(index, receive); err != nil {
-			s.run.lastNotice("cannot save the files of interrupted task %d: %v", index+1, err)
+		d.carry.pendingTransfers.Add(1)
+		defer d.carry.pendingTransfers.Add(-1)
+		if err := d.carry.applyInterrupted(index, receive); err != nil {
+			d.run.noticeAfterSignal("cannot save the files of interrupted task %d: %v", index+1, err)
 		}
 	})
 }
 
-// claimAway claims the outcome of a row for the attempt of another node. It returns false if the row has an outcome, or runs on this machine.
-func (c *client) claimAway(index uint64) bool {
+// claimForPeer claims the outcome of a row for the attempt of another node. It returns false if the row has an outcome, or runs on this machine.
+func (c *client) claimForPeer(index uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	u := c.open[index]
-	if u == nil || u.claimed || u.runs {
+	u := c.unfinished[index]
+	if u == nil || u.outcomeClaimed || u.isRunning {
 		return false
 	}
-	u.claimed = true
+	u.outcomeClaimed = true
 	return true
 }
 
-// takeInterrupted waits for the files of an interrupted command and applies them.
-func (c *carried) takeInterrupted(index uint64, receive func() (*proc.Capture, error)) error {
+// applyInterrupted waits for the files of an interrupted command and applies them.
+func (c *carryServer) applyInterrupted(index uint64, receive func() (*proc.Capture, error)) error {
 	changes, err := receive()
 	if changes == nil {
 		return err
@@ -57,22 +57,22 @@ func (c *carried) takeInterrupted(index uint64, receive func() (*proc.Capture, e
 	return t.Err()
 }
 
-// awaitsFiles reports whether files of interrupted commands are still on their way. If so, and announce is set, it tells the user.
-func (s *spread) awaitsFiles(announce bool) bool {
-	if s == nil || s.carried == nil || s.carried.receiving.Load() == 0 {
+// hasPendingFiles reports whether files of interrupted commands are still on their way. If so, and announce is set, it tells the user.
+func (d *distributor) hasPendingFiles(announce bool) bool {
+	if d == nil || d.carry == nil || d.carry.pendingTransfers.Load() == 0 {
 		return false
 	}
 	if announce {
-		s.run.lastNotice("waiting for the files of the interrupted commands; interrupt again to give them up")
+		d.run.noticeAfterSignal("waiting for the files of the interrupted commands; interrupt again to give them up")
 	}
 	return true
 }
 
-// lastNoticeWithin is how long a run that a signal has ended waits for standard error, which may be a stopped terminal.
-const lastNoticeWithin = time.Second
+// finalNoticeTimeout is how long a run that a signal has ended waits for standard error, which may be a stopped terminal.
+const finalNoticeTimeout = time.Second
 
-// lastNotice is notice for a run that has been abandoned, and whose usual writers therefore discard everything.
-func (x *execution) lastNotice(format string, args ...any) {
+// noticeAfterSignal is notice for a run that has been abandoned, and whose usual writers therefore discard everything.
+func (x *execution) noticeAfterSignal(format string, args ...any) {
 	if x.options.quiet {
 		return
 	}
@@ -83,6 +83,6 @@ func (x *execution) lastNotice(format string, args ...any) {
 	}()
 	select {
 	case <-written:
-	case <-time.After(lastNoticeWithin):
+	case <-time.After(finalNoticeTimeout):
 	}
 }

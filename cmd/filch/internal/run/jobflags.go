@@ -28,15 +28,15 @@ type jobOptions struct {
 	node    cli.LocalNode
 
 	cores, mem             string // short forms of --need
-	retries, gang          int
+	retries, gangSize      int
 	home, timeout, workdir string
-	at                     string
+	startAt                string
 	env                    []string
 	anywhere, private      bool
 }
 
-// registerBounds adds the flags that say which nodes could run a command.
-func (o *jobOptions) registerBounds(f *pflag.FlagSet) {
+// registerPlacement adds the flags that say which nodes could run a command.
+func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	o.cores = "1"
 	f.Var((*cli.NonEmptyString)(&o.cores), "cores",
 		"reserve `N` cores for each command; with a fraction such as 0.25, several commands share a core")
@@ -60,7 +60,7 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.IntVar(&o.demands.Nice, "nice", 0,
 		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
 			"gives the job a larger share of the cores than other jobs of the same node")
-	o.registerBounds(f)
+	o.registerPlacement(f)
 	f.Var((*cli.NonEmptyString)(&o.demands.As), "as",
 		"run the commands on behalf of `TENANT`, a person, group or project such as lab/vision, so that they "+
 			"count towards that tenant's fair share (see \"filch up --share\")")
@@ -77,10 +77,10 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"groups, as far as free cores allow")
 	f.Var((*cli.NonEmptyString)(&o.demands.Rate), "rate",
 		"limit how often commands start in the whole cluster, to a `RATE` such as 5/s, 100/m or 10/h")
-	f.IntVar(&o.gang, "gang", 0,
+	f.IntVar(&o.gangSize, "gang", 0,
 		detached+"start the commands in groups of `N` that begin together or not at all; each command learns "+
 			"about its group from the environment variables FILCH_GANG_RANK, FILCH_GANG_SIZE and FILCH_GANG_HOSTS")
-	f.Var((*cli.NonEmptyString)(&o.at), "at",
+	f.Var((*cli.NonEmptyString)(&o.startAt), "at",
 		detached+"delay the start of the job until `TIME`, such as 18:30, \"2026-12-24 18:30\" or +2h30m")
 	f.BoolVar(&o.anywhere, "anywhere", false,
 		"run each command on any node, in an empty temporary directory, without your files and with only the "+
@@ -95,8 +95,8 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"name and task counts visible; nodes that run a command still see it")
 }
 
-// complete registers what a shell proposes for the flags that c has of these.
-func (o *jobOptions) complete(c *cobra.Command) {
+// registerCompletions registers what a shell proposes for the flags that c has of these.
+func (o *jobOptions) registerCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
 		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
@@ -107,8 +107,8 @@ func (o *jobOptions) complete(c *cobra.Command) {
 	}
 }
 
-// asked returns what the flags ask for, and the same as terms, in which no node is named yet.
-func (o *jobOptions) asked() (d control.Demands, t core.Terms, err error) {
+// parseDemands returns what the flags ask for, and the same as terms, in which no node is named yet.
+func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error) {
 	d, d.Needs = o.demands, nil
 	if o.cores != "" {
 		d.Needs = append(d.Needs, task.Cores+"="+o.cores)
@@ -129,8 +129,8 @@ func (o *jobOptions) asked() (d control.Demands, t core.Terms, err error) {
 // autoMemory is the value of --mem for what commands of the same program have used before.
 const autoMemory = "auto"
 
-// measured returns the measurements of this user's node and runs; nil without --mem auto.
-func (o *jobOptions) measured() *peaks.Peaks {
+// memoryPeaks returns the measurements of this user's node and runs; nil without --mem auto.
+func (o *jobOptions) memoryPeaks() *peaks.Peaks {
 	dir := cmp.Or(o.node.DataDir, os.Getenv("FILCH_DATA_DIR"))
 	if dir == "" {
 		dir, _ = control.DefaultDataDir(os.Getenv)
@@ -141,9 +141,9 @@ func (o *jobOptions) measured() *peaks.Peaks {
 	return peaks.At(filepath.Join(dir, peaks.FileName))
 }
 
-// declared returns the variables that --env names, those without a value with ours, and the names of which there is
+// resolveEnv returns the variables that --env names, those without a value with ours, and the names of which there is
 // none.
-func (o *jobOptions) declared() (env, missing []string) {
+func (o *jobOptions) resolveEnv() (env, missing []string) {
 	for _, kv := range o.env {
 		if value, ok := os.LookupEnv(kv); strings.Contains(kv, "=") {
 			env = append(env, kv)
@@ -156,13 +156,13 @@ func (o *jobOptions) declared() (env, missing []string) {
 	return env, missing
 }
 
-// starts adds to a submission when its commands start.
-func (o *jobOptions) starts(s *control.Submission, now time.Time) error {
-	if s.Gang = o.gang; o.gang < 0 {
-		return fmt.Errorf("--gang: %d must not be negative", o.gang)
+// applyStartFlags adds to a submission when its commands start.
+func (o *jobOptions) applyStartFlags(s *control.Submission, now time.Time) error {
+	if s.Gang = o.gangSize; o.gangSize < 0 {
+		return fmt.Errorf("--gang: %d must not be negative", o.gangSize)
 	}
-	if o.at != "" {
-		at, err := parseAt(o.at, now)
+	if o.startAt != "" {
+		at, err := parseAt(o.startAt, now)
 		if err != nil {
 			return fmt.Errorf("--at: %w", err)
 		}
@@ -198,11 +198,11 @@ func parseAt(text string, now time.Time) (at time.Time, err error) {
 		return at, fmt.Errorf("%.64q is not a valid time: use a form such as 18:30, \"2026-12-24 18:30\" or +2h30m", text)
 	case at.Before(now):
 		return at, fmt.Errorf("%s is in the past", at.Format("2006-01-02 15:04:05"))
-	case at.Sub(now) > farthestStart:
+	case at.Sub(now) > maxStartDelay:
 		return at, fmt.Errorf("%s is more than ten years ahead", at.Format("2006-01-02 15:04:05"))
 	}
 	return at, nil
 }
 
-// farthestStart bounds --at: a later time is a mistake.
-const farthestStart = 10 * 365 * 24 * time.Hour
+// maxStartDelay bounds --at: a later time is a mistake.
+const maxStartDelay = 10 * 365 * 24 * time.Hour

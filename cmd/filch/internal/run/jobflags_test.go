@@ -25,7 +25,7 @@ func FuzzParseAt(f *testing.F) {
 	f.Add("+2h30m")
 	f.Add("2026-12-24 18:30")
 	f.Fuzz(func(t *testing.T, text string) {
-		if at, err := parseAt(text, noon); err == nil && (at.Before(noon) || at.Sub(noon) > farthestStart) {
+		if at, err := parseAt(text, noon); err == nil && (at.Before(noon) || at.Sub(noon) > maxStartDelay) {
 			t.Errorf("%q: %v", text, at)
 		}
 	})

@@ -18,42 +18,42 @@ import (
 // known whatever happens to us. GNU parallel's log has the order of the inputs with --keep-order: there --resume after a crash runs
 // a task again whose output still waited for its turn.
 type joblog struct {
-	file  *os.File
-	lines *parallel.Sequencer // writes to file
-	done  parallel.Finished   // with --resume: what the log had
+	file      *os.File
+	sequencer *parallel.Sequencer // writes to file
+	done      parallel.Finished   // with --resume: what the log had
 
-	byNumber bool // a task in the log is done whatever its command is now
-	again    bool // one that failed is not
+	matchByNumber bool // a task in the log is done whatever its command is now
+	rerunFailed   bool // one that failed is not
 }
 
 // openJoblog opens the log of --joblog; as with parallel, "+path" is to add to it. With --resume and its kin what
 // it has is read, and added to.
 func (p *runPlan) openJoblog() (*joblog, error) {
-	if p.options.log.file == "" {
+	if p.options.joblog.file == "" {
 		return nil, nil
 	}
-	resume := p.options.log.resume || p.options.log.resumeFailed
-	name, add := strings.CutPrefix(p.options.log.file, "+")
+	resume := p.options.joblog.resume || p.options.joblog.resumeFailed
+	name, add := strings.CutPrefix(p.options.joblog.file, "+")
 	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the job log: %w", err)
 	}
-	if err := checkJoblog(f, add || resume || p.options.log.retryFailed); err != nil {
+	if err := prepareJoblog(f, add || resume || p.options.joblog.retryFailed); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("--joblog %s: %w", name, err)
 	}
 	o := p.options
-	order := parallel.Arrange{KeepOrder: o.print.keepOrder && o.speaks().logsInOrder}
-	l := &joblog{file: f, lines: parallel.NewSequencer(f, io.Discard, order), byNumber: o.speaks().resumeByNumber, again: o.log.resumeFailed}
-	if err := l.begin(resume); err != nil {
+	order := parallel.Arrange{KeepOrder: o.print.keepOrder && o.activeDialect().logsInOrder}
+	l := &joblog{file: f, sequencer: parallel.NewSequencer(f, io.Discard, order), matchByNumber: o.activeDialect().resumeByNumber, rerunFailed: o.joblog.resumeFailed}
+	if err := l.load(resume); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("cannot append to the job log %s: %w", name, err)
 	}
 	return l, nil
 }
 
-// checkJoblog empties f, or keeps what is in it to add to that. A file that is no job log stays as it is.
-func checkJoblog(f *os.File, keep bool) error {
+// prepareJoblog empties f, or keeps what is in it to add to that. A file that is no job log stays as it is.
+func prepareJoblog(f *os.File, keep bool) error {
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() {
 		return err
@@ -67,9 +67,9 @@ func checkJoblog(f *os.File, keep bool) error {
 	return f.Truncate(0)
 }
 
-// begin reads what the log has, cuts off a line that was torn when its writer was killed, and writes the header if
+// load reads what the log has, cuts off a line that was torn when its writer was killed, and writes the header if
 // there is none.
-func (l *joblog) begin(resume bool) error {
+func (l *joblog) load(resume bool) error {
 	info, err := l.file.Stat()
 	if err != nil || !info.Mode().IsRegular() {
 		if err == nil && resume {
@@ -82,7 +82,7 @@ func (l *joblog) begin(resume bool) error {
 	}
 	end, err := parallel.ReadJoblog(l.file, func(e parallel.Entry, _ int64) {
 		switch {
-		case l.again && e.Failed():
+		case l.rerunFailed && e.Failed():
 			l.done.Remove(e.Seq)
 		case resume:
 			l.done.Add(e)
@@ -106,9 +106,9 @@ func (l *joblog) begin(resume bool) error {
 	return err
 }
 
-// has reports whether a task with this command is in the log that is resumed.
-func (l *joblog) has(seq uint64, command string) bool {
-	if l != nil && l.byNumber {
+// isAlreadyDone reports whether a task with this command is in the log that is resumed.
+func (l *joblog) isDone(seq uint64, command string) bool {
+	if l != nil && l.matchByNumber {
 		return l.done.HasNumber(seq)
 	}
 	return l != nil && l.done.Has(seq, command) // not changed after begin
@@ -119,7 +119,7 @@ func (l *joblog) add(e parallel.Entry) error {
 	if l == nil {
 		return nil
 	}
-	err := l.lines.Put(parallel.Output{Seq: e.Seq, Stdout: outputStream{inlineBlob(e.AppendTo(nil))}})
+	err := l.sequencer.Put(parallel.Output{Seq: e.Seq, Stdout: outputStream{inlineBlob(e.AppendTo(nil))}})
 	if written := new(parallel.WriteError); errors.As(err, &written) {
 		err = written.Err // it is not standard output that fails
 	}
@@ -129,10 +129,10 @@ func (l *joblog) add(e parallel.Entry) error {
 	return nil
 }
 
-// pass says that a task gets no entry, so that others do not wait for it.
-func (l *joblog) pass(seq uint64) {
+// skip says that a task gets no entry, so that others do not wait for it.
+func (l *joblog) skip(seq uint64) {
 	if l != nil {
-		l.lines.Put(parallel.Output{Seq: seq}) // an error comes again with the next entry
+		l.sequencer.Put(parallel.Output{Seq: seq}) // an error comes again with the next entry
 	}
 }
 
@@ -141,24 +141,24 @@ func (l *joblog) close() error {
 	if l == nil {
 		return nil
 	}
-	return errors.Join(l.lines.Drain(), l.lines.Close(), l.file.Close())
+	return errors.Join(l.sequencer.Drain(), l.sequencer.Close(), l.file.Close())
 }
 
 // A retries is the feed of --retry-failed: the commands that a job log has as failed, with their numbers. Only their places in the log are in memory.
-type retries struct {
-	log    *os.File
-	end    parallel.JoblogEnd
-	seqs   []uint64
-	places map[uint64]int64 // of the last entries
+type retryFeed struct {
+	log     *os.File
+	logEnd  parallel.JoblogEnd
+	seqs    []uint64
+	offsets map[uint64]int64 // of the last entries
 }
 
-func openRetries(path string) (*retries, error) {
+func openRetryFeed(path string) (*retryFeed, error) {
 	name := strings.TrimPrefix(path, "+")
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, fmt.Errorf("--retry-failed: cannot read the job log: %w", err)
 	}
-	r := &retries{log: f, places: make(map[uint64]int64)}
+	r := &retryFeed{log: f, offsets: make(map[uint64]int64)}
 	if err = parallel.CheckJoblog(f); err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
@@ -167,37 +167,37 @@ func openRetries(path string) (*retries, error) {
 		return nil, fmt.Errorf("--retry-failed: %s: %w", name, err)
 	}
 	var last parallel.Entry
-	r.end, err = parallel.ReadJoblog(f, func(e parallel.Entry, at int64) {
-		if delete(r.places, e.Seq); e.Failed() {
-			r.places[e.Seq] = at
+	r.logEnd, err = parallel.ReadJoblog(f, func(e parallel.Entry, at int64) {
+		if delete(r.offsets, e.Seq); e.Failed() {
+			r.offsets[e.Seq] = at
 		}
 		last = e
 	})
-	if err == nil && r.end.Open && last.Failed() {
-		err = fmt.Errorf("the last line has no newline, so its command may be truncated: %s: if the command is complete, add a newline with \"echo >> FILE\"; otherwise remove the line", abbreviated(last.Command))
+	if err == nil && r.logEnd.Open && last.Failed() {
+		err = fmt.Errorf("the last line has no newline, so its command may be truncated: %s: if the command is complete, add a newline with \"echo >> FILE\"; otherwise remove the line", abbreviate(last.Command))
 	}
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("--retry-failed: %s: %w", name, err)
 	}
-	r.seqs = slices.Sorted(maps.Keys(r.places))
+	r.seqs = slices.Sorted(maps.Keys(r.offsets))
 	return r, nil
 }
 
 // Next implements parallel.Feed.
-func (r *retries) Next() (parallel.Row, error) {
+func (r *retryFeed) Next() (parallel.Row, error) {
 	if len(r.seqs) == 0 {
 		return parallel.Row{}, io.EOF
 	}
 	seq := r.seqs[0]
 	r.seqs = r.seqs[1:]
-	line, err := bufio.NewReader(io.NewSectionReader(r.log, r.places[seq], 1<<62)).ReadString('\n')
+	line, err := bufio.NewReader(io.NewSectionReader(r.log, r.offsets[seq], 1<<62)).ReadString('\n')
 	if err != nil {
 		return parallel.Row{}, fmt.Errorf("--retry-failed: the job log has changed since filch began to read it: %w", err)
 	}
-	e, err := r.end.Entry(line)
+	e, err := r.logEnd.Entry(line)
 	return parallel.Row{Seq: seq, Columns: []string{e.Command}, Sources: 1}, err
 }
 
 // Close implements parallel.Feed.
-func (r *retries) Close() error { return r.log.Close() }
+func (r *retryFeed) Close() error { return r.log.Close() }

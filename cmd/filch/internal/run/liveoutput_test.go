@@ -21,26 +21,26 @@ func TestASecondOutputGoesOnBehindTheFirst(t *testing.T) {
 		printed       string // both together
 		exit          int
 	}{
-		{"nothing shown", pipedPart, "", "one\ntwo\n", "one\ntwo\n", 0},
-		{"the same", pipedPart, "one\n", "one\ntwo\n", "one\ntwo\n", 0},
-		{"all shown", pipedPart, "one\n", "one\n", "one\n", 0},
-		{"long", pipedPart, long, long + "end\n", long + "end\n", 0},
-		{"another one in a pipe", pipedPart, "one\n", "two\nthree\n", "one\n", proc.ExitFilchFailed},
-		{"a shorter one in a pipe", pipedPart, "one\n", "o", "one\n", proc.ExitFilchFailed},
+		{"nothing shown", pipeStreamThreshold, "", "one\ntwo\n", "one\ntwo\n", 0},
+		{"the same", pipeStreamThreshold, "one\n", "one\ntwo\n", "one\ntwo\n", 0},
+		{"all shown", pipeStreamThreshold, "one\n", "one\n", "one\n", 0},
+		{"long", pipeStreamThreshold, long, long + "end\n", long + "end\n", 0},
+		{"another one in a pipe", pipeStreamThreshold, "one\n", "two\nthree\n", "one\n", proc.ExitFilchFailed},
+		{"a shorter one in a pipe", pipeStreamThreshold, "one\n", "o", "one\n", proc.ExitFilchFailed},
 		{"another one on a terminal", 1, "one\n", "two\n", "one\n" + render.RestartNotice + "two\n", 0},
 	} {
 		var out bytes.Buffer
 		s := newLiveOutput(streams{})
-		s.from, s.to = [2]int64{row.from, row.from}, [2]io.Writer{&out, io.Discard}
+		s.thresholds, s.writers = [2]int64{row.from, row.from}, [2]io.Writer{&out, io.Discard}
 		if err := s.show(0, 0, []byte(row.first)); err != nil {
 			t.Fatal(err)
 		}
 		if row.first != "" && s.show(0, 0, []byte("of the second run")) == nil {
 			t.Errorf("%s: the second run is shown, too", row.name)
 		}
-		f := finished{stdout: outputStream{inlineBlob(row.second)}, stderr: outputStream{inlineBlob("")}}
+		f := finishedTask{stdout: outputStream{inlineBlob(row.second)}, stderr: outputStream{inlineBlob("")}}
 		f.result.State = task.Done
-		s.settle(&f)
+		s.trimShown(&f)
 		if _, err := f.stdout.WriteTo(&out); err != nil {
 			t.Fatal(err)
 		}

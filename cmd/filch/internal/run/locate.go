@@ -9,41 +9,41 @@ import (
 )
 
 // A located run tells its home which files its rows read, and which peers have them, so that rows go where their files are. A nil one does not.
-type located struct {
+type fileLocator struct {
 	*carry.Locator
-	home atomic.Pointer[session.Job] // that has the rows
+	nodeJob atomic.Pointer[session.Job] // that has the rows
 }
 
-func newLocated(f *carry.Folder) *located {
-	l := new(located)
+func newFileLocator(f *carry.Folder) *fileLocator {
+	l := new(fileLocator)
 	l.Locator = f.Locate(func(all []core.Files) {
-		if home := l.home.Load(); home != nil {
+		if home := l.nodeJob.Load(); home != nil {
 			_ = home.Reads(all) // a home that has ended is followed by another one, which gets all rows anew
 		}
 	})
 	return l
 }
 
-// locate tells the home about a row that it is about to get. The caller has feeding.
-func (p *post) locate(index uint64) {
-	if p.client.run.spread == nil || p.client.run.spread.carried == nil || p.link == nil {
+// announceRowFiles tells the home about a row that it is about to get. The caller has feeding.
+func (h *homeSession) announceRowFiles(index uint64) {
+	if h.client.run.distributor == nil || h.client.run.distributor.carry == nil || h.nodeJob == nil {
 		return
 	}
-	p.client.mu.Lock()
-	u := p.client.open[index]
-	p.client.mu.Unlock()
+	h.client.mu.Lock()
+	u := h.client.unfinished[index]
+	h.client.mu.Unlock()
 	if u != nil {
-		l := p.client.run.spread.carried.located
-		if l.home.Swap(p.link) != p.link {
+		l := h.client.run.distributor.carry.locator
+		if l.nodeJob.Swap(h.nodeJob) != h.nodeJob {
 			l.Again()
 		}
 		l.Add(index, u.Columns)
 	}
 }
 
-// unlocate forgets a row that has its outcome.
-func (s *spread) unlocate(index uint64) {
-	if s != nil && s.carried != nil {
-		s.carried.located.Ended(index)
+// forgetRowFiles forgets a row that has its outcome.
+func (d *distributor) forgetRowFiles(index uint64) {
+	if d != nil && d.carry != nil {
+		d.carry.locator.Ended(index)
 	}
 }

@@ -22,89 +22,89 @@ import (
 type outcome struct {
 	core.Commit
 	outputs []steal.Output
-	row     *underway
-	from    *post  // has reported it
-	kept    func() // tells the home that the files are in their folder, so that the next task may start; nil: it does not need to know
+	row     *unfinishedRow
+	session *homeSession // has reported it
+	ack     func()       // tells the home that the files are in their folder, so that the next task may start; nil: it does not need to know
 }
 
-// outcomes wait between the home, which must not wait, and the sequencer, which may have to:
+// outcomeQueue wait between the home, which must not wait, and the sequencer, which may have to:
 // they are as many as rows under way at most.
-type outcomes struct {
-	mu     sync.Mutex
-	some   sync.Cond
-	queue  []outcome
-	closed bool
+type outcomeQueue struct {
+	mu       sync.Mutex
+	nonEmpty sync.Cond
+	queue    []outcome
+	closed   bool
 }
 
-func (q *outcomes) init() { q.some.L = &q.mu }
+func (q *outcomeQueue) init() { q.nonEmpty.L = &q.mu }
 
-func (q *outcomes) put(o outcome) {
+func (q *outcomeQueue) put(o outcome) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
-		o.drop()
+		o.release()
 		return
 	}
 	q.queue = append(q.queue, o)
-	q.some.Signal()
+	q.nonEmpty.Signal()
 }
 
-// take returns what has come, in order; false after close.
-func (q *outcomes) take() ([]outcome, bool) {
+// takeAll returns what has come, in order; false after close.
+func (q *outcomeQueue) takeAll() ([]outcome, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.queue) == 0 && !q.closed {
-		q.some.Wait()
+		q.nonEmpty.Wait()
 	}
 	all := q.queue
 	q.queue = nil
 	return all, !q.closed
 }
 
-func (q *outcomes) close() {
+func (q *outcomeQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
-	q.some.Signal()
+	q.nonEmpty.Signal()
 }
 
-// isHome tells the home once that what the command has made is in its folder, or never will be.
-func (o *outcome) isHome() {
-	if o.kept != nil {
-		o.kept()
-		o.kept = nil
+// acknowledge tells the home once that what the command has made is in its folder, or never will be.
+func (o *outcome) acknowledge() {
+	if o.ack != nil {
+		o.ack()
+		o.ack = nil
 	}
 }
 
-func (o *outcome) drop() {
-	o.isHome()
+func (o *outcome) release() {
+	o.acknowledge()
 	for _, out := range o.outputs {
 		out.Data.Close()
 	}
 }
 
-// settleAll writes every outcome, one by one.
-func (s *spread) settleAll(c *client) {
+// commitLoop writes every outcome, one by one.
+func (d *distributor) commitLoop(c *client) {
 	for more := true; more; {
 		var all []outcome
-		all, more = s.outcomes.take()
+		all, more = d.outcomes.takeAll()
 		for k := range all {
 			o := &all[k]
-			if o.State == task.Cancelled || !c.claim(o.row) {
-				o.drop()
+			if o.State == task.Cancelled || !c.claimOutcome(o.row) {
+				o.release()
 				continue
 			}
-			if s.run.stopper.Writing.Err() != nil {
-				s.run.pass(o.row.Row)
-			} else if err := s.settle(c, o); errors.Is(err, errDiscarded) {
-				o.drop()
+			if d.run.stopper.Writing.Err() != nil {
+				d.run.skipOutput(o.row.Row)
+			} else if err := d.commitOutcome(c, o); errors.Is(err, errDiscarded) {
+				o.release()
 				continue
 			} else if err != nil {
-				s.run.stopper.Stop(err)
+				d.run.stopper.Stop(err)
 			}
-			o.drop()
+			o.release()
 			c.mu.Lock()
-			c.forget(o.row)
+			c.removeRow(o.row)
 			c.mu.Unlock()
 		}
 	}
@@ -113,74 +113,74 @@ func (s *spread) settleAll(c *client) {
 // errDiscarded reports that an outcome was not written, because its row runs again.
 var errDiscarded = errors.New("the outcome was discarded")
 
-// settle writes one outcome.
-func (s *spread) settle(c *client, o *outcome) error {
+// commitOutcome writes one outcome.
+func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	c.mu.Lock()
 	u := *o.row
-	o.row.failed = nil
+	o.row.startFailure = nil
 	c.mu.Unlock()
-	host := s.names.of(o.Host)
-	if u.failed != nil && host == hereHost { // no node can start it
-		f := *u.failed
-		f.attempts, f.link = max(1, int(o.Fails)), u.post.link
-		s.run.status.started()
-		s.run.status.ended(true, true)
-		return s.run.commit(f)
+	host := d.nodeNames.nameOf(o.Host)
+	if u.startFailure != nil && host == joblogLocalHost { // no node can start it
+		f := *u.startFailure
+		f.attempts, f.nodeJob = max(1, int(o.Fails)), u.session.nodeJob
+		d.run.status.taskStarted()
+		d.run.status.taskEnded(true, true)
+		return d.run.commit(f)
 	}
-	if u.failed != nil {
-		u.failed.discard()
+	if u.startFailure != nil {
+		u.startFailure.discardOutput()
 	}
-	f := finished{row: u.Row, line: s.run.inputs.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host, link: u.post.link}
+	f := finishedTask{row: u.Row, commandLine: d.run.inputs.template.Line(u.Row), attempts: max(1, int(o.Fails)), host: host, nodeJob: u.session.nodeJob}
 	if o.State == task.Done {
 		f.attempts = int(o.Fails) + 1
 	}
 	index := u.Seq - 1
-	r, err := o.result(index)
+	r, err := o.decodeResult(index)
 	if err != nil {
 		r = command.Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: fmt.Sprintf("task %d: %v", u.Seq, err), Start: time.Now()}
 	}
-	discarded, notTaken := s.take(c, o, index, r.State)
+	discarded, notTaken := d.applyChanges(c, o, index, r.State)
 	if discarded {
 		return errDiscarded
 	}
-	s.run.announce(f.line)
+	d.run.echoCommand(f.commandLine)
 	f.result = proc.Result{
 		Outcome: task.Outcome{State: r.State, Exit: r.Exit, Signal: r.Signal, Wall: r.Wall, Usage: r.Usage},
 		Start:   r.Start,
 	}
-	f.detail, f.late, f.sent = r.Detail, r.Detail == command.Timeout, u.sent
+	f.failureDetail, f.timedOut, f.bytesSent = r.Detail, r.Detail == command.Timeout, u.bytesSent
 	missing := r.Exit == proc.ExitNotFound || r.Exit == proc.ExitNotExecutable
 	if missing {
 		r.Reason = cmp.Or(r.Reason, o.Reason)
 	}
-	if r.Reason = s.carried.hint(r.Reason); r.Reason != "" {
+	if r.Reason = d.carry.failureHint(r.Reason); r.Reason != "" {
 		f.result.Err = errors.New(core.Reword(r.Reason))
 		if strings.Contains(r.Reason, command.NoDir) {
 			f.result.Err = fmt.Errorf("%s runs an earlier release of filch, which does not support --carry: upgrade it, or exclude it with --avoid", f.host)
-		} else if s.run.shell.IsMissing(r.Reason) {
-			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, s.run.shell.Name)
+		} else if d.run.shell.IsMissing(r.Reason) {
+			f.result.Err = fmt.Errorf("%s does not have %s, the shell of this run: install it on that machine, choose another shell with PARALLEL_SHELL, or exclude that node with --avoid", f.host, d.run.shell.Name)
 		} else if missing {
 			f.result.Err = errors.New(command.NotStartedAt(f.host, r.Reason, "here"))
 		}
 	}
-	f.stdout, f.stderr = o.stream(index, command.Stdout, r.Stdout), o.stream(index, command.Stderr, r.Stderr)
+	f.stdout, f.stderr = o.takeStream(index, command.Stdout, r.Stdout), o.takeStream(index, command.Stderr, r.Stderr)
 	if notTaken != nil {
 		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(notTaken)
 	}
-	o.isHome() // before the output is printed, which may have to wait
-	if f.late {
-		f.result.Err = fmt.Errorf("task %d %w: %s", u.Seq, timedOut{u.limit}, abbreviated(f.line))
+	o.acknowledge() // before the output is printed, which may have to wait
+	if f.timedOut {
+		f.result.Err = fmt.Errorf("task %d %w: %s", u.Seq, timeoutError{u.remoteTimeout}, abbreviate(f.commandLine))
 	} else {
-		s.run.times.observe(r.Wall)
+		d.run.timeouts.recordRunTime(r.Wall)
 	}
-	s.run.status.started()
-	s.run.status.took(r.Wall)
-	s.run.status.ended(r.State == task.Failed, true)
-	return s.run.commit(f)
+	d.run.status.taskStarted()
+	d.run.status.recordRunTime(r.Wall)
+	d.run.status.taskEnded(r.State == task.Failed, true)
+	return d.run.commit(f)
 }
 
-// result is what the task ended in, as the node that ran it tells.
-func (o *outcome) result(index uint64) (r command.Result, err error) {
+// decodeResult is what the task ended in, as the node that ran it tells.
+func (o *outcome) decodeResult(index uint64) (r command.Result, err error) {
 	k := index - o.Piece.Lo
 	if k >= uint64(len(o.Values)) {
 		if o.Reason == "" {
@@ -212,8 +212,8 @@ func (o *outcome) result(index uint64) (r command.Result, err error) {
 	return r, nil
 }
 
-// stream is an output of a task, which the caller then owns.
-func (o *outcome) stream(index uint64, name uint8, inline []byte) outputStream {
+// takeStream is an output of a task, which the caller then owns.
+func (o *outcome) takeStream(index uint64, name uint8, inline []byte) outputStream {
 	for k, out := range o.outputs {
 		if out.Index == index && out.Name == name {
 			o.outputs = append(o.outputs[:k:k], o.outputs[k+1:]...)
@@ -246,69 +246,69 @@ func (b inlineBlob) Reader() io.Reader { return strings.NewReader(string(b)) }
 
 func (b inlineBlob) Close() error { return nil }
 
-// hereHost is this machine in the job log.
-const hereHost = ":"
+// joblogLocalHost is this machine in the job log.
+const joblogLocalHost = ":"
 
-// names are those of nodes, for people.
-type names struct {
-	mu      sync.Mutex
-	cluster *localCluster
-	known   map[core.PeerID]string
-	asked   time.Time
+// nodeNames are those of nodes, for people.
+type nodeNames struct {
+	mu          sync.Mutex
+	cluster     *localCluster
+	byID        map[core.PeerID]string
+	refreshedAt time.Time
 }
 
-// askEvery bounds how often the node is asked for names.
-const askEvery = time.Second
+// nameRefreshInterval bounds how often the node is asked for names.
+const nameRefreshInterval = time.Second
 
-func (n *names) init(c *localCluster) {
-	n.cluster, n.known = c, make(map[core.PeerID]string)
-	n.learn()
+func (n *nodeNames) init(c *localCluster) {
+	n.cluster, n.byID = c, make(map[core.PeerID]string)
+	n.indexMembers()
 }
 
-func (n *names) learn() {
+func (n *nodeNames) indexMembers() {
 	for _, m := range n.cluster.members {
 		if m.Name != "" {
-			n.known[core.PeerID(m.ID)] = m.Name
+			n.byID[core.PeerID(m.ID)] = m.Name
 		}
 	}
 }
 
-// isHere reports whether a peer is this machine.
-func (n *names) isHere(p core.PeerID) bool {
-	return p == "" || p == ownHome || p == core.PeerID(n.cluster.node.ID)
+// isLocal reports whether a peer is this machine.
+func (n *nodeNames) isLocal(p core.PeerID) bool {
+	return p == "" || p == inProcessHomeID || p == core.PeerID(n.cluster.node.ID)
 }
 
-// of is the name of a peer; that of this machine is ":".
-func (n *names) of(p core.PeerID) string {
-	if n.isHere(p) {
-		return hereHost
+// stdoutPath is the name of a peer; that of this machine is ":".
+func (n *nodeNames) nameOf(p core.PeerID) string {
+	if n.isLocal(p) {
+		return joblogLocalHost
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if name := n.known[p]; name != "" {
+	if name := n.byID[p]; name != "" {
 		return name
 	}
-	if time.Since(n.asked) > askEvery { // a new member
-		n.asked = time.Now()
-		ctx, cancel := context.WithTimeout(context.Background(), askEvery)
+	if time.Since(n.refreshedAt) > nameRefreshInterval { // a new member
+		n.refreshedAt = time.Now()
+		ctx, cancel := context.WithTimeout(context.Background(), nameRefreshInterval)
 		defer cancel()
 		if all, err := n.cluster.client.Members(ctx); err == nil {
 			n.cluster.members = all
-			n.learn()
+			n.indexMembers()
 		}
 	}
-	if name := n.known[p]; name != "" {
+	if name := n.byID[p]; name != "" {
 		return name
 	}
 	return string(p)
 }
 
-func (n *names) list(peers []core.PeerID) string {
+func (n *nodeNames) joinNames(peers []core.PeerID) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var all []string
 	for _, p := range peers {
-		name := n.known[p]
+		name := n.byID[p]
 		if name == "" {
 			name = string(p)
 		}

@@ -13,27 +13,27 @@ import (
 
 // pipeOptions are the flags of run that divide a stream among commands, which read it on their standard input.
 type pipeOptions struct {
-	enabled   bool
-	block     string
-	patience  string
-	recStart  string
-	recEnd    string
-	regexp    bool
-	removeSep bool
+	enabled      bool
+	blockSize    string
+	blockTimeout string
+	recStart     string
+	recEnd       string
+	regexp       bool
+	removeSep    bool
 
-	part       bool
+	pipePart   bool
 	roundRobin bool
 	cat, fifo  bool
 	tee        bool
-	keyOptions
+	partitionOptions
 }
 
 func (o *pipeOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.enabled, "pipe", false,
 		"split standard input into blocks of whole lines, and feed each block to the standard input of one command")
-	f.StringVar(&o.block, "block", "1M",
+	f.StringVar(&o.blockSize, "block", "1M",
 		"with --pipe, make blocks of up to `SIZE`, such as 10M or 500k; to count lines or records instead, use -N")
-	f.StringVar(&o.patience, "block-timeout", "",
+	f.StringVar(&o.blockTimeout, "block-timeout", "",
 		"with --pipe, pass on an incomplete block after waiting `TIME` for more input")
 	f.StringVar(&o.recStart, "recstart", "", "with --pipe, split the input only where a record begins with `TEXT`")
 	f.StringVar(&o.recEnd, "recend", "\n",
@@ -43,7 +43,7 @@ func (o *pipeOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.removeSep, "remove-rec-sep", false,
 		"remove the record separators given by --recstart and --recend from each block")
 	f.Lookup("recend").DefValue = ""
-	f.BoolVar(&o.part, "pipe-part", false,
+	f.BoolVar(&o.pipePart, "pipe-part", false,
 		"like --pipe, but split the files given with -a or ::::; this is faster, because the data does not pass "+
 			"through filch")
 	f.BoolVar(&o.roundRobin, "round-robin", false,
@@ -52,14 +52,14 @@ func (o *pipeOptions) register(f *pflag.FlagSet) {
 		"like --pipe, but write each block to a temporary file and replace {} with the file's name")
 	f.BoolVar(&o.fifo, "fifo", false,
 		"like --pipe, but write each block to a named pipe and replace {} with the pipe's name")
-	o.keyOptions.register(f)
+	o.partitionOptions.register(f)
 	f.BoolVar(&o.tee, "tee", false,
 		"send a copy of all standard input to every command, as in: filch run --pipe --tee 'wc {}' ::: -l -c")
 }
 
-// pipes reports whether commands read blocks, and the flag that says so.
-func (o *pipeOptions) pipes() (flag string, ok bool) {
-	if o.part {
+// activeFlag reports whether commands read blocks, and the flag that says so.
+func (o *pipeOptions) activeFlag() (flag string, ok bool) {
+	if o.pipePart {
 		return "--pipe-part", true
 	}
 	return "--pipe", o.enabled || o.roundRobin || o.cat || o.fifo || o.tee
@@ -67,18 +67,18 @@ func (o *pipeOptions) pipes() (flag string, ok bool) {
 
 // checkPipe refuses what cannot be had with --pipe.
 func (o *runOptions) checkPipe() error {
-	flag, ok := o.pipe.pipes()
+	flag, ok := o.pipe.activeFlag()
 	switch {
 	case !ok:
 		for _, name := range []string{"block", "block-timeout", "recstart", "recend", "regexp", "remove-rec-sep", "group-by", "bin", "shard"} {
-			if o.given(name) && !o.speaks().quiet {
+			if o.isSet(name) && !o.activeDialect().noHints {
 				return fmt.Errorf("--%s requires --pipe, because it controls how standard input is split", name)
 			}
 		}
 		return nil
 	case o.input.shuffle:
 		return fmt.Errorf("%s cannot be used with --shuf, because it does not read all input in advance", flag)
-	case o.pipe.part && o.pipe.groupBy == "" && (o.given("max-replace-args") || o.given("max-args") || o.input.pack.maxLines != ""):
+	case o.pipe.pipePart && o.pipe.groupBy == "" && (o.isSet("max-replace-args") || o.isSet("max-args") || o.input.pack.maxLines != ""):
 		return errors.New("--pipe-part does not count records, so it cannot be used with -N, -n or -L: omit them, or use --pipe")
 	case o.pipe.roundRobin && o.job.retries != 1:
 		return errors.New("--round-robin cannot give a command its input a second time, so a failed command cannot be retried: omit --retries")
@@ -87,31 +87,31 @@ func (o *runOptions) checkPipe() error {
 	case o.detached:
 		return fmt.Errorf("%s cannot be used with --detach, because a background job cannot read your standard input", flag)
 	}
-	_, err := o.blocks(1, io.Discard)
+	_, err := o.parseBlockFlags(1, io.Discard)
 	return err
 }
 
-// blocks reads the flags.
-func (o *runOptions) blocks(jobs int, notices io.Writer) (b parallel.Blocks, err error) {
+// parseBlockFlags reads the flags.
+func (o *runOptions) parseBlockFlags(jobs int, notices io.Writer) (b parallel.Blocks, err error) {
 	b = parallel.Blocks{
 		Marks: parallel.Marks{Start: o.pipe.recStart, End: o.pipe.recEnd, Regexp: o.pipe.regexp}, Remove: o.pipe.removeSep, Header: parallel.ParseHeader(o.input.header), Jobs: jobs,
-		Warn: func(what string) { fmt.Fprintf(notices, "%s: %s\n", o.speaks().program, what) },
+		Warn: func(what string) { fmt.Fprintf(notices, "%s: %s\n", o.activeDialect().programName, what) },
 	}
-	if o.given("recstart") && !o.given("recend") {
+	if o.isSet("recstart") && !o.isSet("recend") {
 		b.End = ""
 	}
 	if !b.Regexp {
 		b.Start, b.End = unescape(b.Start), unescape(b.End)
 	}
-	b.Text = o.speaks().tidyInput && !o.input.raw && !o.given("recend")
-	if b.Size, err = parseCount(strings.TrimPrefix(o.pipe.block, "-")); err == nil && b.Size == 0 {
+	b.Text = o.activeDialect().normalizesInput && !o.input.raw && !o.isSet("recend")
+	if b.Size, err = parseCount(strings.TrimPrefix(o.pipe.blockSize, "-")); err == nil && b.Size == 0 {
 		err = errors.New("the block size must be at least 1 byte")
 	}
 	if err != nil {
 		return b, fmt.Errorf("--block: %w", err)
 	}
-	if o.pipe.patience != "" {
-		if b.Patience, err = parallel.ParseDuration(o.pipe.patience); err != nil {
+	if o.pipe.blockTimeout != "" {
+		if b.Patience, err = parallel.ParseDuration(o.pipe.blockTimeout); err != nil {
 			return b, fmt.Errorf("--block-timeout: %w", err)
 		}
 	}
@@ -121,29 +121,29 @@ func (o *runOptions) blocks(jobs int, notices io.Writer) (b parallel.Blocks, err
 		}
 	}
 	switch {
-	case o.given("max-replace-args"):
+	case o.isSet("max-replace-args"):
 		b.Records = o.input.pack.replaceArgs
-	case o.given("max-args"):
+	case o.isSet("max-args"):
 		b.Records = o.input.pack.maxArgs
 	}
 	return b, nil
 }
 
 // openPipe opens standard input or files as blocks, and makes a template of the command.
-func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way) (*intake, error) {
+func (o *runOptions) openPipe(command []string, sources []parallel.Source, env inputEnv) (*runInputs, error) {
 	if len(command) == 0 {
 		return nil, errors.New("--pipe: give the command that reads the blocks, such as cat")
 	}
-	blocks, err := o.blocks(w.jobs, w.notices)
+	blocks, err := o.parseBlockFlags(env.maxJobs, env.notices)
 	if err != nil {
 		return nil, err
 	}
-	in := &intake{}
-	if in.language, err = o.input.language(nil, w.dialect); err != nil {
+	in := &runInputs{}
+	if in.language, err = o.input.buildLanguage(nil, env.dialect); err != nil {
 		return nil, err
 	}
 	in.template, err = parallel.ParseTemplate(command, parallel.Style{
-		Quote: o.input.quote, Literal: w.literal, Syntax: w.syntax, Language: in.language, Repeat: o.input.repeats(), Jobs: w.jobs, NoInput: !o.pipe.cat && !o.pipe.fifo,
+		Quote: o.input.quote, Literal: env.literal, Syntax: env.syntax, Language: in.language, Repeat: o.input.repeatsWords(), Jobs: env.maxJobs, NoInput: !o.pipe.cat && !o.pipe.fifo,
 	})
 	if err == nil && in.template.UsesTotal() {
 		err = errors.New("--pipe: {##} cannot be used, because the number of blocks is not known in advance")
@@ -151,7 +151,7 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way
 	if err != nil {
 		return nil, err
 	}
-	if in.rows, err = o.openBlocks(blocks, sources, w); err != nil {
+	if in.rows, err = o.openBlocks(blocks, sources, env); err != nil {
 		return nil, err
 	}
 	switch {
@@ -159,8 +159,8 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way
 		in.rows, err = parallel.Name(in.rows, mkfifo)
 	case o.pipe.cat:
 		in.rows, err = parallel.Name(in.rows, nil)
-	case w.dialect.voidInput && !o.pipe.part:
-		in.rows = voided{in.rows}
+	case env.dialect.pipeHasEmptyInput && !o.pipe.pipePart:
+		in.rows = emptyInputFeed{in.rows}
 	}
 	return in, err
 }
@@ -169,7 +169,7 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, w way
 const partsPerJob = 10
 
 // openBlocks opens what is divided, and the values after :::.
-func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, w way) (parallel.Feed, error) {
+func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, env inputEnv) (parallel.Feed, error) {
 	var files []string
 	var given []parallel.Source
 	for _, s := range sources {
@@ -179,37 +179,37 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, w 
 			given = append(given, s)
 		}
 	}
-	if o.pipe.part {
+	if o.pipe.pipePart {
 		if len(files) == 0 {
 			return nil, errors.New("--pipe-part: name the files with :::: or -a")
 		}
-		if how, _ := o.pipe.divides(); o.pipe.tee || how != "" {
+		if how, _ := o.pipe.partitionMode(); o.pipe.tee || how != "" {
 			stream, err := parallel.Concatenate(files)
 			if err != nil {
 				return nil, err
 			}
-			w.stdin = stream
-			return o.openStream(b, given, w)
+			env.stdin = stream
+			return o.openStream(b, given, env)
 		}
 		divides := 0
 		switch {
 		case o.pipe.roundRobin: // there is no way through filch on which commands could take turns
-			divides = w.jobs
-		case !o.given("block"):
-			divides = partsPerJob * w.jobs
-		case strings.HasPrefix(o.pipe.block, "-"):
-			divides = b.Size * w.jobs
+			divides = env.maxJobs
+		case !o.isSet("block"):
+			divides = partsPerJob * env.maxJobs
+		case strings.HasPrefix(o.pipe.blockSize, "-"):
+			divides = b.Size * env.maxJobs
 		}
 		return parallel.OpenParts(files, b, divides)
 	}
-	return o.openStream(b, given, w)
+	return o.openStream(b, given, env)
 }
 
 // openStream is openBlocks for standard input.
-func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, w way) (parallel.Feed, error) {
+func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, env inputEnv) (parallel.Feed, error) {
 	var values parallel.Feed
 	if len(given) > 0 {
-		in, err := o.input.open([]string{"{}"}, given, w)
+		in, err := o.input.open([]string{"{}"}, given, env)
 		if err != nil {
 			return nil, err
 		}
@@ -219,40 +219,40 @@ func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, w wa
 		if values == nil {
 			return nil, errors.New("--tee requires inputs after :::, one for each command that receives the data")
 		}
-		return parallel.Tee(w.stdin, values)
+		return parallel.Tee(env.stdin, values)
 	}
-	if o.input.skipBlank && o.speaks().lenient {
-		w.stdin = parallel.WithoutBlank(w.stdin)
+	if o.input.skipBlank && o.activeDialect().gnuQuirks {
+		env.stdin = parallel.WithoutBlank(env.stdin)
 	}
-	how, _ := o.pipe.divides()
+	how, _ := o.pipe.partitionMode()
 	if how == "bin" || how == "shard" {
-		return o.openBins(w.stdin, w.jobs)
+		return o.openBins(env.stdin, env.maxJobs)
 	}
 	openPipe := parallel.OpenPipe
 	if how == "group" {
 		openPipe = func(r io.Reader, b parallel.Blocks) (*parallel.Pipe, error) { return o.openGroups(b, r) }
 	}
-	rows, err := openPipe(w.stdin, b)
+	rows, err := openPipe(env.stdin, b)
 	switch {
 	case err != nil && values != nil:
 		return nil, errors.Join(err, values.Close())
 	case err != nil:
 		return nil, err
 	case o.pipe.roundRobin:
-		return parallel.RoundRobin(rows, w.jobs, o.print.keepOrder), nil
+		return parallel.RoundRobin(rows, env.maxJobs, o.print.keepOrder), nil
 	case values != nil:
-		return &valued{Feed: rows, values: values}, nil
+		return &blockValuesFeed{Feed: rows, values: values}, nil
 	}
 	return rows, nil
 }
 
 // A valued feed has the blocks of a stream, and the values after ::: for as many of them as there are.
-type valued struct {
+type blockValuesFeed struct {
 	parallel.Feed
 	values parallel.Feed
 }
 
-func (v *valued) Next() (parallel.Row, error) {
+func (v *blockValuesFeed) Next() (parallel.Row, error) {
 	row, err := v.Feed.Next()
 	if err != nil {
 		return row, err
@@ -267,9 +267,9 @@ func (v *valued) Next() (parallel.Row, error) {
 }
 
 // A voided feed has an empty input for each block that has none.
-type voided struct{ parallel.Feed }
+type emptyInputFeed struct{ parallel.Feed }
 
-func (v voided) Next() (parallel.Row, error) {
+func (v emptyInputFeed) Next() (parallel.Row, error) {
 	row, err := v.Feed.Next()
 	if row.Columns == nil {
 		row.Columns, row.Void = []string{""}, true
@@ -277,4 +277,4 @@ func (v voided) Next() (parallel.Row, error) {
 	return row, err
 }
 
-func (v *valued) Close() error { return errors.Join(v.Feed.Close(), v.values.Close()) }
+func (v *blockValuesFeed) Close() error { return errors.Join(v.Feed.Close(), v.values.Close()) }

@@ -35,14 +35,14 @@ func loginSession() int {
 	return id
 }
 
-// inherit returns a file that this process was started with, for itself alone.
-func inherit(fd int) *os.File {
+// inheritedFile returns a file that this process was started with, for itself alone.
+func inheritedFile(fd int) *os.File {
 	unix.CloseOnExec(fd)
 	return os.NewFile(uintptr(fd), "inherited")
 }
 
-// duplicate returns the same open file again.
-func duplicate(f *os.File) (*os.File, error) {
+// dupFile returns the same open file again.
+func dupFile(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -58,9 +58,9 @@ const (
 	filesReserved = 64
 )
 
-// mostJobs returns the largest number of commands that may run at once within the
+// systemJobLimit returns the largest number of commands that may run at once within the
 // limits of this process, and the limit that this comes from.
-func mostJobs() (most int, limit string) {
+func systemJobLimit() (most int, limit string) {
 	most, limit = proc.MostCommands()
 	var l unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &l) == nil {
@@ -85,16 +85,16 @@ func watchReader(out *os.File, stop context.CancelCauseFunc) io.Writer {
 	if err != nil || info.Mode()&(os.ModeNamedPipe|os.ModeSocket) == 0 {
 		return out
 	}
-	return &watched{out: out, stop: stop}
+	return &pipeWatcher{out: out, stop: stop}
 }
 
-type watched struct {
+type pipeWatcher struct {
 	out  *os.File
 	stop context.CancelCauseFunc
 	once sync.Once
 }
 
-func (w *watched) Write(p []byte) (int, error) {
+func (w *pipeWatcher) Write(p []byte) (int, error) {
 	n, err := w.out.Write(p)
 	w.once.Do(func() { go w.watch(int(w.out.Fd())) })
 	return n, err
@@ -102,7 +102,7 @@ func (w *watched) Write(p []byte) (int, error) {
 
 // watch blocks until the other end is closed. It needs no end of its own: it
 // lives as long as the process, on a thread that sleeps in the kernel.
-func (w *watched) watch(fd int) {
+func (w *pipeWatcher) watch(fd int) {
 	set := []unix.PollFd{{Fd: int32(fd)}}
 	for {
 		n, err := unix.Poll(set, -1)
@@ -151,8 +151,8 @@ func setNiceOfThreads(n int) error {
 	return nil
 }
 
-// ownNice is the nice value of this process, which commands that run at peers get, too.
-func ownNice() int {
+// currentNice is the nice value of this process, which commands that run at peers get, too.
+func currentNice() int {
 	n, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
 	switch {
 	case err != nil:
@@ -163,9 +163,9 @@ func ownNice() int {
 	return n
 }
 
-// stopTogether has the commands of a run stop when a terminal or a shell stops filch (Ctrl-Z), and go on with it. Each has a process group of its own, which
+// forwardJobControl has the commands of a run stop when a terminal or a shell stops filch (Ctrl-Z), and go on with it. Each has a process group of its own, which
 // neither of them knows. end returns when no command is signalled any more.
-func stopTogether(r *proc.Runner) (end func()) {
+func forwardJobControl(r *proc.Runner) (end func()) {
 	if signal.Ignored(syscall.SIGTSTP) {
 		return func() {}
 	}

@@ -18,16 +18,16 @@ func mkfifo(string) error {
 // loginSession is 0: all of the user.
 func loginSession() int { return 0 }
 
-// inherit is for files that no process here is started with.
-func inherit(fd int) *os.File { return os.NewFile(uintptr(fd), "inherited") }
+// inheritedFile is for files that no process here is started with.
+func inheritedFile(fd int) *os.File { return os.NewFile(uintptr(fd), "inherited") }
 
-// duplicate returns the file itself, which a command has once.
-func duplicate(f *os.File) (*os.File, error) { return f, nil }
+// dupFile returns the file itself, which a command has once.
+func dupFile(f *os.File) (*os.File, error) { return f, nil }
 
 func umask() *int { return nil }
 
-// mostJobs returns the largest number of commands that may run at once, and why.
-func mostJobs() (most int, limit string) { return 256, "that is the maximum on this system" }
+// systemJobLimit returns the largest number of commands that may run at once, and why.
+func systemJobLimit() (most int, limit string) { return 256, "that is the maximum on this system" }
 
 // listSignals ask a run which commands run: there are none.
 var listSignals []os.Signal
@@ -41,8 +41,8 @@ func setNice(int) error { return errors.New("nice values are not supported on th
 // signalNamed returns 0: commands cannot be asked to end.
 func signalNamed(string) syscall.Signal { return 0 }
 
-// ownNice is 0: that of any node.
-func ownNice() int { return 0 }
+// currentNice is 0: that of any node.
+func currentNice() int { return 0 }
 
-// stopTogether does nothing: there is no Ctrl-Z.
-func stopTogether(*proc.Runner) (end func()) { return func() {} }
+// forwardJobControl does nothing: there is no Ctrl-Z.
+func forwardJobControl(*proc.Runner) (end func()) { return func() {} }

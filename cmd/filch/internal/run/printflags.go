@@ -14,25 +14,25 @@ import (
 
 // printOptions are the flags of run that say how the output of commands is printed or saved, and what is printed beside it.
 type printOptions struct {
-	keepOrder  bool
-	tag        bool
-	lineBuffer bool
-	ungroup    bool
-	output     cli.OutputFormat
-	results    string
-	parset     string // as the shell's function gives it
-	bar, eta   bool
+	keepOrder        bool
+	tag              bool
+	lineBuffer       bool
+	ungroup          bool
+	output           cli.OutputFormat
+	results          string
+	parset           string // as the shell's function gives it
+	progressBar, eta bool
 
-	tagString   string
-	showCommand int
-	verbose     bool
-	progress    bool
-	latestLine  bool
-	files       bool
-	color       bool
-	colorFailed bool
-	tmpdir      string
-	templates   []string
+	tagString     string
+	showCommand   int
+	verbose       bool
+	progress      bool
+	latestLine    bool
+	outputToFiles bool
+	color         bool
+	colorFailed   bool
+	tmpdir        string
+	templates     []string
 
 	colorTag       bool
 	colorTagString string
@@ -48,7 +48,7 @@ func (o *printOptions) register(f *pflag.FlagSet) {
 	f.BoolVar(&o.latestLine, "latest-line", false,
 		"show only the latest line of each command's output, updated in place; without a terminal, act like "+
 			"--line-buffer")
-	f.BoolVar(&o.files, "files", false, "save each command's output in a temporary file, and print the file's name")
+	f.BoolVar(&o.outputToFiles, "files", false, "save each command's output in a temporary file, and print the file's name")
 	f.BoolVar(&o.color, "color", false, "print each command's output in a different colour")
 	f.BoolVar(&o.colorTag, "ctag", false, "")
 	f.StringVar(&o.colorTagString, "ctag-string", "", "")
@@ -60,8 +60,8 @@ func (o *printOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.tmpdir, "tmpdir", "", "store buffered output in the directory `DIR` instead of $TMPDIR")
 }
 
-// apply has this process and its commands use --tmpdir.
-func (o *printOptions) apply() error {
+// exportTmpdir has this process and its commands use --tmpdir.
+func (o *printOptions) exportTmpdir() error {
 	if o.tmpdir == "" {
 		return nil
 	}
@@ -71,8 +71,8 @@ func (o *printOptions) apply() error {
 	return os.Setenv("TMPDIR", o.tmpdir)
 }
 
-// colors are those of terminals with 256 that are readable below white letters.
-var colors = []int{134, 21, 28, 130, 24, 90, 64, 160, 61, 100, 30, 125}
+// backgroundColors are those of terminals with 256 that are readable below white letters.
+var backgroundColors = []int{134, 21, 28, 130, 24, 90, 64, 160, 61, 100, 30, 125}
 
 // colorOf is what switches to the colour of a command; "" is none.
 func (o *printOptions) colorOf(seq uint64, failed bool) string {
@@ -81,15 +81,15 @@ func (o *printOptions) colorOf(seq uint64, failed bool) string {
 	case failed && o.colorFailed:
 		color = 196
 	case o.color:
-		color = colors[(seq-1)%uint64(len(colors))]
+		color = backgroundColors[(seq-1)%uint64(len(backgroundColors))]
 	default:
 		return ""
 	}
 	return fmt.Sprintf("\x1b[48;5;%03d;38;5;231m\x1b[K", color)
 }
 
-// toFile writes the output of a task to a file, and returns its name.
-func toFile(s parallel.Stream) (string, error) {
+// writeTempFile writes the output of a task to a file, and returns its name.
+func writeTempFile(s parallel.Stream) (string, error) {
 	f, err := os.CreateTemp("", "par*.par")
 	if err != nil {
 		return "", fmt.Errorf("--files: %w", err)

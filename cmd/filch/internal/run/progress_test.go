@@ -17,24 +17,24 @@ func TestARunEstimatesARangeOrNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer null.Close()
-		s := newStatus(null, func(parallel.Progress) string { return "" }, false)
+		s := newStatusLine(null, func(parallel.Progress) string { return "" }, false)
 		defer s.close()
 		drawn := func() (p parallel.Progress) {
 			s.update(func(*parallel.Progress) {}, true)
 			s.update(func(now *parallel.Progress) { p = *now }, false)
 			return p
 		}
-		s.total(100)
+		s.setTotal(100)
 		for range 40 {
-			s.started()
+			s.taskStarted()
 			time.Sleep(time.Second)
-			s.took(time.Second)
-			s.ended(false, true)
+			s.recordRunTime(time.Second)
+			s.taskEnded(false, true)
 		}
 		if p := drawn(); p.Least > time.Minute || p.Most < time.Minute || p.Most > 2*time.Minute {
 			t.Errorf("a minute is left, not %v to %v", p.Least, p.Most)
 		}
-		s.started()
+		s.taskStarted()
 		time.Sleep(time.Minute)
 		if p := drawn(); p.Most != 0 {
 			t.Errorf("%v to %v, although the pace has changed", p.Least, p.Most)

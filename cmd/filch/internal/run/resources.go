@@ -25,8 +25,8 @@ func usableMemory() int64 {
 	return min(t.Memory, proc.MemoryLimit())
 }
 
-// ownUmask is this process's umask; -1 where it cannot be had without changing it for a moment.
-func ownUmask() int {
+// readUmask is this process's umask; -1 where it cannot be had without changing it for a moment.
+func readUmask() int {
 	b, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return -1
@@ -41,15 +41,15 @@ func ownUmask() int {
 	return -1
 }
 
-// supplies is what this machine has for the commands beside cores and memory: what its node says, or what is found. A run without such needs does not look.
-func (x *execution) supplies() (has []task.Supply) {
+// namedResources is what this machine has for the commands beside cores and memory: what its node says, or what is found. A run without such needs does not look.
+func (x *execution) namedResources() (has []task.Supply) {
 	switch {
 	case len(x.plan.needs.Named) == 0:
 		return nil
-	case x.spread == nil || x.spread.cluster == nil:
+	case x.distributor == nil || x.distributor.cluster == nil:
 		return proc.Devices()
 	}
-	for _, text := range x.spread.cluster.node.Has {
+	for _, text := range x.distributor.cluster.node.Has {
 		if s, err := task.ParseSupply(text); err == nil { // else the node is of a later release
 			has = append(has, s)
 		}
@@ -70,23 +70,23 @@ func limitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
 	return notices
 }
 
-// followEvery is how often it is looked whether the affinity mask or the cgroup's quota has changed.
-const followEvery = time.Second
+// cpuPollInterval is how often it is looked whether the affinity mask or the cgroup's quota has changed.
+const cpuPollInterval = time.Second
 
-// followCPUs changes how many commands run at once when --jobs means another number than before, because the machine allows this process more or
+// watchCPUs changes how many commands run at once when --jobs means another number than before, because the machine allows this process more or
 // fewer CPUs. It publishes what commands use that no node of this machine counts, so that nodes leave them room. The caller calls end.
-func (c *client) followCPUs() (end func()) {
+func (c *client) watchCPUs() (end func()) {
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		var use proc.CoreUse
 		defer use.Close()
-		jobs := c.run.jobs
-		for range again.Every(ctx, followEvery) {
+		jobs := c.run.maxJobs
+		for range again.Every(ctx, cpuPollInterval) {
 			cpus := cli.UsableCPUs()
-			if now := c.run.jobsOf(cpus); now != jobs {
+			if now := c.run.jobsForCPUs(cpus); now != jobs {
 				jobs = now
 				c.resize(jobs)
 			}
-			if n := c.uncounted(); n > 0 {
+			if n := c.inProcessCores(); n > 0 {
 				use.Divide(cpus, n)
 			} else {
 				use.Close()
@@ -95,13 +95,13 @@ func (c *client) followCPUs() (end func()) {
 	})
 }
 
-// uncounted is how many cores the commands of the home in this process hold.
-func (c *client) uncounted() int {
+// inProcessCores is how many cores the commands of the home in this process hold.
+func (c *client) inProcessCores() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var cores task.Amount
-	for _, u := range c.open {
-		if u.runs && u.post != nil && u.post.link == nil {
+	for _, u := range c.unfinished {
+		if u.isRunning && u.session != nil && u.session.nodeJob == nil {
 			cores += c.run.plan.needs.CoresOrOne()
 		}
 	}

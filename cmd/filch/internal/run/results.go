@@ -15,18 +15,18 @@ import (
 )
 
 // A results is where the output of tasks is saved, as --results asks. It is safe for concurrent use after begin.
-type results struct {
+type resultStore struct {
 	*parallel.Results
 
-	table *os.File // nil: there is none, or it is standard output
-	tags  bool     // the output in a table has tags
+	tableFile  *os.File // nil: there is none, or it is standard output
+	tagsOutput bool     // the output in a table has tags
 }
 
-// maxInTable is how much output of a task a record of a table has: it is made in memory.
-const maxInTable = 1 << 30
+// maxTableOutput is how much output of a task a record of a table has: it is made in memory.
+const maxTableOutput = 1 << 30
 
-// begin makes the table, whose header depends on the first row. The caller prints the header. A nil *results has none.
-func (r *results) begin(row parallel.Row) (header string, err error) {
+// openTable makes the table, whose header depends on the first row. The caller prints the header. A nil *results has none.
+func (r *resultStore) openTable(row parallel.Row) (header string, err error) {
 	if r == nil || r.Table == "" {
 		return "", nil
 	}
@@ -34,14 +34,14 @@ func (r *results) begin(row parallel.Row) (header string, err error) {
 	if r.File == "-" {
 		return header, nil
 	}
-	if r.table, err = os.Create(r.File); err != nil {
+	if r.tableFile, err = os.Create(r.File); err != nil {
 		return "", fmt.Errorf("--results: %w", err)
 	}
 	return header, nil
 }
 
-// printed returns what takes the place of standard output: the table, which is a file after begin, has the same order. A nil *results changes nothing.
-func (r *results) printed(stdout io.Writer) io.Writer {
+// outputWriter returns what takes the place of standard output: the table, which is a file after begin, has the same order. A nil *results changes nothing.
+func (r *resultStore) outputWriter(stdout io.Writer) io.Writer {
 	if r == nil || r.Table == "" || r.File == "-" {
 		return stdout
 	}
@@ -49,8 +49,8 @@ func (r *results) printed(stdout io.Writer) io.Writer {
 }
 
 // Write implements io.Writer: it writes to the table.
-func (r *results) Write(p []byte) (int, error) {
-	n, err := r.table.Write(p)
+func (r *resultStore) Write(p []byte) (int, error) {
+	n, err := r.tableFile.Write(p)
 	if err != nil {
 		err = &parallel.WriteError{Stream: "the table of --results", Err: err}
 	}
@@ -58,11 +58,11 @@ func (r *results) Write(p []byte) (int, error) {
 }
 
 // save writes what a task has printed, or returns the record of it that is to be printed. It does not close the streams.
-func (r *results) save(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (record string, err error) {
+func (r *resultStore) save(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (record string, err error) {
 	if r.Table == "" {
-		err = r.files(row, stdout, stderr)
+		err = r.writeFiles(row, stdout, stderr)
 	} else {
-		record, err = r.record(row, e, tag, stdout, stderr)
+		record, err = r.formatRecord(row, e, tag, stdout, stderr)
 	}
 	if err != nil {
 		err = fmt.Errorf("cannot save the output of task %d: %w", row.Seq, err)
@@ -70,8 +70,8 @@ func (r *results) save(row parallel.Row, e parallel.Entry, tag string, stdout, s
 	return record, err
 }
 
-// has reports whether the output of a row is there, in whole: its number was written last.
-func (r *results) has(row parallel.Row) bool {
+// isSaved reports whether the output of a row is there, in whole: its number was written last.
+func (r *resultStore) isSaved(row parallel.Row) bool {
 	_, _, seq, err := r.Files(row)
 	if err != nil || r.Table != "" {
 		return false
@@ -80,20 +80,20 @@ func (r *results) has(row parallel.Row) bool {
 	return err == nil && info.Size() > 0
 }
 
-// nameOf is the file that has what the command of a row has printed.
-func (r *results) nameOf(row parallel.Row) string {
+// stdoutPath is the file that has what the command of a row has printed.
+func (r *resultStore) stdoutPath(row parallel.Row) string {
 	name, _, _, _ := r.Files(row) // save has told of an error
 	return name
 }
 
-func (r *results) record(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (string, error) {
-	if stdout.Len()+stderr.Len() > maxInTable {
-		return "", fmt.Errorf("the output exceeds %d bytes, which is too large for a table: give --results a directory instead", maxInTable)
+func (r *resultStore) formatRecord(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (string, error) {
+	if stdout.Len()+stderr.Len() > maxTableOutput {
+		return "", fmt.Errorf("the output exceeds %d bytes, which is too large for a table: give --results a directory instead", maxTableOutput)
 	}
 	var texts [2]strings.Builder
 	for i, s := range []parallel.Stream{stdout, stderr} {
 		w := io.Writer(&texts[i])
-		if r.tags {
+		if r.tagsOutput {
 			w = parallel.Tagged(w, tag)
 		}
 		if _, err := s.WriteTo(w); err != nil {
@@ -105,21 +105,21 @@ func (r *results) record(row parallel.Row, e parallel.Entry, tag string, stdout,
 }
 
 // close closes the table. A nil *results has none.
-func (r *results) close() error {
-	if r == nil || r.table == nil {
+func (r *resultStore) close() error {
+	if r == nil || r.tableFile == nil {
 		return nil
 	}
-	return r.table.Close()
+	return r.tableFile.Close()
 }
 
-// files writes the files of a task.
-func (r *results) files(row parallel.Row, stdout, stderr parallel.Stream) error {
+// writeFiles writes the files of a task.
+func (r *resultStore) writeFiles(row parallel.Row, stdout, stderr parallel.Stream) error {
 	out, errs, seq, err := r.Files(row)
 	if err == nil {
 		err = os.MkdirAll(filepath.Dir(out), 0o777)
 	}
 	if err == nil {
-		err = claimResults(out, errs, seq)
+		err = claimResultFiles(out, errs, seq)
 	}
 	if err == nil {
 		err = saveStream(out, stdout)
@@ -133,15 +133,15 @@ func (r *results) files(row parallel.Row, stdout, stderr parallel.Stream) error 
 	return err
 }
 
-// claimResults makes the file seq of a new place empty. It marks the files beside it as results, which later ones
+// claimResultFiles makes the file seq of a new place empty. It marks the files beside it as results, which later ones
 // replace; other files are the user's, and an error.
-func claimResults(stdout, stderr, seq string) error {
+func claimResultFiles(stdout, stderr, seq string) error {
 	foreign := func(name string) error {
 		return fmt.Errorf("%s was not written by --results and would be overwritten: give another directory, or remove the file first", name)
 	}
 	text, err := os.ReadFile(seq)
 	if err == nil {
-		if len(text) > maxSeq || strings.Trim(string(text), "0123456789\n") != "" {
+		if len(text) > maxSeqFileSize || strings.Trim(string(text), "0123456789\n") != "" {
 			return foreign(seq)
 		}
 		return nil
@@ -157,8 +157,8 @@ func claimResults(stdout, stderr, seq string) error {
 	return os.WriteFile(seq, nil, 0o666)
 }
 
-// maxSeq is the longest number of a task, with a newline.
-const maxSeq = len("18446744073709551615\n")
+// maxSeqFileSize is the longest number of a task, with a newline.
+const maxSeqFileSize = len("18446744073709551615\n")
 
 func saveStream(path string, s parallel.Stream) error {
 	f, err := os.Create(path)

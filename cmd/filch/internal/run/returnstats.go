@@ -18,59 +18,59 @@ import (
 const (
 	// maxNeededPaths bounds the distinct paths that a run remembers.
 	maxNeededPaths = 256
-	// maxAdvised bounds the --show flags in a notice, and maxReasons the notices about other reasons.
-	maxAdvised, maxReasons = 8, 4
+	// maxShowHints bounds the --show flags in a notice, and maxReturnReasons the notices about other reasons.
+	maxShowHints, maxReturnReasons = 8, 4
 )
 
-// returns counts the commands that were sent back, by cause. Its methods may be called concurrently.
-type returns struct {
-	mu       sync.Mutex
-	withheld int                  // commands that needed paths which are not sent to other nodes
-	needs    map[machine.Need]int // how many of those commands needed each path
-	reasons  []returnReason       // of all other commands, in order of appearance
+// returnStats counts the commands that were sent back, by cause. Its methods may be called concurrently.
+type returnStats struct {
+	mu            sync.Mutex
+	withheldCount int                  // commands that needed paths which are not sent to other nodes
+	neededPaths   map[machine.Need]int // how many of those commands needed each path
+	reasons       []returnReason       // of all other commands, in order of appearance
 }
 
 // A returnReason stands for the commands whose reasons differ only in the path.
 type returnReason struct {
-	example  string
-	commands int
+	example string
+	count   int
 }
 
-func (r *returns) add(back carry.Return) {
+func (r *returnStats) add(back carry.Return) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(back.Needs) == 0 {
 		r.addReason(back.Reason)
 		return
 	}
-	if r.withheld++; r.needs == nil {
-		r.needs = make(map[machine.Need]int)
+	if r.withheldCount++; r.neededPaths == nil {
+		r.neededPaths = make(map[machine.Need]int)
 	}
 	for _, n := range back.Needs {
-		if r.needs[n] > 0 || len(r.needs) < maxNeededPaths {
-			r.needs[n]++
+		if r.neededPaths[n] > 0 || len(r.neededPaths) < maxNeededPaths {
+			r.neededPaths[n]++
 		}
 	}
 }
 
 // addReason counts a command that was sent back for another reason than a withheld path. The caller holds mu.
-func (r *returns) addReason(reason string) {
+func (r *returnStats) addReason(reason string) {
 	kind := func(reason string) string { return reason[strings.LastIndex(reason, ": ")+1:] }
 	i := slices.IndexFunc(r.reasons, func(known returnReason) bool { return kind(known.example) == kind(reason) })
 	switch {
 	case i >= 0:
-		r.reasons[i].commands++
-	case len(r.reasons) < maxReasons:
+		r.reasons[i].count++
+	case len(r.reasons) < maxReturnReasons:
 		r.reasons = append(r.reasons, returnReason{reason, 1})
-	case len(r.reasons) == maxReasons:
+	case len(r.reasons) == maxReturnReasons:
 		r.reasons = append(r.reasons, returnReason{"further reasons are not listed", 1})
 	default:
-		r.reasons[maxReasons].commands++
+		r.reasons[maxReturnReasons].count++
 	}
 }
 
-// stayed returns the notices about the commands that were sent back, one for each kind of cause.
-func (c *carried) stayed() []string {
+// returnNotices returns the notices about the commands that were sent back, one for each kind of cause.
+func (c *carryServer) returnNotices() []string {
 	if c == nil {
 		return nil
 	}
@@ -78,34 +78,34 @@ func (c *carried) stayed() []string {
 	if c.machine != nil {
 		advise = c.machine.Advise
 	}
-	return c.returns.notices(advise)
+	return c.returnStats.notices(advise)
 }
 
 // notices is stayed with the function that chooses the paths for --show.
-func (r *returns) notices(advise func([]machine.Need) []string) (lines []string) {
+func (r *returnStats) notices(advise func([]machine.Need) []string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.withheld > 0 {
+	if r.withheldCount > 0 {
 		lines = append(lines, r.withheldNotice(advise))
 	}
 	for _, reason := range r.reasons {
-		if reason.commands == 1 {
+		if reason.count == 1 {
 			lines = append(lines, "one command ran on this machine: "+reason.example)
 		} else {
-			lines = append(lines, fmt.Sprintf("%d commands ran on this machine, for reasons such as this one: %s", reason.commands, reason.example))
+			lines = append(lines, fmt.Sprintf("%d commands ran on this machine, for reasons such as this one: %s", reason.count, reason.example))
 		}
 	}
 	return lines
 }
 
 // withheldNotice describes the commands that needed withheld paths. The caller holds mu.
-func (r *returns) withheldNotice(advise func([]machine.Need) []string) string {
-	needs := slices.SortedFunc(maps.Keys(r.needs), func(a, b machine.Need) int {
-		return cmp.Or(cmp.Compare(r.needs[b], r.needs[a]), cmp.Compare(a.Path, b.Path))
+func (r *returnStats) withheldNotice(advise func([]machine.Need) []string) string {
+	needs := slices.SortedFunc(maps.Keys(r.neededPaths), func(a, b machine.Need) int {
+		return cmp.Or(cmp.Compare(r.neededPaths[b], r.neededPaths[a]), cmp.Compare(a.Path, b.Path))
 	})
 	subject, object := "one command ran on this machine because it needs", "it"
-	if r.withheld > 1 {
-		subject, object = fmt.Sprintf("%d commands ran on this machine because they need", r.withheld), "them"
+	if r.withheldCount > 1 {
+		subject, object = fmt.Sprintf("%d commands ran on this machine because they need", r.withheldCount), "them"
 	}
 	example, show := withTilde(needs[0].Path), advise(needs)
 	switch {
@@ -117,11 +117,11 @@ func (r *returns) withheldNotice(advise func([]machine.Need) []string) string {
 		example += " or other files that are not sent to other nodes"
 	}
 	var flags strings.Builder
-	for _, at := range show[:min(len(show), maxAdvised)] {
+	for _, at := range show[:min(len(show), maxShowHints)] {
 		flags.WriteString(" --show " + withTilde(at))
 	}
-	if len(show) > maxAdvised {
-		fmt.Fprintf(&flags, " and %d more paths", len(show)-maxAdvised)
+	if len(show) > maxShowHints {
+		fmt.Fprintf(&flags, " and %d more paths", len(show)-maxShowHints)
 	}
 	line := fmt.Sprintf("%s %s: add%s to let other nodes run %s", subject, example, &flags, object)
 	if i := slices.IndexFunc(needs, func(n machine.Need) bool { return len(advise([]machine.Need{n})) == 0 }); i >= 0 {

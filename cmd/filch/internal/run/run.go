@@ -66,10 +66,10 @@ If the --halt condition counts just one command, as now,fail=1 does, filch exits
 that triggered the halt.`
 
 // NewRunCmd returns the command "filch run".
-func NewRunCmd() *cobra.Command { return newRunCmdOf(filchRun) }
+func NewRunCmd() *cobra.Command { return newRunCmdForDialect(filchDialect) }
 
-// newRunCmdOf is the same in a dialect.
-func newRunCmdOf(d *dialect) *cobra.Command {
+// newRunCmdForDialect is the same in a dialect.
+func newRunCmdForDialect(d *dialect) *cobra.Command {
 	o := &runOptions{dialect: d}
 	c := &cobra.Command{
 		Use:               "run [flags] [--] command [argument…] [::: value…] [:::: file…]",
@@ -82,7 +82,7 @@ func newRunCmdOf(d *dialect) *cobra.Command {
 	}
 	o.register(c)
 	completeRunFlags(c)
-	o.job.complete(c)
+	o.job.registerCompletions(c)
 	return c
 }
 
@@ -96,14 +96,14 @@ func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	if o.print.parset != "" {
 		answers = std.err
 	}
-	if informed, err := o.host.inform(answers); informed {
+	if informed, err := o.host.printInfo(answers); informed {
 		return err
 	}
-	o.implied()
+	o.applyImpliedFlags()
 	before := ""
-	if o.speaks().lenient {
+	if o.activeDialect().gnuQuirks {
 		var err error
-		if before, err = definitions(); err != nil {
+		if before, err = takeEnvDefinitions(); err != nil {
 			return err
 		}
 		o.job.demands.Local = o.job.demands.Local || before != ""
@@ -112,16 +112,16 @@ func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	if err != nil {
 		return err
 	}
-	plan.before = before
+	plan.shellDefinitions = before
 	if o.detached && !o.dryRun {
 		return o.detach(ctx, args, std)
 	}
-	command, sources := o.input.split(args)
-	if o.speaks().lenient || o.input.linkEach != nil {
-		o.input.linkByPlace(sources)
+	command, sources := o.input.splitArgs(args)
+	if o.activeDialect().gnuQuirks || o.input.linkInputSources != nil {
+		o.input.linkByPosition(sources)
 	}
-	if o.asksSemaphore() {
-		return o.semaphored(ctx, plan, command, sources, std)
+	if o.usesSemaphore() {
+		return o.runWithSemaphore(ctx, plan, command, sources, std)
 	}
 	if o.host.nonall {
 		sources, o.input.pack.maxArgs = []parallel.Source{{Values: []string{""}}}, 0
@@ -140,25 +140,25 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 	if err != nil {
 		return err
 	}
-	if !o.quiet && !o.literal && !o.speaks().quiet {
+	if !o.quiet && !o.literal && !o.activeDialect().noHints {
 		hintIfTerminal(sources, std)
 		if !o.input.quote {
 			shell.WarnOfSplitting(std.err, command)
 		}
 	}
-	in, err := o.read(command, sources, std.in, std.err, sh.Syntax, jobs)
+	in, err := o.openInputs(command, sources, std.in, std.err, sh.Syntax, jobs)
 	if err != nil {
 		return err
 	}
 	s := cli.NewStopper(ctx)
 	switch {
-	case o.asksSemaphore() && !o.terminal.openTTY:
-		in.rows = &withInput{in.rows, ownInput{open: func() (*os.File, error) { return duplicate(std.in) }}}
+	case o.usesSemaphore() && !o.terminal.openTTY:
+		in.rows = &stdinFeed{in.rows, stdinOpener{open: func() (*os.File, error) { return dupFile(std.in) }}}
 	case o.stdin != nil:
-		in.rows = &withInput{in.rows, ownInput{open: func() (*os.File, error) { return o.stdin.Open(s.Stop) }}}
+		in.rows = &stdinFeed{in.rows, stdinOpener{open: func() (*os.File, error) { return o.stdin.Open(s.Stop) }}}
 	}
 	defer in.rows.Close()
-	if o.log.resume && in.template.UsesSlot() && !o.speaks().resumeByNumber {
+	if o.joblog.resume && in.template.UsesSlot() && !o.activeDialect().resumeByNumber {
 		return errors.New("--resume cannot be used with {%}: the slot number changes between runs, so filch cannot recognise finished commands")
 	}
 	notices := io.Writer(std.err)
@@ -166,7 +166,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 		notices = io.Discard
 	}
 	if o.runner == nil {
-		s.HandleSignals(o.speaks().interrupts, o.literal, notices)
+		s.HandleSignals(o.activeDialect().firstInterruptKills, o.literal, notices)
 	}
 	if o.dryRun || o.host.shellQuote > 0 {
 		err = dryRun(s.Feeding, in, o, p.parset, jobs, s.UntilAbandoned(std.out, std.out))
@@ -177,8 +177,8 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 			}
 			return jobs // the file of --jobs is being written
 		}
-		err = execute(&execution{
-			options: o, plan: p, words: command, shell: sh, inputs: in, jobs: jobs, jobsOf: jobsOf, stopper: s,
+		err = setUpAndExecute(&execution{
+			options: o, plan: p, commandWords: command, shell: sh, inputs: in, maxJobs: jobs, jobsForCPUs: jobsOf, stopper: s,
 		}, std)
 	}
 	return s.Outcome(err)

@@ -21,7 +21,7 @@ import (
 // runOptions say what a run is to do. "filch run" fills them from its flags, and "filch exec --carry" fills them
 // directly. They hold the values as the user wrote them; plan checks and parses them.
 type runOptions struct {
-	dialect *dialect      // nil: filchRun
+	dialect *dialect      // nil: filchDialect
 	literal bool          // the command has no replacement strings: filch exec
 	runner  *proc.Runner  // of a process that has several runs, and sees to signals itself; nil: the run has its own
 	stdin   *input.Source // what its one command reads, wherever it runs; nil: nothing
@@ -29,8 +29,8 @@ type runOptions struct {
 	input     inputOptions
 	pipe      pipeOptions
 	print     printOptions
-	log       joblogOptions
-	job       spreadOptions
+	joblog    joblogOptions
+	job       clusterOptions
 	throttle  throttle.Options
 	terminal  terminalOptions
 	host      hostOptions
@@ -46,7 +46,7 @@ type runOptions struct {
 	detached     bool
 	quiet        bool
 
-	alwaysOn map[string]*bool // the values of impliedFlags, by name
+	alwaysOn map[string]*bool // the values of alwaysOnFlags, by name
 	explicit explicitFlags
 }
 
@@ -62,19 +62,19 @@ type explicitFlags func(name string) bool
 
 func (f explicitFlags) has(name string) bool { return f != nil && f(name) }
 
-// given reports whether a flag was on the command line.
-func (o *runOptions) given(name string) bool { return o.explicit.has(name) }
+// isSet reports whether a flag was on the command line.
+func (o *runOptions) isSet(name string) bool { return o.explicit.has(name) }
 
 // setsJobs reports whether the user has said how many commands run at a time.
-func (o *runOptions) setsJobs() bool { return o.given("jobs") || o.given("max-procs") }
+func (o *runOptions) setsJobs() bool { return o.isSet("jobs") || o.isSet("max-procs") }
 
 // defaultRunOptions returns the options of "filch run" without any flags.
 func defaultRunOptions() *runOptions {
 	o := &runOptions{jobs: "100%", jobName: "run"}
 	o.input.pack.maxArgs = 1
-	o.pipe.block, o.pipe.recEnd = "1M", "\n"
+	o.pipe.blockSize, o.pipe.recEnd = "1M", "\n"
 	o.print.output = cli.OutputText
-	o.job.retries, o.job.maxLevel, o.job.cutOff = 1, levelRemote, cutOffStop
+	o.job.retries, o.job.maxLevel, o.job.cutOffAction = 1, levelRemote, cutOffStop
 	o.job.demands.Yield = task.YieldBeside.String()
 	return o
 }
@@ -96,7 +96,7 @@ func (o *runOptions) register(c *cobra.Command) {
 	o.explicit = f.Changed
 	o.input.register(f)
 	o.pipe.register(f)
-	o.registerRunning(f)
+	o.registerExecution(f)
 	o.registerOutput(c, f)
 	o.print.register(f)
 	o.job.register(c)
@@ -106,15 +106,15 @@ func (o *runOptions) register(c *cobra.Command) {
 	f.VarP(f.Lookup("jobs").Value, "max-procs", "P", "")
 	f.Lookup("max-procs").Hidden = true
 	o.alwaysOn = make(map[string]*bool)
-	for _, name := range impliedFlags {
-		o.alwaysOn[name] = f.BoolP(name, impliedShort[name], true, "")
+	for _, name := range alwaysOnFlags {
+		o.alwaysOn[name] = f.BoolP(name, alwaysOnShorthands[name], true, "")
 		f.Lookup(name).Hidden = true
 	}
 	o.host.register(f)
 	c.SetFlagErrorFunc(explainRunFlagError)
 }
 
-func (o *runOptions) registerRunning(f *pflag.FlagSet) {
+func (o *runOptions) registerExecution(f *pflag.FlagSet) {
 	f.StringVarP(&o.jobs, "jobs", "j", "100%",
 		"run `N` commands at a time on this machine; N% is a percentage of the CPUs, +N and -N are relative to "+
 			"the number of CPUs, 0 is as many as possible, and if N is the name of a file, filch reads the number "+
@@ -154,43 +154,43 @@ func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
 	f.StringVar(&o.print.results, "results", "",
 		"save each command's output in files under the directory `DIR` instead of printing it; if DIR ends in "+
 			".csv, .tsv or .json, write all results to a single file in that format")
-	if o.speaks().lenient {
+	if o.activeDialect().gnuQuirks {
 		f.StringVar(&o.print.parset, "parset", "", "")
 		f.Lookup("parset").Hidden = true
 	}
-	f.StringVar(&o.log.file, "joblog", "",
+	f.StringVar(&o.joblog.file, "joblog", "",
 		"write a line for each finished task to `FILE`; +FILE appends to an existing log")
-	f.BoolVar(&o.log.resume, "resume", false,
+	f.BoolVar(&o.joblog.resume, "resume", false,
 		"skip the tasks that the --joblog file already lists with the same number and command")
-	f.BoolVar(&o.log.resumeFailed, "resume-failed", false,
+	f.BoolVar(&o.joblog.resumeFailed, "resume-failed", false,
 		"skip the tasks that the --joblog file lists as successful, and run all others, including those that "+
 			"failed")
-	f.BoolVar(&o.log.retryFailed, "retry-failed", false,
+	f.BoolVar(&o.joblog.retryFailed, "retry-failed", false,
 		"rerun only the commands that the --joblog file lists as failed; you need not give a command or inputs")
-	f.BoolVar(&o.print.bar, "bar", false, "show a progress bar, if standard error is a terminal")
+	f.BoolVar(&o.print.progressBar, "bar", false, "show a progress bar, if standard error is a terminal")
 	f.BoolVar(&o.print.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
 	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
 }
 
-// impliedFlags ask for what is always so. They are accepted and have no effect.
+// alwaysOnFlags ask for what is always so. They are accepted and have no effect.
 var (
-	impliedFlags = []string{"group", "gnu", "will-cite", "silent"}
-	impliedShort = map[string]string{"group": "g"}
+	alwaysOnFlags      = []string{"group", "gnu", "will-cite", "silent"}
+	alwaysOnShorthands = map[string]string{"group": "g"}
 )
 
 // concurrency is how many commands may run at once on a machine with cpus usable CPUs.
 func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
-	if o.host.byCores || o.host.bySocket {
-		cpus = min(cpus, countUnits(o.host.bySocket))
+	if o.host.jobsByCores || o.host.jobsBySockets {
+		cpus = min(cpus, countCoresOrSockets(o.host.jobsBySockets))
 	}
-	n, err := parallel.ParseJobs(jobsIn(o.jobs), cpus)
+	n, err := parallel.ParseJobs(resolveJobsFile(o.jobs), cpus)
 	if err != nil {
 		return 0, fmt.Errorf("--jobs: %w", err)
 	}
-	if _, t, err := o.job.asked(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
+	if _, t, err := o.job.parseDemands(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
 		n = int(task.Count(n) / t.Needs.Cores)
 	}
-	most, limit := mostJobs()
+	most, limit := systemJobLimit()
 	switch {
 	case n == 0:
 		n = most
@@ -206,19 +206,19 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 	return n, nil
 }
 
-// implied sets what other flags mean by the way.
-func (o *runOptions) implied() {
-	o.print.keepOrder = o.print.keepOrder && !o.host.noOrder
+// applyImpliedFlags sets what other flags mean by the way.
+func (o *runOptions) applyImpliedFlags() {
+	o.print.keepOrder = o.print.keepOrder && !o.host.noKeepOrder
 	if o.terminal.tty && !o.setsJobs() {
 		o.jobs = "1"
 	}
-	if o.terminal.tty && !o.print.keepOrder && !o.print.lineBuffer && !o.print.tag && o.print.output != cli.OutputJSON && o.print.results == "" && !o.print.files {
+	if o.terminal.tty && !o.print.keepOrder && !o.print.lineBuffer && !o.print.tag && o.print.output != cli.OutputJSON && o.print.results == "" && !o.print.outputToFiles {
 		o.print.ungroup = true
 	}
 	o.print.lineBuffer = o.print.lineBuffer || o.print.latestLine && !o.print.ungroup
-	o.print.color = o.print.color || o.print.colorTag || o.given("ctag-string")
+	o.print.color = o.print.color || o.print.colorTag || o.isSet("ctag-string")
 	o.print.tag = o.print.tag || o.print.colorTag
-	if !o.speaks().lenient {
+	if !o.activeDialect().gnuQuirks {
 		return
 	}
 	if o.input.pack.maxArgs < 0 {
@@ -234,13 +234,13 @@ func (o *runOptions) implied() {
 		o.print.lineBuffer, o.print.ungroup = false, false
 	}
 	if o.print.results != "" && (o.print.lineBuffer || o.print.ungroup) { // saved output is in one piece in any case
-		o.print.files = o.print.files || o.print.lineBuffer
+		o.print.outputToFiles = o.print.outputToFiles || o.print.lineBuffer
 		o.print.lineBuffer, o.print.ungroup = false, false
 	}
 }
 
-// jobsIn returns what a file says, if --jobs names one, which may change while the run goes on; else s.
-func jobsIn(s string) string {
+// resolveJobsFile returns what a file says, if --jobs names one, which may change while the run goes on; else s.
+func resolveJobsFile(s string) string {
 	if _, err := parallel.ParseJobs(s, 1); err == nil {
 		return s
 	}
@@ -257,7 +257,7 @@ func jobsIn(s string) string {
 func explainRunFlagError(c *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
-		if instead := insteadOf(unknown.GetSpecifiedName()); instead != "" {
+		if instead := adviceForFlag(unknown.GetSpecifiedName()); instead != "" {
 			return fmt.Errorf("%s is a GNU parallel flag: %s", cli.FlagAsTyped(unknown), instead)
 		}
 	}

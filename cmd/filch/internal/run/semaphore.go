@@ -35,7 +35,7 @@ type semaphoreOptions struct {
 	background bool
 	waitForAll bool
 
-	heldShell []string // of a command in the background: the shell that its caller has chosen
+	inheritedShell []string // of a command in the background: the shell that its caller has chosen
 }
 
 func (o *semaphoreOptions) register(f *pflag.FlagSet) {
@@ -55,17 +55,17 @@ func (o *semaphoreOptions) register(f *pflag.FlagSet) {
 	f.Lookup("bg").Hidden = true
 }
 
-// asksSemaphore reports whether the command line is one of a semaphore.
-func (o *runOptions) asksSemaphore() bool {
-	return o.semaphore.enabled || o.semaphore.foreground || o.semaphore.background || o.given("semaphore-name") || o.given("semaphore-timeout") || o.semaphore.waitForAll && !o.speaks().lenient
+// usesSemaphore reports whether the command line is one of a semaphore.
+func (o *runOptions) usesSemaphore() bool {
+	return o.semaphore.enabled || o.semaphore.foreground || o.semaphore.background || o.isSet("semaphore-name") || o.isSet("semaphore-timeout") || o.semaphore.waitForAll && !o.activeDialect().gnuQuirks
 }
 
-// heldFile is the open file of the slot in a process that has firstinit.HeldSlot in its environment.
-const heldFile = 3
+// inheritedSlotFD is the open file of the slot in a process that has firstinit.HeldSlot in its environment.
+const inheritedSlotFD = 3
 
-// semaphored runs the command when there is a slot for it.
-func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
-	if !o.speaks().lenient && len(sources) > 0 {
+// runWithSemaphore runs the command when there is a slot for it.
+func (o *runOptions) runWithSemaphore(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
+	if !o.activeDialect().gnuQuirks && len(sources) > 0 {
 		return errors.New("--semaphore runs a single command and takes no inputs: remove the ::: arguments, or run all commands with one \"filch run -j N\"")
 	}
 	s, err := o.openSemaphore()
@@ -74,16 +74,16 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 	}
 	if shellLines, ok := os.LookupEnv(firstinit.HeldSlot); ok {
 		os.Unsetenv(firstinit.HeldSlot)
-		held := &slot{s, inherit(heldFile)}
-		defer held.free()
-		plan.options.semaphore.heldShell = strings.Split(shellLines, "\n")
+		held := &semaphoreSlot{s, inheritedFile(inheritedSlotFD)}
+		defer held.release()
+		plan.options.semaphore.inheritedShell = strings.Split(shellLines, "\n")
 		return plan.runInSlot(ctx, command, std)
 	}
 	if o.semaphore.waitForAll {
 		return s.waitForAll(ctx)
 	}
 	if len(command) == 0 {
-		if o.speaks().lenient {
+		if o.activeDialect().gnuQuirks {
 			return nil
 		}
 		return errors.New("--semaphore requires a command")
@@ -91,15 +91,15 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 	if o.dryRun || o.host.shellQuote > 0 {
 		return plan.runInSlot(ctx, command, std)
 	}
-	held, err := o.takeSlot(ctx, s, std)
+	held, err := o.acquireSlot(ctx, s, std)
 	if err != nil {
 		return err
 	}
-	defer held.free()
+	defer held.release()
 	if o.semaphore.foreground {
 		return plan.runInSlot(ctx, command, std)
 	}
-	return held.leave(plan, std)
+	return held.runInBackground(plan, std)
 }
 
 // openSemaphore returns the semaphore of the flags.
@@ -109,7 +109,7 @@ func (o *runOptions) openSemaphore() (*semaphore, error) {
 		return nil, fmt.Errorf("cannot store semaphores in %s, which is not an absolute path: set HOME or PARALLEL_HOME", home)
 	}
 	name := "id-" + url.PathEscape(o.semaphore.semName)
-	if !o.given("semaphore-name") {
+	if !o.isSet("semaphore-name") {
 		name = "session-" + strconv.Itoa(loginSession())
 	}
 	if len(name) > maxSemaphoreName {
@@ -121,8 +121,8 @@ func (o *runOptions) openSemaphore() (*semaphore, error) {
 // maxSemaphoreName keeps the name of a directory below 255 bytes.
 const maxSemaphoreName = 240
 
-// takeSlot waits for a slot, as long as --semaphore-timeout says.
-func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*slot, error) {
+// acquireSlot waits for a slot, as long as --semaphore-timeout says.
+func (o *runOptions) acquireSlot(ctx context.Context, s *semaphore, std streams) (*semaphoreSlot, error) {
 	jobs := 1
 	if o.setsJobs() {
 		var err error
@@ -144,16 +144,16 @@ func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*
 		waiting, cancel = context.WithTimeout(ctx, patience)
 		defer cancel()
 	}
-	held, err := s.take(waiting, jobs)
+	held, err := s.acquire(waiting, jobs)
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
 		return held, err
 	case gives:
-		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.speaks().program, patience)
+		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.activeDialect().programName, patience)
 		return nil, cli.ExitCode(1)
 	}
-	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.speaks().program, patience)
-	return s.take(ctx, anySlot)
+	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.activeDialect().programName, patience)
+	return s.acquire(ctx, unlimitedSlots)
 }
 
 // runInSlot runs the command here, and returns its exit code.
@@ -161,10 +161,10 @@ func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) 
 	p.options.job.demands.Local, p.options.input.pack.maxArgs, p.options.jobs = true, 0, "1"
 	p.options.pipe.enabled = false // the command has our standard input in any case
 	p.options.terminal.openTTY = p.options.terminal.openTTY || render.IsTerminal(std.in)
-	if !p.options.given("halt") {
+	if !p.options.isSet("halt") {
 		p.halt = parallel.HaltRule{Now: true, Why: parallel.OnFail, Count: 1}
 	}
-	if p.options.speaks().lenient && !p.options.input.quote && !strings.Contains(strings.Join(command, " "), "{") {
+	if p.options.activeDialect().gnuQuirks && !p.options.input.quote && !strings.Contains(strings.Join(command, " "), "{") {
 		command = append(command, "") // as -v and --joblog of GNU parallel show it
 	}
 	return p.start(ctx, command, []parallel.Source{{Values: []string{""}}}, std)
@@ -172,10 +172,10 @@ func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) 
 
 // Choose returns the shell of the commands.
 func (p *runPlan) chooseShell() (*shell.Shell, error) {
-	if p.options.semaphore.heldShell == nil {
+	if p.options.semaphore.inheritedShell == nil {
 		return shell.Choose(p.dir)
 	}
-	sh := shell.New(p.options.semaphore.heldShell, os.Getenv)
+	sh := shell.New(p.options.semaphore.inheritedShell, os.Getenv)
 	sh.Dir = p.dir
 	return sh, nil
 }
@@ -184,24 +184,24 @@ func (p *runPlan) chooseShell() (*shell.Shell, error) {
 type semaphore struct{ dir string }
 
 // A slot is the right to run a command. Its file is locked as long as the process that runs the command has it open.
-type slot struct {
-	of   *semaphore
-	file *os.File
+type semaphoreSlot struct {
+	semaphore *semaphore
+	file      *os.File
 }
 
-// anySlot takes a slot however many are taken.
-const anySlot = 1 << 30
+// unlimitedSlots takes a slot however many are taken.
+const unlimitedSlots = 1 << 30
 
 // Between two looks at a semaphore without a free slot.
 const (
-	firstLook = 5 * time.Millisecond
-	laterLook = 50 * time.Millisecond
+	minSlotPollInterval = 5 * time.Millisecond
+	maxSlotPollInterval = 50 * time.Millisecond
 )
 
-// take waits until fewer than most slots are taken, and takes one.
-func (s *semaphore) take(ctx context.Context, most int) (held *slot, err error) {
-	err = again.Until(ctx, firstLook, laterLook, func() (bool, error) {
-		err := s.alone(ctx, func(taken int, free string) (err error) {
+// acquire waits until fewer than most slots are taken, and takes one.
+func (s *semaphore) acquire(ctx context.Context, most int) (held *semaphoreSlot, err error) {
+	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
+		err := s.withDirLock(ctx, func(taken int, free string) (err error) {
 			if taken >= most {
 				return nil
 			}
@@ -209,7 +209,7 @@ func (s *semaphore) take(ctx context.Context, most int) (held *slot, err error) 
 			if err == nil {
 				err = control.TryLock(f)
 			}
-			held = &slot{s, f}
+			held = &semaphoreSlot{s, f}
 			return err
 		})
 		return held != nil, err
@@ -219,8 +219,8 @@ func (s *semaphore) take(ctx context.Context, most int) (held *slot, err error) 
 
 // waitForAll waits until no slot is taken.
 func (s *semaphore) waitForAll(ctx context.Context) error {
-	return again.Until(ctx, firstLook, laterLook, func() (done bool, err error) {
-		err = s.alone(ctx, func(taken int, _ string) error {
+	return again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (done bool, err error) {
+		err = s.withDirLock(ctx, func(taken int, _ string) error {
 			done = taken == 0
 			return nil
 		})
@@ -228,10 +228,10 @@ func (s *semaphore) waitForAll(ctx context.Context) error {
 	})
 }
 
-// alone calls f while no other process looks at the semaphore, with the number of slots that are taken and the name of one that is not. It removes the files that no process
+// withDirLock calls f while no other process looks at the semaphore, with the number of slots that are taken and the name of one that is not. It removes the files that no process
 // holds, and the directory if none is left.
-func (s *semaphore) alone(ctx context.Context, f func(taken int, free string) error) error {
-	gate, err := s.enter(ctx)
+func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free string) error) error {
+	gate, err := s.lockDir(ctx)
 	if err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (s *semaphore) alone(ctx context.Context, f func(taken int, free string) er
 	}
 	taken := make(map[string]bool)
 	for _, file := range files {
-		if path := filepath.Join(s.dir, file.Name()); file.Name() != gateName && !s.sweep(path) {
+		if path := filepath.Join(s.dir, file.Name()); file.Name() != dirLockName && !s.removeIfUnlocked(path) {
 			taken[path] = true
 		}
 	}
@@ -261,16 +261,16 @@ func (s *semaphore) alone(ctx context.Context, f func(taken int, free string) er
 	return nil
 }
 
-// gateName is the file in a semaphore's directory that is locked while a process looks at the others.
-const gateName = "gate"
+// dirLockName is the file in a semaphore's directory that is locked while a process looks at the others.
+const dirLockName = "gate"
 
-// enter locks the gate. The directory may vanish until that is done.
-func (s *semaphore) enter(ctx context.Context) (gate *os.File, err error) {
-	err = again.Until(ctx, firstLook, laterLook, func() (bool, error) {
+// lockDir locks the gate. The directory may vanish until that is done.
+func (s *semaphore) lockDir(ctx context.Context) (gate *os.File, err error) {
+	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
 		if err := os.MkdirAll(s.dir, 0o700); err != nil {
 			return false, err
 		}
-		f, err := os.OpenFile(filepath.Join(s.dir, gateName), os.O_RDWR|os.O_CREATE, 0o600)
+		f, err := os.OpenFile(filepath.Join(s.dir, dirLockName), os.O_RDWR|os.O_CREATE, 0o600)
 		if errors.Is(err, os.ErrNotExist) {
 			return false, nil
 		}
@@ -293,8 +293,8 @@ func (s *semaphore) enter(ctx context.Context) (gate *os.File, err error) {
 	return gate, err
 }
 
-// sweep removes the file of a slot unless a process holds it. The caller has the gate.
-func (s *semaphore) sweep(path string) (free bool) {
+// removeIfUnlocked removes the file of a slot unless a process holds it. The caller has the gate.
+func (s *semaphore) removeIfUnlocked(path string) (free bool) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return errors.Is(err, os.ErrNotExist)
@@ -306,17 +306,17 @@ func (s *semaphore) sweep(path string) (free bool) {
 	return os.Remove(path) == nil
 }
 
-// free gives the slot back.
-func (h *slot) free() {
-	_ = control.Unlock(h.file) // a process that is being forked has the file open, too
-	h.file.Close()
+// release gives the slot back.
+func (s *semaphoreSlot) release() {
+	_ = control.Unlock(s.file) // a process that is being forked has the file open, too
+	s.file.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = h.of.alone(ctx, func(int, string) error { return nil }) // removes what is not needed; the next command does, if this fails
+	_ = s.semaphore.withDirLock(ctx, func(int, string) error { return nil }) // removes what is not needed; the next command does, if this fails
 }
 
-// leave starts this command line again in the background, with the slot, which it keeps.
-func (h *slot) leave(plan *runPlan, std streams) error {
+// runInBackground starts this command line again in the background, with the slot, which it keeps.
+func (s *semaphoreSlot) runInBackground(plan *runPlan, std streams) error {
 	sh, err := shell.Choose(plan.dir)
 	if err != nil {
 		return err
@@ -332,38 +332,38 @@ func (h *slot) leave(plan *runPlan, std streams) error {
 	c := exec.Command(program, os.Args[1:]...)
 	c.Args[0] = os.Args[0]
 	c.Env = append(os.Environ(), firstinit.HeldSlot+"="+strings.Join(shellArgv, "\n"))
-	if plan.before != "" {
-		c.Env = append(c.Env, definitionsName+"="+plan.before)
+	if plan.shellDefinitions != "" {
+		c.Env = append(c.Env, definitionsVariable+"="+plan.shellDefinitions)
 	}
 	c.Stdout, c.Stderr = std.out, std.err
 	if !render.IsTerminal(std.in) { // from which a command in the background cannot read
 		c.Stdin = std.in
 	}
-	c.ExtraFiles = []*os.File{h.file}
+	c.ExtraFiles = []*os.File{s.file}
 	if err := c.Start(); err != nil {
 		return fmt.Errorf("--semaphore: cannot start the command in the background: %w; use --fg to run it in the foreground", err)
 	}
-	h.file.Close() // the lock is the other process's now
+	s.file.Close() // the lock is the other process's now
 	return nil
 }
 
-// A withInput feed has the command read our standard input.
-type withInput struct {
+// A stdinFeed feed has the command read our standard input.
+type stdinFeed struct {
 	parallel.Feed
-	in ownInput
+	stdin stdinOpener
 }
 
-func (f *withInput) Next() (parallel.Row, error) {
+func (f *stdinFeed) Next() (parallel.Row, error) {
 	row, err := f.Feed.Next()
-	row.Stdin = f.in
+	row.Stdin = f.stdin
 	return row, err
 }
 
-// ownInput is our standard input as that of a command.
-type ownInput struct{ open func() (*os.File, error) }
+// stdinOpener is our standard input as that of a command.
+type stdinOpener struct{ open func() (*os.File, error) }
 
-func (i ownInput) Open() (*os.File, error) { return i.open() }
+func (i stdinOpener) Open() (*os.File, error) { return i.open() }
 
-func (i ownInput) Close() error { return nil }
+func (i stdinOpener) Close() error { return nil }
 
-func (i ownInput) Len() int64 { return 0 }
+func (i stdinOpener) Len() int64 { return 0 }

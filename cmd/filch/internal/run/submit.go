@@ -46,16 +46,16 @@ separate job. Other flags on the command line apply to all groups.`
 // submitOptions are the flags of submit.
 type submitOptions struct {
 	jobOptions
-	input  inputOptions
-	file   string // a job file
-	copies int
-	keep   bool
+	input        inputOptions
+	jobFile      string // a job file
+	replicas     int
+	keepIfCutOff bool
 
 	// For "filch run --detach": there is a command for each input, and standard input has the inputs unless something else does.
-	each bool
+	taskPerInput bool
 
-	flags  *pflag.FlagSet // that they were read from; nil for "filch run --detach"
-	choice carry.Choice   // of the files that go along; commands adds what each names
+	flags      *pflag.FlagSet // that they were read from; nil for "filch run --detach"
+	fileChoice carry.Choice   // of the files that go along; commands adds what each names
 }
 
 // NewSubmitCmd returns the command "filch submit".
@@ -83,9 +83,9 @@ func (o *submitOptions) register(c *cobra.Command) {
 	f.SetInterspersed(false)
 	f.SortFlags = false
 	f.StringVar(&o.demands.Title, "name", "", "give the job a `NAME`, which you can use in place of its ID")
-	f.StringVar(&o.file, "file", "",
+	f.StringVar(&o.jobFile, "file", "",
 		"submit the groups of tasks in the TOML job file `FILE`, or in standard input if FILE is -")
-	f.IntVar(&o.copies, "copies", 0,
+	f.IntVar(&o.replicas, "copies", 0,
 		"keep replicas of the job on `N` other nodes, so that \"filch take\" can recover it; with 2, the job "+
 			"survives the loss of any one node")
 	f.IntVar(&o.retries, "retries", 1, "try each command up to `N` times in total until it succeeds, from 1 to 256")
@@ -96,11 +96,11 @@ func (o *submitOptions) register(c *cobra.Command) {
 		"with --anywhere, set the environment variable `NAME=VALUE` for the commands; NAME alone copies the value "+
 			"from your environment; may be repeated")
 	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine's node")
-	f.BoolVar(&o.keep, "keep", false,
+	f.BoolVar(&o.keepIfCutOff, "keep", false,
 		"let running commands finish even if their node loses contact with the node that stores the job; such "+
 			"commands may run twice")
 	o.input.register(f)
-	for _, name := range o.input.rare() {
+	for _, name := range o.input.advancedFlags() {
 		f.Lookup(name).Hidden = true
 	}
 	o.flags = f
@@ -113,44 +113,44 @@ func (o *submitOptions) register(c *cobra.Command) {
 	}
 	c.MarkFlagsMutuallyExclusive("anywhere", "workdir")
 	cli.CompleteWords(c, map[string][]string{"name": nil, "max-args": nil, "timeout": nil, "copies": nil})
-	o.complete(c)
+	o.registerCompletions(c)
 	c.SetFlagErrorFunc(cli.ExplainFlagError)
 }
 
 // submit reads the command line, leaves the job with the node and prints its ID.
 func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
-	if o.file != "" {
+	if o.jobFile != "" {
 		return o.submitFile(ctx, args, stdin, out, notices)
 	}
-	s, err := o.submission()
+	s, err := o.baseSubmission()
 	if err != nil {
 		return err
 	}
-	words, sources := o.input.split(args)
+	words, sources := o.input.splitArgs(args)
 	if err := o.setCommands(&s, words, sources, stdin, notices); err != nil {
 		return err
 	}
-	if err := o.travels(ctx, &s, notices); err != nil {
+	if err := o.applyPlacement(ctx, &s, notices); err != nil {
 		return err
 	}
-	return o.leave(ctx, []control.Submission{s}, out, notices)
+	return o.submitAll(ctx, []control.Submission{s}, out, notices)
 }
 
-// travels completes a submission with what decides where its commands can run.
-func (o *submitOptions) travels(ctx context.Context, s *control.Submission, notices io.Writer) error {
-	if err := o.findCounter(ctx, s); err != nil {
+// applyPlacement completes a submission with what decides where its commands can run.
+func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submission, notices io.Writer) error {
+	if err := o.homeAtResourceManager(ctx, s); err != nil {
 		return err
 	}
-	if s.Dir != "" && o.home == "" && o.copies == 0 && !o.demands.Local {
-		s.Carry = o.files.byDefault(s.Dir, notices)
+	if s.Dir != "" && o.home == "" && o.replicas == 0 && !o.demands.Local {
+		s.Carry = o.files.applyCarryDefault(s.Dir, notices)
 	}
-	s.Send, s.Fetch = o.choice.Send, o.choice.Fetch
+	s.Send, s.Fetch = o.fileChoice.Send, o.fileChoice.Fetch
 	return nil
 }
 
-// findCounter has a job that needs resources of the whole cluster, such as cluster:licence, be left with the node that
+// homeAtResourceManager has a job that needs resources of the whole cluster, such as cluster:licence, be left with the node that
 // counts them.
-func (o *submitOptions) findCounter(ctx context.Context, s *control.Submission) error {
+func (o *submitOptions) homeAtResourceManager(ctx context.Context, s *control.Submission) error {
 	t, err := fit.Terms(&s.Demands)
 	if err != nil || len(t.Needs.ClusterWide()) == 0 || o.home != "" {
 		return err
@@ -167,7 +167,7 @@ func (o *submitOptions) findCounter(ctx context.Context, s *control.Submission) 
 	switch {
 	case err != nil || m.Self:
 		return err
-	case o.files.carries():
+	case o.files.carriesFiles():
 		return fmt.Errorf("--need %s: node %s manages this cluster-wide resource and must be the job's home node: to use --carry, "+
 			"submit the job on that node's machine", need, cmp.Or(m.Name, m.ID))
 	}
@@ -175,8 +175,8 @@ func (o *submitOptions) findCounter(ctx context.Context, s *control.Submission) 
 	return nil
 }
 
-// leave leaves jobs with the node, all or none, and prints their IDs.
-func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out, notices io.Writer) error {
+// submitAll leaves jobs with the node, all or none, and prints their IDs.
+func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission, out, notices io.Writer) error {
 	client, err := o.node.Find(ctx)
 	if err != nil {
 		return err
@@ -185,8 +185,8 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 	said := ""
 	for i := range all {
 		s := &all[i]
-		if i == 0 || len(awaited(s, members)) > 0 { // a job file may have thousands of groups
-			awaitBack(ctx, client, func(m []control.Member) []string { members = m; return awaited(s, m) }, func(format string, args ...any) {
+		if i == 0 || len(returningNodesFor(s, members)) > 0 { // a job file may have thousands of groups
+			awaitReturningNodes(ctx, client, func(m []control.Member) []string { members = m; return returningNodesFor(s, m) }, func(format string, args ...any) {
 				fmt.Fprintf(notices, "filch: "+format+"\n", args...)
 			})
 		}
@@ -194,7 +194,7 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 			said = lacked
 			fmt.Fprintf(notices, "filch: %s\n", lacked)
 		}
-		if o.isLeftHere(members) {
+		if o.homeIsLocal(members) {
 			o.home = ""
 		}
 		if o.home != "" && !s.Anywhere && !s.Carry {
@@ -207,11 +207,11 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 		}
 	}
 	if o.home == "" && render.IsTerminal(os.Stderr) {
-		fmt.Fprint(notices, suggestHome(members, func(m *control.Member) (string, bool) { return hasRoom(ctx, client, m, &all[0]) }))
+		fmt.Fprint(notices, suggestHome(members, func(m *control.Member) (string, bool) { return hasSpaceForJob(ctx, client, m, &all[0]) }))
 	}
 	var jobs []control.Job
 	if o.home != "" && all[0].Carry {
-		jobs, err = send(ctx, client, o.home, all, notices)
+		jobs, err = sendToHome(ctx, client, o.home, all, notices)
 	} else if len(all) > 1 {
 		jobs, err = client.SubmitTogether(ctx, o.home, all)
 	} else {
@@ -232,32 +232,32 @@ func (o *submitOptions) leave(ctx context.Context, all []control.Submission, out
 		}
 	}
 	if o.home != "" && all[0].Carry {
-		sayClose(ctx, client, o.home, jobs[0], notices)
+		adviseDisconnect(ctx, client, o.home, jobs[0], notices)
 	}
 	return nil
 }
 
-// submission is what the flags say of all commands.
-func (o *submitOptions) submission() (s control.Submission, err error) {
+// baseSubmission is what the flags say of all commands.
+func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	switch {
 	case o.retries < 1 || o.retries > 256:
 		return s, fmt.Errorf("--retries: %d is not between 1 and 256", o.retries)
-	case o.copies < 0:
-		return s, fmt.Errorf("--copies: %d must not be negative", o.copies)
-	case o.files.carries() && o.anywhere:
+	case o.replicas < 0:
+		return s, fmt.Errorf("--copies: %d must not be negative", o.replicas)
+	case o.files.carriesFiles() && o.anywhere:
 		return s, errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
-	case o.files.carries() && o.copies > 0 && o.home == "":
+	case o.files.carriesFiles() && o.replicas > 0 && o.home == "":
 		return s, errors.New("--carry with --copies requires --home: choose another node to store the job's files")
 	case len(o.env) > 0 && !o.anywhere:
 		return s, errors.New("--env requires --anywhere: without --anywhere, commands already get your whole environment")
 	}
-	s = control.Submission{Anywhere: o.anywhere, Keep: o.keep, Copies: o.copies, Carry: o.files.carries(), Show: o.files.show, Private: o.private,
+	s = control.Submission{Anywhere: o.anywhere, Keep: o.keepIfCutOff, Copies: o.replicas, Carry: o.files.carriesFiles(), Show: o.files.show, Private: o.private,
 		AutoMemory: o.mem == autoMemory}
-	if s.Demands, _, err = o.asked(); err != nil {
+	if s.Demands, _, err = o.parseDemands(); err != nil {
 		return s, err
 	}
 	s.Retries = o.retries - 1
-	if err := o.starts(&s, time.Now()); err != nil {
+	if err := o.applyStartFlags(&s, time.Now()); err != nil {
 		return s, err
 	}
 	if o.timeout != "" {
@@ -269,7 +269,7 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 	}
 	if o.anywhere {
 		var missing []string
-		if s.Env, missing = o.declared(); len(missing) > 0 {
+		if s.Env, missing = o.resolveEnv(); len(missing) > 0 {
 			err = fmt.Errorf("--env: the variable %s is not set; give it a value: %[1]s=VALUE", missing[0])
 		}
 		return s, err
@@ -277,7 +277,7 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 	s.Env, s.Umask = os.Environ(), umask()
 	dir := o.workdir
 	if dir != "" {
-		if dir, err = workingDir(dir); err != nil {
+		if dir, err = checkWorkdir(dir); err != nil {
 			return s, fmt.Errorf("--workdir: %w", err)
 		}
 	}
@@ -287,9 +287,9 @@ func (o *submitOptions) submission() (s control.Submission, err error) {
 
 // setCommands sets the tasks of a job: the command as it stands, or one command for each input. Hints go to said.
 func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) error {
-	one := len(sources) == 0 && !o.each
-	files := o.files.travel(one)
-	o.choice = files.choice
+	one := len(sources) == 0 && !o.taskPerInput
+	files := o.files.selection(one)
+	o.fileChoice = files.choice
 	if one && len(words) == 0 {
 		return errors.New("submit: give a command (see filch submit --help)")
 	}
@@ -304,20 +304,20 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	case one:
 		s.Commands = []control.Command{sh.SubmittedCommand(nil, words[0])}
 		return nil
-	case o.input.pack.maxArgs < 1 && !o.each:
+	case o.input.pack.maxArgs < 1 && !o.taskPerInput:
 		return fmt.Errorf("--max-args: %d must be at least 1", o.input.pack.maxArgs)
 	}
 	if !o.input.quote {
 		shell.WarnOfSplitting(said, words)
 	}
-	in, err := o.input.open(words, sources, way{stdin: stdin, dialect: filchRun, syntax: sh.Syntax, jobs: 1})
+	in, err := o.input.open(words, sources, inputEnv{stdin: stdin, dialect: filchDialect, syntax: sh.Syntax, maxJobs: 1})
 	if err != nil {
 		return err
 	}
 	if in.template.UsesSlot() {
 		return errors.Join(errors.New("{%} (the slot number) cannot be used in a submitted job, because only a foreground \"filch run\" has job slots: remove it from the command"), in.rows.Close())
 	}
-	if err := in.complete(&o.input); err != nil {
+	if err := in.wrapFeed(&o.input); err != nil {
 		return err
 	}
 	defer in.rows.Close()
@@ -335,7 +335,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		case all.Len() == node.MaxTasks:
 			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
 		}
-		if err := files.name(row, &o.choice); err != nil {
+		if err := files.addRowPaths(row, &o.fileChoice); err != nil {
 			return err
 		}
 		line := t.Line(row)
@@ -345,19 +345,19 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 
 // Where a submitted job shows what a run prints or writes down.
 const (
-	inAttach = "pass it to \"filch attach JOB\" instead"
-	inJobs   = "\"filch jobs JOB\" lists how each command ended"
+	attachAdvice = "pass it to \"filch attach JOB\" instead"
+	jobsAdvice   = "\"filch jobs JOB\" lists how each command ended"
 )
 
-// neverDetached are the flags of run that a submitted job has no use for, with what to do instead.
-var neverDetached = []struct{ flag, instead string }{
-	{"keep-order", inAttach},
-	{"tag", inAttach},
-	{"line-buffer", inAttach},
-	{"ungroup", inAttach},
-	{"output", inJobs + ", also with -o json"},
+// foregroundOnlyFlags are the flags of run that a submitted job has no use for, with what to do instead.
+var foregroundOnlyFlags = []struct{ flag, instead string }{
+	{"keep-order", attachAdvice},
+	{"tag", attachAdvice},
+	{"line-buffer", attachAdvice},
+	{"ungroup", attachAdvice},
+	{"output", jobsAdvice + ", also with -o json"},
 	{"results", "\"filch logs JOB/N\" prints the output of a command"},
-	{"joblog", inJobs},
+	{"joblog", jobsAdvice},
 	{"resume", "the node already records which tasks have finished"},
 	{"bar", "\"filch jobs\" shows the job's progress"},
 	{"eta", "\"filch jobs\" shows the job's progress"},
@@ -373,23 +373,23 @@ var neverDetached = []struct{ flag, instead string }{
 
 // detach leaves the commands of a run with this machine's node, as "filch submit" does, and prints the job's ID.
 func (o *runOptions) detach(ctx context.Context, args []string, std streams) error {
-	for _, f := range neverDetached {
-		if o.given(f.flag) {
+	for _, f := range foregroundOnlyFlags {
+		if o.isSet(f.flag) {
 			return fmt.Errorf("--%s cannot be used with --detach: %s", f.flag, f.instead)
 		}
 	}
-	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, each: true, keep: o.job.cutOff == cutOffKeep}
+	s := submitOptions{jobOptions: o.job.jobOptions, input: o.input, taskPerInput: true, keepIfCutOff: o.job.cutOffAction == cutOffKeep}
 	if s.cores == "" {
 		s.cores = "1"
 	}
-	if o.given("job") {
+	if o.isSet("job") {
 		s.demands.Title = o.jobName
 	}
 	notices := io.Writer(std.err)
 	if o.quiet {
 		notices = io.Discard
 	} else {
-		_, sources := o.input.split(args)
+		_, sources := o.input.splitArgs(args)
 		hintIfTerminal(sources, std)
 	}
 	return s.submit(ctx, args, std.in, std.out, notices)

@@ -60,7 +60,7 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 // submittedCommands returns the commands that submit would send for the arguments.
 func submittedCommands(o *submitOptions, args []string, said io.Writer) ([]control.Command, error) {
 	var s control.Submission
-	words, sources := o.input.split(args)
+	words, sources := o.input.splitArgs(args)
 	err := o.setCommands(&s, words, sources, strings.NewReader(""), said)
 	return s.Commands, err
 }
@@ -90,7 +90,7 @@ func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
 	for i := range node.MaxJobs + 1 {
 		fmt.Fprintf(&file, "[[task]]\nid = \"t%d\"\nrun = \"true\"\n", i)
 	}
-	o := submitOptions{file: "-"}
+	o := submitOptions{jobFile: "-"}
 	err := o.submit(t.Context(), nil, strings.NewReader(file.String()), io.Discard, io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "4097 groups") || !strings.Contains(err.Error(), "at most 4096") {
 		t.Errorf("got %v, want an error that names the number of groups and the limit", err)
@@ -138,11 +138,11 @@ func TestSubmitSuggestsANodeThatStaysOn(t *testing.T) {
 
 func hasAll(*control.Member) (string, bool) { return "", true }
 
-// TestDetachRefusesFlagsThatNeedTheRun checks that each flag of neverDetached is refused before a node is asked.
+// TestDetachRefusesFlagsThatNeedTheRun checks that each flag of foregroundOnlyFlags is refused before a node is asked.
 func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 	t.Parallel()
 	flags := NewRunCmd().Flags()
-	for _, f := range neverDetached {
+	for _, f := range foregroundOnlyFlags {
 		given, value := "--"+f.flag, map[string]string{"output": "=json", "halt": "=never", "delay": "=1", "jobs": "=2", "max-procs": "=2", "max-level": "=rack", "crash-limit": "=1"}[f.flag]
 		if value == "" && flags.Lookup(f.flag).Value.Type() != "bool" {
 			value = "=x"

@@ -22,29 +22,29 @@ import (
 	"github.com/filchsched/filch/node/usertext"
 )
 
-// maxJobFile bounds a job file in bytes.
-const maxJobFile = 16 << 20
+// maxJobFileSize bounds a job file in bytes.
+const maxJobFileSize = 16 << 20
 
 // submitFile submits each group of a job file as a job.
 func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
 	if len(args) > 0 {
-		return fmt.Errorf("--file %s already contains the commands: remove the argument %q", o.file, args[0])
+		return fmt.Errorf("--file %s already contains the commands: remove the argument %q", o.jobFile, args[0])
 	}
-	f, err := readJobFile(o.file, stdin)
+	f, err := readJobFile(o.jobFile, stdin)
 	if err != nil {
 		return err
 	}
 	if len(f.Groups) > node.MaxJobs {
 		return fmt.Errorf("--file %s: there are %d groups, but each group is a job and a node takes at most %d unfinished jobs: "+
-			"combine groups with each, array or lines-of", o.file, len(f.Groups), node.MaxJobs)
+			"combine groups with each, array or lines-of", o.jobFile, len(f.Groups), node.MaxJobs)
 	}
 	var all []control.Submission
 	for i := range f.Groups {
-		of, err := o.ofGroup(f, i)
+		of, err := o.groupOptions(f, i)
 		if err != nil {
 			return err
 		}
-		s, err := of.group(ctx, &f.Groups[i], stdin, notices)
+		s, err := of.groupSubmission(ctx, &f.Groups[i], stdin, notices)
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.Where(i, ""), err)
 		}
@@ -54,18 +54,18 @@ func (o *submitOptions) submitFile(ctx context.Context, args []string, stdin io.
 			return fmt.Errorf("%s: this group needs a different home node (%s) than the groups before it: submit it separately", f.Where(i, ""), of.home)
 		}
 		for _, k := range s.Along {
-			if a, b := tasksOf(&s), tasksOf(&all[k]); a != b {
+			if a, b := countTasks(&s), countTasks(&all[k]); a != b {
 				return fmt.Errorf("%s: along: this group has %d tasks and %s has %d: the key \"along\" pairs tasks by number, so both groups need the same number of tasks", f.Where(i, "along"), a, f.Groups[k].ID, b)
 			}
 		}
 		s.Title = strings.Trim(of.demands.Title+"/"+f.Groups[i].ID, "/")
 		all = append(all, s)
 	}
-	return o.leave(ctx, all, out, notices)
+	return o.submitAll(ctx, all, out, notices)
 }
 
-// tasksOf returns how many tasks a submission has.
-func tasksOf(s *control.Submission) uint64 {
+// countTasks returns how many tasks a submission has.
+func countTasks(s *control.Submission) uint64 {
 	if s.Array != nil {
 		return s.Array.Last - s.Array.First + 1
 	}
@@ -89,9 +89,9 @@ func readJobFile(name string, stdin io.Reader) (*jobfile.File, error) {
 		defer file.Close()
 		from = file
 	}
-	text, err := io.ReadAll(io.LimitReader(from, maxJobFile+1))
-	if err == nil && len(text) > maxJobFile {
-		err = fmt.Errorf("the file is larger than %d MiB: put long lists of inputs in a separate file, and refer to it with lines-of", maxJobFile>>20)
+	text, err := io.ReadAll(io.LimitReader(from, maxJobFileSize+1))
+	if err == nil && len(text) > maxJobFileSize {
+		err = fmt.Errorf("the file is larger than %d MiB: put long lists of inputs in a separate file, and refer to it with lines-of", maxJobFileSize>>20)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--file %s: %w", name, err)
@@ -99,8 +99,8 @@ func readJobFile(name string, stdin io.Reader) (*jobfile.File, error) {
 	return jobfile.Parse(name, usertext.Decode(text))
 }
 
-// ofGroup returns the flags of a group: those of the file, its own, and over them those of the command line.
-func (o *submitOptions) ofGroup(f *jobfile.File, i int) (*submitOptions, error) {
+// groupOptions returns the flags of a group: those of the file, its own, and over them those of the command line.
+func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, error) {
 	of, c := new(submitOptions), &cobra.Command{Use: "submit"}
 	of.register(c)
 	input := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -155,9 +155,9 @@ func (o *submitOptions) ofGroup(f *jobfile.File, i int) (*submitOptions, error) 
 	return of, err
 }
 
-// group is what is submitted of a group.
-func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Reader, notices io.Writer) (s control.Submission, err error) {
-	if s, err = o.submission(); err != nil {
+// groupSubmission is what is submitted of a group.
+func (o *submitOptions) groupSubmission(ctx context.Context, g *jobfile.Group, stdin io.Reader, notices io.Writer) (s control.Submission, err error) {
+	if s, err = o.baseSubmission(); err != nil {
 		return s, err
 	}
 	o.input.quote = g.Words
@@ -175,15 +175,15 @@ func (o *submitOptions) group(ctx context.Context, g *jobfile.Group, stdin io.Re
 		return s, err
 	}
 	s.After, s.Along = g.After, g.Along
-	return s, o.travels(ctx, &s, notices)
+	return s, o.applyPlacement(ctx, &s, notices)
 }
 
 // setArray sets one command and the range of numbers for it. If more than the number differs between the tasks, as with
 // {#}, it sets a command for each number.
 func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
 	numbers := []string{"7310482659", "8642097531"} // that no command has by chance
-	files := o.files.travel(false)
-	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.send)+len(files.fetch) == 0 {
+	files := o.files.selection(false)
+	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.sendTemplates)+len(files.fetchTemplates) == 0 {
 		if err := o.setCommands(s, words, []parallel.Source{{Values: numbers}}, nil, notices); err != nil {
 			return err
 		}
@@ -200,11 +200,11 @@ func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfil
 		}
 	}
 	var all []string
-	for n := r.First; n <= r.Last && n-r.First <= maxExpanded; n++ {
+	for n := r.First; n <= r.Last && n-r.First <= maxExpandedTasks; n++ {
 		all = append(all, strconv.FormatUint(n, 10))
 	}
 	return o.setCommands(s, words, []parallel.Source{{Values: all}}, nil, notices)
 }
 
-// maxExpanded is more than a job may have.
-const maxExpanded = 1 << 20
+// maxExpandedTasks is more than a job may have.
+const maxExpandedTasks = 1 << 20

@@ -38,7 +38,7 @@ func suggestHome(members []control.Member, room func(*control.Member) (remark st
 		return *m.RTTSeconds
 	}
 	slices.SortStableFunc(stay, func(a, b *control.Member) int { return cmp.Compare(away(a), away(b)) })
-	for _, m := range stay[:min(len(stay), maxSuggested)] {
+	for _, m := range stay[:min(len(stay), maxHomeCandidates)] {
 		if remark, ok := room(m); ok {
 			return fmt.Sprintf("filch: this machine has a battery, and the job will pause while it sleeps: use --home %s to store the job on a node that stays on%s\n", cmp.Or(m.Name, m.ID), remark)
 		}
@@ -47,17 +47,17 @@ func suggestHome(members []control.Member, room func(*control.Member) (remark st
 }
 
 const (
-	// maxSuggested is how many nodes are asked whether they have room, and roomPatience how long each may take.
-	maxSuggested = 4
-	roomPatience = time.Second
+	// maxHomeCandidates is how many nodes are asked whether they have room, and spaceQueryTimeout how long each may take.
+	maxHomeCandidates = 4
+	spaceQueryTimeout = time.Second
 )
 
-// hasRoom reports whether a node has room for the files of a job.
-func hasRoom(ctx context.Context, client *control.Client, m *control.Member, s *control.Submission) (remark string, ok bool) {
+// hasSpaceForJob reports whether a node has room for the files of a job.
+func hasSpaceForJob(ctx context.Context, client *control.Client, m *control.Member, s *control.Submission) (remark string, ok bool) {
 	if !s.Carry {
 		return "", true
 	}
-	ctx, cancel := context.WithTimeout(ctx, roomPatience)
+	ctx, cancel := context.WithTimeout(ctx, spaceQueryTimeout)
 	defer cancel()
 	room, err := client.Room(ctx, m.ID)
 	if err != nil || room == 0 {
@@ -75,5 +75,5 @@ func hasRoom(ctx context.Context, client *control.Client, m *control.Member, s *
 		}
 		return nil
 	})
-	return fmt.Sprintf(", along with its files (they take %s, and that node has room for %s)", megabytes(size), megabytes(room)), size <= room && ctx.Err() == nil
+	return fmt.Sprintf(", along with its files (they take %s, and that node has room for %s)", formatSize(size), formatSize(room)), size <= room && ctx.Err() == nil
 }

@@ -28,158 +28,158 @@ import (
 const exitSkipped = -2
 
 // A finished is a task that has ended, with what was tried last.
-type finished struct {
-	row      parallel.Row
-	line     string
-	result   proc.Result
-	attempts int
-	leash    *proc.Leash // that its command runs on; nil: none
-	used     *proc.Used  // what its command uses; nil: it is not measured
-	late     bool        // its time was up
-	skipped  bool        // an expression has left it out, so it did not run
-	counted  bool        // --halt has counted it
-	halts    bool        // and halts the run because of it
+type finishedTask struct {
+	row            parallel.Row
+	commandLine    string
+	result         proc.Result
+	attempts       int
+	leash          *proc.Leash // that its command runs on; nil: none
+	usage          *proc.Used  // what its command uses; nil: it is not measured
+	timedOut       bool        // its time was up
+	skipped        bool        // an expression has left it out, so it did not run
+	countedForHalt bool        // --halt has counted it
+	triggersHalt   bool        // and halts the run because of it
 
-	link       *session.Job // the job at the node that has the row; nil: no node has it
+	nodeJob    *session.Job // the job at the node that has the row; nil: no node has it
 	beforeHalt func()       // reports the end to the home; nil: the home has it already
 
 	// Of a task that may have run elsewhere.
 	host           string          // "" is here
-	sent           int64           // bytes that travelled there
-	detail         string          // how it failed, as package command tells it
+	bytesSent      int64           // bytes that travelled there
+	failureDetail  string          // how it failed, as package command tells it
 	stdout, stderr parallel.Stream // in place of the result's; nil: those
 }
 
 // streams are what the command printed.
-func (f *finished) streams() (stdout, stderr parallel.Stream) {
+func (f *finishedTask) streams() (stdout, stderr parallel.Stream) {
 	if f.stdout != nil {
 		return f.stdout, f.stderr
 	}
 	return f.result.Stdout, f.result.Stderr
 }
 
-func (f *finished) discard() {
+func (f *finishedTask) discardOutput() {
 	stdout, stderr := f.streams()
 	stdout.Close()
 	stderr.Close()
 }
 
-// pass says that a row will print nothing, so that others do not wait for it.
-func (x *execution) pass(row parallel.Row) {
+// skipOutput says that a row will print nothing, so that others do not wait for it.
+func (x *execution) skipOutput(row parallel.Row) {
 	if x.options.print.keepOrder {
 		x.output.Put(parallel.Output{Seq: row.Seq}) // the one that broke the output has said so
-		x.log.pass(row.Seq)
+		x.joblog.skip(row.Seq)
 	}
 }
 
-// unmade is the result of a row that cannot be made a command.
-func unmade(err error) proc.Result {
+// notStartedResult is the result of a row that cannot be made a command.
+func notStartedResult(err error) proc.Result {
 	return proc.Result{Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}, Start: time.Now()}
 }
 
-func (x *execution) attemptOnce(ctx context.Context, c proc.Command, f *finished) {
-	x.timed(ctx, f, func(ctx context.Context) proc.Result { return x.perform(ctx, c, f) })
+func (x *execution) attemptOnce(ctx context.Context, c proc.Command, f *finishedTask) {
+	x.runWithTimeout(ctx, f, func(ctx context.Context) proc.Result { return x.runProcess(ctx, c, f) })
 }
 
-// timed has a command run for no longer than --timeout allows.
-func (x *execution) timed(ctx context.Context, f *finished, perform func(context.Context) proc.Result) {
-	timed, end := x.times.begin(ctx, f.leash)
+// runWithTimeout has a command run for no longer than --timeout allows.
+func (x *execution) runWithTimeout(ctx context.Context, f *finishedTask, perform func(context.Context) proc.Result) {
+	timed, end := x.timeouts.begin(ctx, f.leash)
 	f.result = perform(timed)
-	var late timedOut
-	f.late = f.result.State == task.Cancelled && errors.As(context.Cause(timed), &late)
+	var late timeoutError
+	f.timedOut = f.result.State == task.Cancelled && errors.As(context.Cause(timed), &late)
 	end(f.result.State != task.Cancelled)
-	if f.late {
+	if f.timedOut {
 		f.result.State, f.result.Exit = task.Failed, cli.ExitTimedOut
-		f.result.Err = fmt.Errorf("task %d %w: %s", f.row.Seq, late, abbreviated(f.line))
+		f.result.Err = fmt.Errorf("task %d %w: %s", f.row.Seq, late, abbreviate(f.commandLine))
 	}
 }
 
 // commit tells the world about a task: its results, the log, its output, and
 // the halter, which decides whether the run goes on.
-func (x *execution) commit(f finished) error {
-	x.shown.settle(&f)
+func (x *execution) commit(f finishedTask) error {
+	x.liveOutput.trimShown(&f)
 	failed := f.result.State != task.Done
 	if failed {
-		x.failed.Add(1)
+		x.failedCount.Add(1)
 	}
-	if failed && f.link != nil && !x.options.job.private {
-		f.link.Failed(f.row.Seq-1, f.line)
+	if failed && f.nodeJob != nil && !x.options.job.private {
+		f.nodeJob.Failed(f.row.Seq-1, f.commandLine)
 	}
-	x.peaks.Add(x.program(), f.result.Usage.MaxMemory)
-	o := parallel.Output{Seq: f.row.Seq, Note: complaint(f.result.Err), Tag: x.inputs.tagOf(f.row), Color: x.options.print.colorOf(f.row.Seq, failed)}
+	x.memoryPeaks.Add(x.programName(), f.result.Usage.MaxMemory)
+	o := parallel.Output{Seq: f.row.Seq, Note: failureMessage(f.result.Err), Tag: x.inputs.tagOf(f.row), Color: x.options.print.colorOf(f.row.Seq, failed)}
 	o.Stdout, o.Stderr = f.streams()
-	entry := f.entry()
+	entry := f.joblogEntry()
 	if f.skipped {
-		f.discard()
+		f.discardOutput()
 		o.Stdout, o.Stderr = nil, nil
 	}
 	if x.options.print.showCommand > 0 && o.Stdout != nil && x.options.print.output != cli.OutputJSON && !x.options.print.lineBuffer && !x.options.print.ungroup {
-		o.Stdout = parallel.Headed{Head: f.line + "\n", Stream: o.Stdout}
+		o.Stdout = parallel.Headed{Head: f.commandLine + "\n", Stream: o.Stdout}
 	}
-	if x.options.print.files && o.Stdout != nil && x.inputs.saved == nil {
-		name, err := toFile(o.Stdout)
+	if x.options.print.outputToFiles && o.Stdout != nil && x.inputs.results == nil {
+		name, err := writeTempFile(o.Stdout)
 		if err != nil {
 			return err
 		}
 		o.Stdout.Close()
 		o.Stdout = outputStream{inlineBlob(name + "\n")}
 	}
-	if x.inputs.saved != nil && !f.skipped {
-		record, err := x.inputs.saved.save(f.row, entry, o.Tag, o.Stdout, o.Stderr)
-		f.discard()
+	if x.inputs.results != nil && !f.skipped {
+		record, err := x.inputs.results.save(f.row, entry, o.Tag, o.Stdout, o.Stderr)
+		f.discardOutput()
 		o.Stdout, o.Stderr = nil, nil
 		if err != nil {
 			return err
 		}
-		if x.options.print.files && x.inputs.saved.Table == "" {
-			record = x.inputs.saved.nameOf(f.row) + "\n"
+		if x.options.print.outputToFiles && x.inputs.results.Table == "" {
+			record = x.inputs.results.stdoutPath(f.row) + "\n"
 		}
 		if record != "" {
 			o.Stdout, o.Color = outputStream{inlineBlob(record)}, ""
 		}
 	}
 	if x.options.print.output == cli.OutputJSON {
-		record, err := f.record()
+		record, err := f.jsonRecord()
 		if err != nil {
 			return err
 		}
 		o.Stdout, o.Stderr, o.Note = record, nil, ""
 	}
-	if err := x.log.add(entry); err != nil {
-		f.discard()
+	if err := x.joblog.add(entry); err != nil {
+		f.discardOutput()
 		return err
 	}
 	if x.plan.parset != nil && !f.skipped {
-		if err := x.plan.parset.output(f.row, &o, x.inputs.tags); err != nil {
+		if err := x.plan.parset.rewriteOutput(f.row, &o, x.inputs.tagsOutput); err != nil {
 			return err
 		}
 	}
 	if err := x.output.Put(o); err != nil {
 		return err
 	}
-	if f.halts || !f.counted && x.halts(f.exit(x.options.speaks().lateExit)) {
+	if f.triggersHalt || !f.countedForHalt && x.countForHalt(f.exitCode(x.options.activeDialect().timeoutExitCode)) {
 		if f.beforeHalt != nil {
 			f.beforeHalt()
 		}
 		x.halt()
-		if x.plan.halt.Now && !x.options.asksSemaphore() { // there it stands for the exit code
+		if x.plan.halt.Now && !x.options.usesSemaphore() { // there it stands for the exit code
 			f.result.EndRest()
 		}
 	}
 	return nil
 }
 
-// commitHere commits a row whose command ran in this process. If the row halts the run, the home gets its end first: a halt cancels the job, and the home
+// commitLocal commits a row whose command ran in this process. If the row halts the run, the home gets its end first: a halt cancels the job, and the home
 // ignores ends that come later.
-func (c *client) commitHere(u *underway, f finished, end core.Finished) error {
+func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished) error {
 	c.mu.Lock()
-	f.link = u.post.link
+	f.nodeJob = u.session.nodeJob
 	c.mu.Unlock()
 	f.beforeHalt = func() {
 		c.mu.Lock()
-		report := u.end
+		report := u.reportEnd
 		end.Piece, end.Owner = u.piece, true
-		u.end, c.ended = nil, true // the core that becomes free starts nothing
+		u.reportEnd, c.startsStopped = nil, true // the core that becomes free starts nothing
 		c.mu.Unlock()
 		if report != nil {
 			report(steal.End{Finished: end})
@@ -188,12 +188,12 @@ func (c *client) commitHere(u *underway, f finished, end core.Finished) error {
 	return c.run.commit(f)
 }
 
-// exit is the exit code of a command, 128+n after a signal, and late if its time was up.
-func (f *finished) exit(late int) int {
+// exitCode is the exit code of a command, 128+n after a signal, and late if its time was up.
+func (f *finishedTask) exitCode(late int) int {
 	switch {
 	case f.result.State == task.Done:
 		return 0
-	case f.late:
+	case f.timedOut:
 		return late
 	case f.result.Signal != 0:
 		return 128 + f.result.Signal
@@ -201,92 +201,92 @@ func (f *finished) exit(late int) int {
 	return max(1, f.result.Exit)
 }
 
-// entry is the line of the job log.
-func (f *finished) entry() parallel.Entry {
+// joblogEntry is the line of the job log.
+func (f *finishedTask) joblogEntry() parallel.Entry {
 	stdout, _ := f.streams()
 	e := parallel.Entry{
-		Seq: f.row.Seq, Host: cmp.Or(f.host, hereHost), Start: f.result.Start, Took: f.result.Wall, Sent: f.sent, Received: stdout.Len(),
-		Exit: f.result.Exit, Signal: f.result.Signal, Command: f.line,
+		Seq: f.row.Seq, Host: cmp.Or(f.host, joblogLocalHost), Start: f.result.Start, Took: f.result.Wall, Sent: f.bytesSent, Received: stdout.Len(),
+		Exit: f.result.Exit, Signal: f.result.Signal, Command: f.commandLine,
 	}
 	if f.skipped {
 		e.Exit = exitSkipped
 	}
-	if f.late {
+	if f.timedOut {
 		e.Exit, e.Signal = -1, int(syscall.SIGTERM) // as parallel tells it
 	}
 	return e
 }
 
-// record is the line of --output json. It takes the streams.
-func (f *finished) record() (parallel.Stream, error) {
+// jsonRecord is the line of --output json. It takes the streams.
+func (f *finishedTask) jsonRecord() (parallel.Stream, error) {
 	r := parallel.Record{
-		Seq: f.row.Seq, Inputs: f.row.Columns, Command: f.line, State: f.result.State.String(), Host: cmp.Or(f.host, hereHost),
+		Seq: f.row.Seq, Inputs: f.row.Columns, Command: f.commandLine, State: f.result.State.String(), Host: cmp.Or(f.host, joblogLocalHost),
 		Exit: f.result.Exit, Signal: f.result.Signal, Attempts: f.attempts, Start: parallel.JSONTime(f.result.Start),
 		Wall: f.result.Wall.Seconds(), User: f.result.Usage.User.Seconds(), System: f.result.Usage.System.Seconds(),
-		Memory: f.result.Usage.MaxMemory, Reason: strings.TrimPrefix(complaint(f.result.Err), "filch: "),
+		Memory: f.result.Usage.MaxMemory, Reason: strings.TrimPrefix(failureMessage(f.result.Err), "filch: "),
 	}
 	switch {
-	case f.late:
+	case f.timedOut:
 		r.State, r.Signal = command.Timeout, int(syscall.SIGTERM) // as in the job log, wherever it ran
-	case f.detail == command.OutOfMemory, errors.As(f.result.Err, new(*proc.MemoryError)):
+	case f.failureDetail == command.OutOfMemory, errors.As(f.result.Err, new(*proc.MemoryError)):
 		r.State = command.OutOfMemory
 	}
 	stdout, stderr := f.streams()
 	return parallel.RecordStream(r, stdout, stderr)
 }
 
-func discard(r proc.Result) {
+func discardOutput(r proc.Result) {
 	r.Stdout.Close()
 	r.Stderr.Close()
 }
 
-// abbreviated is the start of a command line.
-func abbreviated(line string) string { return task.Clip(line, 200) }
+// abbreviate is the start of a command line.
+func abbreviate(line string) string { return task.Clip(line, 200) }
 
-// wishedSlot is the slot that a row gets if commands start one by one: its own number for
+// preferredSlot is the slot that a row gets if commands start one by one: its own number for
 // the first ones.
-func (x *execution) wishedSlot(seq uint64) int {
-	if seq <= uint64(x.jobs) {
+func (x *execution) preferredSlot(seq uint64) int {
+	if seq <= uint64(x.maxJobs) {
 		return int(seq)
 	}
 	return 0
 }
 
-// announce prints the command of a row on standard error, with --verbose.
-func (x *execution) announce(line string) {
+// echoCommand prints the command of a row on standard error, with --verbose.
+func (x *execution) echoCommand(line string) {
 	if x.options.print.verbose {
-		fmt.Fprintln(x.errors, line)
+		fmt.Fprintln(x.stderr, line)
 	}
 }
 
-// command is what to execute for a row whose line is line.
-func (x *execution) command(row parallel.Row, line string) (proc.Command, error) {
+// buildCommand is what to execute for a row whose line is line.
+func (x *execution) buildCommand(row parallel.Row, line string) (proc.Command, error) {
 	for _, v := range row.Columns {
 		if strings.IndexByte(v, 0) >= 0 {
 			return proc.Command{}, fmt.Errorf("task %d: the input contains a NUL byte, which cannot be passed to a command: use -0 if NUL separates the inputs", row.Seq)
 		}
 	}
 	c := x.shell.Command(shell.WordsOf(x.inputs.template, row, line), line)
-	if x.plan.before != "" {
-		c = x.shell.Command(nil, x.shell.WithDefinitions(x.plan.before, line))
+	if x.plan.shellDefinitions != "" {
+		c = x.shell.Command(nil, x.shell.WithDefinitions(x.plan.shellDefinitions, line))
 	}
-	c.Also = x.variables(&row)
+	c.Also = x.rowEnv(&row)
 	var err error
 	if c.Dir, err = x.directoryOf(row); err != nil {
 		return c, err
 	}
-	if err := x.inputs.writeCopies(row); err != nil {
+	if err := x.inputs.writeTemplateCopies(row); err != nil {
 		return c, err
 	}
 	c.Task, c.Job = task.ID(row.Seq), x.options.jobName
-	c.Give(&x.plan.needs, x.supplies())
-	c.Grow = x.plan.grow
+	c.Give(&x.plan.needs, x.namedResources())
+	c.Grow = x.plan.memoryRetries
 	return c, nil
 }
 
-// variables are those that tell a command about its row: with the rules of GNU parallel, if the command names them, or with --process-slot-var.
-func (x *execution) variables(row *parallel.Row) (env []string) {
-	if x.options.speaks().variables || x.inputs.template.UsesVariables() {
+// rowEnv are those that tell a command about its row: with the rules of GNU parallel, if the command names them, or with --process-slot-var.
+func (x *execution) rowEnv(row *parallel.Row) (env []string) {
+	if x.options.activeDialect().setsParallelEnv || x.inputs.template.UsesVariables() {
 		env = []string{
 			"PARALLEL_SEQ=" + strconv.FormatUint(row.Seq, 10), "PARALLEL_JOBSLOT=" + strconv.Itoa(max(1, row.Slot)), // a peer's command has no slot of its own
 			"PARALLEL_PID=" + strconv.Itoa(os.Getpid()), "PARALLEL_SSHLOGIN=:", "PARALLEL_SSHHOST=:",
@@ -300,32 +300,32 @@ func (x *execution) variables(row *parallel.Row) (env []string) {
 
 // directoryOf is where the command of a row runs; "" is here.
 func (x *execution) directoryOf(row parallel.Row) (string, error) {
-	if x.inputs.dir == nil {
+	if x.inputs.workdirTemplate == nil {
 		return x.plan.dir, nil
 	}
-	dir := x.inputs.dir.Line(row)
+	dir := x.inputs.workdirTemplate.Line(row)
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return "", fmt.Errorf("--workdir: %w", err)
 	}
 	return dir, nil
 }
 
-// perform runs c: its output is captured, or goes out while it runs.
-func (x *execution) perform(ctx context.Context, c proc.Command, f *finished) proc.Result {
-	if x.atOnce.Add(1) > 1 {
-		x.takePlaces()
+// runProcess runs c: its output is captured, or goes out while it runs.
+func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedTask) proc.Result {
+	if x.runningCount.Add(1) > 1 {
+		x.raiseMaxProcs()
 	}
-	defer x.atOnce.Add(-1)
+	defer x.runningCount.Add(-1)
 	if f.row.Stdin != nil {
 		in, err := f.row.Stdin.Open()
 		if err != nil {
-			return unmade(fmt.Errorf("task %d: cannot open its standard input: %w", f.row.Seq, err))
+			return notStartedResult(fmt.Errorf("task %d: cannot open its standard input: %w", f.row.Seq, err))
 		}
 		defer in.Close()
 		c.Stdin, c.Foreground = in, render.IsTerminal(in) // else the terminal stops it when it reads
 	}
 	defer x.options.terminal.giveTerminal(&c).Close()
-	c.Leash, c.Used = f.leash, f.used
+	c.Leash, c.Used = f.leash, f.usage
 	if x.gates.suspender != nil {
 		leash, end := x.gates.suspender.Begin()
 		defer end()
@@ -333,7 +333,7 @@ func (x *execution) perform(ctx context.Context, c proc.Command, f *finished) pr
 	}
 	head := ""
 	if x.options.print.showCommand > 0 {
-		head = f.line + "\n"
+		head = f.commandLine + "\n"
 	}
 	switch {
 	case x.options.print.ungroup:
@@ -346,7 +346,7 @@ func (x *execution) perform(ctx context.Context, c proc.Command, f *finished) pr
 	case x.options.print.lineBuffer:
 		var finish func() error
 		c.Stdout, c.Stderr, finish = x.output.Live(f.row.Seq, x.inputs.tagOf(f.row))
-		if x.latest != nil {
+		if x.latestLines != nil {
 			finish = x.showLatest(&c, f.row, finish)
 		}
 		io.WriteString(c.Stdout, head) // an error comes again at the end
@@ -356,17 +356,17 @@ func (x *execution) perform(ctx context.Context, c proc.Command, f *finished) pr
 		}
 		return result
 	}
-	defer x.shown.follow(&c)()
+	defer x.liveOutput.follow(&c)()
 	return x.runCommand(ctx, c)
 }
 
 // showLatest has c print on its line of the terminal, and on standard error only if that goes elsewhere. It returns what to call at the end of c, which is finish and more.
 func (x *execution) showLatest(c *proc.Command, row parallel.Row, finish func() error) func() error {
 	tag := ""
-	if x.inputs.tags {
+	if x.inputs.tagsOutput {
 		tag = x.inputs.tagOf(row) + "\t"
 	}
-	line, end := x.latest.Command(x.options.print.colorOf(row.Seq, false), tag)
+	line, end := x.latestLines.Command(x.options.print.colorOf(row.Seq, false), tag)
 	c.Stdout = line
 	if render.IsTerminal(x.streams.err) {
 		c.Stderr = line

@@ -16,7 +16,7 @@ type templateFile struct {
 }
 
 // readTemplates reads the files of --template.
-func (in *intake) readTemplates(flags []string) error {
+func (in *runInputs) readTemplates(flags []string) error {
 	for _, f := range flags {
 		from, to, ok := strings.Cut(f, "=")
 		if !ok || from == "" || to == "" {
@@ -33,14 +33,14 @@ func (in *intake) readTemplates(flags []string) error {
 		if err = errors.Join(err, failed); err != nil {
 			return fmt.Errorf("--template: %w", err)
 		}
-		in.copies = append(in.copies, t)
+		in.templateFiles = append(in.templateFiles, t)
 	}
 	return nil
 }
 
-// writeCopies writes the copies for a row.
-func (in *intake) writeCopies(row parallel.Row) error {
-	for _, t := range in.copies {
+// writeTemplateCopies writes the copies for a row.
+func (in *runInputs) writeTemplateCopies(row parallel.Row) error {
+	for _, t := range in.templateFiles {
 		if err := os.WriteFile(t.name.Line(row), []byte(t.text.Line(row)), 0o666); err != nil {
 			return fmt.Errorf("--template: %w", err)
 		}
@@ -48,9 +48,9 @@ func (in *intake) writeCopies(row parallel.Row) error {
 	return nil
 }
 
-// removeCopies removes them when the command of the row has ended, which may have done so itself.
-func (in *intake) removeCopies(row parallel.Row) {
-	for _, t := range in.copies {
+// removeTemplateCopies removes them when the command of the row has ended, which may have done so itself.
+func (in *runInputs) removeTemplateCopies(row parallel.Row) {
+	for _, t := range in.templateFiles {
 		os.Remove(t.name.Line(row))
 	}
 }

@@ -48,13 +48,13 @@ func (o *terminalOptions) giveTerminal(c *proc.Command) io.Closer {
 }
 
 // An asker asks at the terminal whether a command is to run. It is safe for concurrent use.
-type asker struct {
+type prompter struct {
 	mu       sync.Mutex // held during a question
 	terminal *bufio.Reader
 }
 
-// ask returns the answer for a command line.
-func (a *asker) ask(line string, out io.Writer) (yes bool, err error) {
+// confirm returns the answer for a command line.
+func (a *prompter) confirm(line string, out io.Writer) (yes bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.terminal == nil {

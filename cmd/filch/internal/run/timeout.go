@@ -13,47 +13,47 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// A timedOut is the cause of an attempt that ran too long.
-type timedOut struct{ limit time.Duration }
+// A timeoutError is the cause of an attempt that ran too long.
+type timeoutError struct{ limit time.Duration }
 
-func (t timedOut) Error() string {
+func (t timeoutError) Error() string {
 	return fmt.Sprintf("timed out after %v", t.limit.Round(time.Millisecond))
 }
 
 // A timekeeper ends attempts that run too long. If the limit is a part of the
 // median it is not known at first, and changes as commands end; the limit then holds
 // for those that run already, too. It is safe for concurrent use.
-type timekeeper struct {
+type timeoutTracker struct {
 	timeout parallel.Timeout
 
-	mu      sync.Mutex
-	median  parallel.Median
-	armed   time.Duration // the limit that timers were set for last
-	running map[*timed]struct{}
+	mu         sync.Mutex
+	median     parallel.Median
+	armedLimit time.Duration // the limit that timers were set for last
+	running    map[*timedAttempt]struct{}
 }
 
 // A timed is an attempt that runs.
-type timed struct {
-	k      *timekeeper
-	begun  time.Time
-	leash  *proc.Leash // that stops the attempt now and then; nil: none does
-	cancel context.CancelCauseFunc
-	timer  *time.Timer // nil while there is no limit
+type timedAttempt struct {
+	tracker   *timeoutTracker
+	startedAt time.Time
+	leash     *proc.Leash // that stops the attempt now and then; nil: none does
+	cancel    context.CancelCauseFunc
+	timer     *time.Timer // nil while there is no limit
 }
 
-func newTimekeeper(t parallel.Timeout) *timekeeper {
-	return &timekeeper{timeout: t, running: map[*timed]struct{}{}}
+func newTimeoutTracker(t parallel.Timeout) *timeoutTracker {
+	return &timeoutTracker{timeout: t, running: map[*timedAttempt]struct{}{}}
 }
 
-// begin starts the clock of an attempt. The context ends with a timedOut when its time is
+// begin starts the clock of an attempt. The context ends with a timeoutError when its time is
 // up. end must be called when the attempt has ended; it says whether that was by
 // itself, so that its time counts. The time in which the command is stopped on a leash, which may be nil, does not count.
-func (k *timekeeper) begin(parent context.Context, l *proc.Leash) (ctx context.Context, end func(byItself bool)) {
+func (k *timeoutTracker) begin(parent context.Context, l *proc.Leash) (ctx context.Context, end func(byItself bool)) {
 	if k.timeout == (parallel.Timeout{}) {
 		return parent, func(bool) {}
 	}
 	ctx, cancel := context.WithCancelCause(parent)
-	t := &timed{k: k, begun: time.Now(), leash: l, cancel: cancel}
+	t := &timedAttempt{tracker: k, startedAt: time.Now(), leash: l, cancel: cancel}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.running[t] = struct{}{}
@@ -61,21 +61,21 @@ func (k *timekeeper) begin(parent context.Context, l *proc.Leash) (ctx context.C
 	return ctx, t.end
 }
 
-// took returns how long the attempt has run.
-func (t *timed) took() time.Duration {
-	d := time.Since(t.begun)
+// elapsed returns how long the attempt has run.
+func (t *timedAttempt) elapsed() time.Duration {
+	d := time.Since(t.startedAt)
 	if t.leash != nil {
 		d -= t.leash.Slept()
 	}
 	return d
 }
 
-// stoppedLook is the least time until a timer looks again whether its attempt is still stopped.
-const stoppedLook = 50 * time.Millisecond
+// minRecheckDelay is the least time until a timer looks again whether its attempt is still stopped.
+const minRecheckDelay = 50 * time.Millisecond
 
-func (t *timed) end(byItself bool) {
-	k := t.k
-	took := t.took()
+func (t *timedAttempt) end(byItself bool) {
+	k := t.tracker
+	took := t.elapsed()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.running, t)
@@ -90,8 +90,8 @@ func (t *timed) end(byItself bool) {
 	limit := k.timeout.Limit(&k.median)
 	// A timer that comes early is set again; only those that would come late need care.
 	const worthIt = 0.9
-	if limit != 0 && (k.armed == 0 || float64(limit) < float64(k.armed)*worthIt) {
-		k.armed = limit
+	if limit != 0 && (k.armedLimit == 0 || float64(limit) < float64(k.armedLimit)*worthIt) {
+		k.armedLimit = limit
 		for r := range k.running {
 			r.arm(limit)
 		}
@@ -99,14 +99,14 @@ func (t *timed) end(byItself bool) {
 }
 
 // limit is how long an attempt may take that begins now; 0 is without limit.
-func (k *timekeeper) limit() time.Duration {
+func (k *timeoutTracker) limit() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.timeout.Limit(&k.median)
 }
 
-// observe counts an attempt that ended by itself elsewhere.
-func (k *timekeeper) observe(took time.Duration) {
+// recordRunTime counts an attempt that ended by itself elsewhere.
+func (k *timeoutTracker) recordRunTime(took time.Duration) {
 	if k.timeout.Percent == 0 {
 		return
 	}
@@ -116,13 +116,13 @@ func (k *timekeeper) observe(took time.Duration) {
 }
 
 // arm sets the timer of t. The caller holds k.mu.
-func (t *timed) arm(limit time.Duration) {
+func (t *timedAttempt) arm(limit time.Duration) {
 	if limit == 0 {
 		return
 	}
-	left := max(0, limit-t.took())
+	left := max(0, limit-t.elapsed())
 	if t.leash != nil {
-		left = max(left, stoppedLook)
+		left = max(left, minRecheckDelay)
 	}
 	if t.timer == nil {
 		t.timer = time.AfterFunc(left, t.expire)
@@ -132,19 +132,19 @@ func (t *timed) arm(limit time.Duration) {
 }
 
 // expire ends the attempt, unless the limit has grown since the timer was set.
-func (t *timed) expire() {
-	t.k.mu.Lock()
-	defer t.k.mu.Unlock()
-	limit := t.k.timeout.Limit(&t.k.median)
-	if t.took() < limit {
+func (t *timedAttempt) expire() {
+	t.tracker.mu.Lock()
+	defer t.tracker.mu.Unlock()
+	limit := t.tracker.timeout.Limit(&t.tracker.median)
+	if t.elapsed() < limit {
 		t.arm(limit)
 		return
 	}
-	t.cancel(timedOut{limit})
+	t.cancel(timeoutError{limit})
 }
 
-// parseEnding reads --term-seq: names or numbers of signals, each with how long a command has to act on it, in milliseconds.
-func parseEnding(s string) (asks []proc.Ask, err error) {
+// parseTermSeq reads --term-seq: names or numbers of signals, each with how long a command has to act on it, in milliseconds.
+func parseTermSeq(s string) (asks []proc.Ask, err error) {
 	for words := strings.Split(s, ","); len(words) > 0; {
 		a := proc.Ask{Signal: signalNamed(strings.TrimPrefix(strings.ToUpper(words[0]), "SIG"))}
 		if n, err := strconv.Atoi(words[0]); err == nil {

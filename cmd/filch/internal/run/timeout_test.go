@@ -10,7 +10,7 @@ import (
 
 // A limit that becomes known, or shrinks, holds for attempts that run already.
 func TestTimekeeper(t *testing.T) {
-	k := newTimekeeper(parallel.Timeout{Percent: 100})
+	k := newTimeoutTracker(parallel.Timeout{Percent: 100})
 	slow, endSlow := k.begin(t.Context(), nil)
 	defer endSlow(false)
 	for range 3 {
@@ -21,7 +21,7 @@ func TestTimekeeper(t *testing.T) {
 	if k.running == nil || len(k.running) != 1 {
 		t.Errorf("%d run", len(k.running))
 	}
-	unlimited, end := newTimekeeper(parallel.Timeout{}).begin(t.Context(), nil)
+	unlimited, end := newTimeoutTracker(parallel.Timeout{}).begin(t.Context(), nil)
 	end(true)
 	if unlimited != t.Context() {
 		t.Error("a context without a limit was made another")
@@ -30,7 +30,7 @@ func TestTimekeeper(t *testing.T) {
 
 // Starts are kept apart, and the end of the run ends the wait.
 func TestPace(t *testing.T) {
-	p := pace{every: time.Hour}
+	p := startPacer{interval: time.Hour}
 	s := cli.NewStopper(t.Context())
 	if !p.wait(s.Feeding) {
 		t.Error("the first one waits for nothing")

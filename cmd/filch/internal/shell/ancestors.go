@@ -12,17 +12,17 @@ import (
 )
 
 // A caller is a process above this one.
-type caller struct {
+type ancestor struct {
 	args    []string // the first words that it was started with, or its whole command line as the only one
 	program string   // the path of its program; "" if that is not known
 }
 
-// maxCallers bounds the search: a process table that is read while it changes may have a circle in it.
-const maxCallers = 1000
+// maxAncestors bounds the search: a process table that is read while it changes may have a circle in it.
+const maxAncestors = 1000
 
-// shell returns the path of the shell that the process is by its name; "" if it is not there. The shell of a login may
+// shellPath returns the path of the shell that the process is by its name; "" if it is not there. The shell of a login may
 // be called sh whatever it is, and then its program is what counts, as it is where PATH does not lead to it.
-func (c *caller) shell(name string, login bool) string {
+func (c *ancestor) shellPath(name string, login bool) string {
 	own := ""
 	if words, _ := parallel.ShellOf([]string{c.program}); words != nil {
 		own = findProgram(c.program)
@@ -33,9 +33,9 @@ func (c *caller) shell(name string, login bool) string {
 	return cmp.Or(findProgram(name), own)
 }
 
-// callersByPS asks ps(1), on systems where processes are no files.
-func callersByPS(pid int) iter.Seq[caller] {
-	return func(yield func(caller) bool) {
+// ancestorsFromPS asks ps(1), on systems where processes are no files.
+func ancestorsFromPS(pid int) iter.Seq[ancestor] {
+	return func(yield func(ancestor) bool) {
 		out, err := exec.Command("ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "args=").Output()
 		if err != nil {
 			return
@@ -54,9 +54,9 @@ func callersByPS(pid int) iter.Seq[caller] {
 			parent, _ := strconv.Atoi(f[1])
 			all[id] = process{parent, strings.Join(f[2:], " ")}
 		}
-		for range maxCallers {
+		for range maxAncestors {
 			p, ok := all[pid]
-			if !ok || !yield(caller{args: []string{p.args}}) || p.parent == pid {
+			if !ok || !yield(ancestor{args: []string{p.args}}) || p.parent == pid {
 				return
 			}
 			pid = p.parent
@@ -64,14 +64,14 @@ func callersByPS(pid int) iter.Seq[caller] {
 	}
 }
 
-// callers returns the processes above this one, the nearest first: from /proc, or by ps(1) where there is none.
-func callers() iter.Seq[caller] {
+// ancestors returns the processes above this one, the nearest first: from /proc, or by ps(1) where there is none.
+func ancestors() iter.Seq[ancestor] {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
-		return callersByPS(os.Getppid())
+		return ancestorsFromPS(os.Getppid())
 	}
-	return func(yield func(caller) bool) {
+	return func(yield func(ancestor) bool) {
 		pid := os.Getppid()
-		for range maxCallers {
+		for range maxAncestors {
 			dir := "/proc/" + strconv.Itoa(pid)
 			line, err := os.ReadFile(dir + "/cmdline")
 			stat, err2 := os.ReadFile(dir + "/stat")
@@ -80,7 +80,7 @@ func callers() iter.Seq[caller] {
 			}
 			args := strings.SplitN(string(line), "\x00", 3)
 			program, _ := os.Readlink(dir + "/exe")
-			if !yield(caller{args: args[:min(2, len(args))], program: program}) {
+			if !yield(ancestor{args: args[:min(2, len(args))], program: program}) {
 				return
 			}
 			_, rest, _ := strings.Cut(string(stat[strings.LastIndexByte(string(stat), ')')+1:]), " ")

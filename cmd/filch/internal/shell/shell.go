@@ -26,34 +26,34 @@ type Shell struct {
 	Argv   []string // its program, and what comes before -c; nil is sh, as package proc finds it
 	Name   string   // by which another machine finds the program
 	Syntax parallel.Syntax
-	omit   omission
+	bypass bypassPolicy
 	Dir    string // where commands run; "" is here
 
-	mu    sync.Mutex      // guards known
-	known map[string]bool // by the first word of a plain line: whether the shell only starts a program
+	mu          sync.Mutex      // guards known
+	bypassCache map[string]bool // by the first word of a plain line: whether the shell only starts a program
 }
 
 // An omission says whether a plain line, which is a program and its arguments, may be executed without its shell.
-type omission uint8
+type bypassPolicy uint8
 
 const (
-	omitAlways omission = iota // the shell does nothing else
-	omitAsked                  // it reads startup files, which may define anything: ask it (startsProgram)
-	omitNever                  // what the shell does is not known
+	bypassAlways     bypassPolicy = iota // the shell does nothing else
+	bypassAfterProbe                     // it reads startup files, which may define anything: ask it (probeIsProgram)
+	bypassNever                          // what the shell does is not known
 )
 
 // Choose returns the shell that GNU parallel would use, so that a command means the same as where it was typed. That
 // is the shell in $PARALLEL_SHELL, or else the nearest shell among the ancestors of this process, or else $SHELL, or
 // else sh. Commands run in dir, or in the current directory if dir is empty.
 func Choose(dir string) (*Shell, error) {
-	s, err := chooseShellFrom(os.Getenv, callers())
+	s, err := chooseShellFrom(os.Getenv, ancestors())
 	if s != nil {
 		s.Dir = dir
 	}
 	return s, err
 }
 
-func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*Shell, error) {
+func chooseShellFrom(getenv func(string) string, callers iter.Seq[ancestor]) (*Shell, error) {
 	if own := getenv("PARALLEL_SHELL"); own != "" {
 		path := findProgram(own)
 		if path == "" {
@@ -66,7 +66,7 @@ func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*She
 		if words == nil {
 			continue
 		}
-		if path := c.shell(words[0], login); path != "" {
+		if path := c.shellPath(words[0], login); path != "" {
 			return New(append([]string{path}, words[1:]...), getenv), nil
 		}
 		break
@@ -90,25 +90,25 @@ func findProgram(name string) string {
 // New returns the Shell that argv starts. argv holds the program and the arguments that precede -c.
 func New(argv []string, getenv func(string) string) *Shell {
 	path, name := argv[0], filepath.Base(argv[0])
-	s := &Shell{Argv: argv, Name: path, Syntax: parallel.SyntaxOf(name), omit: omitNever, known: make(map[string]bool)}
+	s := &Shell{Argv: argv, Name: path, Syntax: parallel.SyntaxOf(name), bypass: bypassNever, bypassCache: make(map[string]bool)}
 	if sameFile(findProgram(name), path) {
 		s.Name = name
 	}
 	switch name {
 	case "sh":
-		s.omit = omitAlways
+		s.bypass = bypassAlways
 		if s.Name == name {
 			s.Argv = nil
 		}
 	case "ash", "busybox", "dash", "ksh", "ksh93", "lksh", "mksh", "pdksh", "posh", "static-sh", "yash":
-		s.omit = omitAlways
+		s.bypass = bypassAlways
 	case "bash":
-		s.omit = omitAlways
+		s.bypass = bypassAlways
 		if getenv("BASH_ENV") != "" {
-			s.omit = omitAsked
+			s.bypass = bypassAfterProbe
 		}
 	case "zsh", "fish", "csh", "bsd-csh", "tcsh":
-		s.omit = omitAsked
+		s.bypass = bypassAfterProbe
 	}
 	return s
 }
@@ -125,24 +125,24 @@ func (s *Shell) Command(words []string, line string) proc.Command {
 	switch {
 	case s.Argv == nil:
 		return proc.Words(words, line)
-	case s.omits(words, line):
+	case s.canBypass(words, line):
 		return proc.Command{Argv: words}
 	}
-	return proc.Command{Argv: s.script(s.Argv[0], line)}
+	return proc.Command{Argv: s.shellArgv(s.Argv[0], line)}
 }
 
-// travelling is the same for another machine, which finds the shell by its name, or has to say that it has none: words
+// portableCommand is the same for another machine, which finds the shell by its name, or has to say that it has none: words
 // to execute, and a line for sh, which each machine has. With both, the line is what the words are made of, and sh gets
 // it where it has other ideas of them.
-func (s *Shell) travelling(words []string, line string) (argv []string, script string) {
+func (s *Shell) portableCommand(words []string, line string) (argv []string, script string) {
 	switch {
 	case s.Argv == nil:
 		c := proc.Words(words, line)
 		return c.Argv, cmp.Or(c.Shell, line)
-	case s.omits(words, line):
+	case s.canBypass(words, line):
 		return words, ""
 	}
-	return s.script(s.Name, line), ""
+	return s.shellArgv(s.Name, line), ""
 }
 
 // RemoteCommand returns the arguments, or else the script, with which another machine runs line. The command gets the
@@ -150,11 +150,11 @@ func (s *Shell) travelling(words []string, line string) (argv []string, script s
 func (s *Shell) RemoteCommand(variables, words []string, line string) (argv []string, script string) {
 	switch {
 	case len(variables) == 0:
-		return s.travelling(words, line)
+		return s.portableCommand(words, line)
 	case s.Syntax == parallel.Bourne:
-		return s.travelling(nil, "export "+strings.Join(variables, " ")+"; "+line)
+		return s.portableCommand(nil, "export "+strings.Join(variables, " ")+"; "+line)
 	}
-	argv, _ = s.travelling(nil, line) // there is no script: this is not sh
+	argv, _ = s.portableCommand(nil, line) // there is no script: this is not sh
 	return append(append([]string{"env"}, variables...), argv...), ""
 }
 
@@ -173,30 +173,30 @@ func (s *Shell) WithDefinitions(definitions, line string) string {
 	return definitions + "\n" + line
 }
 
-// script are the words that have the shell run line. A blank keeps a line that begins with "-"
+// shellArgv are the words that have the shell run line. A blank keeps a line that begins with "-"
 // or "+" from being taken for options.
-func (s *Shell) script(program, line string) []string {
+func (s *Shell) shellArgv(program, line string) []string {
 	if strings.HasPrefix(line, "-") || strings.HasPrefix(line, "+") {
 		line = " " + line
 	}
 	return append(append([]string{program}, s.Argv[1:]...), "-c", line)
 }
 
-// maxKnown bounds what is remembered of first words. Only lines that are commands themselves have many.
-const maxKnown = 4096
+// maxBypassCache bounds what is remembered of first words. Only lines that are commands themselves have many.
+const maxBypassCache = 4096
 
-// omits reports whether the shell does nothing with line but start the program words[0] with these words.
-func (s *Shell) omits(words []string, line string) bool {
-	if s.omit == omitNever || proc.Words(words, line).Argv == nil {
+// canBypass reports whether the shell does nothing with line but start the program words[0] with these words.
+func (s *Shell) canBypass(words []string, line string) bool {
+	if s.bypass == bypassNever || proc.Words(words, line).Argv == nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	omits, ok := s.known[words[0]]
+	omits, ok := s.bypassCache[words[0]]
 	if !ok {
-		omits = !proc.NeedsShell(words[0], s.Dir) && (s.omit == omitAlways || s.startsProgram(words[0]))
-		if len(s.known) < maxKnown {
-			s.known[words[0]] = omits
+		omits = !proc.NeedsShell(words[0], s.Dir) && (s.bypass == bypassAlways || s.probeIsProgram(words[0]))
+		if len(s.bypassCache) < maxBypassCache {
+			s.bypassCache[words[0]] = omits
 		}
 	}
 	return omits
@@ -240,17 +240,17 @@ func WarnOfSplitting(out io.Writer, command []string) {
 }
 
 const (
-	// maxAsked is how many different words a shell is asked about. Commands with further ones run in the shell.
-	maxAsked = 8
-	// askWithin is how long an answer may take. Startup files that take longer than that hold up every command.
-	askWithin = 10 * time.Second
+	// maxProbes is how many different words a shell is asked about. Commands with further ones run in the shell.
+	maxProbes = 8
+	// probeTimeout is how long an answer may take. Startup files that take longer than that hold up every command.
+	probeTimeout = 10 * time.Second
 )
 
-// startsProgram asks the shell whether a line that begins with word starts the program of that name, in the
+// probeIsProgram asks the shell whether a line that begins with word starts the program of that name, in the
 // environment that is ours. The startup files of the shell may define a function or an alias of that name, or change variables. One
 // question costs as much as running one command in the shell. The caller has s.mu.
-func (s *Shell) startsProgram(word string) bool {
-	if len(s.known) >= maxAsked {
+func (s *Shell) probeIsProgram(word string) bool {
+	if len(s.bypassCache) >= maxProbes {
 		return false
 	}
 	question := "type -t -- "
@@ -261,18 +261,18 @@ func (s *Shell) startsProgram(word string) bool {
 		question = "whence -w -- "
 	}
 	line := question + string(s.Syntax.AppendQuoted(nil, word)) + "; /usr/bin/env"
-	ctx, cancel := context.WithTimeout(context.Background(), askWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, s.Argv[0], s.script(s.Argv[0], line)[1:]...).Output()
+	out, err := exec.CommandContext(ctx, s.Argv[0], s.shellArgv(s.Argv[0], line)[1:]...).Output()
 	if err != nil {
 		return false
 	}
 	answer, environ, _ := strings.Cut(string(out), "\n")
-	return isProgram(answer, word) && sameEnvironment(strings.Split(strings.TrimSuffix(environ, "\n"), "\n"), os.Environ())
+	return answerMeansProgram(answer, word) && sameEnvironment(strings.Split(strings.TrimSuffix(environ, "\n"), "\n"), os.Environ())
 }
 
-// isProgram reads the answer of bash and fish, of zsh, or of csh. A built-in command that does what the program does is one.
-func isProgram(answer, word string) bool {
+// answerMeansProgram reads the answer of bash and fish, of zsh, or of csh. A built-in command that does what the program does is one.
+func answerMeansProgram(answer, word string) bool {
 	switch strings.TrimPrefix(answer, word+": ") {
 	case "file", "command", "hashed":
 		return true
@@ -282,8 +282,8 @@ func isProgram(answer, word string) bool {
 	return strings.HasPrefix(answer, "/")
 }
 
-// shellsOwn are variables that shells set by themselves.
-var shellsOwn = strings.Fields("_ SHLVL PWD OLDPWD LOGNAME USER HOST GROUP HOSTTYPE MACHTYPE OSTYPE VENDOR NLSPATH")
+// shellSetVariables are variables that shells set by themselves.
+var shellSetVariables = strings.Fields("_ SHLVL PWD OLDPWD LOGNAME USER HOST GROUP HOSTTYPE MACHTYPE OSTYPE VENDOR NLSPATH")
 
 // sameEnvironment compares what env prints with our environment, apart from what shells set by themselves.
 func sameEnvironment(printed, own []string) bool {
@@ -291,7 +291,7 @@ func sameEnvironment(printed, own []string) bool {
 	lines := func(all []string) []string {
 		all = slices.DeleteFunc(slices.Clone(all), func(kv string) bool {
 			name, _, _ := strings.Cut(kv, "=")
-			return slices.Contains(shellsOwn, name)
+			return slices.Contains(shellSetVariables, name)
 		})
 		slices.Sort(all)
 		return all
@@ -302,7 +302,7 @@ func sameEnvironment(printed, own []string) bool {
 // SubmittedCommand returns a command for a background job that does what the shell does with line, on any node. The
 // result also carries the line in the syntax of sh, for display and for nodes that do not use the arguments.
 func (s *Shell) SubmittedCommand(words []string, line string) control.Command {
-	argv, script := s.travelling(words, line)
+	argv, script := s.portableCommand(words, line)
 	if script == "" {
 		var quoted []byte
 		for i, w := range argv {

@@ -27,21 +27,21 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 	for _, c := range []struct {
 		about   string
 		environ map[string]string
-		callers []caller
+		callers []ancestor
 		want    []string // nil: sh
 	}{
-		{"a script", nil, []caller{{args: []string{"/bin/bash", "./script"}}, {args: []string{"-zsh"}}}, []string{at("bash")}},
-		{"what lies between", nil, []caller{{args: []string{"xargs"}}, {args: []string{"timeout", "9"}}, {args: []string{"sudo"}}, {args: []string{"make"}}, {args: []string{"/usr/bin/fish"}}}, []string{at("fish")}},
-		{"names that only look alike", nil, []caller{{args: []string{"sshd: a@pts/1"}}, {args: []string{"crash"}}, {args: []string{"x.sh"}}, {args: []string{"-bash"}}}, []string{at("bash")}},
-		{"a login", nil, []caller{{args: []string{"-sh"}, program: at("zsh")}}, []string{at("zsh")}},
-		{"busybox", nil, []caller{{args: []string{"busybox", "sh"}}}, []string{at("busybox"), "sh"}},
-		{"PARALLEL_SHELL", map[string]string{"PARALLEL_SHELL": "zsh", "SHELL": "bash"}, []caller{{args: []string{"bash"}}}, []string{at("zsh")}},
-		{"cron", map[string]string{"SHELL": at("bash")}, []caller{{args: []string{"/usr/sbin/CRON"}}}, []string{at("bash")}},
-		{"no SHELL", nil, []caller{{args: []string{"/usr/sbin/CRON"}}}, nil},
+		{"a script", nil, []ancestor{{args: []string{"/bin/bash", "./script"}}, {args: []string{"-zsh"}}}, []string{at("bash")}},
+		{"what lies between", nil, []ancestor{{args: []string{"xargs"}}, {args: []string{"timeout", "9"}}, {args: []string{"sudo"}}, {args: []string{"make"}}, {args: []string{"/usr/bin/fish"}}}, []string{at("fish")}},
+		{"names that only look alike", nil, []ancestor{{args: []string{"sshd: a@pts/1"}}, {args: []string{"crash"}}, {args: []string{"x.sh"}}, {args: []string{"-bash"}}}, []string{at("bash")}},
+		{"a login", nil, []ancestor{{args: []string{"-sh"}, program: at("zsh")}}, []string{at("zsh")}},
+		{"busybox", nil, []ancestor{{args: []string{"busybox", "sh"}}}, []string{at("busybox"), "sh"}},
+		{"PARALLEL_SHELL", map[string]string{"PARALLEL_SHELL": "zsh", "SHELL": "bash"}, []ancestor{{args: []string{"bash"}}}, []string{at("zsh")}},
+		{"cron", map[string]string{"SHELL": at("bash")}, []ancestor{{args: []string{"/usr/sbin/CRON"}}}, []string{at("bash")}},
+		{"no SHELL", nil, []ancestor{{args: []string{"/usr/sbin/CRON"}}}, nil},
 		{"an account without a login", map[string]string{"SHELL": at("nologin")}, nil, nil},
-		{"a shell that is gone", map[string]string{"SHELL": "fish"}, []caller{{args: []string{"ksh"}}}, []string{at("fish")}},
-		{"sh", nil, []caller{{args: []string{"/bin/sh"}}, {args: []string{"bash"}}}, nil},
-		{"an exported function", map[string]string{"BASH_FUNC_f%%": "() { :; }"}, []caller{{args: []string{"sh"}}}, nil},
+		{"a shell that is gone", map[string]string{"SHELL": "fish"}, []ancestor{{args: []string{"ksh"}}}, []string{at("fish")}},
+		{"sh", nil, []ancestor{{args: []string{"/bin/sh"}}, {args: []string{"bash"}}}, nil},
+		{"an exported function", map[string]string{"BASH_FUNC_f%%": "() { :; }"}, []ancestor{{args: []string{"sh"}}}, nil},
 	} {
 		got, err := chooseShellFrom(func(name string) string { return c.environ[name] }, slices.Values(c.callers))
 		if err != nil || !reflect.DeepEqual(got.Argv, c.want) {
@@ -49,7 +49,7 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 		}
 	}
 	missing := func(string) string { return "no-such-shell" }
-	if _, err := chooseShellFrom(missing, slices.Values([]caller(nil))); err == nil || !strings.Contains(err.Error(), "PARALLEL_SHELL=no-such-shell: ") {
+	if _, err := chooseShellFrom(missing, slices.Values([]ancestor(nil))); err == nil || !strings.Contains(err.Error(), "PARALLEL_SHELL=no-such-shell: ") {
 		t.Errorf("a shell that is not there: %v", err)
 	}
 }
@@ -60,7 +60,7 @@ func TestCallers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for about, all := range map[string]func(func(caller) bool){"ps": callersByPS(os.Getpid()), "system": callers()} {
+	for about, all := range map[string]func(func(ancestor) bool){"ps": ancestorsFromPS(os.Getpid()), "system": ancestors()} {
 		n := 0
 		for c := range all {
 			if n++; about == "ps" && n == 1 && !strings.Contains(c.args[0], filepath.Base(own)) {
@@ -128,7 +128,7 @@ func TestTheShellTravelsByItsName(t *testing.T) {
 		{bash, nil, "-a &> b", []string{"bash", "-c", " -a &> b"}, "", "the other machine must not take sh"},
 		{bash, []string{"gzip", "a b"}, "gzip 'a b'", []string{"gzip", "a b"}, "", "nor for a program"},
 	} {
-		argv, script := New([]string{c.shell}, os.Getenv).travelling(c.words, c.line)
+		argv, script := New([]string{c.shell}, os.Getenv).portableCommand(c.words, c.line)
 		if !reflect.DeepEqual(argv, c.argv) || script != c.script {
 			t.Errorf("%s: got %q and %q, want %q and %q: %s", c.shell, argv, script, c.argv, c.script, c.why)
 		}

@@ -14,11 +14,11 @@ import (
 // asks. One command always runs, so that memory becomes free. A nil Suspender stops nothing. It is safe for concurrent
 // use.
 type Suspender struct {
-	size int64 // bytes: below, one command runs; below twice as many, fewer than now
+	minFreeBytes int64 // bytes: below, one command runs; below twice as many, fewer than now
 
-	mu      sync.Mutex
-	leashes []*proc.Leash // of the commands, the oldest first
-	awake   int           // commands that may run: the first ones
+	mu           sync.Mutex
+	leashes      []*proc.Leash // of the commands, the oldest first
+	runningCount int           // commands that may run: the first ones
 }
 
 // Begin registers a command that is about to start. It returns the command's leash and a function to call when the
@@ -31,47 +31,47 @@ func (s *Suspender) Begin() (*proc.Leash, func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.leashes = append(s.leashes, l)
-	if s.awake++; s.awake < len(s.leashes) {
-		s.awake--
+	if s.runningCount++; s.runningCount < len(s.leashes) {
+		s.runningCount--
 		l.Freeze()
 	}
-	return l, func() { s.end(l) }
+	return l, func() { s.unregister(l) }
 }
 
-// end forgets a command that has ended.
-func (s *Suspender) end(l *proc.Leash) {
+// unregister forgets a command that has ended.
+func (s *Suspender) unregister(l *proc.Leash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.Index(s.leashes, l)
 	s.leashes = slices.Delete(s.leashes, i, i+1)
-	if i < s.awake {
-		s.awake--
+	if i < s.runningCount {
+		s.runningCount--
 	}
-	s.allow(s.awake)
+	s.setRunning(s.runningCount)
 }
 
-// look stops a command, or lets one go on, for so many free bytes.
-func (s *Suspender) look(free int64) {
+// adjust stops a command, or lets one go on, for so many free bytes.
+func (s *Suspender) adjust(free int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case free < s.size:
-		s.allow(1)
-	case free < 2*s.size:
-		s.allow(s.awake - 1)
+	case free < s.minFreeBytes:
+		s.setRunning(1)
+	case free < 2*s.minFreeBytes:
+		s.setRunning(s.runningCount - 1)
 	default:
-		s.allow(s.awake + 1)
+		s.setRunning(s.runningCount + 1)
 	}
 }
 
-// allow has the n oldest commands run, at least one, and no others. The caller has mu.
-func (s *Suspender) allow(n int) {
+// setRunning has the n oldest commands run, at least one, and no others. The caller has mu.
+func (s *Suspender) setRunning(n int) {
 	n = min(max(n, 1), len(s.leashes))
-	for ; s.awake < n; s.awake++ {
-		s.leashes[s.awake].Thaw()
+	for ; s.runningCount < n; s.runningCount++ {
+		s.leashes[s.runningCount].Thaw()
 	}
-	for ; s.awake > n; s.awake-- {
-		s.leashes[s.awake-1].Freeze()
+	for ; s.runningCount > n; s.runningCount-- {
+		s.leashes[s.runningCount-1].Freeze()
 	}
 }
 
@@ -81,9 +81,9 @@ func (s *Suspender) Watch() (end func()) {
 		return func() {}
 	}
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
-		for range again.Every(ctx, throttlePeriod) {
+		for range again.Every(ctx, pollInterval) {
 			if free, err := freeMemory(); err == nil {
-				s.look(free)
+				s.adjust(free)
 			}
 		}
 	})

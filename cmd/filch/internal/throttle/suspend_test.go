@@ -4,7 +4,7 @@ import "testing"
 
 // TestSuspender: while memory is short the youngest commands are stopped, one always runs, and all go on when there is enough.
 func TestSuspender(t *testing.T) {
-	s := &Suspender{size: 100}
+	s := &Suspender{minFreeBytes: 100}
 	ends := make([]func(), 4)
 	for i := range ends {
 		_, ends[i] = s.Begin()
@@ -13,16 +13,16 @@ func TestSuspender(t *testing.T) {
 		free int64
 		want int
 	}{{1000, 4}, {150, 3}, {150, 2}, {50, 1}, {50, 1}, {1000, 2}, {1000, 3}} {
-		if s.look(step.free); s.awake != step.want {
-			t.Fatalf("with %d bytes free %d commands run, want %d", step.free, s.awake, step.want)
+		if s.adjust(step.free); s.runningCount != step.want {
+			t.Fatalf("with %d bytes free %d commands run, want %d", step.free, s.runningCount, step.want)
 		}
 	}
-	s.look(50)
+	s.adjust(50)
 	ends[0]() // the only one that runs
-	if s.awake != 1 || len(s.leashes) != 3 {
-		t.Errorf("after the end of the oldest %d of %d commands run, want 1 of 3", s.awake, len(s.leashes))
+	if s.runningCount != 1 || len(s.leashes) != 3 {
+		t.Errorf("after the end of the oldest %d of %d commands run, want 1 of 3", s.runningCount, len(s.leashes))
 	}
-	if _, end := s.Begin(); s.awake != 1 {
+	if _, end := s.Begin(); s.runningCount != 1 {
 		t.Error("a command starts beside stopped ones")
 	} else {
 		end()
@@ -30,7 +30,7 @@ func TestSuspender(t *testing.T) {
 	for _, end := range ends[1:] {
 		end()
 	}
-	if s.awake != 0 || len(s.leashes) != 0 {
-		t.Errorf("at the end there are %d, and %d run", len(s.leashes), s.awake)
+	if s.runningCount != 0 || len(s.leashes) != 0 {
+		t.Errorf("at the end there are %d, and %d run", len(s.leashes), s.runningCount)
 	}
 }

@@ -65,15 +65,15 @@ func (o *Options) FirstFlag() string {
 // A Throttle delays the start of commands while this machine is busy. A nil Throttle delays nothing. It is safe for
 // concurrent use.
 type Throttle struct {
-	mostRunning int   // processes; 0: any number
-	leastFree   int64 // bytes
-	noSwap      bool
-	mostIO      int    // percent of the time in which a disk is busy; 0: any
-	limit       string // a command line for sh that fails while no command may start; "": none
-	notice      func(format string, args ...any)
+	maxLoad            int   // processes; 0: any number
+	minFreeBytes       int64 // bytes
+	noSwap             bool
+	maxDiskBusyPercent int    // percent of the time in which a disk is busy; 0: any
+	limitCommand       string // a command line for sh that fails while no command may start; "": none
+	notice             func(format string, args ...any)
 
-	mu   sync.Mutex // held while the caller waits: one command starts at a time
-	told bool
+	mu       sync.Mutex // held while the caller waits: one command starts at a time
+	notified bool
 }
 
 // NewThrottle returns the Throttle that the flags ask for, or nil if they ask for none. The Throttle calls notice to
@@ -85,17 +85,17 @@ func (o *Options) NewThrottle(cpus int, notice func(string, ...any)) (*Throttle,
 	t := &Throttle{noSwap: o.noSwap, notice: notice}
 	var err error
 	if o.load != "" {
-		if t.mostRunning, err = parallel.ParseJobs(o.load, cpus); err != nil {
+		if t.maxLoad, err = parallel.ParseJobs(o.load, cpus); err != nil {
 			return nil, fmt.Errorf("--load: %w", err)
 		}
-		t.mostRunning = max(1, t.mostRunning)
+		t.maxLoad = max(1, t.maxLoad)
 	}
 	if o.memFree != "" {
-		if t.leastFree, err = task.ParseBytes(o.memFree); err != nil {
+		if t.minFreeBytes, err = task.ParseBytes(o.memFree); err != nil {
 			return nil, fmt.Errorf("--memfree: %w", err)
 		}
 	}
-	if err := t.readLimit(o.limit, cpus); err != nil {
+	if err := t.parseLimit(o.limit, cpus); err != nil {
 		return nil, err
 	}
 	if o.memSuspend != "" {
@@ -103,26 +103,26 @@ func (o *Options) NewThrottle(cpus int, notice func(string, ...any)) (*Throttle,
 		if err != nil {
 			return nil, fmt.Errorf("--memsuspend: %w", err)
 		}
-		t.leastFree = max(t.leastFree, 2*size)
+		t.minFreeBytes = max(t.minFreeBytes, 2*size)
 	}
-	if _, err := t.busy(); err != nil {
+	if _, err := t.busyReason(); err != nil {
 		return nil, fmt.Errorf("%s: %w", o.FirstFlag(), err)
 	}
 	return t, nil
 }
 
-// readLimit reads --limit, which has names for what other flags do.
-func (t *Throttle) readLimit(limit string, cpus int) (err error) {
+// parseLimit reads --limit, which has names for what other flags do.
+func (t *Throttle) parseLimit(limit string, cpus int) (err error) {
 	name, value, _ := strings.Cut(strings.TrimSpace(limit), " ")
 	switch name {
 	case "load":
-		t.mostRunning, err = parallel.ParseJobs(value, cpus)
+		t.maxLoad, err = parallel.ParseJobs(value, cpus)
 	case "mem":
-		t.leastFree, err = task.ParseBytes(value)
+		t.minFreeBytes, err = task.ParseBytes(value)
 	case "io":
-		t.mostIO, err = strconv.Atoi(strings.TrimSuffix(value, "%"))
+		t.maxDiskBusyPercent, err = strconv.Atoi(strings.TrimSuffix(value, "%"))
 	default:
-		t.limit = limit
+		t.limitCommand = limit
 	}
 	if err != nil {
 		return fmt.Errorf("--limit %s: %w", name, err)
@@ -133,13 +133,13 @@ func (t *Throttle) readLimit(limit string, cpus int) (err error) {
 // NewSuspender returns the Suspender that --memsuspend asks for, or nil if the flag is not set.
 func (o *Options) NewSuspender() *Suspender {
 	if size, err := task.ParseBytes(o.memSuspend); err == nil && o.memSuspend != "" { // throttle tells of an error
-		return &Suspender{size: size}
+		return &Suspender{minFreeBytes: size}
 	}
 	return nil
 }
 
-// throttlePeriod is how often a busy machine is looked at.
-const throttlePeriod = time.Second
+// pollInterval is how often a busy machine is looked at.
+const pollInterval = time.Second
 
 // Wait blocks until a command may start. It returns false if ctx ends first.
 func (t *Throttle) Wait(ctx context.Context) bool {
@@ -149,34 +149,34 @@ func (t *Throttle) Wait(ctx context.Context) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for {
-		why, err := t.busy()
+		why, err := t.busyReason()
 		if err != nil || why == "" {
 			return ctx.Err() == nil
 		}
-		if !t.told {
-			t.told = true
+		if !t.notified {
+			t.notified = true
 			t.notice("delaying the next command: %s", why)
 		}
 		select {
-		case <-time.After(throttlePeriod):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return false
 		}
 	}
 }
 
-// busy returns why no command may start now; "" if one may.
-func (t *Throttle) busy() (why string, err error) {
-	if t.mostRunning > 0 {
+// busyReason returns why no command may start now; "" if one may.
+func (t *Throttle) busyReason() (why string, err error) {
+	if t.maxLoad > 0 {
 		running, err := runningProcesses()
-		if err != nil || running >= t.mostRunning {
-			return fmt.Sprintf("%d processes are running, and --load allows %d", running, t.mostRunning), err
+		if err != nil || running >= t.maxLoad {
+			return fmt.Sprintf("%d processes are running, and --load allows %d", running, t.maxLoad), err
 		}
 	}
-	if t.leastFree > 0 {
+	if t.minFreeBytes > 0 {
 		free, err := freeMemory()
-		if err != nil || free < t.leastFree {
-			return fmt.Sprintf("%d MiB of memory are free, but %d MiB are required (--memfree, --memsuspend, --limit)", free>>20, t.leastFree>>20), err
+		if err != nil || free < t.minFreeBytes {
+			return fmt.Sprintf("%d MiB of memory are free, but %d MiB are required (--memfree, --memsuspend, --limit)", free>>20, t.minFreeBytes>>20), err
 		}
 	}
 	if t.noSwap {
@@ -185,13 +185,13 @@ func (t *Throttle) busy() (why string, err error) {
 			return "this machine is swapping (--noswap)", err
 		}
 	}
-	if t.mostIO > 0 {
-		busy, err := diskShare()
-		if err != nil || busy > t.mostIO {
-			return fmt.Sprintf("a disk is busy for %d%% of the time, and --limit allows %d%%", busy, t.mostIO), err
+	if t.maxDiskBusyPercent > 0 {
+		busy, err := diskBusyPercent()
+		if err != nil || busy > t.maxDiskBusyPercent {
+			return fmt.Sprintf("a disk is busy for %d%% of the time, and --limit allows %d%%", busy, t.maxDiskBusyPercent), err
 		}
 	}
-	if t.limit != "" && exec.Command("sh", "-c", t.limit).Run() != nil {
+	if t.limitCommand != "" && exec.Command("sh", "-c", t.limitCommand).Run() != nil {
 		return "the --limit command exited with a non-zero status", nil
 	}
 	return "", nil
@@ -214,8 +214,8 @@ func runningProcesses() (int, error) {
 	return max(0, n-1), err
 }
 
-// procValue reads a number from a line of a file in /proc.
-func procValue(file, name string) (int64, error) {
+// readProcValue reads a number from a line of a file in /proc.
+func readProcValue(file, name string) (int64, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return 0, errNoProc
@@ -230,19 +230,19 @@ func procValue(file, name string) (int64, error) {
 
 // freeMemory is how many bytes commands may take without others having to give any.
 func freeMemory() (int64, error) {
-	free, err := procValue("/proc/meminfo", "MemAvailable:")
+	free, err := readProcValue("/proc/meminfo", "MemAvailable:")
 	return free * 1024, err
 }
 
-// diskShare is the percentage of a moment in which the busiest disk had something to do.
-func diskShare() (int, error) {
-	before, err := diskTimes()
+// diskBusyPercent is the percentage of a moment in which the busiest disk had something to do.
+func diskBusyPercent() (int, error) {
+	before, err := diskBusyTimes()
 	if err != nil {
 		return 0, err
 	}
 	begun := time.Now()
-	time.Sleep(swapSample)
-	after, err := diskTimes()
+	time.Sleep(sampleInterval)
+	after, err := diskBusyTimes()
 	var most time.Duration
 	for disk, busy := range after {
 		most = max(most, busy-before[disk])
@@ -250,8 +250,8 @@ func diskShare() (int, error) {
 	return int(100 * most / time.Since(begun)), err
 }
 
-// diskTimes is for how long each disk has been busy since the start of this machine.
-func diskTimes() (map[string]time.Duration, error) {
+// diskBusyTimes is for how long each disk has been busy since the start of this machine.
+func diskBusyTimes() (map[string]time.Duration, error) {
 	text, err := os.ReadFile("/proc/diskstats")
 	if err != nil {
 		return nil, errNoProc
@@ -272,7 +272,7 @@ func isSwapping() (bool, error) {
 	var before [2]int64
 	for round := range 2 {
 		for i, name := range []string{"pswpin", "pswpout"} {
-			n, err := procValue("/proc/vmstat", name)
+			n, err := readProcValue("/proc/vmstat", name)
 			if err != nil {
 				return false, err
 			}
@@ -283,11 +283,11 @@ func isSwapping() (bool, error) {
 			}
 		}
 		if round == 0 {
-			time.Sleep(swapSample)
+			time.Sleep(sampleInterval)
 		}
 	}
 	return true, nil
 }
 
-// swapSample is how long the movement of pages is counted.
-const swapSample = 100 * time.Millisecond
+// sampleInterval is how long the movement of pages is counted.
+const sampleInterval = 100 * time.Millisecond
