@@ -38,7 +38,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--halt starts what its home had a core for already",
-		file: "cmd/filch/internal/run/client.go",
+		file: "cmd/filch/internal/run/attempt.go",
 		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {`,
 		new:  `if !c.run.gates.pacer.wait(context.Background()) {`,
 		test: engineTest("TestHaltStartsNothingMore"),
@@ -62,7 +62,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "--retries tries once more",
-		file: "cmd/filch/internal/run/client.go",
+		file: "cmd/filch/internal/run/attempt.go",
 		old:  `f.attempts != c.run.options.job.retries`,
 		new:  `f.attempts != c.run.options.job.retries+1`,
 		test: runTest("TestRecords"),
@@ -78,7 +78,7 @@ var runFaults = []fault{
 	},
 	{
 		name: "commands start although no output is read",
-		file: "cmd/filch/internal/run/client.go",
+		file: "cmd/filch/internal/run/attempt.go",
 		old: `		f := c.executeRow(u)
 `,
 		new:  "\t\tgo c.executeRow(u)\n\t\tf := core.Finished{State: task.Done}\n",
