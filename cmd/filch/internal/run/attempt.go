@@ -12,7 +12,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// runWorker executes the command of a row, and then those for which there is a core by then.
+// runWorker executes the command of u, and then those of any rows that the home has started in the meantime. It runs in
+// its own goroutine.
 func (c *client) runWorker(u *unfinishedRow) {
 	defer c.workers.Done()
 	for u != nil {
@@ -35,8 +36,11 @@ func (c *client) runWorker(u *unfinishedRow) {
 	}
 }
 
-// finishAttempt takes in that a row's command has ended, and returns what tells the home; nil: it has not started the row. The caller has a place among
-// those that are free then. anew: the command runs again at once, since another home has started it than the one that took back what it used.
+// finishAttempt records that the command of u has ended, and counts the calling worker as free. It returns the function
+// that reports the end to the home, or nil if no home is waiting for that report.
+//
+// If one home preempted the command and another home has started the row since, finishAttempt returns anew = true
+// instead, and the caller must run the command again at once.
 func (c *client) finishAttempt(u *unfinishedRow, f *core.Finished) (end func(steal.End), anew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +62,8 @@ func (c *client) finishAttempt(u *unfinishedRow, f *core.Finished) (end func(ste
 	return end, false
 }
 
-// claimOutcome has one outcome of a row be written, if it has several.
+// claimOutcome reserves the right to write the outcome of u, and reports whether the caller got it. A row can end both
+// locally and on a peer, and only the first outcome is written.
 func (c *client) claimOutcome(u *unfinishedRow) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,18 +72,19 @@ func (c *client) claimOutcome(u *unfinishedRow) bool {
 	return first
 }
 
-// executeRow runs the command of a row, for which there is a core, and prints what it left. It returns what the home is to
-// know; without a state the command did not start, because the run ends, or has its outcome from elsewhere.
+// executeRow runs the command of a row that has been given a core, and prints its output. It returns the report for the
+// home. The report has no state if the command did not start because the run is ending, if it was preempted, or if a
+// peer supplied the outcome.
 func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {
-		<-c.noMoreStarts // or the home would start the row again
+		<-c.noMoreStarts // returning earlier would make the home start the row again
 		return end
 	}
 	if c.run.gates.pacer.interval > 0 && u.failedAttempts == 0 {
 		c.scheduleNextRow()
 	}
 	f := finishedTask{row: u.Row, attempts: u.failedAttempts + 1, leash: u.leash, usage: u.usage}
-	if u.Stdin != nil && !u.Part { // the command reads a part from its file
+	if u.Stdin != nil && !u.Part { // with --pipe-part, the command reads directly from the file
 		f.bytesSent = u.Stdin.Len()
 	}
 	if c.run.slots != nil {
@@ -99,7 +105,8 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	again, elsewhere := c.runAttempt(ctx, &f)
 	end = core.Finished{State: f.result.State, Exit: int32(f.result.Exit), Ran: f.result.Wall, Again: again, Smell: elsewhere}
 	switch {
-	case errors.Is(f.result.Err, proc.ErrTakenBack): // it starts again, and half an output is of no use
+	case errors.Is(f.result.Err, proc.ErrTakenBack):
+		// The command was preempted and will start again, so its partial output is useless.
 		discardOutput(f.result)
 		return core.Finished{}
 	case elsewhere:
@@ -110,13 +117,14 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	case again:
 		discardOutput(f.result)
 		u.failedAttempts++
-	case f.result.State == task.Cancelled && ctx.Err() != nil && c.run.stopper.Running.Err() == nil: // it has its outcome from a peer
+	case f.result.State == task.Cancelled && ctx.Err() != nil && c.run.stopper.Running.Err() == nil:
+		// The command was cancelled because a peer supplied the outcome.
 		discardOutput(f.result)
 		return core.Finished{}
-	case f.result.State == task.Cancelled: // the run is over; half an output is of no use
+	case f.result.State == task.Cancelled: // the run is over, and partial output is useless
 		discardOutput(f.result)
 		c.run.skipOutput(f.row)
-	case !c.claimOutcome(u): // a peer was quicker
+	case !c.claimOutcome(u): // a peer finished first
 		discardOutput(f.result)
 		return core.Finished{}
 	default:
@@ -127,7 +135,9 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	return end
 }
 
-// runAttempt runs the command of a row once, and tells whether it is to be tried again. elsewhere: it could not start, and its home looks for another node.
+// runAttempt runs the command of a row once and stores the result in f. again reports that the command failed and
+// should be retried. elsewhere reports that it could not start on this machine, so that the home should try another
+// node.
 func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewhere bool) {
 	c.run.status.taskStarted()
 	f.commandLine = c.run.inputs.template.Line(f.row)
@@ -154,7 +164,8 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 			c.run.inputs.removeTemplateCopies(f.row)
 		}
 		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.Feeding.Err() == nil &&
-			(c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError))) // else it may have read our standard input
+			// A command that did start may have consumed the run's standard input, so it cannot move.
+			(c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError)))
 		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.Feeding.Err() == nil
 	}
 	over := !again && !elsewhere

@@ -38,7 +38,7 @@ func ServeAttendant(socket *os.File) int {
 	runner.WarmUp()
 	var serving sync.WaitGroup
 	defer serving.Wait()
-	var served atomic.Int64 // clients that are there
+	var served atomic.Int64 // number of connected clients
 	for {
 		_ = clients.SetDeadline(time.Now().Add(attendant.PatienceSeconds * time.Second))
 		conn, err := clients.AcceptUnix()
@@ -57,7 +57,8 @@ func ServeAttendant(socket *os.File) int {
 	}
 }
 
-// serveAttendantClient runs one command. It does not answer what a process has to run itself.
+// serveAttendantClient runs the command that one client sends. If the attendant cannot run that command, it returns
+// without a reply, and the client runs the command itself.
 func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 	client, ok := peerPID(conn)
 	if !ok {
@@ -78,14 +79,15 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 	var c cobra.Command
 	o.registerFlags(&c)
 	if c.ParseFlags(args) != nil || !o.carriesFiles() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
-		return // what there is to say is said there
+		return // the client prints any error or help text itself
 	}
 	if _, err := conn.Write([]byte{attendant.Accepts}); err != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	go func() { // until the client ends, or shuts down its side after a signal
+	// Cancel the command when the client exits, or shuts down its side of the connection after a signal.
+	go func() {
 		_, _ = conn.Read(make([]byte, 1))
 		cancel()
 	}()
@@ -95,11 +97,13 @@ func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
 		return // the client was killed or interrupted
 	}
 	code := cli.Report(err, std.err)
-	std.close() // a reader sees the end of the output no later than that of the client
+	// Close the streams before replying, so that a reader sees the end of the output no later than the client exits.
+	std.close()
 	_, _ = conn.Write([]byte{byte(code)})
 }
 
-// peerPID returns the process at the other end; false: it is not this user's.
+// peerPID returns the ID of the process at the other end of conn. own is false if that process belongs to another user
+// or cannot be identified.
 func peerPID(conn *net.UnixConn) (pid int, own bool) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -114,7 +118,8 @@ func peerPID(conn *net.UnixConn) (pid int, own bool) {
 	return pid, err == nil && own
 }
 
-// receivedStreams returns the standard streams that came with a message.
+// receivedStreams returns the standard input, output and error that a client passed as file descriptors in the socket
+// control message rights.
 func receivedStreams(rights []byte) (s streams, err error) {
 	messages, err := unix.ParseSocketControlMessage(rights)
 	if err != nil {

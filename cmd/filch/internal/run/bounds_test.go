@@ -19,12 +19,11 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// manyLinesEnv makes TestStalledFirstTask use as many lines as it says.
+// manyLinesEnv is the environment variable that sets the number of input lines in TestStalledFirstTask.
 const manyLinesEnv = "FILCH_TEST_LINES"
 
-// Invariant: what a run holds back for the sake of order does not fill the
-// memory. The first task hangs until all others have ended, each of which has a line to print; commands cost
-// nothing here.
+// TestStalledFirstTask checks that the output that --keep-order buffers does not exhaust memory. The first task blocks
+// until the last one runs, and each task prints a line. The commands are stubs, so they cost nothing.
 func TestStalledFirstTask(t *testing.T) {
 	lines := 200_000
 	if s := os.Getenv(manyLinesEnv); s != "" {
@@ -85,7 +84,7 @@ func TestStalledFirstTask(t *testing.T) {
 	t.Logf("%d lines: %d MB", lines, peak>>20)
 }
 
-// A lineChecker expects "filch: 1", "filch: 2" and so on.
+// A lineChecker is a writer that expects the lines "filch: 1", "filch: 2" and so on.
 type lineChecker struct {
 	next  int
 	rest  string
@@ -107,7 +106,7 @@ func (l *lineChecker) Write(p []byte) (int, error) {
 	}
 }
 
-// peakMemory is the peak of this process's resident memory.
+// peakMemory returns the peak resident memory of this process in bytes.
 func peakMemory(t *testing.T) int64 {
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -8,16 +8,18 @@ import (
 	"strings"
 )
 
-// buildTools are programs that start the commands of a project, perhaps by way of shells and of each other.
+// buildTools lists the programs that start a project's build commands, possibly through shells or through each other.
 var buildTools = []string{"make", "gmake", "ninja", "samu", "cmake", "ctest", "scons", "waf"}
 
-// maxAncestors bounds how far up a builder is looked for.
+// maxAncestors limits how many ancestor processes buildRoot examines.
 const maxAncestors = 64
 
-// buildRoot returns where the uppermost builder runs from which a process descends; "": it descends from none, or this system does not say.
+// buildRoot returns the working directory of the outermost build tool among process pid and its ancestors. It returns
+// "" if there is no such tool, or if the system has no /proc.
 func buildRoot(pid int) (dir string) {
 	for range maxAncestors {
-		stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat")) // such as "77 (make) S 70 77 …"
+		// The file reads like "77 (make) S 70 77 …": process ID, name, state, parent ID and further fields.
+		stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 		open, end := strings.IndexByte(string(stat), '('), strings.LastIndexByte(string(stat), ')')
 		if err != nil || open < 0 || end < open {
 			return dir

@@ -18,13 +18,14 @@ import (
 	"github.com/filchsched/filch/node/carry"
 )
 
-// carryOptions are the flags that say which files travel with commands: --carry, --send and --fetch, and those of GNU parallel. What these name is a path, perhaps with
-// replacement strings, and nothing else travels with them.
+// carryOptions are the flags that select the files that are transferred with commands: --carry, --send, --fetch,
+// --show, and GNU parallel's transfer flags. GNU parallel's flags take paths, which may contain replacement strings,
+// and transfer only those paths.
 type carryOptions struct {
 	carry       bool
 	send, fetch []string
 	show        []string
-	callerPID   int // the process that has asked for the command; 0: this one
+	callerPID   int // the process that requested the command; 0 means this process
 
 	explicit explicitFlags
 
@@ -50,7 +51,7 @@ func (o *carryOptions) register(f *pflag.FlagSet) {
 			"including secrets; implies --carry; may be repeated")
 }
 
-// transferFlags are those with which GNU parallel is told which files a command on another machine needs and makes.
+// transferFlags lists GNU parallel's flags that name the input and output files of a remote command.
 var transferFlags = []string{"transferfile", "transfer", "return", "basefile", "trc", "cleanup"}
 
 func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
@@ -60,18 +61,19 @@ func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
 		f.StringArrayVar(to, name, nil, "")
 	}
 	f.BoolVar(&o.transfer, "transfer", false, "")
-	f.Bool("cleanup", false, "") // always
+	f.Bool("cleanup", false, "") // accepted for compatibility; filch always removes transferred files
 	for _, name := range transferFlags {
 		f.Lookup(name).Hidden = true
 	}
 }
 
-// carriesFiles reports whether files travel: each of the flags asks for that.
+// carriesFiles reports whether the run transfers files. Each flag of carryOptions implies --carry.
 func (o *carryOptions) carriesFiles() bool {
 	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
 }
 
-// applyCarryDefault has files travel if the settings say so and the flags nothing. It is false, with a notice, for a directory that cannot be carried.
+// applyCarryDefault turns on --carry if the configuration or the environment asks for it and no flag has decided the
+// matter. It reports whether files are carried. If dir cannot be carried, it prints a notice and returns false.
 func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
 	if o.carriesFiles() || o.explicit.has("carry") {
 		return o.carriesFiles()
@@ -92,19 +94,22 @@ func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
 			return true
 		}
 	}
-	if o.carry = false; err != nil && !errors.Is(err, fs.ErrPermission) { // the file may be for the node alone
+	// A permission error gets no notice, because the configuration file may be readable only by the node.
+	if o.carry = false; err != nil && !errors.Is(err, fs.ErrPermission) {
 		fmt.Fprintf(notices, "filch: continuing without --carry: %v\n", err)
 	}
 	return false
 }
 
-// A travel is what the flags name: patterns for all commands, and names that each command has for itself.
+// A fileSelection lists the files that the flags select for transfer: patterns that apply to all commands, and
+// templates that yield different paths for each command.
 type fileSelection struct {
 	choice                        carry.Choice
 	sendTemplates, fetchTemplates []*parallel.Template
 }
 
-// selection reads the flags. literal: there are no replacement strings.
+// selection returns the files that the flags select. If literal is true, replacement strings in their values are not
+// expanded.
 func (o *carryOptions) selection(literal bool) *fileSelection {
 	t := new(fileSelection)
 	add := func(to *[]string, each *[]*parallel.Template, names []string, pattern func(string) string) {
@@ -132,12 +137,12 @@ func (o *carryOptions) selection(literal bool) *fileSelection {
 	return t
 }
 
-// namesFiles reports whether the flags name files.
+// namesFiles reports whether the flags select specific files.
 func (t *fileSelection) namesFiles() bool {
 	return t.choice.More || len(t.choice.Send)+len(t.choice.Fetch) > 0
 }
 
-// rowPaths returns the names for the command of a row.
+// rowPaths returns the paths to send and to fetch for the command of row.
 func (t *fileSelection) rowPaths(row parallel.Row) (send, fetch []string) {
 	for _, one := range t.sendTemplates {
 		send = append(send, carry.Path(one.Line(row)))
@@ -148,7 +153,7 @@ func (t *fileSelection) rowPaths(row parallel.Row) (send, fetch []string) {
 	return send, fetch
 }
 
-// addRowPaths adds the names of a row to the choice for a job that is submitted.
+// addRowPaths adds the paths of row to c, the file selection of a submitted job. The paths must be valid UTF-8.
 func (t *fileSelection) addRowPaths(row parallel.Row, c *carry.Choice) error {
 	send, fetch := t.rowPaths(row)
 	for _, name := range slices.Concat(send, fetch) {

@@ -22,18 +22,21 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// A carried folder is that of a run with --carry: peers get its files, and bring results. A nil one is none.
+// A carryServer serves the files of a run with --carry to peers, and receives the files that their commands write. A
+// run without --carry has a nil *carryServer.
 type carryServer struct {
 	folder           *carry.Folder
 	locator          *fileLocator
-	folderID, runKey carry.Key // of the folder, and of this run
+	folderID, runKey carry.Key // identify the directory and this run to peers
 	selection        *fileSelection
-	printedNotices   map[string]bool  // notices, which are printed once; for settle
-	machine          *machine.Machine // what commands elsewhere may see of this machine; nil: only the folder
-	revokeArgAccess  func()           // ends the right to see what the command names
+	printedNotices   map[string]bool // used by isNewNotice
+	// machine decides which files of this machine remote commands may see. If it is nil, they see only the carried
+	// directory.
+	machine         *machine.Machine
+	revokeArgAccess func() // revokes access to the paths on the command line
 
-	returnStats      returnStats  // commands that other nodes have sent back
-	pendingTransfers atomic.Int32 // interrupted commands whose files are on their way
+	returnStats      returnStats  // counts the commands that other nodes sent back
+	pendingTransfers atomic.Int32 // interrupted commands with files still in transit
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -47,14 +50,16 @@ func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
 	}
 	c := &carryServer{folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
 	f.WhenReturned(c.returnStats.add)
-	rand.Read(c.runKey[:]) // never fails
+	rand.Read(c.runKey[:]) // crypto/rand.Read never fails
 	c.folderID = folderIDOf(f.Root() + "/./" + f.Dir())
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
 }
 
-// enableView has commands elsewhere see this machine, unless the flags name files. caller is the process that has asked for the command, args are its words,
-// and env is what it has here. It returns the environment for nodes that can show this machine; nil: they do not.
+// enableView lets remote commands see this machine's file system through a view, unless the flags select specific files
+// or env turns views off. caller is the ID of the process that requested the command, args is the command line, show
+// lists the paths of --show, and env is the command's local environment. It returns the environment for nodes that
+// support views, or nil if the run uses no view.
 func (c *carryServer) enableView(caller int, args, show, env []string) ([]string, error) {
 	if !carry.Views(env) || c.selection.namesFiles() {
 		return nil, nil
@@ -72,13 +77,15 @@ func (c *carryServer) enableView(caller int, args, show, env []string) ([]string
 	}), nil
 }
 
-// machineCache are the machines that this process shows to others: one for each folder and --show. They stay, so that the commands of a build need not
-// look for changes one after the other.
+// machineCache holds the views of this machine that the process serves, one for each combination of directory, build
+// root and --show. Entries are never removed, so that the commands of a build need not each scan for changes again.
 var machineCache struct {
 	mu sync.Mutex
 	by map[string]*machine.Machine
 }
 
+// cachedMachine returns the view of this machine for commands in dir, and opens it on first use. above is the root of
+// the enclosing build, or "".
 func cachedMachine(dir, above string, show []string) (*machine.Machine, error) {
 	machineCache.mu.Lock()
 	defer machineCache.mu.Unlock()
@@ -97,8 +104,9 @@ func cachedMachine(dir, above string, show []string) (*machine.Machine, error) {
 	return m, nil
 }
 
-// folderIDOf names a folder for peers, so that they use its files again for the next run there. Other users cannot guess it: it is made of a secret of this
-// user. Where that cannot be kept each run has its own.
+// folderIDOf returns the ID under which peers cache the files of dir, so that the next run in dir can reuse them. The
+// ID is derived from a secret in the user's cache directory, so other users cannot guess it. If the secret cannot be
+// stored, each run gets a new ID.
 func folderIDOf(dir string) (name carry.Key) {
 	secret := make([]byte, 32)
 	rand.Read(secret)
@@ -121,7 +129,8 @@ func folderIDOf(dir string) (name carry.Key) {
 	return name
 }
 
-// shareRowFiles has those travel that a row names, until drop. template makes its command. A nil *carried has none.
+// shareRowFiles gives peers access to the files that row names, until drop is called. template is the command template.
+// It does nothing if c is nil.
 func (c *carryServer) shareRowFiles(row parallel.Row, template *parallel.Template) (drop func(), err error) {
 	switch {
 	case c != nil && c.machine != nil:
@@ -132,7 +141,8 @@ func (c *carryServer) shareRowFiles(row parallel.Row, template *parallel.Templat
 	return c.folder.Add(c.selection.rowPaths(row))
 }
 
-// shareRowFiles is the same for a run, which may have no folder.
+// shareRowFiles gives peers access to the files that row names, until drop is called. It does nothing if the run does
+// not carry files.
 func (x *execution) shareRowFiles(row parallel.Row) (drop func(), err error) {
 	if x.distributor == nil {
 		return func() {}, nil
@@ -140,18 +150,20 @@ func (x *execution) shareRowFiles(row parallel.Row) (drop func(), err error) {
 	return x.distributor.carry.shareRowFiles(row, x.inputs.template)
 }
 
-// A fileRelay is a node that passes peers on: a *control.Client.
+// A fileRelay is a node that forwards the file requests of peers to the run. *control.Client implements it.
 type fileRelay interface {
 	Files(context.Context) (net.Conn, error)
 }
 
-// serve answers peers until close. One connection to the node is always ready for the next peer.
+// serve answers the file requests of peers in the background until close is called. One connection to the node is
+// always waiting for the next peer.
 func (c *carryServer) serve(at fileRelay) {
 	if c != nil {
 		c.serving.Go(func() { c.acceptLoop(at) })
 	}
 }
 
+// acceptLoop connects to the node, retrying after failures, until it has served one peer or the server is closed.
 func (c *carryServer) acceptLoop(at fileRelay) {
 	for {
 		if conn, err := at.Files(c.ctx); err == nil && c.servePeer(at, conn) {
@@ -165,10 +177,11 @@ func (c *carryServer) acceptLoop(at fileRelay) {
 	}
 }
 
-// filesRetryDelay is the pause before a run turns to its node again, which may be restarting.
+// filesRetryDelay is how long acceptLoop waits before it reconnects to the node, which may be restarting.
 const filesRetryDelay = 200 * time.Millisecond
 
-// servePeer answers the peer that comes on a connection; false: none has.
+// servePeer waits for a peer on conn, opens a new connection for the next peer, and serves the first peer's requests.
+// It returns false if conn failed before a peer arrived.
 func (c *carryServer) servePeer(at fileRelay, conn net.Conn) bool {
 	defer conn.Close()
 	defer context.AfterFunc(c.ctx, func() { conn.Close() })()
@@ -196,14 +209,16 @@ func (c *carryServer) close() {
 	}
 }
 
-// isNewNotice reports whether a notice is new.
+// isNewNotice records a notice and reports whether this is its first occurrence, so that it is printed only once. Only
+// the goroutine that runs commitLoop may call it.
 func (c *carryServer) isNewNotice(notice string) bool {
 	is := !c.printedNotices[notice]
 	c.printedNotices[notice] = true
 	return is
 }
 
-// failureHint returns the reason for which a command has failed at a peer, without one that names the same flag as an earlier command's.
+// failureHint prepares for display the reason that a peer gave for a failed command. It removes advice to share a
+// private path, and returns "" if the reason suggests the same flag as that of an earlier command.
 func (c *carryServer) failureHint(reason string) string {
 	if c != nil && c.machine != nil {
 		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machine.IsPrivate(path) })

@@ -18,70 +18,72 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A client is a run as the owner of its jobs. Its rows go to a home, which decides when there is a core for one. The client
-// then executes the row's command and writes its output, and only then notifies the home: while the output is not read, no
-// further commands start.
+// A client is the part of a run that acts as the owner of its jobs. It gives the rows to a home, which decides when a
+// core is free for each of them. The client then executes the row's command, writes its output, and only then reports
+// the end to the home. As a result, no further commands start while the output is not being read.
 //
-// The home is the node of this machine if there is one, so that all runs and the node's other work share its cores, and peers of that node may
-// run commands, too. If the node ends, or there is none, the home is in this process. It gets all rows that have no outcome and that no peer can have. A command
-// that runs by then goes on; when the new home starts its row, that is this command. Rows that a peer may run follow when the peer's lease is over.
+// The home is this machine's node if one is running, so that all runs share the cores with the node's other work, and
+// the node's peers can run commands too. If there is no node, or the node stops, the home is a scheduler in this
+// process. After a node stops, the new home gets all unfinished rows that no peer can be running. A command that is
+// already running continues, and counts as the row's attempt when the new home starts that row. Rows that a peer may be
+// running move to the new home when the peer's lease has expired.
 type client struct {
 	run           *execution
-	maxUnfinished int            // rows that may be read ahead
-	feedRoom      chan struct{}  // has a value when rows may be read again
+	maxUnfinished int            // limit on the size of unfinished
+	feedRoom      chan struct{}  // signalled when more rows may be read
 	workers       sync.WaitGroup // goroutines that execute commands
 	allDone       chan struct{}  // closed when all rows have their outcomes
-	noMoreStarts  chan struct{}  // closed when the home starts nothing more
+	noMoreStarts  chan struct{}  // closed when the home will start no more rows
 	closed        chan struct{}  // closed when the run is over
-	id            core.PeerID    // of the run, for its node
+	id            core.PeerID    // identifies the run to its node
 
-	feedMu         sync.Mutex     // guards what follows; before mu
-	currentSession *homeSession   // gets new rows
-	sessions       []*homeSession // that and the former ones
+	feedMu         sync.Mutex     // guards the fields below; lock it before mu
+	currentSession *homeSession   // receives new rows
+	sessions       []*homeSession // the current session and all earlier ones
 	jobTable       *home.Table
-	inProcessHome  *steal.Local // drives the home in this process; nil: there is none
-	delayedRows    []uint64     // rows that --delay keeps from the home, by index
-	delayElapsed   bool         // the home may have the next one at once
+	inProcessHome  *steal.Local // the scheduler in this process; nil until it is needed
+	delayedRows    []uint64     // indexes of the rows that --delay withholds from the home
+	delayElapsed   bool         // the next delayed row may go to the home at once
 
-	mu            sync.Mutex                // guards what follows
-	unfinished    map[uint64]*unfinishedRow // rows without an outcome, by index in the job, which is the row's number less 1
-	inputDone     bool                      // no more rows come
-	hasOutcome    bool                      // one has its outcome
-	startsStopped bool                      // nothing more starts
-	readyRows     []*unfinishedRow          // that a goroutine of those that are free will execute
-	freeWorkers   int                       // goroutines that tell the home of an end, and will look for the next start
+	mu            sync.Mutex                // guards the fields below
+	unfinished    map[uint64]*unfinishedRow // rows without an outcome, by task index (Row.Seq - 1)
+	inputDone     bool                      // no more rows will be added
+	hasOutcome    bool                      // at least one row has its outcome
+	startsStopped bool                      // no more commands may start
+	readyRows     []*unfinishedRow          // rows that the home has started, waiting for a free worker
+	freeWorkers   int                       // workers that are reporting an end and can then take a row
 }
 
-// A sessionDialer is a node that can be the home of a run: a *control.Client.
+// A sessionDialer is a node that can be the home of a run. *control.Client implements it.
 type sessionDialer interface {
 	Session(context.Context) (net.Conn, error)
 }
 
-// An underway row has no outcome.
+// An unfinishedRow is the state of a row that has been read but has no outcome yet.
 type unfinishedRow struct {
 	parallel.Row
-	session        *homeSession       // that has it; nil: --delay keeps it
-	failedAttempts int                // that have failed
-	isRunning      bool               // its command, here
-	sentToPeer     bool               // a peer may run it: it has been described
-	outcomeClaimed bool               // its outcome is being written
-	reportEnd      func(steal.End)    // tells the home that started it; nil: none has
-	piece          core.Piece         // as the home calls it
-	cancel         context.CancelFunc // ends its command; nil: it cannot have an outcome from elsewhere
-	leash          *proc.Leash        // stops its command for others; nil: the job does not allow that
-	usage          *proc.Used         // what its command uses
-	preemptedBy    *homeSession       // has taken back what its command used
-	startFailure   *finishedTask      // it could not start here; its home looks for another node
-	bytesSent      int64              // bytes that left for a peer
-	remoteTimeout  time.Duration      // its time-out there
-	releaseFiles   func()             // the files that it names need not travel any more
+	session        *homeSession // the session that has the row; nil while --delay withholds it
+	failedAttempts int
+	isRunning      bool               // the command is running in this process
+	sentToPeer     bool               // a peer has received the command and may be running it
+	outcomeClaimed bool               // an outcome is being written; see claimOutcome
+	reportEnd      func(steal.End)    // reports the end to the home; nil if no home has started the row
+	piece          core.Piece         // the home's identifier for the task
+	cancel         context.CancelFunc // ends the local command; nil if no peer can supply the outcome
+	leash          *proc.Leash        // freezes or kills the command; nil if the job does not yield
+	usage          *proc.Used         // the process and devices of the command
+	preemptedBy    *homeSession       // the session that took back the command's resources
+	startFailure   *finishedTask      // set if the local start failed and the home tries other nodes
+	bytesSent      int64              // size of the command as sent to a peer
+	remoteTimeout  time.Duration      // the timeout that was sent to the peer
+	releaseFiles   func()             // stops sharing the files that the row names
 }
 
-// maxReadAhead is how many rows are read ahead of those that have ended: enough for peers to take many
-// at once, and each is a few hundred bytes.
+// maxReadAhead is the usual limit on rows that have been read but have no outcome. It is large enough for peers to take
+// many rows at once, and each row needs only a few hundred bytes.
 const maxReadAhead = 4096
 
-// readAheadLimit is how many rows may be under way.
+// readAheadLimit returns how many rows may be unfinished at a time.
 func (x *execution) readAheadLimit() int {
 	if x.plan.needsTotal() {
 		return maxReadAheadForTotal
@@ -96,7 +98,7 @@ func newClient(x *execution) *client {
 	}
 }
 
-// runRows runs the command of every row, and returns when none runs any more.
+// runRows runs the command of every row, and returns when no command is running any more.
 func (x *execution) runRows() error {
 	defer x.warnOfForeignNodes()()
 	size := x.capacity(x.maxJobs)
@@ -123,7 +125,8 @@ func (x *execution) runRows() error {
 	return c.feedAndWait()
 }
 
-// openFirstSession makes the job, at the node of this machine if there is one.
+// openFirstSession creates the run's job on this machine's node. If there is no node, or the node fails and the run can
+// do without it, the job is created in this process instead.
 func (c *client) openFirstSession() error {
 	c.feedMu.Lock()
 	defer c.feedMu.Unlock()
@@ -145,10 +148,10 @@ func (c *client) openFirstSession() error {
 	return c.openInProcessSession()
 }
 
-// inProcessHomeID is the name of a home in this process.
+// inProcessHomeID is the peer ID of the scheduler in this process.
 const inProcessHomeID = "here"
 
-// inProcessTerms are those at a home in this process.
+// inProcessTerms returns the terms of the run's job for the scheduler in this process.
 func (c *client) inProcessTerms() core.Terms {
 	if c.run.distributor != nil {
 		t := c.run.distributor.terms
@@ -159,12 +162,13 @@ func (c *client) inProcessTerms() core.Terms {
 	t.Name, t.Kind, t.Where = "exec "+c.run.publicProgramName(), task.KindProc, core.Where{}
 	t.Needs, t.Yield = c.run.plan.needs, c.run.yieldPolicy()
 	if t.Needs.CoresOrOne() < task.One {
-		t.Here = uint32(c.run.maxJobs) // more may fit into the cores
+		t.Here = uint32(c.run.maxJobs) // enforce --jobs, because more commands might fit into the cores
 	}
 	return t
 }
 
-// openInProcessSession makes a job at a home in this process, for new rows. The caller has feeding.
+// openInProcessSession creates a job on the scheduler in this process, starting the scheduler if necessary, and makes
+// that job the current session. The caller must hold feedMu.
 func (c *client) openInProcessSession() error {
 	if c.inProcessHome == nil {
 		size := c.run.capacity(c.run.maxJobs)
@@ -181,7 +185,7 @@ func (c *client) openInProcessSession() error {
 	return nil
 }
 
-// resize follows a change of what --jobs means.
+// resize gives the scheduler in this process enough cores to run the given number of commands at a time.
 func (c *client) resize(jobs int) {
 	c.feedMu.Lock()
 	defer c.feedMu.Unlock()
@@ -190,7 +194,7 @@ func (c *client) resize(jobs int) {
 	}
 }
 
-// close ends the connections with nodes, and the home in this process.
+// close closes the sessions with nodes and stops the scheduler in this process.
 func (c *client) close() {
 	c.stopStarting()
 	close(c.closed)
@@ -200,17 +204,18 @@ func (c *client) close() {
 	for _, h := range posts {
 		h.close()
 	}
-	if c.inProcessHome != nil { // no post makes one any more
+	if c.inProcessHome != nil { // no session can create it any more
 		c.inProcessHome.Close()
 	}
 }
 
-// run feeds the home and waits until every row has its outcome or the run is cut short. What then runs comes to its
-// end, unless the run is stopped, which ends it.
+// feedAndWait gives the rows to the home and waits until every row has its outcome or the run is cut short. Commands
+// that are running at that point finish normally, unless the run has been stopped, which terminates them.
 func (c *client) feedAndWait() error {
 	defer c.workers.Wait()
 	fed := make(chan error, 1)
-	go func() { fed <- c.feedAll() }() // may wait for input that never comes, and is left behind then
+	// This goroutine is abandoned if it blocks on input that never arrives.
+	go func() { fed <- c.feedAll() }()
 	var err error
 	select {
 	case err = <-fed:
@@ -219,7 +224,7 @@ func (c *client) feedAndWait() error {
 	c.endFeed()
 	select {
 	case <-c.allDone:
-		close(c.noMoreStarts) // a second copy of a row may wait for that
+		close(c.noMoreStarts) // a duplicate attempt of a row may be waiting for this
 		return err
 	case <-c.run.stopper.Feeding.Done():
 	}
@@ -228,27 +233,28 @@ func (c *client) feedAndWait() error {
 	close(c.noMoreStarts)
 	c.workers.Wait()
 	c.run.distributor.flushOutcomes()
-	for _, u := range c.unfinished { // no other goroutine changes it any more
+	for _, u := range c.unfinished { // no other goroutine changes the map any more
 		c.run.skipOutput(u.Row)
 	}
 	return err
 }
 
-// stopStarting has no further command start.
+// stopStarting prevents any further command from starting.
 func (c *client) stopStarting() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.startsStopped = true
 }
 
-// hasStoppedStarting reports whether nothing more starts. No home is made then, since leave would not close it. The caller has feeding.
+// hasStoppedStarting reports whether stopStarting has taken effect. From then on no home may be created, because close
+// would miss it. The caller must hold feedMu.
 func (c *client) hasStoppedStarting() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.startsStopped
 }
 
-// addRow waits for room and gives a row to the home.
+// addRow waits until the read-ahead limit allows another row, and then gives row to the home, or queues it for --delay.
 func (c *client) addRow(row parallel.Row) error {
 	c.mu.Lock()
 	for len(c.unfinished) >= c.maxUnfinished && !c.inputDone {
@@ -289,7 +295,7 @@ func (c *client) addRow(row parallel.Row) error {
 	return nil
 }
 
-// endFeed says that no more rows come.
+// endFeed records that no more rows will be added.
 func (c *client) endFeed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -298,7 +304,8 @@ func (c *client) endFeed() {
 	}
 }
 
-// removeRow makes room for another row. The caller has mu.
+// removeRow removes a row that has its outcome and releases its resources, which makes room for another row. The caller
+// must hold mu.
 func (c *client) removeRow(u *unfinishedRow) {
 	if c.unfinished[u.Seq-1] != u {
 		return
@@ -319,7 +326,7 @@ func (c *client) removeRow(u *unfinishedRow) {
 	}
 }
 
-// newestRow is the index of the row that was added last and has no outcome; false: there is none.
+// newestRow returns the highest index among the unfinished rows. ok is false if no row is unfinished.
 func (c *client) newestRow() (index uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

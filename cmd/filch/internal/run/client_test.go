@@ -22,7 +22,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// executionOf returns an execution with a row for each value. run executes their commands.
+// executionOf returns an execution with one row for each value. It calls run in place of each row's command.
 func executionOf(t *testing.T, jobs int, values []string, run func(row string) proc.Result) *execution {
 	t.Helper()
 	template, err := parallel.ParseTemplate([]string{"x"}, parallel.Style{})
@@ -51,8 +51,8 @@ type gate chan struct{}
 
 func (g gate) Write(p []byte) (int, error) { <-g; return len(p), nil }
 
-// TestNothingStartsWhileOutputIsNotRead: a command has its core until its output is written, so that a reader that stops, as a pager does,
-// holds the run up.
+// TestNothingStartsWhileOutputIsNotRead checks that a command keeps its core until its output is written, so that a
+// reader that pauses, such as a pager, pauses the run.
 func TestNothingStartsWhileOutputIsNotRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var started atomic.Int64
@@ -77,7 +77,7 @@ func TestNothingStartsWhileOutputIsNotRead(t *testing.T) {
 	})
 }
 
-// A mortalNode is home of runs until it is killed.
+// A mortalNode serves as the home of runs until the test kills it.
 type mortalNode struct {
 	t    *testing.T
 	ctx  context.Context
@@ -114,11 +114,12 @@ func (c slowToClose) Close() error {
 	return c.Conn.Close()
 }
 
-// TestARunGoesOnWithoutItsNode: whenever the node ends, each row runs once, and no more at a time than before.
+// TestARunGoesOnWithoutItsNode checks that each row runs exactly once, and that --jobs still applies, no matter when
+// the node stops.
 func TestARunGoesOnWithoutItsNode(t *testing.T) {
 	const jobs = 3
 	values := strings.Split("abcdefghijklmnopqrstuvwxyz", "")
-	for last := range values { // the node ends while the command of this row runs
+	for last := range values { // the node stops while this row's command is running
 		synctest.Test(t, func(t *testing.T) {
 			node := &mortalNode{t: t}
 			node.ctx, node.kill = context.WithCancel(t.Context())
@@ -147,11 +148,11 @@ func TestARunGoesOnWithoutItsNode(t *testing.T) {
 	}
 }
 
-// TestHaltStartsNothingMore: --halt starts no command after the one that decided, alone and beside a node.
+// TestHaltStartsNothingMore checks that no command starts after the one that triggers --halt, with and without a node.
 func TestHaltStartsNothingMore(t *testing.T) {
 	for _, c := range []struct {
 		halt    string
-		exits   []int // of the commands, one after the other
+		exits   []int // the commands' exit codes, in order
 		started int64
 	}{
 		{"soon,done=2", []int{0, 0, 0, 0}, 2},
@@ -186,7 +187,8 @@ func TestHaltStartsNothingMore(t *testing.T) {
 	}
 }
 
-// TestAHaltedRunEndsWithTheLastOutcome, also if that comes from a peer while a second copy of its row is about to start here.
+// TestAHaltedRunEndsWithTheLastOutcome checks that a halted run ends even if its last outcome comes from a peer while a
+// second attempt of that row is about to start locally.
 func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := executionOf(t, 1, []string{"a"}, func(string) proc.Result {
@@ -219,7 +221,9 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 	})
 }
 
-// TestARowIsDescribedOnlyToPeersThatMayStartIt: not while its command runs that an earlier home has started. What a user is shown leaves for no peer.
+// TestARowIsDescribedOnlyToPeersThatMayStartIt checks that Bodies does not send a row to a peer while an attempt that
+// an earlier home started is running. A request on behalf of a user is always answered, and does not mark the row as
+// sent.
 func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 	x := executionOf(t, 1, []string{"a"}, nil)
 	x.timeouts = new(timeoutTracker)
@@ -228,7 +232,7 @@ func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const peer = 1 // bytes that it asks for
+	const peer = 1 // a byte limit above 0 marks a request from a peer
 	for _, c := range []struct {
 		name       string
 		most       int
@@ -252,7 +256,8 @@ func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 	}
 }
 
-// TestAnInterruptEndsNoCommand of a run beside a node, whether the node is there or not: what runs comes to its end.
+// TestAnInterruptEndsNoCommand checks that a running command finishes after an interrupt, whether or not the run's node
+// is still alive.
 func TestAnInterruptEndsNoCommand(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -290,11 +295,12 @@ func TestAnInterruptEndsNoCommand(t *testing.T) {
 	}
 }
 
-// A forgetfulNode cancels the jobs of its runs when it forgets, as one does that was stopped for long, and takes new ones.
+// A forgetfulNode cancels the jobs of its runs when it is killed, but still accepts new jobs, like a node that was
+// suspended for a long time.
 type forgetfulNode struct {
 	mortalNode
-	table  *home.Table  // of the newest job
-	starts atomic.Int64 // that it has decided
+	table  *home.Table  // the table of the newest job
+	starts atomic.Int64 // how many tasks the node has started
 }
 
 // Session implements sessionDialer.
@@ -319,7 +325,8 @@ func (x countsStarts) Start(r steal.Run, end func(steal.End)) {
 	x.Executor.Start(r, end)
 }
 
-// TestARunReturnsToANodeThatHasLostItsJob at once. Only a row that a peer may have waits until the peer's lease is over.
+// TestARunReturnsToANodeThatHasLostItsJob checks that the run reconnects at once. Only a row that a peer may be running
+// waits until the peer's lease has expired.
 func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := &forgetfulNode{mortalNode: mortalNode{t: t}}
@@ -333,7 +340,8 @@ func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
 			time.Sleep(time.Second)
 			begun[row[0]-'a'] = time.Since(start)
 			if row == "a" {
-				if _, err := node.table.Bodies(core.JobID{Home: "node", Seq: 1<<32 | 1}, core.Span{Lo: 1, Hi: 2}, 1); err != nil { // as for a peer
+				// Request the second row as a peer would.
+				if _, err := node.table.Bodies(core.JobID{Home: "node", Seq: 1<<32 | 1}, core.Span{Lo: 1, Hi: 2}, 1); err != nil {
 					t.Error(err)
 				}
 				node.kill()
@@ -356,7 +364,7 @@ func TestARunReturnsToANodeThatHasLostItsJob(t *testing.T) {
 	})
 }
 
-// A sharedNode is home of several runs.
+// A sharedNode is the home of several runs.
 type sharedNode struct {
 	t     *testing.T
 	table *home.Table
@@ -377,7 +385,8 @@ func (n *sharedNode) Session(context.Context) (net.Conn, error) {
 	return here, nil
 }
 
-// TestDelayHoldsNoCore: between two starts other runs have the core, and the starts are as far apart as --delay says.
+// TestDelayHoldsNoCore checks that other runs can use the core between two starts, and that the starts are as far apart
+// as --delay asks.
 func TestDelayHoldsNoCore(t *testing.T) {
 	for _, beside := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -398,7 +407,7 @@ func TestDelayHoldsNoCore(t *testing.T) {
 			}
 			ended := make(chan error)
 			go func() { ended <- slow.execute(io.Discard, io.Discard) }()
-			time.Sleep(delay / 4) // virtual
+			time.Sleep(delay / 4) // virtual time
 			begun := time.Now()
 			if err := quick.execute(io.Discard, io.Discard); err != nil {
 				t.Error(err)

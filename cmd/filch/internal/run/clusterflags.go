@@ -16,7 +16,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// clusterOptions are the flags of run that say how far commands may go, and what happens if a line breaks.
+// clusterOptions are the flags of "filch run" that control which nodes may run commands, and what happens when a
+// connection is lost.
 type clusterOptions struct {
 	jobOptions
 	maxLevel     string
@@ -35,7 +36,7 @@ const (
 func (o *clusterOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	o.jobOptions.register(f, "with --detach, ")
-	o.cores = "" // without the flag a command does not say how many it uses
+	o.cores = "" // without --cores, a command declares no core count
 	o.files.registerTransfer(f)
 	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine, without contacting any node")
 	f.StringArrayVar(&o.env, "env", nil,
@@ -59,7 +60,7 @@ func (o *clusterOptions) register(c *cobra.Command) {
 	o.node.Register(c)
 }
 
-// check refuses what cannot be meant.
+// check returns an error for invalid or contradictory cluster flags. given reports whether a flag was set.
 func (o *clusterOptions) check(given func(string) bool) error {
 	switch {
 	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && given("max-running"):
@@ -86,7 +87,7 @@ func (o *clusterOptions) check(given func(string) bool) error {
 	return nil
 }
 
-// exportEnv sets the variables of --env for commands that have this process's environment.
+// exportEnv sets the variables of --env in this process, if commands inherit its environment.
 func (o *clusterOptions) exportEnv() error {
 	for _, kv := range o.env {
 		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.files.carriesFiles() {
@@ -98,19 +99,21 @@ func (o *clusterOptions) exportEnv() error {
 	return nil
 }
 
-// selectsNodes tells whether flags make sense only with a node.
+// selectsNodes reports whether any flag selects nodes, so that the run cannot work without a node.
 func (o *clusterOptions) selectsNodes(given func(string) bool) bool {
 	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
 }
 
-// resolveTerms returns what the flags ask for as terms, with the nodes that they name, as a node sees its cluster.
+// resolveTerms returns the terms that the flags ask for. It resolves node names among members, and --max-level relative
+// to the labels of node.
 func (o *clusterOptions) resolveTerms(node control.Node, members []control.Member) (t core.Terms, err error) {
 	d, _, err := o.parseDemands()
 	if err != nil {
 		return t, err
 	}
 	switch o.maxLevel {
-	// others of this machine have the same cores; and so it needs no node, and goes on when ours is gone
+	// Other nodes on this machine share the same cores, so "host" can mean local. Such a run needs no node, and
+	// continues if its node stops.
 	case levelHost:
 		d.Local = true
 	case levelRack, levelZone:
@@ -120,14 +123,16 @@ func (o *clusterOptions) resolveTerms(node control.Node, members []control.Membe
 				"--label %[1]s=…", o.maxLevel, o.maxLevel)
 		}
 		d.Require = append(slices.Clone(d.Require), o.maxLevel+"="+value)
-		if zone, ok := node.Labels[levelZone]; ok && o.maxLevel == levelRack { // racks are counted anew in each zone
+		// Rack names are unique only within a zone.
+		if zone, ok := node.Labels[levelZone]; ok && o.maxLevel == levelRack {
 			d.Require = append(d.Require, levelZone+"="+zone)
 		}
 	}
 	if t, err = fit.TermsAmong(&d, members); err != nil {
 		return t, fmt.Errorf("--%w", err)
 	}
-	for _, m := range members { // a node of an earlier release avoids no labels, but the nodes that have them
+	// Earlier releases cannot avoid a label, so also list the nodes that have an avoided label.
+	for _, m := range members {
 		has := func(l core.PeerID) bool { return slices.Contains(fit.Labels(m.Labels, m.OS, m.Arch), string(l)) }
 		if len(t.Where.Avoid) < fit.MaxNamed && slices.ContainsFunc(t.Where.Avoid, has) {
 			t.Where.Avoid = append(t.Where.Avoid, core.PeerID(m.ID))
@@ -136,8 +141,8 @@ func (o *clusterOptions) resolveTerms(node control.Node, members []control.Membe
 	return t, nil
 }
 
-// localOnlyFlag says what of the command line needs this machine, as the flag that says so; "" is
-// nothing.
+// localOnlyFlag returns the first flag or replacement string of the command line that works only for commands on this
+// machine, or "" if there is none.
 func (p *runPlan) localOnlyFlag(t *parallel.Template) string {
 	o := p.options
 	flag, pipes := o.pipe.activeFlag()

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// completeCommand completes the words of a command: the first one from the programs in PATH,
-// unless it has a slash in it, the others as names of files.
+// completeCommand provides shell completion for a command line. It completes the first word from the programs in PATH,
+// unless that word contains a slash, and leaves all other words to file name completion.
 func completeCommand(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 || strings.Contains(word, "/") || word == "" {
 		return nil, cobra.ShellCompDirectiveDefault
@@ -22,11 +22,11 @@ func completeCommand(_ *cobra.Command, args []string, word string) ([]string, co
 	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-// programsWithPrefix lists what can be executed in dirs and begins with prefix.
+// programsWithPrefix returns the sorted names of the executable files in dirs that begin with prefix.
 func programsWithPrefix(dirs []string, prefix string) []string {
 	var names []string
 	for _, d := range dirs {
-		entries, _ := os.ReadDir(d) // those that cannot be read have nothing to run
+		entries, _ := os.ReadDir(d) // an unreadable directory contributes no programs
 		for _, e := range entries {
 			if !strings.HasPrefix(e.Name(), prefix) {
 				continue

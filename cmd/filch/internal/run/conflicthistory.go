@@ -8,11 +8,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// recentConflicts is shared by all "filch exec --carry" of a build or a loop, because one attendant runs them. Each is a
-// job of its own, so the scheduler cannot learn that they always conflict.
+// recentConflicts is shared by all "filch exec --carry" commands of a build or a loop, because one attendant process
+// runs them all. Each command is a separate job, so the scheduler itself cannot learn that they always conflict.
 var recentConflicts conflictHistory
 
-// A conflictHistory knows which programs have recently been restarted on this machine. It is safe for concurrent use.
+// A conflictHistory records which programs recently had to restart on this machine because their remote changes
+// conflicted with local ones. It is safe for concurrent use.
 type conflictHistory struct {
 	mu      sync.Mutex
 	streaks map[programInProject]conflictStreak
@@ -26,13 +27,13 @@ type programInProject struct {
 // A conflictStreak counts the conflicts since the results of a program were last accepted from another node.
 type conflictStreak struct {
 	count      int
-	localUntil time.Time // before then the program's commands stay on this machine
+	localUntil time.Time // until this time, the program's commands run on this machine
 }
 
-// maxStreaks bounds the programs that are remembered.
+// maxStreaks limits how many programs a conflictHistory remembers. At the limit, the history is cleared.
 const maxStreaks = 1000
 
-// add records a conflict of a command that ran for the given time in vain.
+// add records a conflict of program p. ran is the run time of the discarded attempt.
 func (m *conflictHistory) add(p programInProject, ran time.Duration, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -40,21 +41,22 @@ func (m *conflictHistory) add(p programInProject, ran time.Duration, now time.Ti
 		m.streaks = make(map[programInProject]conflictStreak)
 	}
 	s := m.streaks[p]
-	if s.count > 0 { // commands that stay cannot leave later, so a single conflict is not enough
+	// A command that is pinned to this machine cannot move later, so a single conflict is not enough to pin it.
+	if s.count > 0 {
 		s.localUntil = now.Add(core.StayAtHome(s.count, ran))
 	}
 	s.count++
 	m.streaks[p] = s
 }
 
-// reset records that the results of a program were accepted.
+// reset clears the streak of a program after its results were accepted.
 func (m *conflictHistory) reset(p programInProject) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.streaks, p)
 }
 
-// shouldStayLocal reports whether the next command of a program should start on this machine.
+// shouldStayLocal reports whether the next command of a program should run on this machine.
 func (m *conflictHistory) shouldStayLocal(p programInProject, now time.Time) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -65,7 +67,8 @@ func (d *distributor) programInProject() programInProject {
 	return programInProject{d.carry.folderID, d.run.programName()}
 }
 
-// avoidConflicts keeps the command of filch exec on this machine if the latest ones like it have conflicted.
+// avoidConflicts pins the command of "filch exec" to this machine if recent commands of the same program and project
+// have conflicted.
 func (d *distributor) avoidConflicts() {
 	if d.carry != nil && d.run.options.literal && !d.needsPeers() && recentConflicts.shouldStayLocal(d.programInProject(), time.Now()) {
 		d.terms.Where.Local = true

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestAProgramThatKeepsConflictingStaysHere checks that this takes two conflicts, spares other programs, and ends.
+// TestAProgramThatKeepsConflictingStaysHere checks that a program is pinned to this machine only after two conflicts,
+// that other programs are unaffected, and that the pinning ends.
 func TestAProgramThatKeepsConflictingStaysHere(t *testing.T) {
 	var m conflictHistory
 	now, gcov, gcc := time.Now(), programInProject{program: "gcov"}, programInProject{program: "gcc"}

@@ -10,11 +10,11 @@ import (
 	"github.com/filchsched/filch/node/command"
 )
 
-// This file applies the files that a command has changed on another node. If they conflict with changes on this
-// machine, the attempt is discarded and the command runs again here.
+// This file applies the file changes that a command made on another node. If they conflict with changes on this
+// machine, the attempt is discarded and the command runs again locally.
 
-// applyChanges applies the changes of an outcome. It returns true if it has discarded the outcome instead, and the row is
-// queued again. An error is the task's outcome.
+// applyChanges applies the file changes of a remote outcome to this machine. If they conflict and the command may run
+// again, it queues the row again and returns discarded = true. The caller must treat an error as a failure of the task.
 func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state task.State) (discarded bool, err error) {
 	if d.carry == nil {
 		return false, nil
@@ -45,8 +45,8 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 	return true, nil
 }
 
-// noteConflict tells the user, once per run, why a command restarts on this machine. ran is how long it ran in
-// vain. It may be called concurrently.
+// noteConflict records a conflict and tells the user, once per run, why a command restarts on this machine. ran is the
+// run time of the discarded attempt. It may be called concurrently.
 func (d *distributor) noteConflict(reason string, ran time.Duration) {
 	if d.canRunLocally {
 		recentConflicts.add(d.programInProject(), ran, time.Now())
@@ -54,12 +54,13 @@ func (d *distributor) noteConflict(reason string, ran time.Duration) {
 	}
 }
 
-// requeueLocally discards an outcome that was claimed, and has the row's home start the row on this machine.
+// requeueLocally discards a claimed outcome and asks the row's home to start the row again on this machine.
 func (c *client) requeueLocally(o *outcome, reason string) {
 	h := o.session
 	c.mu.Lock()
 	o.row.outcomeClaimed = false
-	stranded := h.homeStopped && o.row.session == h // other homes have taken over only the rows that were not claimed
+	// If the home has stopped, the failover skipped this row, because its outcome was claimed at the time.
+	stranded := h.homeStopped && o.row.session == h
 	if stranded {
 		o.row.sentToPeer = false
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/node/fit"
 )
 
-// exitNotPlaceable is what decide exits with when no node may run the command.
+// exitNotPlaceable is the exit code of "filch decide" when no node can run the command.
 const exitNotPlaceable = 1
 
 const decideLong = `Estimate which node would finish a command soonest, and explain why. filch bases the estimate
@@ -35,7 +35,7 @@ The table has one row per node. Where a cell shows two times, the first is the m
 
 The exit code is 0 if a node can run the command, 1 if no node can, and 255 after an error.`
 
-// decideOptions are the flags of decide.
+// decideOptions are the flags of "filch decide".
 type decideOptions struct {
 	jobOptions
 	output cli.OutputFormat
@@ -92,7 +92,7 @@ func (o *decideOptions) register(c *cobra.Command) {
 	c.SetFlagErrorFunc(cli.ExplainFlagError)
 }
 
-// decide asks the local node and prints what it says.
+// decide asks this machine's node for its estimate and prints the answer.
 func (o *decideOptions) decide(ctx context.Context, c *cobra.Command, args []string) error {
 	q, err := o.buildRequest(args)
 	if err != nil {
@@ -115,8 +115,8 @@ func (o *decideOptions) decide(ctx context.Context, c *cobra.Command, args []str
 	return err
 }
 
-// checkClusterResources returns why the local node cannot decide about what is asked: another one counts what it needs of the
-// whole cluster.
+// checkClusterResources returns an error if the request needs a cluster-wide resource and this machine's node cannot
+// make the estimate, for example because another node manages that resource.
 func (o *decideOptions) checkClusterResources(ctx context.Context, client *control.Client, q *control.Deciding) error {
 	t, err := fit.Terms(&q.Demands)
 	if err != nil || len(t.Needs.ClusterWide()) == 0 {
@@ -137,7 +137,7 @@ func (o *decideOptions) checkClusterResources(ctx context.Context, client *contr
 	}
 }
 
-// buildRequest is what the command line asks.
+// buildRequest converts the flags and arguments into the request for the node.
 func (o *decideOptions) buildRequest(args []string) (q control.Deciding, err error) {
 	q = control.Deciding{Function: o.function, Zones: o.zones, Energy: o.energyWeight}
 	switch {

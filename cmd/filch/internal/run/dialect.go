@@ -5,30 +5,37 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A dialect is what the command line means where GNU parallel and "filch run" differ. The binary has the rules of GNU parallel exactly
-// when it is called as parallel or sem. Called as filch, it has those that lose no data and start nothing by mistake; docs/parallel.md gives the reasons.
+// A dialect selects the behaviour in the cases where GNU parallel and "filch run" differ. The binary follows GNU
+// parallel's rules when it is called as parallel or sem. When it is called as filch, it follows rules that lose no data
+// and start no command by mistake. docs/parallel.md gives the reasons.
 type dialect struct {
-	programName string // in messages
+	programName string // the prefix of messages
 
-	normalizesInput         bool // inputs lose CR before a newline, byte-order marks, UTF-16, and quotes around columns
-	defaultMaxChars         int  // the length of a command line that has as many inputs as fit; 0: parallel.DefaultChars
-	splitsValues            bool // a value after ::: that has a delimiter in it is several ones
-	emptySourceReadsStdin   bool // ::: with nothing after it, and no other source, reads standard input
-	resumeByNumber          bool // --resume skips a task whatever its command is
-	logsInOrder             bool // with --keep-order the job log has the order of the inputs, not that of the ends
-	exactResultPaths        bool // --results names directories after values even if these are empty or too long
-	makesWorkdir            bool // --workdir is made if need be
-	setsParallelEnv         bool // commands find PARALLEL_SEQ, PARALLEL_JOBSLOT and PARALLEL_PID
-	ungroupOverridesOrder   bool // -u with -k is -u
-	wrapsColumnIndex        bool // {-3} of two columns is the last one; else there is none
-	tagsAfterCR             bool // a tag stands after each CR, too
-	noHints                 bool // no hints about a command line that may surprise
-	firstInterruptKills     bool // the first interrupt ends the commands that run, and the exit code is 255
-	timeoutExitCode         int  // with --halt, the exit code of a command whose time was up
-	haltDoneExitCode        int  // with --halt WHEN,done=N, the exit code when none of several commands has failed
-	progressWithoutTerminal bool // --bar, --eta and --progress write also where standard error is no terminal
-	pipeHasEmptyInput       bool // a block of --pipe has one input, which is empty: {} is ''
-	gnuQuirks               bool // numbers of inputs below 0 are 1, packing may leave inputs out, and die in an expression ends the run with its exit code
+	// normalizesInput decodes UTF-16 input, and removes byte-order marks, carriage returns before newlines, and quotes
+	// around columns.
+	normalizesInput bool
+	// defaultMaxChars limits the length of a command line with several inputs if --max-chars is not given. 0 means
+	// parallel.DefaultChars.
+	defaultMaxChars         int
+	splitsValues            bool // a value after ::: is split at the input delimiter
+	emptySourceReadsStdin   bool // a lone ::: without values reads standard input
+	resumeByNumber          bool // --resume matches tasks by number and ignores their commands
+	logsInOrder             bool // with --keep-order, the job log is in input order too
+	exactResultPaths        bool // --results names directories after values, even empty or overlong ones
+	makesWorkdir            bool // a missing --workdir is created
+	setsParallelEnv         bool // commands always get PARALLEL_SEQ, PARALLEL_JOBSLOT and PARALLEL_PID
+	ungroupOverridesOrder   bool // -u together with -k means -u, and is not an error
+	wrapsColumnIndex        bool // column numbers wrap around, so {-3} of two columns is the last column
+	tagsAfterCR             bool // the tag is also printed after each carriage return
+	noHints                 bool // suppresses hints about surprising command lines
+	firstInterruptKills     bool // the first interrupt terminates running commands, with exit code 255
+	timeoutExitCode         int  // with --halt, the exit code of a command that timed out
+	haltDoneExitCode        int  // with --halt WHEN,done=N, the exit code if none of several commands failed
+	progressWithoutTerminal bool // --bar, --eta and --progress write even without a terminal
+	pipeHasEmptyInput       bool // each block of --pipe has one empty input, so {} expands to ''
+	// gnuQuirks enables GNU parallel's remaining peculiarities. For example, a negative number of inputs means 1,
+	// packing may drop inputs, and die in a Perl expression ends the run with Perl's exit code.
+	gnuQuirks bool
 }
 
 var (

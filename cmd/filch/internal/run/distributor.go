@@ -27,29 +27,30 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A spread is what a run needs to have peers run commands, too: on what terms they may, what all commands have in common, and
-// the proof that a peer has the run's directory. The node of this machine deals with the peers (client.go).
+// A distributor holds the state that a run needs in order to execute commands on peers too: the job's terms, the header
+// that all commands share, and the proof with which a peer shows that it shares the run's directory. It also writes the
+// outcomes that come back. The run's node handles the communication with the peers (see client.go).
 type distributor struct {
 	run           *execution
 	cluster       *localCluster
 	terms         core.Terms
 	encodedHeader []byte
 	dirProof      *steal.Proof
-	carry         *carryServer // the files of this folder, for peers; nil: they stay
+	carry         *carryServer // serves the run's files to peers; nil without --carry
 
-	canRunLocally bool                   // this machine may run commands of this run
-	unfitReason   atomic.Pointer[string] // why no node can take a command; nil: one can
-	extraCores    int                    // cores that --jobs has beyond those of the node
+	canRunLocally bool                   // this machine is eligible to run the commands
+	unfitReason   atomic.Pointer[string] // why no node can run the commands; nil if a node can
+	extraCores    int                    // cores that --jobs asks for beyond those of the node
 	outcomes      outcomeQueue
-	committer     sync.WaitGroup // writes them
+	committer     sync.WaitGroup // the goroutine that runs commitLoop
 	watchers      sync.WaitGroup
 	nodeNames     nodeNames
 
-	conflictNotice sync.Once // for noteConflict
+	conflictNotice sync.Once // used by noteConflict
 }
 
-// newDistributor prepares a run over the cluster of the local node, or over one that the run joins by a node of its own. It is
-// nil when there is neither, or the command line needs this machine.
+// newDistributor prepares a run to use the cluster of this machine's node, or a cluster that it joins with a temporary
+// node. It returns nil if there is no such cluster, or if the command line works only on this machine.
 func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*distributor, error) {
 	o := &x.options.job
 	if o.demands.Local {
@@ -93,7 +94,8 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		if peersRunCommands(d.cluster.members) && !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", home)
 		}
-		if most := d.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most { // else no command could start there
+		// A node with too little memory would never start a command, so it is not used as the home.
+		if most := d.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most {
 			x.node = d.cluster.client
 		}
 		return nil, nil
@@ -123,8 +125,9 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	return d, nil
 }
 
-// findOrJoinCluster finds the cluster that the run spreads over: that of this machine's node, else the one that the run is
-// told to join; nil is none. home is what needs this machine, if anything does.
+// findOrJoinCluster returns the cluster of this machine's node. Without such a node, it joins the cluster that the
+// flags or the environment name, or returns nil if they name none. home is the result of localOnlyFlag; if it is not
+// empty, the run joins no cluster.
 func (d *distributor) findOrJoinCluster(ctx context.Context, home string) (*localCluster, error) {
 	o := &d.run.options.job
 	environment := node.EnvironmentSettings(os.LookupEnv)
@@ -165,15 +168,15 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, home string) (*loca
 	return cluster, nil
 }
 
-// peersRunCommands reports whether any other node runs commands for its peers.
+// peersRunCommands reports whether any other member accepts commands from its peers.
 func peersRunCommands(members []control.Member) bool {
 	return slices.ContainsFunc(members, func(m control.Member) bool {
 		return !m.Self && m.State != control.StateLeft && (slices.Contains(m.Kinds, node.KindExec) || render.OnlyWebAssembly(m.Kinds))
 	})
 }
 
-// countExtraCores is how many commands --jobs allows at a time that the node has no cores for: users ask for
-// more than there are for commands that mostly wait.
+// countExtraCores returns how many more cores --jobs asks for than the node has. Users oversubscribe the cores in this
+// way for commands that mostly wait.
 func (d *distributor) countExtraCores() int {
 	w := &d.terms.Where
 	self := core.PeerID(d.cluster.node.ID)
@@ -183,13 +186,14 @@ func (d *distributor) countExtraCores() int {
 	return max(0, d.run.capacity(d.run.maxJobs).Cores.Ceil()-d.cluster.node.Workers)
 }
 
-// excludesNode tells whether commands are to run on others than this machine.
+// excludesNode reports whether --on or --avoid rules out the node with the ID self.
 func (d *distributor) excludesNode(self core.PeerID) bool {
 	w := &d.terms.Where
 	return len(w.On) > 0 && !slices.Contains(w.On, self) || slices.Contains(w.Avoid, self)
 }
 
-// makeTerms says on what terms commands may be had.
+// makeTerms returns the terms of the run's job, which determine where and how its commands may run. If peers have to
+// share the run's directory, it also creates dirProof.
 func (d *distributor) makeTerms() (core.Terms, error) {
 	o := &d.run.options.job
 	t, err := o.resolveTerms(d.cluster.node, d.cluster.members)
@@ -205,7 +209,7 @@ func (d *distributor) makeTerms() (core.Terms, error) {
 	if o.anywhere || o.files.carriesFiles() || t.Where.Local {
 		return t, nil
 	}
-	if d.cluster.node.Cluster == "" { // a node on its own has no peers that need a proof
+	if d.cluster.node.Cluster == "" { // a standalone node has no peers, so no proof is needed
 		t.Where.Local = true
 		return t, nil
 	}
@@ -220,11 +224,13 @@ func (d *distributor) makeTerms() (core.Terms, error) {
 	return t, nil
 }
 
-// requireProgram has commands go to nodes that can execute their program.
+// requireProgram restricts t to the nodes that can execute the commands' program. It applies to WebAssembly programs
+// and to carried commands.
 func (d *distributor) requireProgram(t *core.Terms) {
 	runs, why := fit.Program(d.directory(), strings.Join(d.run.commandWords, " ")), ""
 	switch isWasm := slices.Contains(runs, task.WebAssembly); {
-	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")): // a shell assigns variables
+	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")):
+		// The command needs a shell, for example because it begins with a variable assignment.
 		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
 	case isWasm && !d.cluster.node.WebAssembly:
 		t.Where.Local = true
@@ -239,7 +245,8 @@ func (d *distributor) requireProgram(t *core.Terms) {
 	}
 }
 
-// programName is what estimates are kept by: the first word of the command, even if a shell runs it.
+// programName returns the name under which run time and memory estimates are stored. It is the base name of the
+// command's first word, even if a shell runs the command.
 func (x *execution) programName() string {
 	name := "sh"
 	if p := x.inputs.template.Program(); p != "" {
@@ -250,7 +257,7 @@ func (x *execution) programName() string {
 	return task.Clip(filepath.Base(name), maxProgramName)
 }
 
-// publicProgramName is what nodes know the program by.
+// publicProgramName returns the program name that nodes see, which is a placeholder with --private.
 func (x *execution) publicProgramName() string {
 	if x.options.job.private {
 		return control.Private
@@ -258,10 +265,10 @@ func (x *execution) publicProgramName() string {
 	return x.programName()
 }
 
-// maxProgramName is the length of a program's name in bytes, well below what nodes take for the name of a job.
+// maxProgramName limits the length of a program name in bytes. It is well below the nodes' limit for a job's name.
 const maxProgramName = 128
 
-// directory is where commands run.
+// directory returns the absolute path of the commands' working directory.
 func (d *distributor) directory() string {
 	dir, err := filepath.Abs(d.run.plan.dir)
 	if err != nil {
@@ -270,7 +277,8 @@ func (d *distributor) directory() string {
 	return dir
 }
 
-// makeHeader encodes what all commands have in common.
+// makeHeader encodes the settings that all commands share, such as the environment and the directory. With --carry, it
+// also creates the carryServer.
 func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
 	h := &command.Header{
 		Umask: readUmask(), Cores: d.run.plan.needs.Cores.Ceil(), Memory: d.run.plan.needs.MostMemory(),
@@ -292,7 +300,8 @@ func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
 			d.carry.folder.WhenSent(func(node string, bytes int, from time.Time) { p.recordChunk(node, bytes, from, time.Now()) })
 		}
 		var env []string
-		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) { // such a program needs nothing of this machine but its files
+		// A WebAssembly program needs only the carried files, and no view of this machine.
+		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) {
 			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.show, append(os.Environ(), declared...))
 		}
 		if err != nil {
@@ -324,7 +333,8 @@ func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
 	return err
 }
 
-// close removes the proof, and leaves a cluster that the run joined. A nil *spread is none.
+// close removes the directory proof, stops serving files, and leaves a cluster that the run has joined. It is safe to
+// call on nil.
 func (d *distributor) close() {
 	if d == nil {
 		return
@@ -334,12 +344,14 @@ func (d *distributor) close() {
 	d.cluster.tempNode.close()
 }
 
-// needsPeers reports whether commands may not run in this process alone.
+// needsPeers reports whether the job's terms prevent the run from executing all commands in this process without a
+// node. It is safe to call on nil.
 func (d *distributor) needsPeers() bool {
 	return d != nil && (!d.canRunLocally || len(d.terms.Where.On) > 0 || d.excludesNode(core.PeerID(d.cluster.node.ID)))
 }
 
-// start writes what peers have run, and prints what keeps them from it. The caller calls end when every row has its outcome.
+// start starts the goroutines that write remote outcomes, serve files, and explain why commands are waiting. The caller
+// must call end when every row has its outcome.
 func (d *distributor) start(c *client) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d.committer.Go(func() { d.commitLoop(c) })
@@ -358,7 +370,8 @@ func (d *distributor) start(c *client) (end func()) {
 	}
 }
 
-// flushOutcomes writes the outcomes that have come, and no more. A nil *spread has none.
+// flushOutcomes writes the outcomes that have arrived, and makes the distributor discard later ones. It is safe to call
+// on nil.
 func (d *distributor) flushOutcomes() {
 	if d != nil {
 		d.outcomes.close()
@@ -366,11 +379,12 @@ func (d *distributor) flushOutcomes() {
 	}
 }
 
-// commitIfUnrunnable commits a row that an expression leaves out, and one that cannot be made a command, so that no peer has to hear why.
+// commitIfUnrunnable records the outcome of a row that a Perl expression skips, or for which no command can be built,
+// so that such a row never reaches a peer. failed reports whether it has done so.
 func (x *execution) commitIfUnrunnable(row parallel.Row) (failed bool, err error) {
 	f := finishedTask{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
 	if x.distributor == nil && !f.skipped {
-		return false, nil // it fails when it is to start
+		return false, nil // without peers, an invalid row fails when its turn comes
 	}
 	f.commandLine = x.inputs.template.Line(row)
 	if _, why := x.buildCommand(row, f.commandLine); f.skipped {

@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// TestHowFarCommandsMayGo is said in labels of the node of this machine.
+// TestHowFarCommandsMayGo checks that --max-level is translated into the labels of this machine's node.
 func TestHowFarCommandsMayGo(t *testing.T) {
 	labels := map[string]string{"rack": "r1", "zone": "z1"}
 	for _, c := range []struct {
@@ -37,8 +37,8 @@ func TestHowFarCommandsMayGo(t *testing.T) {
 	}
 }
 
-// TestNodesWithAnAvoidedLabelAreNamed, too: the home of the run may be of an earlier release, which knows no such
-// labels.
+// TestNodesWithAnAvoidedLabelAreNamed checks that --avoid KEY=VALUE also lists the matching nodes by ID, because the
+// run's home may be an earlier release that cannot avoid labels.
 func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
 	var o clusterOptions
 	o.demands.Avoid = []string{"battery=yes"}
@@ -50,7 +50,8 @@ func TestNodesWithAnAvoidedLabelAreNamed(t *testing.T) {
 	}
 }
 
-// TestALongProgramNameReachesTheNode: what estimates are kept by fits into the terms of a job, however long the user's command is.
+// TestALongProgramNameReachesTheNode checks that the program name fits into the job's terms, however long the command
+// is.
 func TestALongProgramNameReachesTheNode(t *testing.T) {
 	for _, name := range []string{strings.Repeat("a", 10_000), strings.Repeat("é", 10_000) + " b"} {
 		x := &execution{inputs: &runInputs{template: new(parallel.Template)}, options: new(runOptions), plan: new(runPlan), commandWords: []string{name}}

@@ -1,20 +1,24 @@
-// Package run implements the commands that start work: "filch run", "filch exec" and "filch submit", together with
-// "filch decide" and "filch fetch", which share their flags and their files.
+// Package run implements the commands that start work: "filch run", "filch exec" and "filch submit". It also contains
+// "filch decide" and "filch fetch", which share flags and file handling with them.
 //
-// A run passes through three stages, and each stage knows only the one before it.
+// A row is the set of inputs for one command. Each row becomes one task of the run's job. A run passes through three
+// stages, and each stage depends only on the one before it.
 //
-//  1. runOptions (runflags.go) hold the user's wishes as plain values. "filch run" fills them from its flags, which the
-//     files with "flags" in their names register. "filch exec --carry" fills them directly (exec.go).
-//  2. A runPlan (plan.go) holds the parsed and checked values, so that mistakes are reported before any command starts.
+//  1. runOptions (runflags.go) holds the flags as unparsed values. "filch run" fills it from its command line; the
+//     files with "flags" in their names register the flags. "filch exec --carry" fills it directly (exec.go).
+//  2. A runPlan (plan.go) holds the parsed and validated values, so that errors are reported before any command starts.
 //  3. An execution (execution.go) reads the inputs as rows (inputs.go), runs one command for each row, and prints and
 //     records the results (task.go).
 //
-// The execution does not decide when a command starts. Its client (client.go) gives the rows to a home, which is the
-// local node or a scheduler in this process, and starts a command when the home has a core for it. Each connection to a
-// home is a post (homesession.go). If other nodes may run commands, a spread (spread.go) describes the commands to them
-// and takes in their outcomes (outcomes.go) and files (carried.go, conflicts.go).
+// The execution does not decide when a command starts. Its client (client.go) gives the rows to a home, which is this
+// machine's node or a scheduler in this process, and runs a command when the home has a core for it (attempt.go). Each
+// job at a home is a homeSession (homesession.go). If the node stops, its rows move to another session (failover.go).
 //
-// "filch submit" (submit.go, submitfile.go) reads inputs in the same way, but hands the commands to the node and returns.
+// If other nodes may run commands, a distributor (distributor.go) prepares the job for them and receives their outcomes
+// (outcomes.go). With --carry, it also serves files to them (carryserver.go) and applies their changes (conflicts.go).
+//
+// "filch submit" (submit.go, submitfile.go) reads inputs in the same way, but hands the commands to the node as a
+// background job and returns.
 //
 // This package is internal to the filch command and is not stable API.
 package run

@@ -6,29 +6,31 @@ import (
 	"time"
 )
 
-// downloadTracker are the programs of this machine that other nodes fetch since they do not have them. The user hears of a node that takes long. Its methods may be called concurrently.
+// A downloadTracker tracks the programs that other nodes download from this machine because they lack them, and tells
+// the user when a node's downloads take long. It is safe for concurrent use.
 type downloadTracker struct {
 	notify func(line string)
 
 	mu     sync.Mutex
-	byNode map[string]*download // by the name of the node
+	byNode map[string]*download // keyed by node name
 }
 
-// A delivery is what a node has fetched so far.
+// A download summarises the program data that one node has fetched so far.
 type download struct {
 	bytes                   int
-	burstStart, lastChunkAt time.Time // when it began to fetch one after the other, and when the last part was sent
+	burstStart, lastChunkAt time.Time // start of the current burst of chunks, and end of the latest chunk
 	notified                bool
 }
 
 const (
-	// downloadNoticeDelay is after what time the user is told.
+	// downloadNoticeDelay is how long a burst of downloads must last before the user is notified.
 	downloadNoticeDelay = 3 * time.Second
-	// maxDownloadGap is how long a node asks for no part before it begins anew.
+	// maxDownloadGap is the longest pause between two chunks of the same burst.
 	maxDownloadGap = 2 * time.Second
 )
 
-// recordChunk takes in that a part of a program went to a node from a time until now, and tells the user once if all of them take long.
+// recordChunk records that a chunk of a program was sent to node between the times from and now. It notifies the user,
+// once per node, when a burst has lasted downloadNoticeDelay and the node has received at least 1 MB.
 func (t *downloadTracker) recordChunk(node string, bytes int, from, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestANodeThatFetchesForLongIsNamedOnce, and one that fetches a little now and then is not.
+// TestANodeThatFetchesForLongIsNamedOnce checks that a long download causes one notice, and that occasional short
+// downloads cause none.
 func TestANodeThatFetchesForLongIsNamedOnce(t *testing.T) {
 	var lines []string
 	p := downloadTracker{notify: func(line string) { lines = append(lines, line) }}

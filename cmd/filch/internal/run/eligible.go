@@ -17,8 +17,9 @@ import (
 	"github.com/filchsched/filch/node/fit"
 )
 
-// checkEligibleNodes refuses a run of which no known node could take a command, after a while if a node that could is down or
-// restarts. Where the node of this machine has not joined its cluster yet, such nodes may still come.
+// checkEligibleNodes returns an error if no known node can run the commands, and sets canRunLocally. If the only
+// eligible nodes are down or restarting, it first waits a while for them. If this machine's node has not joined its
+// cluster yet, it only prints a notice, because eligible nodes may still appear.
 func (d *distributor) checkEligibleNodes() error {
 	if d.cluster.node.Joined {
 		if err := d.awaitEligibleNodes(); err != nil {
@@ -45,14 +46,14 @@ func (d *distributor) checkEligibleNodes() error {
 	return nil
 }
 
-// awaitEligibleNodes waits for the nodes that could take commands and are away, if all are.
+// awaitEligibleNodes waits for an eligible node to return if all eligible nodes have failed or departed.
 func (d *distributor) awaitEligibleNodes() error {
 	away := func(members []control.Member) []string {
 		t, err := d.run.options.job.resolveTerms(d.cluster.node, members)
 		if err != nil {
 			return nil
 		}
-		// a name may mean another node now
+		// A node name may now refer to a different node ID.
 		d.cluster.members, d.terms.Where.On, d.terms.Where.Avoid = members, t.Where.On, t.Where.Avoid
 		return fit.Returning(&d.terms, d.withExtraCores(members))
 	}
@@ -67,22 +68,21 @@ func (d *distributor) awaitEligibleNodes() error {
 	return context.Cause(d.run.stopper.Feeding)
 }
 
-// clusterResources returns what the commands of a run need that belongs to the whole cluster. The node of this machine counts
-// it, so they cannot run without that node.
+// clusterResources returns the cluster-wide resources that the run's commands need. This machine's node manages these
+// resources, so the commands cannot run without that node.
 func (p *runPlan) clusterResources() []task.Need { return p.needs.ClusterWide() }
 
-// needsNode reports whether commands cannot run without the node of this machine.
+// needsNode reports whether the commands cannot run without this machine's node.
 func (c *client) needsNode() bool {
 	return len(c.run.plan.clusterResources()) > 0 || c.run.distributor.needsPeers()
 }
 
-// errResourceManagerLost is why a run ends with its node: what its commands hold would be lent to others when the node starts
-// again.
+// errResourceManagerLost stops a run when the node that manages its cluster-wide resources stops. After a restart, that
+// node would give the resources to other commands while this run's commands still use them.
 var errResourceManagerLost = errors.New("the commands were stopped because the node that manages their cluster-wide resource (--need) stopped " +
 	"responding; when it is back, continue with --joblog and --resume")
 
-// checkClusterResources returns why commands of a run cannot have what they need of the whole cluster; nil if they can, or need
-// nothing of it.
+// checkClusterResources returns an error if the commands need a cluster-wide resource that this run cannot use.
 func (d *distributor) checkClusterResources() error {
 	m, need, err := fit.Counter(&d.run.plan.needs, d.cluster.members)
 	switch {
@@ -98,12 +98,12 @@ func (d *distributor) checkClusterResources() error {
 	return err
 }
 
-// checkFit judges the members.
+// checkFit reports which of the members can run the commands.
 func (d *distributor) checkFit(members []control.Member) fit.Verdict {
 	return fit.Check(&d.terms, d.withExtraCores(members))
 }
 
-// withExtraCores returns the members; that of this machine has what --jobs adds to it.
+// withExtraCores returns a copy of members in which this machine's node also has the extra cores that --jobs asks for.
 func (d *distributor) withExtraCores(members []control.Member) []control.Member {
 	all := slices.Clone(members)
 	for k := range all {
@@ -114,11 +114,12 @@ func (d *distributor) withExtraCores(members []control.Member) []control.Member 
 	return all
 }
 
-// eligibilityPollInterval is how often a run checks whether any node could still take the commands that wait.
+// eligibilityPollInterval is how often a run checks whether any node can still run the waiting commands.
 const eligibilityPollInterval = 2 * time.Second
 
-// watchEligibility prints what keeps commands from being run. That no node can take them any more it prints once, and again
-// only after a node could: members come and go. Where this machine may run them it does not ask.
+// watchEligibility tells the user why commands are waiting, until ctx ends. It reports once that no node can run them,
+// and repeats that only after an eligible node has appeared in between, because members come and go. It skips that
+// check if this machine can run the commands.
 func (d *distributor) watchEligibility(ctx context.Context, c *client) {
 	var idle sync.WaitGroup
 	defer idle.Wait()
@@ -129,7 +130,7 @@ func (d *distributor) watchEligibility(ctx context.Context, c *client) {
 	for range again.Every(ctx, eligibilityPollInterval) {
 		members, err := d.cluster.client.Members(ctx)
 		if err != nil {
-			continue // the link notices if the node is gone
+			continue // the session detects a stopped node
 		}
 		why := d.checkFit(members).Err()
 		if why == nil {
@@ -144,14 +145,16 @@ func (d *distributor) watchEligibility(ctx context.Context, c *client) {
 }
 
 const (
-	// nodeReturnTimeout is how long a run or a job waits for a node that restarts, if no other node could take its commands.
+	// nodeReturnTimeout is how long a run or a submission waits for a restarting node if no other node can run its
+	// commands.
 	nodeReturnTimeout = 10 * time.Second
-	// nodeReturnPollInterval is the pause between two looks at the members.
+	// nodeReturnPollInterval is how often the member list is checked during that wait.
 	nodeReturnPollInterval = 200 * time.Millisecond
 )
 
-// awaitReturningNodes waits until no node is missing that is worth waiting for, and for nodeReturnTimeout at most. away returns the names of
-// those that are; say tells the user once.
+// awaitReturningNodes polls the member list until away returns no names, for at most nodeReturnTimeout. away returns
+// the names of the absent nodes that are worth waiting for. say is called at most once, to tell the user about the
+// wait.
 func awaitReturningNodes(ctx context.Context, node interface {
 	Members(context.Context) ([]control.Member, error)
 }, away func([]control.Member) []string, say func(format string, args ...any)) {
@@ -160,7 +163,7 @@ func awaitReturningNodes(ctx context.Context, node interface {
 	for said := false; ctx.Err() == nil; {
 		members, err := node.Members(ctx)
 		if err != nil {
-			return // the next question to the node says why
+			return // the next request to the node reports the error
 		}
 		names := away(members)
 		if len(names) == 0 {
@@ -177,17 +180,18 @@ func awaitReturningNodes(ctx context.Context, node interface {
 	}
 }
 
-// returningNodesFor returns the nodes that a submitted job has to wait for.
+// returningNodesFor returns the names of the absent nodes that a submitted job has to wait for.
 func returningNodesFor(s *control.Submission, members []control.Member) []string {
 	t, err := fit.TermsAmong(&s.Demands, members)
 	if err != nil {
-		return nil // the node refuses it
+		return nil // the node will reject the job
 	}
 	return fit.Returning(&t, members)
 }
 
-// watchIdleNodes prints what keeps idle nodes from this run's commands, and ends a run of which no node can run any. One that
-// has come further waits: it may have been possible before.
+// watchIdleNodes tells the user why idle nodes do not take this run's commands. If no node can run them and no command
+// has ended yet, it stops the run. A run that has already finished a command keeps waiting, because the obstacle may be
+// temporary.
 func (d *distributor) watchIdleNodes(ctx context.Context, c *client) {
 	node, ok := d.cluster.client.(interface {
 		Explain(context.Context, string) (control.Explanation, error)
@@ -211,13 +215,14 @@ func (d *distributor) watchIdleNodes(ctx context.Context, c *client) {
 	}
 }
 
-// Explain asks the run's own node.
+// Explain asks the temporary node to explain the state of a task.
 func (o *tempNode) Explain(ctx context.Context, task string) (control.Explanation, error) {
 	return o.node.Explain(ctx, task)
 }
 
-// warnOfForeignNodes prints after IdleCheckDelay that commands stay here although a node runs: one of another user, or with its
-// socket elsewhere. The caller calls end when the commands have ended.
+// warnOfForeignNodes tells the user, after cli.IdleCheckDelay, that commands run only on this machine although a node
+// is running. That node belongs to another user or has its socket in another place. The caller must call end when the
+// commands have ended.
 func (x *execution) warnOfForeignNodes() (end func()) {
 	if x.foreignNodes == nil {
 		return func() {}

@@ -13,7 +13,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// TestARunNamesTheNodeThatItCannotAsk after two seconds, once; a shorter run is silent.
+// TestARunNamesTheNodeThatItCannotAsk checks that a run prints one notice about another user's node after two seconds,
+// and that a shorter run prints none.
 func TestARunNamesTheNodeThatItCannotAsk(t *testing.T) {
 	ann := &control.NotRunningError{Others: []control.Another{{Socket: "/a/control.sock", User: "ann"}}}
 	const says = "filch: commands run on this machine only: a node of user ann is running on this machine; its socket is /a/control.sock: run this as ann, or start a node of your own with \"filch up\"\n"
@@ -34,7 +35,7 @@ func TestARunNamesTheNodeThatItCannotAsk(t *testing.T) {
 	}
 }
 
-// restarting is a cluster of one node that is down until back.
+// restarting is a cluster with a single node, which is down until the time back.
 type restarting struct{ back time.Time }
 
 func (r restarting) Members(context.Context) ([]control.Member, error) {
@@ -46,12 +47,13 @@ func (r restarting) Members(context.Context) ([]control.Member, error) {
 		{Name: "b", ID: "id-b", State: state, Cores: 1, Kinds: []string{node.KindExec}}}, nil
 }
 
-// TestARestartingNodeIsAwaited for ten seconds at most, which the user is told once; another name is no reason to wait.
+// TestARestartingNodeIsAwaited checks that a run waits at most ten seconds for a restarting node and tells the user
+// once. It does not wait if --on names a different node.
 func TestARestartingNodeIsAwaited(t *testing.T) {
 	const says = "waiting up to 10s for b to come back: no other node can run these commands"
 	for _, c := range []struct {
 		on    string
-		after time.Duration // that it is back
+		after time.Duration // how long the node is down
 		waits time.Duration
 		says  []string
 	}{

@@ -37,7 +37,7 @@ filch exits with the command's exit code, or with one of these codes:
   127    The command was not found.
   128+N  Signal N killed the command.`
 
-// execOptions are the flags of exec.
+// execOptions are the flags of "filch exec".
 type execOptions struct {
 	timeout string
 	workdir string
@@ -86,7 +86,8 @@ func (o *execOptions) registerFlags(c *cobra.Command) {
 		"with --carry, run the command on `NODE`; repeat the flag to allow several nodes")
 }
 
-// exec runs the command and returns the exit code. The error is what there is to say.
+// exec runs the command on this machine. It returns the exit code, and an error for the caller to print. niced reports
+// whether --nice was given.
 func (o *execOptions) exec(args []string, niced bool) (int, error) {
 	if len(args) == 0 {
 		return proc.ExitFilchFailed, errors.New("exec: give a command (see filch exec --help)")
@@ -106,7 +107,8 @@ func (o *execOptions) exec(args []string, niced bool) (int, error) {
 	return single.Run(c)
 }
 
-// apply gives c what the flags say.
+// apply sets the working directory and the timeout of c from the flags. If niced is true, it also sets the nice value
+// of this process.
 func (o *execOptions) apply(c *proc.Command, niced bool) (err error) {
 	if o.workdir != "" {
 		if c.Dir, err = checkWorkdir(o.workdir); err != nil {
@@ -135,7 +137,7 @@ func (o *execOptions) apply(c *proc.Command, niced bool) (err error) {
 	return nil
 }
 
-// checkNice refuses what the kernel would take for the nearest nice value that there is.
+// checkNice rejects a nice value outside the valid range, which the kernel would silently clamp.
 func checkNice(n int) error {
 	if n < -20 || n > 19 {
 		return fmt.Errorf("--nice: %d is not between -20 and 19", n)
@@ -143,8 +145,9 @@ func checkNice(n int) error {
 	return nil
 }
 
-// runCarried runs the command as a run with one task, which may be on another node. runner is that of an attendant, or
-// nil. An attendant is in the background, where no process can read from a terminal.
+// runCarried runs the command as a run with a single task, which may execute on another node. runner is the attendant's
+// runner, or nil outside an attendant. An attendant runs in the background and cannot read from a terminal, so its
+// commands get no input if standard input is a terminal.
 func (o *execOptions) runCarried(ctx context.Context, args []string, std streams, runner *proc.Runner) error {
 	r := o.toRunOptions()
 	r.runner, r.input.quote = runner, !shell.IsLine(o.workdir, args)
@@ -159,8 +162,8 @@ func (o *execOptions) runCarried(ctx context.Context, args []string, std streams
 	return plan.start(ctx, args, []parallel.Source{{Values: []string{""}}}, std)
 }
 
-// toRunOptions returns the options of the run that executes the command. That run passes no input to the command, and halts
-// when the command fails, so that it exits with the command's exit code.
+// toRunOptions returns the options of the run that executes the command. That run passes no input to the command, and
+// halts when the command fails, so that it exits with the command's exit code.
 func (o *execOptions) toRunOptions() *runOptions {
 	r := defaultRunOptions()
 	r.literal, r.jobName, r.halt = true, "exec", "now,fail=1"

@@ -25,56 +25,56 @@ import (
 	"github.com/filchsched/filch/node/peaks"
 )
 
-// An execution is a run whose commands are executed: rows go in at feed, each
-// becomes a task of one bag (task.go), and what a task printed goes out through the
-// sequencer. Back-pressure holds it together: Submit blocks while enough
-// rows wait, and tasks block in the sequencer while our output is not read.
+// An execution holds the state of a run while its commands execute. Rows enter through client.feedAll, each row becomes
+// a task (task.go), and the tasks' output leaves through the sequencer. Back-pressure limits memory use: feeding blocks
+// while too many rows are unfinished, and tasks block in the sequencer while the run's output is not being read.
 type execution struct {
-	options      *runOptions // those of plan
+	options      *runOptions // the same as plan.options
 	plan         *runPlan
-	commandWords []string     // the command, word by word
-	memoryPeaks  *peaks.Peaks // with --mem auto
+	commandWords []string     // the command as the user gave it
+	memoryPeaks  *peaks.Peaks // nil without --mem auto
 	shell        *shell.Shell
-	inputs       *runInputs         // its rows are used by feedAll only
-	maxJobs      int                // at once, at most
-	jobsForCPUs  func(cpus int) int // what jobs is with so many usable CPUs
+	inputs       *runInputs         // only feedAll reads inputs.rows
+	maxJobs      int                // how many commands may run at a time
+	jobsForCPUs  func(cpus int) int // recomputes maxJobs for a number of usable CPUs
 	stopper      *cli.Stopper
 
 	runCommand     func(context.Context, proc.Command) proc.Result
-	streams        streams // of filch, for commands that print there themselves
+	streams        streams // filch's own streams, for commands that write directly
 	output         *parallel.Sequencer
 	notices        io.Writer
-	stderr         io.Writer       // standard error, beside the status
-	slots          *parallel.Slots // nil if the template does not ask
+	stderr         io.Writer       // standard error; clears the status line before each write
+	slots          *parallel.Slots // nil if no command needs its slot number
 	timeouts       *timeoutTracker
 	joblog         *joblog
-	listRequests   chan os.Signal // asks for the commands that run; nil: there is no such signal
+	listRequests   chan os.Signal // receives listSignals; nil if they are not handled
 	status         *statusLine
-	latestLines    *parallel.Latest // nil: commands have no lines of their own on the terminal
-	liveOutput     *liveOutput      // what the command of filch exec has printed so far; nil: outputs are printed as a whole
+	latestLines    *parallel.Latest // draws --latest-line; nil if that display is off
+	liveOutput     *liveOutput      // streams the output of "filch exec"; nil in other runs
 	gates          startGates
 	failedCount    atomic.Int64
-	runningCount   atomic.Int32 // commands that run
-	raiseProcsOnce sync.Once    // for raiseMaxProcs
-	distributor    *distributor // nil: the run is on its own
+	runningCount   atomic.Int32 // commands that are running in this process
+	raiseProcsOnce sync.Once    // used by raiseMaxProcs
+	distributor    *distributor // nil if commands run only on this machine
 
-	node         sessionDialer            // of this machine, which counts the commands that run here; nil: there is none
-	foreignNodes *control.NotRunningError // nodes of this machine that a run on its own could not ask; nil: none
+	node         sessionDialer            // the node that schedules the commands; nil if there is none
+	foreignNodes *control.NotRunningError // describes local nodes that the run cannot use, or is nil
 
 	haltMu sync.Mutex // guards halter
 	halter *parallel.Halter
 }
 
-// startGates are the conditions that hold a command back although it has a core.
+// startGates are the conditions that can delay a command even after it has been given a core.
 type startGates struct {
 	pacer     startPacer          // for --delay
 	throttle  *throttle.Throttle  // for --load, --memfree and similar flags
-	suspender *throttle.Suspender // nil: commands are not stopped for want of memory
+	suspender *throttle.Suspender // for --memsuspend; nil without that flag
 	prompter  prompter            // for --interactive
 }
 
-// setUpAndExecute runs the command of every row and returns when all have ended, or
-// when the run was stopped, and with it every command that was running.
+// setUpAndExecute prepares the process runner, the job log, the connection to the cluster and the status line, and then
+// runs the command of every row. It returns when all commands have ended, or when the run has been stopped and its
+// running commands have been terminated.
 func setUpAndExecute(x *execution, std streams) error {
 	if x.plan.setsNice {
 		if err := setNice(x.options.job.demands.Nice); err != nil {
@@ -119,13 +119,15 @@ func setUpAndExecute(x *execution, std streams) error {
 		}
 	}
 	stdout := io.Writer(std.out)
-	if x.options.runner == nil { // else this process goes on, and must not hold the other end of a pipe up
+	// An attendant outlives the run, so it must not keep the pipe open by watching it.
+	if x.options.runner == nil {
 		stdout = watchReader(std.out, x.stopper.Stop)
 	}
 	return x.execute(x.stopper.UntilAbandoned(stdout, std.out), x.stopper.UntilAbandoned(std.err, std.err))
 }
 
-// execute is the same with its surroundings set up.
+// execute sets up the output and runs the command of every row. setUpAndExecute must have prepared x. If commands
+// failed, it returns the run's exit code as an error.
 func (x *execution) execute(stdout, stderr io.Writer) error {
 	if x.usesSlot() {
 		x.slots = new(parallel.Slots)
@@ -159,7 +161,8 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 		x.liveOutput.writers, x.liveOutput.onWriteError = [2]io.Writer{x.status.wrapWriter(stdout), x.stderr}, func(err error) { x.stopper.Stop(asWriteError(err)) }
 	}
 
-	if x.plan.parset != nil { // writing nothing fails, too, where standard output does
+	// Even an empty write fails if standard output is broken, so write only for parset.
+	if x.plan.parset != nil {
 		if _, err := io.WriteString(stdout, x.plan.parset.preamble()); err != nil {
 			return asWriteError(err)
 		}
@@ -181,7 +184,7 @@ func (x *execution) execute(stdout, stderr io.Writer) error {
 	return nil
 }
 
-// writeResultsHeader does what has to wait for the first row.
+// writeResultsHeader creates the table of --results and writes its header, which depends on the first row.
 func (x *execution) writeResultsHeader(row parallel.Row) error {
 	header, err := x.inputs.results.openTable(row)
 	if err != nil || header == "" {
@@ -192,15 +195,15 @@ func (x *execution) writeResultsHeader(row parallel.Row) error {
 	return errors.Join(err, finish())
 }
 
-// wasCutShort reports whether the run ended before its inputs did, although the reader of its output is still
-// interested.
+// wasCutShort reports whether the run ended before it had used all its inputs, while its output is still wanted.
 func (x *execution) wasCutShort() bool {
 	_, halted := x.halted()
 	return x.stopper.Writing.Err() == nil && (halted || x.stopper.Feeding.Err() != nil && x.stopper.Running.Err() == nil)
 }
 
-// capacity is what so many commands at a time may use of this machine: a core each, or as much as one holds, and whole cores together. Commands that hold several cores get no
-// more of them than there are.
+// capacity returns the resources of this machine that the run may use with the given number of commands at a time. Each
+// command counts with the cores that it reserves, one by default, and the total is rounded up. If each command reserves
+// more than one core, the total is limited to the usable CPUs.
 func (x *execution) capacity(jobs int) task.Resources {
 	r := task.Resources{Cores: task.Count((x.plan.needs.CoresOrOne() * task.Amount(jobs)).Ceil())}
 	if x.plan.needs.Cores > task.One {
@@ -212,32 +215,36 @@ func (x *execution) capacity(jobs int) task.Resources {
 	return r
 }
 
-// maxProcsFor is the GOMAXPROCS of a run. A goroutine that waits for a command is in a system call.
-// As long as one place in the Go scheduler is free, the runtime leaves a goroutine its place for the first 10 ms of
-// that; with none free, a thread of the runtime wakes every 20 µs to find one to take over, which
-// costs a tenth of what a short command does.
+// maxProcsFor returns the GOMAXPROCS value for a run with the given number of commands at a time.
+//
+// A goroutine that waits for a command is blocked in a system call. As long as one P (a slot of the Go scheduler) is
+// idle, the runtime lets such a goroutine keep its P for the first 10 ms. With no idle P, a runtime thread wakes every
+// 20 µs to look for a P to take over, which adds a tenth to the cost of a short command.
 func maxProcsFor(jobs int) int {
 	return max(runtime.GOMAXPROCS(0), min(2*jobs, 4*runtime.NumCPU()))
 }
 
-// raiseMaxProcs raises GOMAXPROCS when a second command starts beside the first. It stays: every change stops the whole program.
+// raiseMaxProcs raises GOMAXPROCS the first time that two commands run at once. The value is never lowered again,
+// because every change stops the world.
 func (x *execution) raiseMaxProcs() {
 	x.raiseProcsOnce.Do(func() { runtime.GOMAXPROCS(maxProcsFor(x.maxJobs)) })
 }
 
-// maxReadAheadForTotal is how many inputs are read ahead to know how many there are: about 100 MB of
-// memory.
+// maxReadAheadForTotal replaces maxReadAhead when the run needs the total number of inputs early, as for --eta. That
+// many rows take about 100 MB of memory.
 const maxReadAheadForTotal = 1 << 20
 
-// countForHalt counts the end of a task with this exit code, and reports whether the run halts because of it. From then on
-// halted says so; halt follows when the output of the task is written.
+// countForHalt counts a finished task with the given exit code towards the --halt condition, and reports whether this
+// task triggers the halt. If so, halted returns true from now on, and the caller must call halt after it has written
+// the task's output.
 func (x *execution) countForHalt(exit int) bool {
 	x.haltMu.Lock()
 	defer x.haltMu.Unlock()
 	return x.halter.Ended(exit)
 }
 
-// setTotal tells the halter how many tasks there are.
+// setTotal gives the total number of tasks to the status line and the halter. It halts the run if a --halt percentage
+// turns out to have been reached already.
 func (x *execution) setTotal(n int64) {
 	x.status.setTotal(n)
 	x.haltMu.Lock()
@@ -248,11 +255,12 @@ func (x *execution) setTotal(n int64) {
 	}
 }
 
-// halt ends the run as --halt says.
+// halt ends the run as --halt asks: "now" terminates the running commands, and "soon" lets them finish.
 func (x *execution) halt() {
 	code, _ := x.halted()
 	if x.plan.halt.Now {
-		if !x.options.literal && !x.options.usesSemaphore() { // exec has one command, and halts for its exit code
+		// "filch exec" and --semaphore halt only to pass on their command's exit code, so they print no notice.
+		if !x.options.literal && !x.options.usesSemaphore() {
 			x.notice("halting: stopping the running commands (--halt %s)", x.options.halt)
 		}
 		x.stopper.Stop(cli.ExitCode(code))
@@ -262,19 +270,20 @@ func (x *execution) halt() {
 	x.stopper.Finish(cli.ExitCode(code))
 }
 
+// halted returns the run's exit code and true if the --halt condition has been met.
 func (x *execution) halted() (int, bool) {
 	x.haltMu.Lock()
 	defer x.haltMu.Unlock()
 	return x.halter.Halted()
 }
 
-// notice tells the user something about the run, unless they want it quiet.
+// notice prints a message about the run to standard error, unless --quiet is set.
 func (x *execution) notice(format string, args ...any) {
 	fmt.Fprintf(x.notices, "filch: %s\n", carry.Printable(fmt.Sprintf(format, args...)))
 }
 
-// failureMessage is what to say about a command that failed: nothing if it ran, for then
-// it has spoken for itself.
+// failureMessage returns the message to print for a command that failed with err. It returns "" for a command that ran
+// and exited by itself, because such a command prints its own errors.
 func failureMessage(err error) string {
 	var ran *proc.ExitError
 	if err == nil || errors.As(err, &ran) && !errors.As(err, new(*proc.Failure)) {
@@ -283,7 +292,7 @@ func failureMessage(err error) string {
 	return "filch: " + strings.TrimPrefix(err.Error(), "filch: ")
 }
 
-// A pace keeps the starts of commands apart. It is safe for concurrent use.
+// A startPacer enforces a minimum interval between the starts of commands. It is safe for concurrent use.
 type startPacer struct {
 	interval time.Duration
 
@@ -291,7 +300,7 @@ type startPacer struct {
 	nextStart time.Time
 }
 
-// wait waits for the caller's turn to start; false if ctx ends first.
+// wait blocks until it is the caller's turn to start a command. It returns false if ctx ends first.
 func (p *startPacer) wait(ctx context.Context) bool {
 	if p.interval == 0 {
 		return ctx.Err() == nil
@@ -314,8 +323,8 @@ func (p *startPacer) wait(ctx context.Context) bool {
 	}
 }
 
-// releaseDelayedRow gives the home the next row of a run with --delay. The home has no other one that waits, so that none holds a core until its time has come. The
-// caller has feeding.
+// releaseDelayedRow gives the home the next row of a run with --delay. The home gets one row at a time, so that no row
+// occupies a core while it waits for its start time. The caller must hold feedMu.
 func (c *client) releaseDelayedRow() error {
 	if c.delayElapsed = len(c.delayedRows) == 0; c.delayElapsed {
 		return nil
@@ -328,7 +337,7 @@ func (c *client) releaseDelayedRow() error {
 	return c.currentSession.addRow(i)
 }
 
-// scheduleNextRow has the home get the next row when --delay has passed.
+// scheduleNextRow arranges for releaseDelayedRow to be called when the --delay interval has passed.
 func (c *client) scheduleNextRow() {
 	time.AfterFunc(c.run.gates.pacer.interval, func() {
 		c.feedMu.Lock()

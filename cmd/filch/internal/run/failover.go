@@ -12,14 +12,16 @@ import (
 )
 
 const (
+	// reclaimDelay is how long reclaimRows waits for further rows to come back from peers.
 	reclaimDelay = 50 * time.Millisecond
-	// reconnectInterval is how often a run looks whether its node is back.
+	// reconnectInterval is how often a run checks whether its node is back.
 	reconnectInterval = 100 * time.Millisecond
-	// maxSessions bounds the jobs of a run: after so many it does not return to a node that ends again and again.
+	// maxSessions limits the sessions of a run. Beyond it, the run no longer returns to a node that keeps stopping.
 	maxSessions = 64
 )
 
-// Left implements session.Owner: it gives the rows to another home.
+// Left implements session.Owner. It moves the rows to another home and, if the connection is closed, starts to
+// reconnect.
 func (h *homeSession) Left(closed bool) {
 	h.client.feedMu.Lock()
 	defer h.client.feedMu.Unlock()
@@ -52,8 +54,9 @@ func (h *homeSession) Left(closed bool) {
 
 var errNodeGone = errors.New("this machine's node stopped responding, and the run cannot reach other nodes without it")
 
-// reconnect has the run return to its node, if that answers again in time. A node that has restarted goes on with the rows that its peers may have. Else these
-// start anew at the present home when the peers' lease is over.
+// reconnect returns the run to its node if the node answers again within core.LeaseTTL. A restarted node resumes the
+// rows that its peers may still be running. Otherwise these rows start again at the current home once the peers' leases
+// have expired.
 func (h *homeSession) reconnect() {
 	end := time.Now().Add(core.LeaseTTL)
 	back := false
@@ -80,7 +83,8 @@ func (h *homeSession) reconnect() {
 	}
 }
 
-// tryReconnect opens the run's jobs at a node that answers again; false: it does not.
+// tryReconnect opens new jobs on the node and moves the run's rows to them. It returns false if the node does not
+// answer, the run is ending, or maxSessions is exceeded.
 func (h *homeSession) tryReconnect() bool {
 	h.client.feedMu.Lock()
 	defer h.client.feedMu.Unlock()
@@ -92,7 +96,8 @@ func (h *homeSession) tryReconnect() bool {
 		for _, i := range away {
 			past.Out = append(past.Out, core.Span{Lo: i, Hi: i + 1})
 		}
-		if again, err := h.client.openNodeSession(h.client.run.node, &past); err == nil { // else it is the same process, which has cancelled the job, or is not back
+		// Resuming fails if the node is not back yet, or if it never restarted and has cancelled the job.
+		if again, err := h.client.openNodeSession(h.client.run.node, &past); err == nil {
 			again.nextIndex = h.nextIndex
 			h.client.mu.Lock()
 			for _, i := range away {
@@ -104,7 +109,7 @@ func (h *homeSession) tryReconnect() bool {
 		}
 	}
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
-		return true // another post has found the node
+		return true // another session has already reconnected
 	}
 	at, err := h.client.openNodeSession(h.client.run.node, &session.Past{})
 	if err != nil {
@@ -119,7 +124,8 @@ func (h *homeSession) tryReconnect() bool {
 	return true
 }
 
-// rowIndexes lists those of a post, by index: those that peers may run, or the others.
+// rowIndexes returns the sorted indexes of the session's rows without a claimed outcome. If away is true, it selects
+// the rows that were sent to peers, and otherwise the remaining rows.
 func (h *homeSession) rowIndexes(away bool) (all []uint64) {
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
@@ -132,7 +138,8 @@ func (h *homeSession) rowIndexes(away bool) (all []uint64) {
 	return all
 }
 
-// failOver gives rows of a post to a new job where the run has its home now: those that no peer may run, or else these. The caller has feeding.
+// failOver moves rows of this session to a new job: on the node if the run has reconnected to it, and otherwise in this
+// process. away selects the rows as in rowIndexes. The caller must hold feedMu.
 func (h *homeSession) failOver(away bool) {
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
 		if at, err := h.client.openNodeSession(h.client.run.node, nil); err == nil {
@@ -152,7 +159,8 @@ func (h *homeSession) failOver(away bool) {
 	h.moveRowsTo(h.client.currentSession, away)
 }
 
-// moveRowsTo gives them to another post. Commands that run go on: when that home starts their rows, they are meant. The caller has feeding.
+// moveRowsTo moves the rows that away selects, as in rowIndexes, to the session at. A running command continues, and
+// counts as the row's attempt when the new home starts that row. The caller must hold feedMu.
 func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
 	rows := h.rowIndexes(away)
 	var ends []func()
@@ -162,7 +170,7 @@ func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
 		if u == nil || u.session != h {
 			continue
 		}
-		if end := u.reportEnd; end != nil { // for the former home it has ended
+		if end := u.reportEnd; end != nil { // tell the previous home that its attempt has ended
 			f := core.Finished{Piece: u.piece, State: task.Cancelled, Owner: true}
 			ends = append(ends, func() { end(steal.End{Finished: f}) })
 		}
@@ -170,7 +178,7 @@ func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
 	}
 	h.client.mu.Unlock()
 	if h.nodeJob == nil {
-		_ = h.job.Cancel() // it halts nothing, since the rows are of another post now
+		_ = h.job.Cancel() // this stops no command, because the rows now belong to another session
 	}
 	for _, end := range ends {
 		end()
@@ -183,7 +191,8 @@ func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
 	}
 }
 
-// reclaimRows gives the rows to another home that peers had, and have no more. Most come together.
+// reclaimRows moves the rows that peers no longer have to another home. It first waits for reclaimDelay, because such
+// rows tend to come back in batches.
 func (h *homeSession) reclaimRows() {
 	if !h.sleep(reclaimDelay) {
 		return
@@ -198,7 +207,7 @@ func (h *homeSession) reclaimRows() {
 	}
 }
 
-// sleep waits for a time; false: the run ends before.
+// sleep waits for d. It returns false if the run ends first.
 func (h *homeSession) sleep(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

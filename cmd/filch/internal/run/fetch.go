@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file has jobs that are left with another node together with their files.
+// This file handles jobs that are stored on another node together with their files (--home with --carry).
 
 // NewFetchCmd returns the command "filch fetch".
 func NewFetchCmd() *cobra.Command {
@@ -63,7 +63,7 @@ name.`,
 					continue
 				}
 				if slices.ContainsFunc(all, func(o control.Fetched) bool { return o.Job == f.Job }) {
-					continue // the groups of a job file come together
+					continue // the groups of a job file are fetched together
 				}
 				if f.Deleted > 0 {
 					failed = errors.Join(failed, fmt.Errorf("fetch: job %s was cancelled, so the results of %d tasks were deleted from %s", job, f.Deleted, render.Sanitize(f.Home)))
@@ -86,7 +86,8 @@ name.`,
 	return c
 }
 
-// printFetched says what has come, and what is left to do.
+// printFetched prints how many files a fetch has copied back, followed by notices about conflicts, failures and
+// unfinished work.
 func printFetched(out, notices io.Writer, f *control.Fetched) {
 	fmt.Fprintf(out, "%s: %d new files, %d changed\n", render.Sanitize(f.Dir), f.New, f.Changed-f.New)
 	for _, path := range f.Conflicts {
@@ -111,7 +112,7 @@ func (o *submitOptions) homeIsLocal(members []control.Member) bool {
 	return o.home != "" && slices.ContainsFunc(members, func(m control.Member) bool { return m.Self && (m.Name == o.home || m.ID == o.home) })
 }
 
-// sendToHome leaves jobs with another node together with their files, and says how far these are.
+// sendToHome submits jobs to the node home together with their files, and prints the progress of the upload to notices.
 func sendToHome(ctx context.Context, client *control.Client, home string, all []control.Submission, notices io.Writer) ([]control.Job, error) {
 	s := all[0]
 	if len(all) > 1 {
@@ -146,7 +147,8 @@ func sendToHome(ctx context.Context, client *control.Client, home string, all []
 	return []control.Job{j.Job}, err
 }
 
-// formatSendProgress says how far files are that have been on their way for a time, and how long the rest takes.
+// formatSendProgress describes how much of an upload is done, and estimates the remaining time from the elapsed time
+// took. It returns "" if the upload has not begun or is complete.
 func formatSendProgress(p *control.Sent, took time.Duration) string {
 	done, all := p.Done+p.Copied, p.Size*int64(1+len(p.Keepers))
 	if done <= 0 || done >= all {
@@ -159,10 +161,12 @@ func formatSendProgress(p *control.Sent, took time.Duration) string {
 	return fmt.Sprintf(": %s, %v left", formatSize(p.Done), left)
 }
 
-// firstCommandTimeout is how long submit waits for the end of a first command that was left with its files.
+// firstCommandTimeout is how long adviseDisconnect waits for the first command of a job to finish.
 const firstCommandTimeout = 15 * time.Second
 
-// adviseDisconnect says when this machine may be closed: when a command has ended, others of the job will hardly need files that are not there yet.
+// adviseDisconnect tells the user whether this machine can be disconnected from the job's home node. That is considered
+// safe once one command has finished, because the other commands are then unlikely to need files that the home node
+// lacks. It waits for that command only if standard error is a terminal.
 func adviseDisconnect(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
 	for late := time.Now().Add(firstCommandTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(late); time.Sleep(firstCommandTimeout / 50) {
 		d, err := client.Job(ctx, j.ID, 0, 0)
@@ -174,6 +178,7 @@ func adviseDisconnect(ctx context.Context, client *control.Client, home string, 
 	fmt.Fprintf(notices, "filch: keep this machine connected until the first command has finished, because %s may need more files from it. That node keeps the results until you return\n", home)
 }
 
+// formatSize formats a number of bytes in kB or MB.
 func formatSize(n int64) string {
 	if n < 1e6 {
 		return fmt.Sprintf("%d kB", (n+999)/1000)

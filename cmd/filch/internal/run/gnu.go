@@ -35,8 +35,9 @@ func GNUCommandLine(program string, args []string) (c *cobra.Command, run []stri
 	return c, run, true, err
 }
 
-// expandShebang returns the command line of a script that begins with "#!/usr/bin/parallel --shebang …", or --shebang-wrap and a program: the system passes what
-// follows the first word of that line as one argument, and the name of the script. Without either, args are returned.
+// expandShebang returns the command line for a script that begins with "#!/usr/bin/parallel --shebang …", or with
+// --shebang-wrap and a program. The kernel passes the rest of that line as a single argument, followed by the name of
+// the script. Any other command line is returned unchanged.
 func expandShebang(args []string) ([]string, error) {
 	if len(args) < 2 {
 		return args, nil
@@ -45,12 +46,12 @@ func expandShebang(args []string) ([]string, error) {
 	if !wraps {
 		first, wraps = strings.CutPrefix(args[0], "--shebangwrap")
 	}
-	if wraps { // the program runs the script for each argument
+	if wraps { // the wrapped program runs the script once for each argument
 		words, err := splitShellWords(first + "\n")
 		return append(append(words, args[1], ":::"), args[2:]...), err
 	}
 	for _, name := range []string{"--shebang", "--hashbang"} {
-		if rest, ok := strings.CutPrefix(args[0], name); ok { // the other lines of the script are inputs
+		if rest, ok := strings.CutPrefix(args[0], name); ok { // the remaining lines of the script are the inputs
 			words, err := splitShellWords(rest + "\n")
 			last := len(args) - 1
 			return append(append([]string{"--skip-first-line", "-a", args[last]}, words...), args[1:last]...), err
@@ -59,11 +60,12 @@ func expandShebang(args []string) ([]string, error) {
 	return args, nil
 }
 
-// definitionsVariable is the variable of env_parallel.
+// definitionsVariable is the environment variable in which env_parallel passes the shell's definitions.
 const definitionsVariable = "PARALLEL_ENV"
 
-// takeEnvDefinitions returns what env_parallel, a function in the user's shell, has the commands know: its variables, functions and aliases, or the name of a file
-// with them. Commands do not find the variable itself.
+// takeEnvDefinitions returns the shell variables, functions and aliases that the shell function env_parallel passes to
+// the commands. $PARALLEL_ENV contains either these definitions or the name of a file with them. The variable is
+// removed from the environment, so that commands do not inherit it.
 func takeEnvDefinitions() (string, error) {
 	text := os.Getenv(definitionsVariable)
 	os.Unsetenv(definitionsVariable)
@@ -77,7 +79,8 @@ func takeEnvDefinitions() (string, error) {
 	return strings.ReplaceAll(text, "\x01", "\n"), nil
 }
 
-// prependProfiles puts what profiles and $PARALLEL say before the command line: flags before its flags, and words before its command.
+// prependProfiles merges the profiles and $PARALLEL into the command line args. Their flags go before the flags of
+// args, and their other words go before the command.
 func prependProfiles(c *cobra.Command, args []string) ([]string, error) {
 	others := func(name string) (known, value bool) {
 		f := c.Flags().Lookup(name)
@@ -110,7 +113,8 @@ func prependProfiles(c *cobra.Command, args []string) ([]string, error) {
 	return append(append(flags, command...), words...), nil
 }
 
-// readProfiles returns the contents of the profiles that --profile names, or of the configuration files.
+// readProfiles returns the contents of the profiles that --profile names or, without that flag, of the default
+// configuration files.
 func readProfiles(flags []string) (texts []string, err error) {
 	dirs := configDirs()
 	var files []string
@@ -146,7 +150,7 @@ func readProfiles(flags []string) (texts []string, err error) {
 	return texts, nil
 }
 
-// configDirs returns where GNU parallel looks for profiles, in its order.
+// configDirs returns the directories in which GNU parallel looks for profiles, in its search order.
 func configDirs() (dirs []string) {
 	add := func(dir, below string) {
 		if dir != "" {
@@ -162,7 +166,7 @@ func configDirs() (dirs []string) {
 	return dirs
 }
 
-// parallelHome is where GNU parallel keeps its files.
+// parallelHome returns the directory in which GNU parallel stores its files.
 func parallelHome() string {
 	if home := os.Getenv("PARALLEL_HOME"); home != "" {
 		return home
@@ -170,7 +174,8 @@ func parallelHome() string {
 	return filepath.Join(os.Getenv("HOME"), ".parallel")
 }
 
-// splitShellWords splits a text at white space that neither quotes nor a backslash protect. A line that begins with # is a comment.
+// splitShellWords splits text at white space that is neither quoted nor escaped with a backslash. It skips lines that
+// begin with #.
 func splitShellWords(text string) (words []string, err error) {
 	var word strings.Builder
 	var in bool

@@ -10,8 +10,10 @@ import (
 	"sync"
 )
 
-// gnuFlagTable are the flags of GNU parallel 20221122: the name in filch, what follows it (- nothing, = a value, ? perhaps a value, 9 perhaps a
-// number), and its other names there. A letter is a short flag.
+// gnuFlagTable lists the flags of GNU parallel 20221122, one per line. The first field is the flag's name in filch. The
+// second is the kind of value that it takes: "-" for none, "=" for a required value, "?" for an optional value, and "9"
+// for an optional number. The remaining fields are its other names in GNU parallel, where a single letter is a short
+// flag.
 const gnuFlagTable = `
 	arg-file = a argfile
 	arg-file-sep = argfilesep
@@ -173,11 +175,12 @@ const gnuFlagTable = `
 
 // A gnuFlag is a flag of GNU parallel.
 type gnuFlag struct {
-	name      string // in filch
-	valueKind byte   // - = ? or 9
+	name      string // the flag's name in filch
+	valueKind byte   // '-', '=', '?' or '9'; see gnuFlagTable
 }
 
-// gnuFlagsByName returns the flags by each of their names there, without the letters if long.
+// gnuFlagsByName returns the flags of gnuFlagTable, indexed by each of their names. If long is true, it omits the
+// one-letter names.
 func gnuFlagsByName(long bool) map[string]gnuFlag {
 	all := make(map[string]gnuFlag)
 	for line := range strings.Lines(gnuFlagTable) {
@@ -195,7 +198,7 @@ func gnuFlagsByName(long bool) map[string]gnuFlag {
 	return all
 }
 
-// flagAliases are GNU parallel's other names of flags.
+// flagAliases returns a map from GNU parallel's alternative long flag names to the names that filch uses.
 var flagAliases = sync.OnceValue(func() map[string]string {
 	aliases := make(map[string]string)
 	for name, f := range gnuFlagsByName(true) {
@@ -206,16 +209,20 @@ var flagAliases = sync.OnceValue(func() map[string]string {
 	return aliases
 })
 
-// optionalValueFlags flags are those that may have a value, with the flag that they stand for and the value without one.
+// optionalValueFlags maps each flag with an optional value to the flag of "filch run" that implements it, and to the
+// default for an omitted value.
 var optionalValueFlags = map[string]struct{ name, value string }{
 	"eof-optional": {"eof", ""}, "max-lines-optional": {"max-lines-optional", "1"}, "replace-optional": {"replace", "{}"},
 }
 
-// normalizeGNUArgs rewrites a command line of GNU parallel into one of "filch run": bundled and abbreviated flags in full, with their values in the same word. What
-// begins with the first word of the command is returned as words. Other flags of run may stand between; of these values returns whether a value follows.
+// normalizeGNUArgs rewrites a GNU parallel command line for "filch run". It returns the flags in out, with bundled and
+// abbreviated flags spelled out as --name or --name=value. It returns the command and everything after it in words.
+// Flags that only "filch run" has are passed through; values reports whether a name is such a flag and whether it takes
+// a value.
 func normalizeGNUArgs(args []string, values func(name string) (known, value bool)) (out, words []string, err error) {
 	names := gnuFlagsByName(false)
-	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"] // their values may be left out, unlike those of -E, -L and -I
+	// These long flags have optional values, like -e, -l and -i, and unlike -E, -L and -I.
+	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"]
 	for len(args) > 0 {
 		arg := args[0]
 		if arg == "-" || !strings.HasPrefix(arg, "-") {
@@ -255,15 +262,15 @@ func normalizeGNUArgs(args []string, values func(name string) (known, value bool
 		out = append(out, flag.longForm(value, hasValue))
 	}
 	if slices.ContainsFunc(out, func(f string) bool { return strings.HasPrefix(f, "--max-lines-optional") }) {
-		out = append(out, "--xargs") // it does not repeat words with {}, as -L does
+		out = append(out, "--xargs") // unlike -L, -l does not repeat words that contain {}
 	}
 	return out, args, nil
 }
 
-// numberPrefix is what may follow -l.
+// numberPrefix matches the optional number after -l.
 var numberPrefix = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]*)?`)
 
-// consumesNextArg reports whether the next word is the value of a flag that may have one.
+// consumesNextArg reports whether f takes an optional value and args[0] is such a value.
 func (f gnuFlag) consumesNextArg(args []string) bool {
 	switch {
 	case len(args) == 0:
@@ -274,7 +281,7 @@ func (f gnuFlag) consumesNextArg(args []string) bool {
 	return f.valueKind == '?' && (args[0] == "-" || !strings.HasPrefix(args[0], "-"))
 }
 
-// longForm is the flag in full.
+// longForm returns the flag as --name or --name=value. given reports whether the user supplied a value.
 func (f gnuFlag) longForm(value string, given bool) string {
 	switch {
 	case f.valueKind == '-':
@@ -291,7 +298,7 @@ func (f gnuFlag) longForm(value string, given bool) string {
 			value = strconv.Itoa(n)
 		}
 	}
-	if f.name == "memfree" || f.name == "memsuspend" { // k is 1000, too
+	if f.name == "memfree" || f.name == "memsuspend" { // in GNU parallel, the suffix k means 1000 here too
 		if n, err := parseCount(value); err == nil {
 			value = strconv.Itoa(max(n, 1))
 		}
@@ -299,7 +306,7 @@ func (f gnuFlag) longForm(value string, given bool) string {
 	return "--" + f.name + "=" + value
 }
 
-// lookupLongFlag finds a flag by its name or the beginning of it.
+// lookupLongFlag finds a flag by its full name or by an unambiguous prefix.
 func lookupLongFlag(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	if f, ok := names[given]; ok {
 		return f, nil
@@ -322,7 +329,8 @@ func lookupLongFlag(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	return flag, fmt.Errorf("--%s is ambiguous: it could mean %s", given, strings.Join(found, " or "))
 }
 
-// expandShortFlags takes bundled letters apart, of which the last may have a value: the rest of the word, or the next one.
+// expandShortFlags converts bundled short flags such as -kj4 to their long forms. The last flag may have a value, which
+// is either the rest of the word or the next argument. It also returns the arguments that it did not consume.
 func expandShortFlags(names map[string]gnuFlag, letters string, args []string) (out, rest []string, err error) {
 	for letters != "" {
 		f, ok := names[letters[:1]]
@@ -336,7 +344,7 @@ func expandShortFlags(names map[string]gnuFlag, letters string, args []string) (
 			continue
 		case f.valueKind == '=' && letters == "" && len(args) == 0:
 			return nil, nil, fmt.Errorf("--%s: give a value", f.name)
-		case f.valueKind == '9' && letters != "": // -l2k is -l2 -k
+		case f.valueKind == '9' && letters != "": // -l2k means -l2 -k
 			n := numberPrefix.FindString(letters)
 			out, letters = append(out, f.longForm(n, n != "")), letters[len(n):]
 			continue
@@ -348,7 +356,7 @@ func expandShortFlags(names map[string]gnuFlag, letters string, args []string) (
 	return out, args, nil
 }
 
-// unsupportedFlagAdvice are what to do instead of flags of GNU parallel that filch does not have.
+// unsupportedFlagAdvice tells the user what to do in place of the GNU parallel flags that filch does not support.
 var unsupportedFlagAdvice = map[string]string{
 	"sshlogin": "filch does not log in to run commands: join that machine to the cluster once (\"filch add HOST\" or \"filch up --join\"), then omit this flag",
 	"sql":      "filch stores jobs on a node instead of in a database: use \"filch run --detach\", \"filch jobs\" and \"filch attach\"",
@@ -361,14 +369,15 @@ var unsupportedFlagAdvice = map[string]string{
 	"version":  "use \"filch version\"",
 }
 
-// adviceKeyByFlag names the entry of substitutes for the flags that have one.
+// adviceKeyByFlag maps the flags that share another flag's advice to their key in unsupportedFlagAdvice.
 var adviceKeyByFlag = map[string]string{
 	"sshloginfile": "sshlogin", "hostgroups": "sshlogin",
 	"sql-master": "sql", "sql-worker": "sql", "sql-and-worker": "sql", "tmux-pane": "tmux", "shebang-wrap": "shebang", "onall": "nonall",
 	"session": "ignored", "record-env": "ignored",
 }
 
-// adviceForFlag returns what to do instead of a flag of GNU parallel; "" if there is no such flag.
+// adviceForFlag returns what to do in place of an unsupported GNU parallel flag, or "" if GNU parallel has no flag of
+// that name either.
 func adviceForFlag(name string) string {
 	f, ok := gnuFlagsByName(false)[name]
 	if !ok {

@@ -2,7 +2,8 @@ package run
 
 import "testing"
 
-// TestEachFlagOfParallelIsKnown: a flag of GNU parallel is one of run, or there is something else to do. -o is another one.
+// TestEachFlagOfParallelIsKnown checks that "filch run" either has each flag of GNU parallel or offers advice for it.
+// The exception is -o, which has another meaning in filch.
 func TestEachFlagOfParallelIsKnown(t *testing.T) {
 	flags := NewRunCmd().Flags()
 	for name, f := range gnuFlagsByName(false) {

@@ -19,11 +19,12 @@ import (
 // gnuVersion is the release of GNU parallel that filch follows.
 const gnuVersion = 20221122
 
-// ignoredGNUFlags are flags of GNU parallel that a run has no use for, and takes all the same: what they ask for is so, or happens in another way that
-// docs/parallel.md describes.
+// ignoredGNUFlags lists GNU parallel flags that a run accepts although they set no option. filch either behaves that
+// way already, or reaches the same goal by other means, as docs/parallel.md describes.
 var ignoredGNUFlags = strings.Fields(`compress compress-program decompress-program ctrl-c no-ctrl-c session plain profile ssh ssh-delay rsync-opts controlmaster filter-hosts debug`)
 
-// hostOptions are the flags of GNU parallel that name machines or ask about this one.
+// hostOptions are the GNU parallel flags that name remote machines or print information, together with a few other
+// compatibility flags.
 type hostOptions struct {
 	sshLogins     []string
 	sshLoginFiles []string
@@ -38,8 +39,8 @@ type hostOptions struct {
 	showCitation, recordEnv                         bool
 	shellQuote                                      int
 
-	noKeepOrder                bool // -k, perhaps of a profile, has no effect
-	jobsByCores, jobsBySockets bool // what --jobs counts in place of CPUs
+	noKeepOrder                bool // cancels -k, which may come from a profile
+	jobsByCores, jobsBySockets bool // --jobs counts cores or sockets instead of CPU threads
 }
 
 func (o *hostOptions) register(f *pflag.FlagSet) {
@@ -73,7 +74,7 @@ func (o *hostOptions) register(f *pflag.FlagSet) {
 	f.VisitAll(func(f *pflag.Flag) { f.Hidden = f.Hidden || !before[f.Name] })
 }
 
-// check refuses other machines: filch reaches them by its nodes.
+// check rejects --sshlogin entries that name other machines, because filch reaches machines through their nodes.
 func (o *hostOptions) check() error {
 	logins := strings.Split(strings.Join(o.sshLogins, ","), ",")
 	for _, name := range o.sshLoginFiles {
@@ -95,7 +96,8 @@ func (o *hostOptions) check() error {
 	return nil
 }
 
-// printInfo answers the flags that ask something, and reports whether there was one.
+// printInfo handles the flags that only print information, such as --version. informed reports whether the run should
+// end without running commands.
 func (o *hostOptions) printInfo(out io.Writer) (informed bool, err error) {
 	answer := ""
 	switch {
@@ -114,7 +116,7 @@ func (o *hostOptions) printInfo(out io.Writer) (informed bool, err error) {
 		answer = strconv.Itoa(maxCommandLength)
 	case o.showCitation:
 		answer = "filch does not ask to be cited. To cite GNU parallel, run its own --citation."
-	case o.recordEnv: // commands get the whole environment
+	case o.recordEnv: // there is nothing to record, because commands get the whole environment
 		return true, nil
 	case o.showLimits:
 		fmt.Fprintf(out, "Maximal size of command: %d\nMaximal usable size of command: %d\n", maxCommandLength, gnuDialect.defaultMaxChars)
@@ -126,7 +128,8 @@ func (o *hostOptions) printInfo(out io.Writer) (informed bool, err error) {
 	return true, errors.Join(err, failed)
 }
 
-// countCoresOrSockets returns the number of cores or sockets; where the machine does not show them, that of CPUs.
+// countCoresOrSockets returns the number of physical cores or, if sockets is true, of CPU sockets. If the topology
+// cannot be read, it returns the number of usable CPUs.
 func countCoresOrSockets(sockets bool) int {
 	machine, err := topology.Read()
 	if err != nil {
@@ -148,5 +151,6 @@ func filchVersion() string {
 	return cli.VersionOf(info).Version
 }
 
-// maxCommandLength is the longest argument that Linux passes to a command, 128 KiB, less what parallel leaves free.
+// maxCommandLength is the longest argument that Linux passes to a command, 128 KiB, minus the margin that GNU parallel
+// reserves.
 const maxCommandLength = 130329

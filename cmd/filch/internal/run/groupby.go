@@ -15,7 +15,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// partitionOptions are the flags of run that divide lines by a key: a column, by its number or name, and perhaps an expression in Perl that changes it.
+// partitionOptions are the flags of "filch run" that partition input lines by a key. The key is a column, given by
+// number or name, and may be transformed by a Perl expression.
 type partitionOptions struct {
 	groupBy, bin, shard string
 }
@@ -31,7 +32,8 @@ func (o *partitionOptions) register(f *pflag.FlagSet) {
 		"with --pipe, send all lines that have the same value in the column `KEY` to the same command")
 }
 
-// partitionMode returns the flag that is given, and its key.
+// partitionMode returns "group", "bin" or "shard" according to the flag that is set, and that flag's key. Both results
+// are empty if none is set.
 func (o *partitionOptions) partitionMode() (how, key string) {
 	switch {
 	case o.groupBy != "":
@@ -44,12 +46,14 @@ func (o *partitionOptions) partitionMode() (how, key string) {
 	return "", ""
 }
 
-// groupByScript reads lines and writes them with their divisions.
+// groupByScript is the Perl program that partitions lines for --group-by, --bin and --shard.
 //
 //go:embed groupby.pl
 var groupByScript string
 
-// partitionCommand is a command that reads a stream and divides it by key. It writes to files of these names, or puts the only word behind the last line of a key.
+// partitionCommand returns a Perl process, not yet started, that reads in and partitions its lines by key. For --bin
+// and --shard, names are the files to write. For --group-by, names is a single separator, which the process prints
+// after each group.
 func (o *runOptions) partitionCommand(in io.Reader, names ...string) (*exec.Cmd, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
@@ -75,23 +79,25 @@ func (o *runOptions) partitionCommand(in io.Reader, names ...string) (*exec.Cmd,
 		repeats = "1"
 	}
 	c := exec.Command(program, append([]string{"-e", groupByScript, "--", how, key, between, headed, repeats}, names...)...)
-	c.Env = append(os.Environ(), "PERL_HASH_SEED=0") // the same lines are divided in the same way each time
+	c.Env = append(os.Environ(), "PERL_HASH_SEED=0") // makes the partitioning reproducible
 	c.Stderr = os.Stderr
 	to, err := c.StdinPipe()
 	if err != nil {
 		return nil, err
 	}
-	go func() { // not exec's: that one keeps a command that has failed until the input ends
-		_, _ = io.Copy(to, in) // Perl has said what is wrong
+	// Copy the input by hand. With c.Stdin set, Wait would block until the input ends, even after Perl has failed.
+	go func() {
+		_, _ = io.Copy(to, in) // if the write fails, Perl has already printed the reason
 		to.Close()
 	}()
 	return c, nil
 }
 
-// groupSeparator ends a group of lines in the stream that --pipe cuts. No text has it.
+// groupSeparator marks the end of a group of lines in the stream that --pipe splits. It is chosen not to occur in real
+// input.
 const groupSeparator = "\n\x1bfilch: the next group\x1b\n"
 
-// openGroups returns blocks of whole groups.
+// openGroups implements --group-by. It returns a feed of blocks that each consist of whole groups.
 func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe, error) {
 	c, err := o.partitionCommand(in, groupSeparator)
 	if err != nil {
@@ -108,7 +114,8 @@ func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe
 	return parallel.OpenPipe(&commandReader{out, c}, b)
 }
 
-// An commandReader a command ends with an error if the command failed.
+// A commandReader reads the output of the --group-by process. At the end of the output, it returns an error instead of
+// io.EOF if the process failed.
 type commandReader struct {
 	io.Reader
 	command *exec.Cmd
@@ -124,13 +131,14 @@ func (r *commandReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openBins reads a stream to its end, and returns a row for each command that runs at a time, with its lines.
+// openBins implements --bin and --shard. It reads in to its end, distributes the lines over jobs temporary files, and
+// returns a feed with one row for each file.
 func (o *runOptions) openBins(in io.Reader, jobs int) (parallel.Feed, error) {
 	dir, err := os.MkdirTemp("", "filch-bins-")
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) // the files stay as long as they are open
+	defer os.RemoveAll(dir) // the files remain readable while they are open
 	names := make([]string, jobs)
 	for i := range names {
 		names[i] = filepath.Join(dir, strconv.Itoa(i))

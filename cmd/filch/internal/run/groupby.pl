@@ -1,5 +1,5 @@
-# Divides lines by a key: see groupby.go. Arguments: the key, the expression between columns, whether the first line is a header that may name the column, whether it is repeated,
-# and either what to write behind the last line of a key, or the files to write the lines to.
+# This program partitions lines by a key; see groupby.go. Its arguments are the mode, the key, the column separator,
+# whether there is a header line, whether to repeat it in each file, and the group separator or the output files.
 use strict;
 use warnings;
 no warnings "numeric";
@@ -18,7 +18,7 @@ if ($key =~ s/^\s*(\d+)(?:\s+|$)//) {
 		$key =~ s/^\s*\Q$names[$found[0]]\E\s*//;
 	}
 }
-if ($key =~ /^\s*([a-z_]\w*)\s*$/i && $1 !~ /^chom?p$/) { # a name, or a function that changes nothing
+if ($key =~ /^\s*([a-z_]\w*)\s*$/i && $1 !~ /^chom?p$/) { # an unknown column name, or a function with no effect
 	die "filch: $1: no column has this name: " . ($header ? "the columns are @names\n" : "use --header : to take the column names from the first line\n");
 }
 my $change = eval "no strict; no warnings; sub { $key\n }" or die "filch: $key: $@";
@@ -27,7 +27,7 @@ sub key {
 	$line =~ s/\r?\n?\z//;
 	my @columns = $column ? split /$between/, $line, -1 : $line;
 	local $_ = $columns[$column ? $column - 1 : 0] // "";
-	$_ .= "\n" if $how eq "shard" && @columns <= ($column || 1); # as GNU parallel has it, so that each command gets the same lines
+	$_ .= "\n" if $how eq "shard" && @columns <= ($column || 1); # hash the same text as GNU parallel does
 	$change->();
 	return $_ // "";
 }
@@ -38,7 +38,7 @@ if ($how eq "group") {
 		my $now = key($line);
 		print $to[0] if defined $last && $last ne $now;
 		$last = $now;
-		print $line or exit; # the reader has gone
+		print $line or exit; # the reader has closed the pipe
 	}
 	exit;
 }

@@ -19,39 +19,41 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A post is a job of the run at a home, and the home.Owner of that job. A run has more than one if its node ends. A row belongs to one post at a time, and
-// what another one says of the row is ignored.
+// A homeSession is one job of the run at one home, and implements home.Owner for that job. A run opens further sessions
+// when its node stops or returns (failover.go). A row belongs to one session at a time, and messages about the row from
+// any other session are ignored.
 type homeSession struct {
 	client         *client
 	job            homeJob
-	nodeJob        *session.Job  // the same; nil: the home is in this process
-	nextIndex      uint64        // tasks of it. Guarded by feeding
-	homeStopped    bool          // the home starts nothing more. Guarded by mu
-	reclaimPending bool          // rows come back from peers. Guarded by mu
-	peersIdle      chan struct{} // closed when no peer has a row any more, nor will
+	nodeJob        *session.Job  // the same as job if the home is a node, and otherwise nil
+	nextIndex      uint64        // the job's next task index; guarded by client.feedMu
+	homeStopped    bool          // the home starts no more tasks; guarded by client.mu
+	reclaimPending bool          // a call of reclaimRows is scheduled; guarded by client.mu
+	peersIdle      chan struct{} // closed when no peer has a row of this job or will get one
 	cancelReplies  chan core.Effect
-	recovery       sync.WaitGroup // for leases of peers to end
+	recovery       sync.WaitGroup // goroutines that run reconnect or reclaimRows
 }
 
-// A homeJob is the job at its home: a *home.Stream or a *session.Job.
+// A homeJob is the run's handle on its job at a home. It is a *home.Stream or a *session.Job.
 type homeJob interface {
 	Add(past, n uint64) error
 	Pause() error
 	Cancel() error
 }
 
-// nodeRequestTimeout bounds how long a run waits for its node: one that
-// is there answers within a millisecond.
+// nodeRequestTimeout limits how long a run waits for a reply from its node. A healthy node replies within a
+// millisecond.
 const nodeRequestTimeout = 5 * time.Second
 
-// newSession returns a post without a job. The caller has feeding.
+// newSession adds a session that has no job yet. The caller must hold feedMu.
 func (c *client) newSession() *homeSession {
 	h := &homeSession{client: c, peersIdle: make(chan struct{}), cancelReplies: make(chan core.Effect, 1)}
 	c.sessions = append(c.sessions, h)
 	return h
 }
 
-// openNodeSession makes a job at a node. past, if not nil, is what to take up there again of a job that the run had at the node's earlier process. The caller has feeding.
+// openNodeSession creates a job on node. If past is not nil, it describes the tasks to resume from a job that the run
+// had before the node restarted. The caller must hold feedMu.
 func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeSession, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), nodeRequestTimeout)
 	defer cancel()
@@ -64,7 +66,8 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeS
 	if c.run.distributor != nil {
 		terms, header = c.run.distributor.terms, c.run.distributor.encodedHeader
 	}
-	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) { // a command around this run has the rest, on this machine
+	// This run is nested in a command that has already reserved part of the needs on this machine, so stay here.
+	if needs := proc.BeyondKept(terms.Needs); !needs.Equal(&terms.Needs) {
 		terms.Needs, terms.Where = needs, core.Where{Local: true}
 	}
 	terms.Here, terms.Over = uint32(max(1, c.run.maxJobs)), c.run.plan.setsJobs
@@ -88,7 +91,7 @@ func (c *client) openNodeSession(node sessionDialer, past *session.Past) (*homeS
 // Opened implements session.Owner.
 func (h *homeSession) Opened(j *session.Job) { h.nodeJob, h.job = j, j }
 
-// addRow adds a row to the job. The caller has feeding.
+// addRow adds the row with the given index to the session's job. The caller must hold feedMu.
 func (h *homeSession) addRow(index uint64) error {
 	h.announceRowFiles(index)
 	past := index - h.nextIndex
@@ -96,17 +99,18 @@ func (h *homeSession) addRow(index uint64) error {
 	if err := h.job.Add(past, 1); err != nil && h.nodeJob == nil {
 		return err
 	}
-	return nil // what a node has not got is moved to the next home
+	return nil // if a node did not get the row, the failover moves the row to the next home
 }
 
 func (h *homeSession) close() {
 	if h.nodeJob != nil {
-		h.nodeJob.Close() // Left has returned then
+		h.nodeJob.Close() // waits until Left has returned
 	}
 	h.recovery.Wait()
 }
 
-// Start implements home.Owner. A goroutine executes the next command after its own has ended: that is quicker than a new goroutine.
+// Start implements home.Owner. It prefers to hand the row to a worker that has just finished a command, which is faster
+// than starting a new goroutine.
 func (h *homeSession) Start(r core.Run, end func(steal.End)) {
 	c := h.client
 	c.mu.Lock()
@@ -114,7 +118,7 @@ func (h *homeSession) Start(r core.Run, end func(steal.End)) {
 	if u == nil || u.session != h || u.outcomeClaimed || c.startsStopped {
 		c.mu.Unlock()
 		f := core.Finished{Piece: r.Piece, State: task.Cancelled, Owner: true}
-		if u == nil { // it has had its outcome since the home changed
+		if u == nil { // the row got its outcome after the home changed
 			f.State = task.Done
 		}
 		end(steal.End{Finished: f})
@@ -130,7 +134,7 @@ func (h *homeSession) Start(r core.Run, end func(steal.End)) {
 		u.leash = c.newLeash()
 	}
 	switch {
-	case u.isRunning: // since an earlier home has started it
+	case u.isRunning: // since an earlier home started the command, it needs no new worker
 	case c.freeWorkers > 0:
 		c.freeWorkers--
 		u.isRunning = true
@@ -144,8 +148,8 @@ func (h *homeSession) Start(r core.Run, end func(steal.End)) {
 
 var errRowGone = errors.New("the task is no longer part of the run")
 
-// Bodies implements home.Owner. A row that has been described to a peer may run there until its outcome is here. So one that an earlier home has
-// started is not: its command runs.
+// Bodies implements home.Owner. Once a peer has received a row's command, the peer may be running it until the outcome
+// arrives. Bodies therefore refuses to send a row that an earlier home has started and that is still running locally.
 func (h *homeSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	leaves := most > 0
 	return steal.Bodies(s, max(most, 1), func(index uint64) ([]byte, error) {
@@ -174,7 +178,8 @@ func (h *homeSession) Bodies(s core.Span, most int) ([][]byte, error) {
 	})
 }
 
-// Ended implements home.Owner.
+// Ended implements home.Owner. It queues the outcome for commitLoop. If the row was cancelled while a peer had it,
+// Ended schedules its move to another home.
 func (h *homeSession) Ended(e core.Commit, outputs []steal.Output) {
 	h.client.mu.Lock()
 	u := h.client.unfinished[e.Piece.Lo]
@@ -185,7 +190,8 @@ func (h *homeSession) Ended(e core.Commit, outputs []steal.Output) {
 		lost = !h.reclaimPending
 		h.reclaimPending = true
 	}
-	if mine && u.startFailure != nil && e.State == task.Failed && h.client.run.distributor.nodeNames.isLocal(e.Host) { // no node can start it: before the next start, which comes at once
+	// No node can start the command. Count the failure for --halt now, because the next start follows at once.
+	if mine && u.startFailure != nil && e.State == task.Failed && h.client.run.distributor.nodeNames.isLocal(e.Host) {
 		u.startFailure.countedForHalt, u.startFailure.triggersHalt = true, h.client.run.countForHalt(u.startFailure.exitCode(h.client.run.options.activeDialect().timeoutExitCode))
 	}
 	h.client.mu.Unlock()
@@ -220,7 +226,8 @@ func (h *homeSession) Idle() {
 	}
 }
 
-// cancelAll ends all jobs of a run that is cut short. Commands that peers run come to their end first, unless the run is stopped.
+// cancelAll cancels all jobs of a run that is cut short. Unless the run has been stopped, it first lets the commands on
+// peers finish. It then waits for the peers to confirm the cancellation.
 func (c *client) cancelAll() {
 	c.feedMu.Lock()
 	posts := slices.Clone(c.sessions)
@@ -242,7 +249,7 @@ func (c *client) cancelAll() {
 		}
 	}
 	for _, h := range posts {
-		_ = h.job.Cancel() // a node that is gone starts nothing either
+		_ = h.job.Cancel() // the error is harmless, because a stopped node starts no tasks either
 	}
 	late := time.NewTimer(stopConfirmTimeout)
 	defer late.Stop()
@@ -273,11 +280,11 @@ func (c *client) cancelAll() {
 	}
 }
 
-// stopConfirmTimeout is how long a run that is stopped waits for peers to confirm that. What they had is
-// stopped all the same when the node sees that we are gone.
+// stopConfirmTimeout is how long a stopped run waits for peers to confirm that its commands have ended. Without
+// confirmation, the commands are still stopped when the node notices that the run has exited.
 const stopConfirmTimeout = 5 * time.Second
 
-// remoteBody is a row as it travels.
+// remoteBody returns the command of row in the form that is sent to peers.
 func (x *execution) remoteBody(row parallel.Row) (*command.Body, error) {
 	line := x.inputs.template.Line(row)
 	if _, err := x.buildCommand(row, line); err != nil {

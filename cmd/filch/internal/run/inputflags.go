@@ -14,7 +14,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// inputOptions are the flags of run that say what inputs are, how many of them a command gets, and which replacement strings stand for them.
+// inputOptions are the flags of "filch run" that define how inputs are read, how many of them each command gets, and
+// which replacement strings stand for them.
 type inputOptions struct {
 	argFiles      []string
 	nullDelimited bool
@@ -32,19 +33,21 @@ type inputOptions struct {
 	linkSources      bool
 	linkInputSources []int
 	shuffle          bool
-	totalJobs        uint64 // how many commands there will be; 0: they are counted
+	totalJobs        uint64 // the number of commands according to --total-jobs; 0 means count them
 	argSep           string
 	argFileSep       string
 
 	pack packOptions
 
-	renamedReplacements map[string]*string // replacement strings by the plain ones
+	renamedReplacements map[string]*string // custom replacement strings, keyed by the standard ones
 	customReplacements  []string
 	plusReplacements    bool
 	perlDelimiters      string
 	filter              []string
 
-	sourceFileNames []string // of the sources, "" for values: replacement strings with --header 0
+	// sourceFileNames has the file name of each input source, or "" for values after :::. With --header 0, these names
+	// serve as replacement strings.
+	sourceFileNames []string
 	explicit        explicitFlags
 }
 
@@ -60,7 +63,7 @@ type packOptions struct {
 	exitIfTooLong bool
 }
 
-// replacementFlags are the flags that give replacement strings another text.
+// replacementFlags lists the flags that rename a standard replacement string.
 var replacementFlags = []struct{ name, short, text string }{
 	{"replace", "I", "{}"}, {"extensionreplace", "", "{.}"}, {"basenamereplace", "", "{/}"}, {"dirnamereplace", "", "{//}"},
 	{"basenameextensionreplace", "", "{/.}"}, {"seqreplace", "", "{#}"}, {"slotreplace", "", "{%}"},
@@ -133,7 +136,7 @@ func (o *inputOptions) register(f *pflag.FlagSet) {
 	}
 }
 
-// advancedFlags lists the flags that "filch submit" has, and does not list.
+// advancedFlags returns the input flags that "filch submit" accepts but omits from its help.
 func (o *inputOptions) advancedFlags() (names []string) {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(inputOptions).register(f)
@@ -147,7 +150,7 @@ func (o *inputOptions) advancedFlags() (names []string) {
 
 func (o *inputOptions) isSet(name string) bool { return o.explicit.has(name) }
 
-// check refuses what cannot be meant.
+// check returns an error for invalid or contradictory input flags.
 func (o *inputOptions) check() error {
 	switch {
 	case o.pack.maxArgs < 0:
@@ -168,7 +171,7 @@ func (o *inputOptions) check() error {
 	return err
 }
 
-// splitArgs splits args into command and sources. The files of --arg-file come first.
+// splitArgs splits args into the command and the input sources. The files of --arg-file come first among the sources.
 func (o *inputOptions) splitArgs(args []string) (command []string, sources []parallel.Source) {
 	for _, f := range o.argFiles {
 		sources = append(sources, parallel.Source{File: f})
@@ -177,8 +180,9 @@ func (o *inputOptions) splitArgs(args []string) (command []string, sources []par
 	return command, append(sources, given...)
 }
 
-// linkByPosition links sources as GNU parallel does: --link-input-source counts from the first source on, and the plus signs of :::+ and ::::+ follow behind these
-// flags. So after an --arg-file they belong to an earlier source than the one that they stand at.
+// linkByPosition marks sources as linked in the way that GNU parallel does. It builds a list of link marks, first from
+// the --link-input-source flags and then from the plus signs of :::+ and ::::+, and assigns the marks to the sources in
+// order. After an --arg-file, a plus sign therefore applies to an earlier source than the one that it introduces.
 func (o *inputOptions) linkByPosition(sources []parallel.Source) {
 	var links []bool
 	for _, n := range o.linkInputSources {
@@ -192,7 +196,7 @@ func (o *inputOptions) linkByPosition(sources []parallel.Source) {
 	}
 }
 
-// readOptions is how sources are read.
+// readOptions returns the options for reading the input sources.
 func (o *inputOptions) readOptions(stdin io.Reader, d *dialect) (parallel.Options, error) {
 	r := parallel.Options{Stdin: stdin, SkipBlank: o.skipBlank, Link: o.linkSources, SkipFirst: o.skipFirst, Tidy: d.normalizesInput && !o.raw, Delimiter: unescape(o.delimiter)}
 	if o.nullDelimited {
@@ -217,13 +221,13 @@ func (o *inputOptions) readOptions(stdin io.Reader, d *dialect) (parallel.Option
 	case r.Header && r.Separator == "":
 		r.Separator = "\t"
 	}
-	if (o.colsep != "" || o.csv) && !o.isSet("trim") { // --header alone changes no values
+	if (o.colsep != "" || o.csv) && !o.isSet("trim") { // --header alone does not trim values
 		r.Trim = parallel.TrimLeft | parallel.TrimRight
 	}
 	return r, nil
 }
 
-// unescape reads \t, \n, \0 and numbers in octal, as in printf.
+// unescape expands escape sequences such as \t, \n, \0 and octal codes, as printf does.
 func unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
@@ -251,12 +255,13 @@ func unescape(s string) string {
 	return b.String()
 }
 
-// fillsCommandLine reports whether a command gets as many inputs as fit, whatever their number.
+// fillsCommandLine reports whether each command gets as many inputs as fit on its command line, with no limit on their
+// number.
 func (o *inputOptions) fillsCommandLine() bool {
 	return (o.pack.fill || o.pack.fillWords || o.pack.xargs) && !o.isSet("max-args") && !o.isSet("max-replace-args") && o.pack.maxLines == ""
 }
 
-// packing is how many inputs a command gets. jobs are as many as run at a time.
+// packing returns the rules for how many inputs each command gets. jobs is the number of commands that run at a time.
 func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	const all = 1 << 30
 	p := parallel.Packing{Most: o.pack.maxArgs, None: o.pack.maxArgs == 0, Share: 1}
@@ -265,7 +270,8 @@ func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	if o.isSet("max-replace-args") {
 		p.Most, p.None, counted = o.pack.replaceArgs, o.pack.replaceArgs == 0, true
 	}
-	if o.pack.maxLines != "" && (!counted || p.None && !o.isSet("max-replace-args")) { // -N and -n go first
+	// -N and -n take precedence over -L.
+	if o.pack.maxLines != "" && (!counted || p.None && !o.isSet("max-replace-args")) {
 		n, err := parseCount(o.pack.maxLines)
 		if err != nil {
 			return p, fmt.Errorf("--max-lines: %w", err)
@@ -292,7 +298,8 @@ func (o *inputOptions) packing(jobs int) (parallel.Packing, error) {
 	return p, nil
 }
 
-// parseCount reads a number, which may have a unit (k is 1000, K is 1024), or several with + - * and / between them.
+// parseCount parses a non-negative count. The count is a number with an optional unit (k is 1000, K is 1024), or
+// several such numbers combined with +, -, * and /.
 func parseCount(s string) (int, error) {
 	sum, product, rest, operator := 0.0, 1.0, s, byte('*')
 	for {
@@ -326,12 +333,12 @@ func parseCount(s string) (int, error) {
 	}
 }
 
-// repeatsWords reports whether a word with {} is repeated for each input.
+// repeatsWords reports whether a word that contains {} is repeated for each input.
 func (o *inputOptions) repeatsWords() bool {
 	return o.isSet("max-replace-args") || (o.pack.fill || o.pack.maxLines != "") && !o.pack.fillWords && !o.pack.xargs
 }
 
-// buildLanguage returns the replacement strings. names are those of the columns.
+// buildLanguage returns the set of replacement strings that the flags define. names lists the column names.
 func (o *inputOptions) buildLanguage(names []string, d *dialect) (*parallel.Language, error) {
 	r := parallel.Replacements{Renamed: make(map[string]string), Defined: o.customReplacements, Plus: o.plusReplacements, Parens: o.perlDelimiters, Names: names, Wraps: d.wrapsColumnIndex, Strict: !d.gnuQuirks && o.header != "0"}
 	for _, f := range replacementFlags {

@@ -18,7 +18,7 @@ func TestParseCount(t *testing.T) {
 	}
 }
 
-// FuzzCount: whatever is read is a number that is not negative, and reads as itself.
+// FuzzCount checks that parseCount never returns a negative number, and that each result parses back to itself.
 func FuzzCount(f *testing.F) {
 	f.Add("1M-12*2.024*2k")
 	f.Fuzz(func(t *testing.T, s string) {

@@ -14,34 +14,34 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// An intake is the inputs of a run on their way to commands.
+// A runInputs holds the input rows of a run and the templates that turn each row into a command.
 type runInputs struct {
-	rows     parallel.Feed // the caller closes it
+	rows     parallel.Feed // the caller must close it
 	language *parallel.Language
-	template *parallel.Template // of the command
+	template *parallel.Template // the command template
 
-	perl *perlProcess // evaluates expressions; nil: there are none
+	perl *perlProcess // evaluates Perl expressions; nil if there are none
 
-	// Of a run only.
-	tagsOutput      bool               // lines of output have a tag
-	tagTemplate     *parallel.Template // it; nil: the inputs
-	workdirTemplate *parallel.Template // the directory of a command, if it has replacement strings
-	results         *resultStore       // nil: output is printed
+	// The remaining fields are used by "filch run", but not by "filch submit".
+	tagsOutput      bool               // each line of output is prefixed with a tag
+	tagTemplate     *parallel.Template // the tag; nil means that the inputs are the tag
+	workdirTemplate *parallel.Template // set if --workdir contains replacement strings
+	results         *resultStore       // nil without --results
 
-	templateFiles []templateFile // that each command gets
+	templateFiles []templateFile // the files of --template
 }
 
-// A way is how a command line is read that does not follow from its flags.
+// An inputEnv holds the settings for reading inputs that do not come from the input flags.
 type inputEnv struct {
 	stdin   io.Reader
 	notices io.Writer
 	dialect *dialect
-	syntax  parallel.Syntax // of the shell
-	maxJobs int             // commands that run at a time
-	literal bool            // there are no replacement strings
+	syntax  parallel.Syntax // the quoting syntax of the shell
+	maxJobs int             // how many commands run at a time
+	literal bool            // the command contains no replacement strings
 }
 
-// open opens the sources and makes a template of the command. complete has to follow.
+// open opens the input sources and parses the command template. The caller must then call wrapFeed.
 func (o *inputOptions) open(command []string, sources []parallel.Source, env inputEnv) (*runInputs, error) {
 	options, err := o.readOptions(env.stdin, env.dialect)
 	if err != nil {
@@ -64,6 +64,7 @@ func (o *inputOptions) open(command []string, sources []parallel.Source, env inp
 	return in, nil
 }
 
+// parseCommand parses the command template, and sets in.rows to pack the inputs into one row per command.
 func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command []string, env inputEnv) (err error) {
 	names := rows.Names()
 	if o.header == "0" {
@@ -92,8 +93,8 @@ func (in *runInputs) parseCommand(o *inputOptions, rows *parallel.Rows, command 
 	return err
 }
 
-// wrapFeed has the feed return rows as the templates want them: in random order, with their total, with what expressions make of them. On an
-// error it closes the feed.
+// wrapFeed wraps in.rows as the flags and templates require: it shuffles the rows, adds their total number, and
+// evaluates Perl expressions and filters. On an error it closes the feed.
 func (in *runInputs) wrapFeed(o *inputOptions) error {
 	total := o.totalJobs == 0 && (in.template.UsesTotal() || in.tagTemplate != nil && in.tagTemplate.UsesTotal())
 	if o.shuffle || total {
@@ -131,7 +132,7 @@ func (in *runInputs) wrapFeed(o *inputOptions) error {
 	return nil
 }
 
-// A foretold feed has the total of --total-jobs, however many rows there are.
+// A fixedTotalFeed sets the total of each row to the value of --total-jobs, regardless of the actual number of rows.
 type fixedTotalFeed struct {
 	parallel.Feed
 	total uint64
@@ -143,7 +144,8 @@ func (f *fixedTotalFeed) Next() (parallel.Row, error) {
 	return row, err
 }
 
-// reevaluateWithSlot evaluates expressions again for a row when its slot is known. Those that do not ask for it may count how often they are evaluated.
+// reevaluateWithSlot evaluates the Perl expressions again once the slot of row is known. It does so only if an
+// expression mentions the slot, because expressions may have side effects, such as counting their calls.
 func (in *runInputs) reevaluateWithSlot(row *parallel.Row) error {
 	if in.perl == nil || !slices.ContainsFunc(in.perl.expressions, func(c parallel.Expression) bool { return strings.Contains(c.Code, "slot") }) {
 		return nil
@@ -151,7 +153,7 @@ func (in *runInputs) reevaluateWithSlot(row *parallel.Row) error {
 	return in.perl.evaluate(row)
 }
 
-// openInputs opens the inputs of a run, and makes templates of the flags that may have replacement strings.
+// openInputs opens the inputs of a run, and parses the flags that may contain replacement strings.
 func (o *runOptions) openInputs(command []string, sources []parallel.Source, stdin io.Reader, notices io.Writer, syntax parallel.Syntax, jobs int) (*runInputs, error) {
 	if o.joblog.retryFailed {
 		return o.openRetryInputs(syntax)
@@ -175,7 +177,7 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 		}
 	}
 	if in.tagsOutput && (o.host.onall || o.host.nonall) && in.tagTemplate == nil && o.activeDialect().gnuQuirks {
-		in.tagTemplate, _, _ = in.language.ParseName(":") // the machine, which has no pattern in it
+		in.tagTemplate, _, _ = in.language.ParseName(":") // the tag is the host name, which is ":" for this machine
 	}
 	if o.hasWorkdirTemplate() {
 		var e error
@@ -205,7 +207,7 @@ func (o *runOptions) openInputs(command []string, sources []parallel.Source, std
 	return in, err
 }
 
-// openRetryInputs returns the commands that --retry-failed runs.
+// openRetryInputs returns the inputs for --retry-failed, which are the failed commands in the job log.
 func (o *runOptions) openRetryInputs(syntax parallel.Syntax) (*runInputs, error) {
 	rows, err := openRetryFeed(o.joblog.file)
 	if err != nil {
@@ -220,7 +222,7 @@ func (x *execution) usesSlot() bool {
 	return x.inputs.template.UsesSlot() || x.options.activeDialect().setsParallelEnv || x.options.slotVariable != ""
 }
 
-// activeDialect is the dialect of the command line.
+// activeDialect returns the dialect of the command line, which is filchDialect by default.
 func (o *runOptions) activeDialect() *dialect {
 	if o.dialect == nil {
 		return filchDialect
@@ -228,7 +230,7 @@ func (o *runOptions) activeDialect() *dialect {
 	return o.dialect
 }
 
-// tagOf is what stands before each line that the command of a row prints, and before a TAB.
+// tagOf returns the tag for the output of row. The tag and a tab are printed before each line.
 func (in *runInputs) tagOf(row parallel.Row) string {
 	if in.tagTemplate != nil {
 		return in.tagTemplate.Line(row)
@@ -236,7 +238,7 @@ func (in *runInputs) tagOf(row parallel.Row) string {
 	return strings.Join(row.Columns, " ")
 }
 
-// feedAll gives every row to the home.
+// feedAll reads every row and gives it to the home, except for rows that are already done or cannot run.
 func (c *client) feedAll() error {
 	last := uint64(0)
 	total := int64(c.run.options.input.totalJobs)
@@ -257,7 +259,7 @@ func (c *client) feedAll() error {
 		if err != nil {
 			return err
 		}
-		for last++; last < row.Seq; last++ { // a job log has no failed ones of these numbers
+		for last++; last < row.Seq; last++ { // with --retry-failed, the row numbers have gaps
 			c.run.skipOutput(parallel.Row{Seq: last})
 		}
 		if c.isAlreadyDone(row) {
@@ -280,13 +282,14 @@ func (c *client) feedAll() error {
 	return context.Cause(c.run.stopper.Feeding)
 }
 
-// isAlreadyDone reports whether a run that is resumed has the outcome of a row.
+// isAlreadyDone reports whether --resume or --resume-failed should skip row, because an earlier run completed it.
 func (c *client) isAlreadyDone(row parallel.Row) bool {
 	switch {
 	case !c.run.options.joblog.resume && !c.run.options.joblog.resumeFailed:
 		return false
 	case c.run.joblog == nil:
-		return !c.run.options.joblog.resumeFailed && c.run.inputs.results.isSaved(row) // results do not say what has failed
+		// The files of --results do not record which commands failed.
+		return !c.run.options.joblog.resumeFailed && c.run.inputs.results.isSaved(row)
 	}
 	return c.run.joblog.isDone(row.Seq, c.run.inputs.template.Line(row))
 }

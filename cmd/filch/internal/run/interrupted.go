@@ -9,12 +9,13 @@ import (
 	"github.com/filchsched/filch/node/carry"
 )
 
-// This file brings back the files of carried commands that a signal has stopped on other nodes. They are applied like those of a failed command.
+// This file copies back the files of carried commands that a signal has stopped on other nodes. The files are applied
+// like those of a failed command.
 
-// acceptInterrupted has the run take the files that nodes offer after a signal has ended it.
+// acceptInterrupted makes the run accept the files that nodes send back after a signal has ended the run.
 //
-// A run under make takes none. make deletes unfinished targets at the moment of the signal, and would consider a partial target that arrived
-// afterwards up to date.
+// A run under make accepts none. make deletes unfinished targets at the moment of the signal, and would consider a
+// partial target that arrived afterwards to be up to date.
 func (d *distributor) acceptInterrupted(c *client) {
 	if d.carry == nil || os.Getenv("MAKELEVEL") != "" {
 		return
@@ -31,7 +32,8 @@ func (d *distributor) acceptInterrupted(c *client) {
 	})
 }
 
-// claimForPeer claims the outcome of a row for the attempt of another node. It returns false if the row has an outcome, or runs on this machine.
+// claimForPeer claims the outcome of a row for an attempt on another node. It returns false if the row already has an
+// outcome or is running on this machine.
 func (c *client) claimForPeer(index uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -57,7 +59,8 @@ func (c *carryServer) applyInterrupted(index uint64, receive func() (*proc.Captu
 	return t.Err()
 }
 
-// hasPendingFiles reports whether files of interrupted commands are still on their way. If so, and announce is set, it tells the user.
+// hasPendingFiles reports whether files of interrupted commands are still being received. If so, and announce is true,
+// it tells the user.
 func (d *distributor) hasPendingFiles(announce bool) bool {
 	if d == nil || d.carry == nil || d.carry.pendingTransfers.Load() == 0 {
 		return false
@@ -68,10 +71,11 @@ func (d *distributor) hasPendingFiles(announce bool) bool {
 	return true
 }
 
-// finalNoticeTimeout is how long a run that a signal has ended waits for standard error, which may be a stopped terminal.
+// finalNoticeTimeout limits how long noticeAfterSignal waits for standard error, which may be a stopped terminal.
 const finalNoticeTimeout = time.Second
 
-// noticeAfterSignal is notice for a run that has been abandoned, and whose usual writers therefore discard everything.
+// noticeAfterSignal is like notice, but writes directly to standard error. It is for a run that a signal has abandoned,
+// because the usual writers then discard all output.
 func (x *execution) noticeAfterSignal(format string, args ...any) {
 	if x.options.quiet {
 		return

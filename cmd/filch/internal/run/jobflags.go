@@ -20,10 +20,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// jobOptions are the flags that say what commands ask for, and where they work. run, submit, decide and job files have
-// the same ones.
+// jobOptions are the flags that describe which resources commands need and where they run. "filch run", "filch submit",
+// "filch decide" and job files share them.
 type jobOptions struct {
-	demands control.Demands // but for what cores, mem and retries say
+	demands control.Demands // does not include cores, mem and retries below
 	files   carryOptions
 	node    cli.LocalNode
 
@@ -35,7 +35,7 @@ type jobOptions struct {
 	anywhere, private      bool
 }
 
-// registerPlacement adds the flags that say which nodes could run a command.
+// registerPlacement adds the flags that determine which nodes can run a command.
 func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	o.cores = "1"
 	f.Var((*cli.NonEmptyString)(&o.cores), "cores",
@@ -51,7 +51,8 @@ func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
 }
 
-// register adds all flags. detached begins the help of those for commands that are left with a node.
+// register adds all job flags to f. detached is a prefix for the help text of the flags that apply only to background
+// jobs.
 func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.Var((*cli.NonEmptyString)(&o.home), "home",
 		detached+"store the job on `NODE`, given by name or ID, so that the job can continue while this machine is "+
@@ -95,7 +96,7 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"name and task counts visible; nodes that run a command still see it")
 }
 
-// registerCompletions registers what a shell proposes for the flags that c has of these.
+// registerCompletions registers shell completions for the job flags that c has.
 func (o *jobOptions) registerCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
@@ -107,7 +108,8 @@ func (o *jobOptions) registerCompletions(c *cobra.Command) {
 	}
 }
 
-// parseDemands returns what the flags ask for, and the same as terms, in which no node is named yet.
+// parseDemands returns the job's requirements, both as demands for the control API and as terms for the scheduler. Node
+// names are not yet resolved in the terms.
 func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error) {
 	d, d.Needs = o.demands, nil
 	if o.cores != "" {
@@ -121,15 +123,16 @@ func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error)
 		return d, t, fmt.Errorf("--%w", err)
 	}
 	if d.Need(&t.Needs); t.Yield == task.YieldBeside {
-		d.Yield = "" // as earlier releases know it
+		d.Yield = "" // earlier releases know the default only as an empty string
 	}
 	return d, t, nil
 }
 
-// autoMemory is the value of --mem for what commands of the same program have used before.
+// autoMemory is the value of --mem that estimates the memory from earlier commands of the same program.
 const autoMemory = "auto"
 
-// memoryPeaks returns the measurements of this user's node and runs; nil without --mem auto.
+// memoryPeaks returns the peak memory use that this user's node and runs have recorded. It returns nil without --mem
+// auto, or if there is no data directory.
 func (o *jobOptions) memoryPeaks() *peaks.Peaks {
 	dir := cmp.Or(o.node.DataDir, os.Getenv("FILCH_DATA_DIR"))
 	if dir == "" {
@@ -141,8 +144,8 @@ func (o *jobOptions) memoryPeaks() *peaks.Peaks {
 	return peaks.At(filepath.Join(dir, peaks.FileName))
 }
 
-// resolveEnv returns the variables that --env names, those without a value with ours, and the names of which there is
-// none.
+// resolveEnv returns the variables of --env as NAME=VALUE. A name without a value takes its value from this process's
+// environment, and is returned in missing if it is not set there.
 func (o *jobOptions) resolveEnv() (env, missing []string) {
 	for _, kv := range o.env {
 		if value, ok := os.LookupEnv(kv); strings.Contains(kv, "=") {
@@ -156,7 +159,7 @@ func (o *jobOptions) resolveEnv() (env, missing []string) {
 	return env, missing
 }
 
-// applyStartFlags adds to a submission when its commands start.
+// applyStartFlags copies --gang and --at, which control when commands start, into s.
 func (o *jobOptions) applyStartFlags(s *control.Submission, now time.Time) error {
 	if s.Gang = o.gangSize; o.gangSize < 0 {
 		return fmt.Errorf("--gang: %d must not be negative", o.gangSize)
@@ -171,8 +174,8 @@ func (o *jobOptions) applyStartFlags(s *control.Submission, now time.Time) error
 	return nil
 }
 
-// parseAt reads a moment: a time of day, which is the next one after now, a date with a time, or a duration from now.
-// Times are those of now's location.
+// parseAt parses the value of --at: a time of day, which means its next occurrence, a date with a time, or "+" and a
+// duration from now. Times are interpreted in the location of now.
 func parseAt(text string, now time.Time) (at time.Time, err error) {
 	if after, ok := strings.CutPrefix(text, "+"); ok {
 		d, err := parallel.ParseDuration(after)
@@ -204,5 +207,5 @@ func parseAt(text string, now time.Time) (at time.Time, err error) {
 	return at, nil
 }
 
-// maxStartDelay bounds --at: a later time is a mistake.
+// maxStartDelay limits how far ahead --at may be. A later time is assumed to be a mistake.
 const maxStartDelay = 10 * 365 * 24 * time.Hour

@@ -13,21 +13,22 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A joblog is the file of --joblog. A nil *joblog is none. It is safe for
-// concurrent use. Each line is written at once and as a whole, so that what has ended is
-// known whatever happens to us. GNU parallel's log has the order of the inputs with --keep-order: there --resume after a crash runs
-// a task again whose output still waited for its turn.
+// A joblog writes the file of --joblog. A nil *joblog does nothing. It is safe for concurrent use.
+//
+// Each line is written immediately and in one piece, so that the log lists the finished tasks even if filch crashes. In
+// GNU parallel's dialect, however, --keep-order also orders the log. After a crash, --resume then repeats the tasks
+// that had finished but were still waiting for their turn to print.
 type joblog struct {
 	file      *os.File
-	sequencer *parallel.Sequencer // writes to file
-	done      parallel.Finished   // with --resume: what the log had
+	sequencer *parallel.Sequencer // orders the entries and writes them to file
+	done      parallel.Finished   // the tasks that the log listed when the run resumed
 
-	matchByNumber bool // a task in the log is done whatever its command is now
-	rerunFailed   bool // one that failed is not
+	matchByNumber bool // a logged task counts as done even if its command has changed
+	rerunFailed   bool // a logged task that failed does not count as done
 }
 
-// openJoblog opens the log of --joblog; as with parallel, "+path" is to add to it. With --resume and its kin what
-// it has is read, and added to.
+// openJoblog opens the file of --joblog, or returns nil without that flag. As in GNU parallel, a path that begins with
+// "+" is appended to. --resume, --resume-failed and --retry-failed also keep the existing entries.
 func (p *runPlan) openJoblog() (*joblog, error) {
 	if p.options.joblog.file == "" {
 		return nil, nil
@@ -52,7 +53,7 @@ func (p *runPlan) openJoblog() (*joblog, error) {
 	return l, nil
 }
 
-// prepareJoblog empties f, or keeps what is in it to add to that. A file that is no job log stays as it is.
+// prepareJoblog truncates f, unless keep is true. If f is not a job log, it returns an error and leaves f unchanged.
 func prepareJoblog(f *os.File, keep bool) error {
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() {
@@ -67,8 +68,8 @@ func prepareJoblog(f *os.File, keep bool) error {
 	return f.Truncate(0)
 }
 
-// load reads what the log has, cuts off a line that was torn when its writer was killed, and writes the header if
-// there is none.
+// load reads the existing entries, removes an incomplete last line that a killed writer has left, and writes the header
+// if it is missing.
 func (l *joblog) load(resume bool) error {
 	info, err := l.file.Stat()
 	if err != nil || !info.Mode().IsRegular() {
@@ -106,22 +107,22 @@ func (l *joblog) load(resume bool) error {
 	return err
 }
 
-// isAlreadyDone reports whether a task with this command is in the log that is resumed.
+// isDone reports whether the resumed log lists the task with this number and command as done.
 func (l *joblog) isDone(seq uint64, command string) bool {
 	if l != nil && l.matchByNumber {
 		return l.done.HasNumber(seq)
 	}
-	return l != nil && l.done.Has(seq, command) // not changed after begin
+	return l != nil && l.done.Has(seq, command) // needs no lock, because done is not modified after load
 }
 
-// add writes an entry.
+// add appends the entry of a finished task to the log.
 func (l *joblog) add(e parallel.Entry) error {
 	if l == nil {
 		return nil
 	}
 	err := l.sequencer.Put(parallel.Output{Seq: e.Seq, Stdout: outputStream{inlineBlob(e.AppendTo(nil))}})
 	if written := new(parallel.WriteError); errors.As(err, &written) {
-		err = written.Err // it is not standard output that fails
+		err = written.Err // the WriteError would blame standard output
 	}
 	if err != nil {
 		return fmt.Errorf("cannot write the job log: %w", err)
@@ -129,14 +130,14 @@ func (l *joblog) add(e parallel.Entry) error {
 	return nil
 }
 
-// skip says that a task gets no entry, so that others do not wait for it.
+// skip records that a task gets no entry, so that later entries do not wait for it.
 func (l *joblog) skip(seq uint64) {
 	if l != nil {
-		l.sequencer.Put(parallel.Output{Seq: seq}) // an error comes again with the next entry
+		l.sequencer.Put(parallel.Output{Seq: seq}) // any error is reported again by the next add
 	}
 }
 
-// close writes what waits for tasks that have not ended, and closes the file.
+// close writes the entries that are still waiting for earlier tasks, and closes the file.
 func (l *joblog) close() error {
 	if l == nil {
 		return nil
@@ -144,12 +145,13 @@ func (l *joblog) close() error {
 	return errors.Join(l.sequencer.Drain(), l.sequencer.Close(), l.file.Close())
 }
 
-// A retries is the feed of --retry-failed: the commands that a job log has as failed, with their numbers. Only their places in the log are in memory.
+// A retryFeed is the feed for --retry-failed. It yields the commands that a job log lists as failed, with their
+// original numbers. Only their offsets in the log are stored in memory.
 type retryFeed struct {
 	log     *os.File
 	logEnd  parallel.JoblogEnd
 	seqs    []uint64
-	offsets map[uint64]int64 // of the last entries
+	offsets map[uint64]int64 // file offset of each failed task's last entry, by task number
 }
 
 func openRetryFeed(path string) (*retryFeed, error) {

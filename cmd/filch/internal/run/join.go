@@ -16,31 +16,32 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file is run --join: a node in this process, for as long as the run. It keeps nothing
-// on disk, takes no work, and the run is its guest as it would be that of the machine's node.
+// This file implements "filch run --join", which starts a temporary node in this process for the duration of the run.
+// That node stores nothing on disk and accepts no work from peers. The run uses it just as it would use the machine's
+// node.
 
 const (
-	// nodeRequestTimeout bounds how long a run tries to join: a reachable member answers within round trips,
-	// and the user waits.
+	// joinTimeout limits how long a run tries to join. It is short because a reachable member answers within a few
+	// round trips, and the user is waiting.
 	joinTimeout = 5 * time.Second
-	// memberInfoTimeout bounds how long it waits after that until the members have said what they have,
-	// for flags that name them.
+	// memberInfoTimeout limits how long the run then waits for the members to announce their resources, which the flags
+	// that select nodes depend on.
 	memberInfoTimeout = 2 * time.Second
-	// leaveTimeout bounds the goodbye, which usually takes half of that.
+	// leaveTimeout limits the graceful shutdown of the temporary node, which usually takes half as long.
 	leaveTimeout = time.Second
 )
 
-// An invitation says which cluster a run is to join.
+// A joinRequest describes the cluster that a run was asked to join.
 type joinRequest struct {
-	joinStrings   []string // none: stay as you are
-	source        string   // their source: "--join", "FILCH_JOIN"
-	clusterName   string   // its public name
-	fromFlag      bool     // by a flag
-	inProcessList bool     // by every user of the machine
+	joinStrings   []string // empty if the run was not asked to join
+	source        string   // where the strings came from, such as "--join" or "FILCH_JOIN"
+	clusterName   string   // the public name of the cluster
+	fromFlag      bool     // the request came from a flag, not from the environment
+	inProcessList bool     // other users can see the strings in the process list
 }
 
-// parseJoinRequest is what flags, else the environment, say about joining. Standard input is not for
-// join strings here: inputs come from there.
+// parseJoinRequest reads the join strings from the flags or, without such flags, from the environment. It refuses to
+// read them from standard input, which supplies the run's inputs.
 func (o *clusterOptions) parseJoinRequest(environment *node.Settings) (i joinRequest, err error) {
 	var flags, env node.Settings
 	if len(o.join) > 0 {
@@ -76,11 +77,11 @@ func (o *clusterOptions) parseJoinRequest(environment *node.Settings) (i joinReq
 	return i, nil
 }
 
-// hasJoinFlag tells whether flags say that the run joins.
+// hasJoinFlag reports whether --join or --join-file is set.
 func (o *clusterOptions) hasJoinFlag() bool { return len(o.join) > 0 || o.joinFile != "" }
 
-// checkLocalNode tells what the machine's own node means for an invitation: it is the one that is used, if it is in that
-// cluster.
+// checkLocalNode returns an error if this machine's node, own, is not in the requested cluster. If it is in that
+// cluster, the run uses it instead of a temporary node.
 func (i *joinRequest) checkLocalNode(own control.Node) error {
 	if len(i.joinStrings) == 0 || own.Cluster == i.clusterName {
 		return nil
@@ -92,7 +93,7 @@ func (i *joinRequest) checkLocalNode(own control.Node) error {
 	return fmt.Errorf("%s: this machine's node is %s, but the join string is for cluster %s: omit the join string to use that node, or stop the node with \"filch leave\"", i.source, in, i.clusterName)
 }
 
-// A clusterNode is a node as its guest sees it: a *control.Client, or tempNode.
+// A clusterNode is the interface through which a run uses a node. It is a *control.Client or a *tempNode.
 type clusterNode interface {
 	Node(context.Context) (control.Node, error)
 	Members(context.Context) ([]control.Member, error)
@@ -100,13 +101,13 @@ type clusterNode interface {
 	fileRelay
 }
 
-// An tempNode is the node of a run that joined by itself.
+// A tempNode is a node that a run starts in its own process in order to join a cluster.
 type tempNode struct {
 	node     *node.Node
 	handlers sync.WaitGroup
 }
 
-// startTempNode starts a node and returns it when it has joined and knows what the members have.
+// startTempNode starts a temporary node, and returns it once it has joined and learned the members' resources.
 func (i *joinRequest) startTempNode(ctx context.Context, workers int, environment *node.Settings) (*tempNode, error) {
 	var said node.Settings
 	for _, name := range []string{"listen", "label"} {
@@ -129,7 +130,7 @@ func (i *joinRequest) startTempNode(ctx context.Context, workers int, environmen
 	o := &tempNode{node: n}
 	if err := o.waitJoined(ctx); err != nil {
 		o.close()
-		if ctx.Err() != nil { // interrupted
+		if ctx.Err() != nil { // the user interrupted the run
 			return nil, context.Cause(ctx)
 		}
 		return nil, fmt.Errorf("%s: cannot join the cluster: %w", i.source, err)
@@ -137,17 +138,17 @@ func (i *joinRequest) startTempNode(ctx context.Context, workers int, environmen
 	return o, nil
 }
 
-// tempNodeName is what members call the node of this run.
+// tempNodeName returns the name of this run's temporary node in the member list.
 func tempNodeName() string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {
 		host = "node"
 	}
-	const most = 64 // bytes of it: far from what a name may have
+	const most = 64 // bytes of the host name, well below the limit for node names
 	return fmt.Sprintf("%.*s-run-%d", most, host, os.Getpid())
 }
 
-// waitJoined waits until the node has joined, and then a moment for what the members have.
+// waitJoined waits until the node has joined, and then briefly for the members to announce their resources.
 func (o *tempNode) waitJoined(ctx context.Context) error {
 	joining, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -167,14 +168,14 @@ func (o *tempNode) waitJoined(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// allResourcesKnown reports whether the resources of all live members are known.
+// allResourcesKnown reports whether there are other live members, and all of them have announced their resources.
 func allResourcesKnown(members []control.Member) bool {
 	others := 0
 	for _, m := range members {
 		if m.Self || m.State != control.StateAlive {
 			continue
 		}
-		if m.Cores == 0 { // its announcement has not arrived
+		if m.Cores == 0 { // the member's announcement has not arrived yet
 			return false
 		}
 		others++
@@ -188,30 +189,34 @@ func (o *tempNode) Node(ctx context.Context) (control.Node, error) { return o.no
 // Members implements clusterNode.
 func (o *tempNode) Members(context.Context) ([]control.Member, error) { return o.node.Members(), nil }
 
-// Session implements clusterNode, without a socket.
+// Session implements clusterNode with an in-memory connection.
 func (o *tempNode) Session(context.Context) (net.Conn, error) { return o.connect(o.node.Session), nil }
 
 // Files implements clusterNode.
 func (o *tempNode) Files(context.Context) (net.Conn, error) { return o.connect(o.node.Files), nil }
 
+// connect returns one end of an in-memory connection, and runs serve on the other end in a new goroutine.
 func (o *tempNode) connect(serve func(context.Context, net.Conn) error) net.Conn {
 	here, there := net.Pipe()
 	o.handlers.Go(func() {
-		_ = serve(context.Background(), there) // until the other end closes; its errors are the other end's, too
+		// serve returns when the run closes its end. The run sees any error on that end too.
+		_ = serve(context.Background(), there)
 	})
 	return here
 }
 
-// close leaves the cluster, after its run has ended. A nil one is none.
+// close leaves the cluster after the run has ended. It is safe to call on nil.
 func (o *tempNode) close() {
 	if o == nil {
 		return
 	}
 	o.handlers.Wait()
-	_ = o.node.Drain(context.Background()) // bounded by leaveTimeout; others find out by themselves otherwise
+	// Draining takes at most leaveTimeout. If it fails, the members detect the departure by themselves.
+	_ = o.node.Drain(context.Background())
 }
 
-// printWarnings tells what the user may not expect of --join. own is the machine's node, if there is one.
+// printWarnings warns about effects of --join that the user may not expect. own is this machine's node, or nil if there
+// is none.
 func (i *joinRequest) printWarnings(w io.Writer, own *localCluster) {
 	if i.inProcessList {
 		fmt.Fprintf(w, "filch: %s\n", cli.JoinStringWarning)
@@ -223,17 +228,17 @@ func (i *joinRequest) printWarnings(w io.Writer, own *localCluster) {
 
 var errNoNode = errors.New("no node is running on this machine, so commands cannot run on other machines: start one with \"filch up\", join a cluster with --join, or omit the flags that select other nodes")
 
-// A localCluster is the node over which a run spreads, that of this machine or one of its own, and
-// the members that it knows.
+// A localCluster is the run's access to the cluster: the node that it uses, which is either this machine's node or a
+// temporary one, and the members that this node knows.
 type localCluster struct {
 	client   clusterNode
-	tempNode *tempNode // the same, if it is the run's own
+	tempNode *tempNode // the same as client if the node is temporary, and otherwise nil
 	node     control.Node
 	members  []control.Member
 }
 
-// findCluster finds the node of this machine; nil if there is none, and then absent says which nodes of other users
-// there are. It is an error not to find one that was named.
+// findCluster connects to this machine's node. If no node is running, cluster is nil and absent describes any nodes of
+// other users. If the user named a specific node, it is an error not to find it.
 func (o *clusterOptions) findCluster(ctx context.Context) (cluster *localCluster, absent *control.NotRunningError, err error) {
 	client, err := o.node.Find(ctx)
 	if errors.As(err, &absent) && o.node.SocketPath() == "" {

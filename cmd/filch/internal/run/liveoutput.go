@@ -17,21 +17,27 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A liveOutput is what the command of filch exec --carry has printed so far, here or on another node, and our reader has. When the command has ended only the rest
-// is printed. If its node was lost and it ran again, that has to go on where the first output stopped.
+// A liveOutput streams the output of "filch exec --carry" while the command runs, locally or on another node, and
+// tracks how much has been shown. When the command ends, only the remainder is printed. If the command restarted
+// because its node was lost, the new output has to continue where the first output stopped.
+//
+// In the arrays, index 0 is standard output and index 1 is standard error.
 type liveOutput struct {
-	thresholds   [2]int64     // from how many bytes on standard output and error are shown while the command runs; 0: when it has ended
-	sameFile     bool         // standard output and error are one file, pipe or terminal: what comes there is in order
-	writers      [2]io.Writer // set before the command starts, like stop
-	onWriteError func(error)  // ends the command: its output has no reader any more
+	// thresholds is how many bytes the command must have printed before streaming begins. 0 means that the output is
+	// printed only when the command ends.
+	thresholds   [2]int64
+	sameFile     bool         // both streams go to one file, pipe or terminal, so their order matters
+	writers      [2]io.Writer // set before the command starts, like onWriteError
+	onWriteError func(error)  // stops the command when its output has no reader any more
 
 	mu          sync.Mutex
-	bytesShown  [2]int64 // so much is shown
+	bytesShown  [2]int64
 	shownHashes [2]hash.Hash
 	finished    bool
 }
 
-// pipeStreamThreshold is how much the command prints into a pipe before that is shown: a short output comes as a whole, also if its node is lost.
+// pipeStreamThreshold is how many bytes a command must print into a pipe before streaming begins. Shorter output is
+// printed in one piece, so it is unaffected if the node is lost.
 const pipeStreamThreshold = 1 << 20
 
 func newLiveOutput(std streams) *liveOutput {
@@ -49,14 +55,15 @@ func newLiveOutput(std streams) *liveOutput {
 	return l
 }
 
-// errStopStreaming has a node show no more of its command's output before the end.
+// errStopStreaming tells a node to stop streaming a command's output. The rest is printed when the command ends.
 var errStopStreaming = errors.New("the rest of the output is shown when the command finishes")
 
-// show prints what follows.
+// show prints text, which begins at offset at of the given stream. It returns errStopStreaming unless text directly
+// follows the output that has been shown.
 func (l *liveOutput) show(stream int, at int64, text []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.finished || at != l.bytesShown[stream] { // the command has begun anew
+	if l.finished || at != l.bytesShown[stream] { // the command has ended or restarted
 		return errStopStreaming
 	}
 	n, err := l.writers[stream].Write(text)
@@ -68,8 +75,9 @@ func (l *liveOutput) show(stream int, at int64, text []byte) error {
 	return err
 }
 
-// wasRead reports whether a program has already received some of the output, so that the command cannot start again.
-// On a terminal it can: a line tells the user so. A nil *liveOutput has shown nothing.
+// wasRead reports whether a program has already received part of the output, in which case the command must not
+// restart. Output on a terminal does not count, because a notice can tell the user about the restart. It returns false
+// for a nil *liveOutput.
 func (l *liveOutput) wasRead() bool {
 	if l == nil {
 		return false
@@ -79,7 +87,7 @@ func (l *liveOutput) wasRead() bool {
 	return l.bytesShown[0] > 0 && l.thresholds[0] > 1 || l.bytesShown[1] > 0 && l.thresholds[1] > 1
 }
 
-// follow shows what a command prints that runs here, until end.
+// follow streams the output of the local command c until end is called.
 func (l *liveOutput) follow(c *proc.Command) (end func()) {
 	if l == nil {
 		return func() {}
@@ -92,7 +100,9 @@ func (l *liveOutput) follow(c *proc.Command) (end func()) {
 	}
 }
 
-// trimShown leaves in the outputs of a command that has ended what is not shown yet.
+// trimShown removes the part that has already been shown from the output of a finished command. If the command
+// restarted and printed something different, a terminal gets the whole new output after a notice. For a pipe, the task
+// fails instead.
 func (l *liveOutput) trimShown(f *finishedTask) {
 	if l == nil {
 		return
@@ -120,16 +130,17 @@ func (l *liveOutput) trimShown(f *finishedTask) {
 	f.stdout, f.stderr = all[0], all[1]
 }
 
-// A remainder is a stream without its beginning.
+// A streamSuffix is a stream without its first offset bytes.
 type streamSuffix struct {
 	parallel.Stream
 	offset int64
 }
 
-// prefixMatches reports whether what is left out has this sum.
+// prefixMatches reports whether the omitted prefix has the same SHA-256 hash as sum.
 func (r *streamSuffix) prefixMatches(sum hash.Hash) bool {
 	h := sha256.New()
-	_, _ = r.Stream.WriteTo(&rangeWriter{w: h, end: r.offset}) // an error of the stream comes again when it is printed
+	// A read error recurs, and is reported, when the stream is printed.
+	_, _ = r.Stream.WriteTo(&rangeWriter{w: h, end: r.offset})
 	return string(h.Sum(nil)) == string(sum.Sum(nil))
 }
 
@@ -139,7 +150,8 @@ func (r *streamSuffix) WriteTo(w io.Writer) (int64, error) {
 	return max(0, n-r.offset), err
 }
 
-// A window passes on the part of a stream between two offsets, and ends the stream behind it.
+// A rangeWriter forwards to w only the bytes between the offsets start and end. Writes beyond end fail, which stops the
+// copy early.
 type rangeWriter struct {
 	w                  io.Writer
 	start, end, offset int64

@@ -11,14 +11,15 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// TestASecondOutputGoesOnBehindTheFirst: the node of a command was lost when a part of its output was shown.
+// TestASecondOutputGoesOnBehindTheFirst checks the output of a command that restarts because its node was lost after
+// part of the output had been shown.
 func TestASecondOutputGoesOnBehindTheFirst(t *testing.T) {
 	long := strings.Repeat("a line\n", 100_000)
 	for _, row := range []struct {
 		name          string
 		from          int64
 		first, second string
-		printed       string // both together
+		printed       string // the output that the user sees from both attempts
 		exit          int
 	}{
 		{"nothing shown", pipeStreamThreshold, "", "one\ntwo\n", "one\ntwo\n", 0},

@@ -8,23 +8,25 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A located run tells its home which files its rows read, and which peers have them, so that rows go where their files are. A nil one does not.
+// A fileLocator tells the run's home which files each row reads and which peers have cached them, so that the home can
+// send rows to the peers that have their files.
 type fileLocator struct {
 	*carry.Locator
-	nodeJob atomic.Pointer[session.Job] // that has the rows
+	nodeJob atomic.Pointer[session.Job] // the job that currently receives the rows
 }
 
 func newFileLocator(f *carry.Folder) *fileLocator {
 	l := new(fileLocator)
 	l.Locator = f.Locate(func(all []core.Files) {
 		if home := l.nodeJob.Load(); home != nil {
-			_ = home.Reads(all) // a home that has ended is followed by another one, which gets all rows anew
+			_ = home.Reads(all) // if this home has stopped, its successor gets all rows again
 		}
 	})
 	return l
 }
 
-// announceRowFiles tells the home about a row that it is about to get. The caller has feeding.
+// announceRowFiles registers the files of a row just before the row is added to the session's job. The caller must hold
+// feedMu.
 func (h *homeSession) announceRowFiles(index uint64) {
 	if h.client.run.distributor == nil || h.client.run.distributor.carry == nil || h.nodeJob == nil {
 		return
@@ -41,7 +43,7 @@ func (h *homeSession) announceRowFiles(index uint64) {
 	}
 }
 
-// forgetRowFiles forgets a row that has its outcome.
+// forgetRowFiles removes a finished row from the fileLocator. It is safe to call on nil.
 func (d *distributor) forgetRowFiles(index uint64) {
 	if d != nil && d.carry != nil {
 		d.carry.locator.Ended(index)

@@ -18,17 +18,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An outcome is what a row ended in, by its home, that has not been written yet: at a peer, or where it could not start.
+// An outcome is the result of a row that the home has reported and that the run has not written yet. The row either ran
+// on a peer or could not start anywhere.
 type outcome struct {
 	core.Commit
 	outputs []steal.Output
 	row     *unfinishedRow
-	session *homeSession // has reported it
-	ack     func()       // tells the home that the files are in their folder, so that the next task may start; nil: it does not need to know
+	session *homeSession // the session that reported the outcome
+	// ack tells the home that the task's files are in place, so that the next task may start. It is nil if the home
+	// needs no acknowledgement.
+	ack func()
 }
 
-// outcomeQueue wait between the home, which must not wait, and the sequencer, which may have to:
-// they are as many as rows under way at most.
+// An outcomeQueue buffers outcomes between the home, which must not block, and the output sequencer, which may. Its
+// length is bounded by the number of unfinished rows.
 type outcomeQueue struct {
 	mu       sync.Mutex
 	nonEmpty sync.Cond
@@ -49,7 +52,8 @@ func (q *outcomeQueue) put(o outcome) {
 	q.nonEmpty.Signal()
 }
 
-// takeAll returns what has come, in order; false after close.
+// takeAll waits for outcomes and returns all queued ones in order of arrival. The second result is false once the queue
+// is closed.
 func (q *outcomeQueue) takeAll() ([]outcome, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -68,7 +72,8 @@ func (q *outcomeQueue) close() {
 	q.nonEmpty.Signal()
 }
 
-// acknowledge tells the home once that what the command has made is in its folder, or never will be.
+// acknowledge tells the home that the command's files are in place, or never will be. Only the first call has an
+// effect.
 func (o *outcome) acknowledge() {
 	if o.ack != nil {
 		o.ack()
@@ -76,6 +81,7 @@ func (o *outcome) acknowledge() {
 	}
 }
 
+// release acknowledges the outcome and closes its remaining outputs.
 func (o *outcome) release() {
 	o.acknowledge()
 	for _, out := range o.outputs {
@@ -83,7 +89,7 @@ func (o *outcome) release() {
 	}
 }
 
-// commitLoop writes every outcome, one by one.
+// commitLoop writes the queued outcomes one at a time, until the queue is closed.
 func (d *distributor) commitLoop(c *client) {
 	for more := true; more; {
 		var all []outcome
@@ -113,14 +119,15 @@ func (d *distributor) commitLoop(c *client) {
 // errDiscarded reports that an outcome was not written, because its row runs again.
 var errDiscarded = errors.New("the outcome was discarded")
 
-// commitOutcome writes one outcome.
+// commitOutcome applies the file changes of one outcome, and then prints and records it. It returns errDiscarded if the
+// row has to run again.
 func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	c.mu.Lock()
 	u := *o.row
 	o.row.startFailure = nil
 	c.mu.Unlock()
 	host := d.nodeNames.nameOf(o.Host)
-	if u.startFailure != nil && host == joblogLocalHost { // no node can start it
+	if u.startFailure != nil && host == joblogLocalHost { // no node could start the command
 		f := *u.startFailure
 		f.attempts, f.nodeJob = max(1, int(o.Fails)), u.session.nodeJob
 		d.run.status.taskStarted()
@@ -167,7 +174,8 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if notTaken != nil {
 		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(notTaken)
 	}
-	o.acknowledge() // before the output is printed, which may have to wait
+	// Acknowledge before printing the output, which may block.
+	o.acknowledge()
 	if f.timedOut {
 		f.result.Err = fmt.Errorf("task %d %w: %s", u.Seq, timeoutError{u.remoteTimeout}, abbreviate(f.commandLine))
 	} else {
@@ -179,7 +187,8 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	return d.run.commit(f)
 }
 
-// decodeResult is what the task ended in, as the node that ran it tells.
+// decodeResult decodes the result that the executing node reported for the task with the given index, and checks that
+// the task's output has arrived completely.
 func (o *outcome) decodeResult(index uint64) (r command.Result, err error) {
 	k := index - o.Piece.Lo
 	if k >= uint64(len(o.Values)) {
@@ -212,7 +221,8 @@ func (o *outcome) decodeResult(index uint64) (r command.Result, err error) {
 	return r, nil
 }
 
-// takeStream is an output of a task, which the caller then owns.
+// takeStream removes the named output of a task from o and returns it. If o has no such output, it returns a stream of
+// inline. The caller must close the stream.
 func (o *outcome) takeStream(index uint64, name uint8, inline []byte) outputStream {
 	for k, out := range o.outputs {
 		if out.Index == index && out.Name == name {
@@ -223,7 +233,7 @@ func (o *outcome) takeStream(index uint64, name uint8, inline []byte) outputStre
 	return outputStream{inlineBlob(inline)}
 }
 
-// An outputStream is a long or short output in the form that is printed.
+// An outputStream adapts a steal.Blob to the parallel.Stream interface, so that it can be printed.
 type outputStream struct{ steal.Blob }
 
 // WriteTo implements parallel.Stream.
@@ -238,6 +248,7 @@ func (s outputStream) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, s.Reader())
 }
 
+// An inlineBlob is a steal.Blob for short output that is stored in memory.
 type inlineBlob []byte
 
 func (b inlineBlob) Len() int64 { return int64(len(b)) }
@@ -246,10 +257,10 @@ func (b inlineBlob) Reader() io.Reader { return strings.NewReader(string(b)) }
 
 func (b inlineBlob) Close() error { return nil }
 
-// joblogLocalHost is this machine in the job log.
+// joblogLocalHost stands for this machine in the job log, as in GNU parallel.
 const joblogLocalHost = ":"
 
-// nodeNames are those of nodes, for people.
+// nodeNames translates node IDs into names for messages and the job log.
 type nodeNames struct {
 	mu          sync.Mutex
 	cluster     *localCluster
@@ -257,7 +268,8 @@ type nodeNames struct {
 	refreshedAt time.Time
 }
 
-// nameRefreshInterval bounds how often the node is asked for names.
+// nameRefreshInterval is the minimum time between two requests for the member list, and also the timeout of such a
+// request.
 const nameRefreshInterval = time.Second
 
 func (n *nodeNames) init(c *localCluster) {
@@ -273,12 +285,12 @@ func (n *nodeNames) indexMembers() {
 	}
 }
 
-// isLocal reports whether a peer is this machine.
+// isLocal reports whether the peer ID p refers to this machine.
 func (n *nodeNames) isLocal(p core.PeerID) bool {
 	return p == "" || p == inProcessHomeID || p == core.PeerID(n.cluster.node.ID)
 }
 
-// stdoutPath is the name of a peer; that of this machine is ":".
+// nameOf returns the name of a peer, its ID if the name is unknown, or joblogLocalHost for this machine.
 func (n *nodeNames) nameOf(p core.PeerID) string {
 	if n.isLocal(p) {
 		return joblogLocalHost
@@ -288,7 +300,7 @@ func (n *nodeNames) nameOf(p core.PeerID) string {
 	if name := n.byID[p]; name != "" {
 		return name
 	}
-	if time.Since(n.refreshedAt) > nameRefreshInterval { // a new member
+	if time.Since(n.refreshedAt) > nameRefreshInterval { // the peer may have joined recently
 		n.refreshedAt = time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), nameRefreshInterval)
 		defer cancel()

@@ -11,11 +11,12 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A parset prints what commands have printed as assignments to variables of a shell. The shell's function parset, which GNU parallel brings along in env_parallel.bash
-// and its likes, calls "parallel -k --_parset var,NAME …" and evaluates our standard output: so that must have nothing else.
+// A parsetFormatter formats the output of commands as shell variable assignments. The shell function parset, which GNU
+// parallel defines in env_parallel.bash and similar files, calls "parallel -k --_parset var,NAME …" and evaluates the
+// standard output. Nothing else may therefore be printed there.
 type parsetFormatter struct {
-	variables   []string // a variable for each command; or one array for all
-	associative bool     // the array is an associative one, and its keys are the inputs
+	variables   []string // one variable for each command, or a single array for all commands
+	associative bool     // the array is associative, with the inputs as its keys
 }
 
 // IsParset reports whether the command line comes from the shell function parset, which evaluates the standard output
@@ -24,10 +25,10 @@ func IsParset(program string, args []string) bool {
 	return firstinit.GNUName(program) != "" && len(args) > 1 && args[1] == "--_parset"
 }
 
-// shellVariablePattern is what can be assigned to. A shell would run other text.
+// shellVariablePattern matches the names that can be assigned to. The shell would execute any other text as code.
 var shellVariablePattern = regexp.MustCompile(`^[a-zA-Z_][a-zA-Z_0-9]*(\[[0-9]+\])?$`)
 
-// parseParset reads "var,NAME", "var,NAME,NAME…" or "assoc,NAME".
+// parseParset parses the value of --_parset: "var,NAME", "var,NAME,NAME…" or "assoc,NAME".
 func parseParset(s string) (*parsetFormatter, error) {
 	names := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
 	if len(names) < 2 {
@@ -41,7 +42,7 @@ func parseParset(s string) (*parsetFormatter, error) {
 	return &parsetFormatter{variables: names[1:], associative: names[0] == "assoc"}, nil
 }
 
-// preamble empties the array. A nil *parset has none.
+// preamble returns the shell code that empties the array. It returns "" if p is nil or assigns to separate variables.
 func (p *parsetFormatter) preamble() string {
 	if p == nil || len(p.variables) > 1 {
 		return ""
@@ -49,7 +50,7 @@ func (p *parsetFormatter) preamble() string {
 	return p.variables[0] + "=()\n"
 }
 
-// assignment returns the assignment of what the command of a row has printed, without its last newline.
+// assignment returns the shell code that stores text, the output of row's command, without its final newline.
 func (p *parsetFormatter) assignment(row parallel.Row, text string) string {
 	value := string(parallel.AppendQuoted(nil, strings.TrimSuffix(text, "\n")))
 	switch {
@@ -57,13 +58,13 @@ func (p *parsetFormatter) assignment(row parallel.Row, text string) string {
 		return fmt.Sprintf("%s+=([%s]=%s)\n", p.variables[0], parallel.AppendQuoted(nil, strings.Join(row.Columns, " ")), value)
 	case len(p.variables) == 1:
 		return fmt.Sprintf("%s+=(%s)\n", p.variables[0], value)
-	case row.Seq > uint64(len(p.variables)): // the shell comes to this after the other variables
+	case row.Seq > uint64(len(p.variables)): // the shell reaches this error after it has set all variables
 		return fmt.Sprintf("echo 'parset: there are more commands than the %d variables: give one variable per command' >&2; return %d\n", len(p.variables), parallel.ExitError)
 	}
 	return fmt.Sprintf("%s=%s\n", p.variables[row.Seq-1], value)
 }
 
-// rewriteOutput replaces the output of a command.
+// rewriteOutput replaces the standard output in o with the shell code that assigns it to a variable.
 func (p *parsetFormatter) rewriteOutput(row parallel.Row, o *parallel.Output, tags bool) error {
 	var text strings.Builder
 	if o.Stdout != nil {

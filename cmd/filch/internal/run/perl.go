@@ -16,25 +16,26 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A perl is the system's Perl, which evaluates the expressions of a run: {= … =} and those of --rpl. One process does so for all rows. It is
-// safe for concurrent use.
+// A perlProcess is a Perl interpreter that evaluates the expressions of a run: {= … =}, --rpl and --filter. One process
+// serves all rows. It is safe for concurrent use.
 type perlProcess struct {
-	expressions    []parallel.Expression
-	propagatesExit bool // an expression that ends the process ends the run with its exit code, as in GNU parallel
+	expressions []parallel.Expression
+	// propagatesExit makes the run end with Perl's exit code if an expression ends the interpreter, as in GNU parallel.
+	propagatesExit bool
 
-	mu       sync.Mutex // held during a question
+	mu       sync.Mutex // held from a request until its reply
 	cmd      *exec.Cmd
 	requests *bufio.Writer
 	replies  *bufio.Reader
-	stdin    io.Closer // its standard input
+	stdin    io.Closer // closing it makes Perl exit
 }
 
-// perlScript reads rows and answers with the values of the expressions that are its arguments.
+// perlScript is the Perl program that reads rows and replies with the values of the expressions in its arguments.
 //
 //go:embed perl.pl
 var perlScript string
 
-// startPerl starts the process, which compiles the expressions.
+// startPerl starts the interpreter and waits until it has compiled the expressions.
 func startPerl(codes []parallel.Expression) (*perlProcess, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
@@ -58,28 +59,29 @@ func startPerl(codes []parallel.Expression) (*perlProcess, error) {
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("cannot start %s: %w", program, err)
 	}
-	if _, err := p.readInt(); err != nil { // it is ready
+	if _, err := p.readInt(); err != nil { // Perl prints a number when it is ready
 		p.close()
 		return nil, errors.New("a Perl expression ({= … =}, --rpl or --filter) does not compile: see the error above")
 	}
 	return p, nil
 }
 
-// close ends the process.
+// close closes the interpreter's input and waits for it to exit.
 func (p *perlProcess) close() error {
 	p.stdin.Close()
-	p.cmd.Wait() // how it ends has no meaning
+	p.cmd.Wait() // the exit status does not matter here
 	return nil
 }
 
-// evaluate computes the expressions for a row.
+// evaluate computes the values of the expressions for row and stores them in row.
 func (p *perlProcess) evaluate(row *parallel.Row) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.evaluateLocked(row)
 }
 
-// filter does the same, and skips the row unless all filters hold, which may use the values as @arg.
+// filter is like evaluate, but also marks row as skipped unless all filters are true. Filters can refer to the inputs
+// as @arg.
 func (p *perlProcess) filter(row *parallel.Row, filters []*parallel.Template) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -94,7 +96,7 @@ func (p *perlProcess) filter(row *parallel.Row, filters []*parallel.Template) er
 	return err
 }
 
-// evaluateLocked is evaluate for a caller that has mu.
+// evaluateLocked is like evaluate, but the caller must hold mu.
 func (p *perlProcess) evaluateLocked(row *parallel.Row) error {
 	fmt.Fprintf(p.requests, "%d\n%d\n%d\n%d\n", row.Seq, row.Slot, row.Total, len(row.Columns))
 	for _, c := range row.Columns {
@@ -126,7 +128,7 @@ func (p *perlProcess) evaluateLocked(row *parallel.Row) error {
 	return nil
 }
 
-// isTrue reports whether an expression is true of the row that was asked about last. The caller has mu.
+// isTrue reports whether the Perl code is true for the most recently evaluated row. The caller must hold mu.
 func (p *perlProcess) isTrue(code string) (bool, error) {
 	fmt.Fprintf(p.requests, "true\n%d\n%s", len(code), code)
 	if err := p.requests.Flush(); err != nil {
@@ -139,7 +141,7 @@ func (p *perlProcess) isTrue(code string) (bool, error) {
 	return n != 0, nil
 }
 
-// exitError returns what an expression that has ended its process means for the run.
+// exitError returns the error that ends the run after an expression has made the interpreter exit.
 func (p *perlProcess) exitError(err error) error {
 	if p.propagatesExit {
 		p.close()
@@ -148,7 +150,7 @@ func (p *perlProcess) exitError(err error) error {
 	return fmt.Errorf("the Perl interpreter exited while evaluating an expression: %w", err)
 }
 
-// readInt reads one from a line.
+// readInt reads a line that contains an integer from the interpreter.
 func (p *perlProcess) readInt() (int, error) {
 	line, err := p.replies.ReadString('\n')
 	if err != nil {
@@ -171,7 +173,7 @@ func (p *perlProcess) readValue() (v parallel.Value, err error) {
 	return parallel.Value{Text: string(text), Bare: bare != 0}, err
 }
 
-// perlFeed is a feed of rows with the values of expressions, and with what --filter says of them.
+// A perlFeed adds the values of the Perl expressions to each row, and marks the rows that --filter rejects.
 type perlFeed struct {
 	parallel.Feed
 	perl    *perlProcess

@@ -1,5 +1,5 @@
-# Evaluates expressions for the rows of a run: see perl.go. It reads the number of a row, its slot, the total of rows and the
-# values, and writes for each expression what it makes of the values.
+# This program evaluates the Perl expressions of a run; see perl.go. For each row, it reads the row's number, its slot,
+# the total number of rows and the inputs. It replies with the result of applying each expression to the inputs.
 use POSIX ();
 our (@arg, $job, $bare, $skipped, $seq, $slot, $total);
 {
@@ -26,12 +26,12 @@ for my $name (keys %format) { *{$name} = sub { POSIX::strftime($format{$name}, l
 sub line { my $l = <STDIN>; exit unless defined $l; chomp $l; $l }
 my @code = map { my $c = eval "package main; sub { $_\n }"; die "filch: $_: $@" unless $c; $c } @ARGV;
 open my $out, ">&", \*STDOUT;
-open STDOUT, ">&", \*STDERR; # what an expression prints is not an answer
+open STDOUT, ">&", \*STDERR; # keep an expression's own output out of the replies
 select((select($out), $| = 1)[0]);
 print $out "1\n";
 while (1) {
 	$seq = line();
-	if ($seq eq "true") { # an expression of --filter: whether it holds
+	if ($seq eq "true") { # a request to test a --filter expression
 		read STDIN, my $c, line();
 		print $out eval("no warnings; $c") ? "1\n" : "0\n";
 		next;
@@ -40,7 +40,7 @@ while (1) {
 	my $n = line();
 	@arg = (undef);
 	for (1 .. $n) { read STDIN, my $v, line(); push @arg, $v }
-	@arg = (undef, ""), $n = 1 unless $n; # a command without values is as one of an empty value
+	@arg = (undef, ""), $n = 1 unless $n; # a row without inputs counts as having one empty input
 	$skipped = 0;
 	my $answer = "";
 	for my $code (@code) {
@@ -51,7 +51,7 @@ while (1) {
 		for my $v (@values) {
 			local $_ = $v;
 			$bare = 0;
-			$! = 25; # for the exit code of die: GNU parallel has looked for a terminal before
+			$! = 25; # die exits with $!, which is ENOTTY in GNU parallel because it has tested for a terminal
 			$code->();
 			$_ = "" unless defined;
 			$answer .= "$bare\n" . length($_) . "\n" . $_;

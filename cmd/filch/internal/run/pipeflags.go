@@ -11,7 +11,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// pipeOptions are the flags of run that divide a stream among commands, which read it on their standard input.
+// pipeOptions are the flags of "filch run" that split a stream into blocks, which the commands read from their standard
+// input.
 type pipeOptions struct {
 	enabled      bool
 	blockSize    string
@@ -57,7 +58,7 @@ func (o *pipeOptions) register(f *pflag.FlagSet) {
 		"send a copy of all standard input to every command, as in: filch run --pipe --tee 'wc {}' ::: -l -c")
 }
 
-// activeFlag reports whether commands read blocks, and the flag that says so.
+// activeFlag reports whether commands read blocks, and returns the flag to name in messages: --pipe or --pipe-part.
 func (o *pipeOptions) activeFlag() (flag string, ok bool) {
 	if o.pipePart {
 		return "--pipe-part", true
@@ -65,7 +66,7 @@ func (o *pipeOptions) activeFlag() (flag string, ok bool) {
 	return "--pipe", o.enabled || o.roundRobin || o.cat || o.fifo || o.tee
 }
 
-// checkPipe refuses what cannot be had with --pipe.
+// checkPipe returns an error for flags that require --pipe or that conflict with it.
 func (o *runOptions) checkPipe() error {
 	flag, ok := o.pipe.activeFlag()
 	switch {
@@ -91,7 +92,7 @@ func (o *runOptions) checkPipe() error {
 	return err
 }
 
-// parseBlockFlags reads the flags.
+// parseBlockFlags parses the flags that control how the stream is split into blocks.
 func (o *runOptions) parseBlockFlags(jobs int, notices io.Writer) (b parallel.Blocks, err error) {
 	b = parallel.Blocks{
 		Marks: parallel.Marks{Start: o.pipe.recStart, End: o.pipe.recEnd, Regexp: o.pipe.regexp}, Remove: o.pipe.removeSep, Header: parallel.ParseHeader(o.input.header), Jobs: jobs,
@@ -129,7 +130,7 @@ func (o *runOptions) parseBlockFlags(jobs int, notices io.Writer) (b parallel.Bl
 	return b, nil
 }
 
-// openPipe opens standard input or files as blocks, and makes a template of the command.
+// openPipe opens standard input or the input files as a feed of blocks, and parses the command template.
 func (o *runOptions) openPipe(command []string, sources []parallel.Source, env inputEnv) (*runInputs, error) {
 	if len(command) == 0 {
 		return nil, errors.New("--pipe: give the command that reads the blocks, such as cat")
@@ -165,10 +166,10 @@ func (o *runOptions) openPipe(command []string, sources []parallel.Source, env i
 	return in, err
 }
 
-// partsPerJob is how many parts --pipe-part makes for each command that runs at a time, unless --block says so.
+// partsPerJob is how many parts --pipe-part makes for each job slot if --block is not given.
 const partsPerJob = 10
 
-// openBlocks opens what is divided, and the values after :::.
+// openBlocks returns a feed of blocks from standard input or, with --pipe-part, from the input files.
 func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, env inputEnv) (parallel.Feed, error) {
 	var files []string
 	var given []parallel.Source
@@ -193,7 +194,7 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, en
 		}
 		divides := 0
 		switch {
-		case o.pipe.roundRobin: // there is no way through filch on which commands could take turns
+		case o.pipe.roundRobin: // the data bypasses filch, so each command gets one contiguous part
 			divides = env.maxJobs
 		case !o.isSet("block"):
 			divides = partsPerJob * env.maxJobs
@@ -205,7 +206,7 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, en
 	return o.openStream(b, given, env)
 }
 
-// openStream is openBlocks for standard input.
+// openStream returns a feed of blocks from env.stdin. given lists the sources of values after :::.
 func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, env inputEnv) (parallel.Feed, error) {
 	var values parallel.Feed
 	if len(given) > 0 {
@@ -246,7 +247,7 @@ func (o *runOptions) openStream(b parallel.Blocks, given []parallel.Source, env 
 	return rows, nil
 }
 
-// A valued feed has the blocks of a stream, and the values after ::: for as many of them as there are.
+// A blockValuesFeed pairs each block of a stream with the next values after :::, until those values run out.
 type blockValuesFeed struct {
 	parallel.Feed
 	values parallel.Feed
@@ -266,7 +267,7 @@ func (v *blockValuesFeed) Next() (parallel.Row, error) {
 	return row, nil
 }
 
-// A voided feed has an empty input for each block that has none.
+// An emptyInputFeed gives a single empty input to each block that has no inputs, as GNU parallel does.
 type emptyInputFeed struct{ parallel.Feed }
 
 func (v emptyInputFeed) Next() (parallel.Row, error) {

@@ -18,28 +18,28 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A runPlan is what the flags of a run say, read and checked, so that whatever is
-// wrong with them is told before anything has run.
+// A runPlan holds the parsed and validated flags of a run, so that invalid flags are reported before any command
+// starts.
 type runPlan struct {
-	options *runOptions // that it was made from
+	options *runOptions // the options that the plan was made from
 
 	timeout          parallel.Timeout
-	termSequence     []proc.Ask // how a command is ended; nil: as others
+	termSequence     []proc.Ask // the signals of --term-seq; nil means the default
 	halt             parallel.HaltRule
 	delay            time.Duration
-	terms            core.Terms       // what the flags ask for, but for nodes by name
-	needs            task.Resources   // its needs, with the memory that --mem auto has found
-	memoryRetries    int              // how often a command starts again with twice its memory
-	dir              string           // "" is ours
-	parset           *parsetFormatter // nil: output is printed as it is
-	shellDefinitions string           // definitions that the shell of each command reads first
+	terms            core.Terms       // the job's requirements, without node names resolved
+	needs            task.Resources   // terms.Needs, plus the memory that --mem auto has estimated
+	memoryRetries    int              // how often a command may restart with twice the memory
+	dir              string           // the working directory; "" if unset or different for each row
+	parset           *parsetFormatter // nil unless the shell function parset called filch
+	shellDefinitions string           // shell code from env_parallel that precedes each command
 
 	setsJobs              bool // the user has chosen how many commands run at a time
 	setsNice              bool // the run changes the nice value of this process
-	removesTemplateCopies bool // the copies of --template are removed after each command
+	removesTemplateCopies bool // the copies made by --template are removed after each command
 }
 
-// plan reads the flags.
+// plan parses and validates the flags. It also applies --tmpdir and --env to the environment of this process.
 func (o *runOptions) plan() (*runPlan, error) {
 	p := &runPlan{options: o, setsJobs: o.setsJobs(), setsNice: o.isSet("nice"), removesTemplateCopies: o.isSet("cleanup")}
 	for _, f := range []struct {
@@ -74,7 +74,7 @@ func (o *runOptions) plan() (*runPlan, error) {
 	return p, errors.Join(p.options.print.exportTmpdir(), p.options.job.exportEnv())
 }
 
-// checkCompatibility refuses flags that cannot be had together, or not yet.
+// checkCompatibility returns an error for flags that are invalid or cannot be used together.
 func (p *runPlan) checkCompatibility() error {
 	o := p.options
 	for _, name := range alwaysOnFlags {
@@ -119,12 +119,13 @@ func (p *runPlan) checkCompatibility() error {
 	return nil
 }
 
-// needsTotal reports whether it matters how many inputs there are before all have run.
+// needsTotal reports whether the run has to count its inputs early, for a progress estimate or a --halt percentage.
 func (p *runPlan) needsTotal() bool {
 	return p.options.input.totalJobs == 0 && (p.options.print.progressBar || p.options.print.eta || p.halt.Percent > 0)
 }
 
-// resolveWorkdir is that of --workdir for all commands; "" if each has its own, or it is this one.
+// resolveWorkdir returns the working directory of all commands for the --workdir value dir, or "" if each command has
+// its own. The value "..." creates a temporary directory.
 func (o *runOptions) resolveWorkdir(dir string) (string, error) {
 	switch {
 	case o.hasWorkdirTemplate():
@@ -143,17 +144,18 @@ func (o *runOptions) resolveWorkdir(dir string) (string, error) {
 	return checkWorkdir(dir)
 }
 
-// hasWorkdirTemplate reports whether --workdir has replacement strings. The names of columns are not known yet.
+// hasWorkdirTemplate reports whether --workdir contains replacement strings. Column names are not known yet, so with
+// --header any "{" counts as one.
 func (o *runOptions) hasWorkdirTemplate() bool {
 	l, err := o.input.buildLanguage(nil, o.activeDialect())
 	if err != nil {
-		return false // read reports it
+		return false // openInputs reports the error
 	}
 	_, found, err := l.ParseName(o.job.workdir)
 	return found || err != nil || o.isSet("header") && strings.Contains(o.job.workdir, "{")
 }
 
-// checkWorkdir checks --workdir.
+// checkWorkdir returns dir, and an error if it is not an existing directory.
 func checkWorkdir(dir string) (string, error) {
 	info, err := os.Stat(dir)
 	if err == nil && !info.IsDir() {
@@ -162,8 +164,8 @@ func checkWorkdir(dir string) (string, error) {
 	return dir, err
 }
 
-// dryRun prints the command of every row as a shell would have to be given it. Slots
-// are dealt out in turn, as if all commands took equally long.
+// dryRun prints the command of every row as a shell command line. Slot numbers are assigned round-robin, as if all
+// commands took equally long.
 func dryRun(ctx context.Context, in *runInputs, o *runOptions, p *parsetFormatter, jobs int, out io.Writer) error {
 	w := bufio.NewWriter(out)
 	w.WriteString(p.preamble())

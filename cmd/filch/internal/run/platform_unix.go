@@ -19,7 +19,8 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// umask returns this process's. Nothing else in the process changes it meanwhile.
+// umask returns the umask of this process. It clears the umask for a moment, so nothing else in the process may change
+// it concurrently.
 func umask() *int {
 	mask := syscall.Umask(0)
 	syscall.Umask(mask)
@@ -29,19 +30,20 @@ func umask() *int {
 // mkfifo makes a named pipe.
 func mkfifo(path string) error { return unix.Mkfifo(path, 0o600) }
 
-// loginSession is the number of the login session, which a terminal has one of.
+// loginSession returns the session ID of this process. Each terminal has its own session.
 func loginSession() int {
-	id, _ := unix.Getsid(0) // ours is always there
+	id, _ := unix.Getsid(0) // cannot fail for the calling process
 	return id
 }
 
-// inheritedFile returns a file that this process was started with, for itself alone.
+// inheritedFile returns the inherited file descriptor fd as a file, and prevents child processes from inheriting it in
+// turn.
 func inheritedFile(fd int) *os.File {
 	unix.CloseOnExec(fd)
 	return os.NewFile(uintptr(fd), "inherited")
 }
 
-// dupFile returns the same open file again.
+// dupFile returns a new file descriptor for the same open file as f.
 func dupFile(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
@@ -51,15 +53,15 @@ func dupFile(f *os.File) (*os.File, error) {
 }
 
 const (
-	// filesPerJob is what a running command may have open in this process:
-	// two pipes, two files that output spills to, a process handle, and some air.
+	// filesPerJob is how many file descriptors a running command may need in this process: two pipes, two files for
+	// spilled output, a process handle, and a margin.
 	filesPerJob = 8
-	// filesReserved are for everything else.
+	// filesReserved is how many file descriptors are reserved for other purposes.
 	filesReserved = 64
 )
 
-// systemJobLimit returns the largest number of commands that may run at once within the
-// limits of this process, and the limit that this comes from.
+// systemJobLimit returns how many commands can run at once within the resource limits of this process, and a
+// description of the limit that applies.
 func systemJobLimit() (most int, limit string) {
 	most, limit = proc.MostCommands()
 	var l unix.Rlimit
@@ -72,14 +74,14 @@ func systemJobLimit() (most int, limit string) {
 	return most, limit
 }
 
-// listSignals ask a run which commands run.
+// listSignals are the signals that make a run list its running commands.
 var listSignals = []os.Signal{syscall.SIGUSR1}
 
-// watchReader returns a writer to out that notices when the reader of a pipe
-// goes away, even while there is nothing to write: `filch run … | head -1` has the
-// line it wants and should not wait for a command that prints in an hour.
+// watchReader returns a writer to out that calls stop when the reader of the pipe exits, even while there is nothing to
+// write. For example, `filch run … | head -1` should end after the first line, and not wait for a command that prints
+// an hour later.
 //
-// It starts to look after the first write: a run that prints nothing needs no reader.
+// Watching begins after the first write, because a run that prints nothing needs no reader.
 func watchReader(out *os.File, stop context.CancelCauseFunc) io.Writer {
 	info, err := out.Stat()
 	if err != nil || info.Mode()&(os.ModeNamedPipe|os.ModeSocket) == 0 {
@@ -88,6 +90,7 @@ func watchReader(out *os.File, stop context.CancelCauseFunc) io.Writer {
 	return &pipeWatcher{out: out, stop: stop}
 }
 
+// A pipeWatcher is the writer that watchReader returns for a pipe or socket.
 type pipeWatcher struct {
 	out  *os.File
 	stop context.CancelCauseFunc
@@ -100,8 +103,8 @@ func (w *pipeWatcher) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// watch blocks until the other end is closed. It needs no end of its own: it
-// lives as long as the process, on a thread that sleeps in the kernel.
+// watch blocks until the other end of fd is closed, and then stops the run. It is never cancelled: it may live as long
+// as the process, on a thread that sleeps in the kernel.
 func (w *pipeWatcher) watch(fd int) {
 	set := []unix.PollFd{{Fd: int32(fd)}}
 	for {
@@ -126,8 +129,8 @@ func setNice(n int) error {
 	return unix.Setpriority(unix.PRIO_PROCESS, 0, n)
 }
 
-// setNiceOfThreads is setNice for Linux, which keeps a nice value for each thread. A new thread has that of its maker; so
-// it goes through the threads until there is none that it has not seen.
+// setNiceOfThreads implements setNice on Linux, where each thread has its own nice value. A new thread inherits the
+// value of the thread that creates it, so the function repeats until it finds no new threads.
 func setNiceOfThreads(n int) error {
 	done := map[int]bool{}
 	for again := true; again; {
@@ -151,20 +154,21 @@ func setNiceOfThreads(n int) error {
 	return nil
 }
 
-// currentNice is the nice value of this process, which commands that run at peers get, too.
+// currentNice returns the nice value of this process, which commands on peers get too.
 func currentNice() int {
 	n, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
 	switch {
 	case err != nil:
 		return 0
 	case isLinux:
-		return 20 - n // what the system call returns there
+		return 20 - n // the Linux system call returns 20 minus the nice value
 	}
 	return n
 }
 
-// forwardJobControl has the commands of a run stop when a terminal or a shell stops filch (Ctrl-Z), and go on with it. Each has a process group of its own, which
-// neither of them knows. end returns when no command is signalled any more.
+// forwardJobControl suspends the commands when a terminal or shell suspends filch (Ctrl-Z), and resumes them with
+// filch. The commands would not get these signals otherwise, because each has its own process group. No command is
+// signalled after end has returned.
 func forwardJobControl(r *proc.Runner) (end func()) {
 	if signal.Ignored(syscall.SIGTSTP) {
 		return func() {}
@@ -193,5 +197,5 @@ func forwardJobControl(r *proc.Runner) (end func()) {
 	}
 }
 
-// signalNamed returns the signal of a name such as INT; 0: there is none.
+// signalNamed returns the signal with a name such as INT, or 0 if there is none.
 func signalNamed(name string) syscall.Signal { return unix.SignalNum("SIG" + name) }

@@ -12,7 +12,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// printOptions are the flags of run that say how the output of commands is printed or saved, and what is printed beside it.
+// printOptions are the flags of "filch run" that control how the commands' output is printed or saved, and whether
+// progress is shown.
 type printOptions struct {
 	keepOrder        bool
 	tag              bool
@@ -20,7 +21,7 @@ type printOptions struct {
 	ungroup          bool
 	output           cli.OutputFormat
 	results          string
-	parset           string // as the shell's function gives it
+	parset           string // the value of --_parset; see parseParset
 	progressBar, eta bool
 
 	tagString     string
@@ -60,7 +61,7 @@ func (o *printOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.tmpdir, "tmpdir", "", "store buffered output in the directory `DIR` instead of $TMPDIR")
 }
 
-// exportTmpdir has this process and its commands use --tmpdir.
+// exportTmpdir sets $TMPDIR to the value of --tmpdir, for this process and its commands.
 func (o *printOptions) exportTmpdir() error {
 	if o.tmpdir == "" {
 		return nil
@@ -71,10 +72,10 @@ func (o *printOptions) exportTmpdir() error {
 	return os.Setenv("TMPDIR", o.tmpdir)
 }
 
-// backgroundColors are those of terminals with 256 that are readable below white letters.
+// backgroundColors lists colours of the 256-colour terminal palette on which white text is readable.
 var backgroundColors = []int{134, 21, 28, 130, 24, 90, 64, 160, 61, 100, 30, 125}
 
-// colorOf is what switches to the colour of a command; "" is none.
+// colorOf returns the escape sequence that selects the colour for a command's output, or "" for no colour.
 func (o *printOptions) colorOf(seq uint64, failed bool) string {
 	color := 0
 	switch {
@@ -88,7 +89,7 @@ func (o *printOptions) colorOf(seq uint64, failed bool) string {
 	return fmt.Sprintf("\x1b[48;5;%03d;38;5;231m\x1b[K", color)
 }
 
-// writeTempFile writes the output of a task to a file, and returns its name.
+// writeTempFile writes the output of a task to a temporary file for --files, and returns the file's name.
 func writeTempFile(s parallel.Stream) (string, error) {
 	f, err := os.CreateTemp("", "par*.par")
 	if err != nil {

@@ -16,13 +16,12 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// A status keeps one line on the terminal that says how far the run is, and
-// keeps it out of the way of what is printed. A nil *status is none. It is safe for
-// concurrent use.
+// A statusLine shows the progress of a run on one terminal line, and erases that line before other output is printed. A
+// nil *statusLine does nothing. It is safe for concurrent use.
 type statusLine struct {
 	terminal   *os.File
 	format     func(parallel.Progress) string
-	appendOnly bool // what is drawn is not erased: it goes to a file
+	appendOnly bool // the line goes to a file, so it is never erased
 	startedAt  time.Time
 	stop       chan struct{}
 	stopped    chan struct{}
@@ -30,13 +29,14 @@ type statusLine struct {
 	mu        sync.Mutex
 	progress  parallel.Progress
 	estimator home.Pace
-	onScreen  bool // the line is on the screen
+	onScreen  bool // the line is currently visible
 }
 
-// statusRedrawInterval is how often the line is drawn: enough to look alive.
+// statusRedrawInterval is how often the status line is redrawn, which is often enough to look alive.
 const statusRedrawInterval = 200 * time.Millisecond
 
-// status starts to draw how far the run is, if its flags say so; nil: nothing is drawn. With the rules of GNU parallel that goes to files, too.
+// startStatusLine starts the progress display that the flags ask for, or returns nil if there is none. Only GNU
+// parallel's dialect shows progress when stderr is not a terminal.
 func (x *execution) startStatusLine(stderr *os.File) *statusLine {
 	p := x.plan
 	switch {
@@ -56,7 +56,8 @@ func (x *execution) startStatusLine(stderr *os.File) *statusLine {
 	return newStatusLine(stderr, func(now parallel.Progress) string { return now.Local(p.options.print.eta) }, true)
 }
 
-// newStatusLine starts to draw on a terminal, or in a file that keeps all. close must be called.
+// newStatusLine starts to draw progress on terminal, formatted by line. If stays is true, terminal is a file and lines
+// are not erased. The caller must call close.
 func newStatusLine(terminal *os.File, line func(parallel.Progress) string, stays bool) *statusLine {
 	s := &statusLine{terminal: terminal, format: line, appendOnly: stays, startedAt: time.Now(), stop: make(chan struct{}), stopped: make(chan struct{})}
 	go s.drawLoop()
@@ -82,7 +83,7 @@ func (s *statusLine) drawLoop() {
 	}
 }
 
-// update changes the state, and draws it if asked.
+// update applies change to the progress under the lock, and redraws the line if show is true.
 func (s *statusLine) update(change func(*parallel.Progress), show bool) {
 	if s == nil {
 		return
@@ -95,7 +96,7 @@ func (s *statusLine) update(change func(*parallel.Progress), show bool) {
 	}
 	s.progress.Elapsed = time.Since(s.startedAt)
 	left, _ := s.estimator.Left(time.Now(), int(s.progress.Total-s.progress.Done), int(s.progress.Running))
-	const longest = 1e9 // seconds; a Duration has room for nine times as many
+	const longest = 1e9 // seconds; a Duration overflows at about nine times this value
 	s.progress.Least, s.progress.Most = time.Duration(min(left.Least, longest)*float64(time.Second)), time.Duration(min(left.Most, longest)*float64(time.Second))
 	io.WriteString(s.terminal, s.format(s.progress))
 	s.onScreen = !s.appendOnly
@@ -103,7 +104,8 @@ func (s *statusLine) update(change func(*parallel.Progress), show bool) {
 
 func (s *statusLine) taskStarted() { s.update(func(p *parallel.Progress) { p.Running++ }, false) }
 
-// taskEnded counts a task that ran; one that was given up counts for nothing.
+// taskEnded records that a command is no longer running. counts is false if the attempt does not complete its task,
+// because it was cancelled or will be retried.
 func (s *statusLine) taskEnded(failed, counts bool) {
 	s.update(func(p *parallel.Progress) {
 		p.Running--
@@ -116,7 +118,7 @@ func (s *statusLine) taskEnded(failed, counts bool) {
 	}, false)
 }
 
-// recordRunTime records for how long a task ran that has its outcome.
+// recordRunTime adds the run time of a finished task to the estimate of the remaining time.
 func (s *statusLine) recordRunTime(ran time.Duration) {
 	s.update(func(*parallel.Progress) { s.estimator.Add(time.Now(), 1, ran) }, false)
 }
@@ -125,7 +127,7 @@ func (s *statusLine) taskSkipped() { s.update(func(p *parallel.Progress) { p.Don
 
 func (s *statusLine) setTotal(n int64) { s.update(func(p *parallel.Progress) { p.Total = n }, false) }
 
-// close draws the line for the last time.
+// close draws the line for the last time and stops the goroutine that redraws it.
 func (s *statusLine) close() {
 	if s == nil {
 		return
@@ -134,8 +136,7 @@ func (s *statusLine) close() {
 	<-s.stopped
 }
 
-// wrapWriter returns a writer to w that takes the line off the screen first. The next
-// tick brings it back.
+// wrapWriter returns a writer that erases the status line before each write to w. The next redraw restores the line.
 func (s *statusLine) wrapWriter(w io.Writer) io.Writer {
 	if s == nil {
 		return w
@@ -158,7 +159,7 @@ func (b statusClearingWriter) Write(p []byte) (int, error) {
 	return b.w.Write(p)
 }
 
-// listOnSignal prints the commands that run here, on standard error, each time USR1 comes. The caller calls end.
+// listOnSignal prints the locally running commands to standard error each time SIGUSR1 arrives, until end is called.
 func (c *client) listOnSignal() (end func()) {
 	if c.run.listRequests == nil {
 		return func() {}

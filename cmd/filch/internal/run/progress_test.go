@@ -9,7 +9,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// TestARunEstimatesARangeOrNothing: even tasks give a range that has the truth, and a task that stalls the run ends the estimate.
+// TestARunEstimatesARangeOrNothing checks that tasks of equal length yield a range that contains the true remaining
+// time, and that a stalled task removes the estimate.
 func TestARunEstimatesARangeOrNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)

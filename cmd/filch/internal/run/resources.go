@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// usableMemory is how much memory commands may hold together, in bytes: that of
-// this machine, or what our cgroup allows if that is less. Where it is not known there is no bound.
+// usableMemory returns how many bytes of memory all commands together may reserve: the machine's memory, or the limit
+// of this process's cgroup if that is lower. If neither is known, there is no limit.
 func usableMemory() int64 {
 	t, err := topology.Read()
 	if err != nil || t.Memory <= 0 {
@@ -25,7 +25,8 @@ func usableMemory() int64 {
 	return min(t.Memory, proc.MemoryLimit())
 }
 
-// readUmask is this process's umask; -1 where it cannot be had without changing it for a moment.
+// readUmask returns the umask of this process from /proc, or -1 if it is not available there. Unlike umask, it does not
+// change the umask temporarily.
 func readUmask() int {
 	b, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -41,7 +42,8 @@ func readUmask() int {
 	return -1
 }
 
-// namedResources is what this machine has for the commands beside cores and memory: what its node says, or what is found. A run without such needs does not look.
+// namedResources returns this machine's resources other than cores and memory, such as GPUs. It takes them from the
+// node if the run uses the cluster, and otherwise detects them. It returns nil if the commands need no such resources.
 func (x *execution) namedResources() (has []task.Supply) {
 	switch {
 	case len(x.plan.needs.Named) == 0:
@@ -50,15 +52,15 @@ func (x *execution) namedResources() (has []task.Supply) {
 		return proc.Devices()
 	}
 	for _, text := range x.distributor.cluster.node.Has {
-		if s, err := task.ParseSupply(text); err == nil { // else the node is of a later release
+		if s, err := task.ParseSupply(text); err == nil { // a newer node may use an unknown syntax
 			has = append(has, s)
 		}
 	}
 	return has
 }
 
-// limitNotices say how the grant of commands is enforced where a cgroup does not do it, one
-// for each flag.
+// limitNotices returns a notice for each of --mem and --cores that no cgroup can enforce. The notice explains how the
+// limit is handled instead.
 func limitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
 	memory, cores := r.NoCgroup(proc.Command{Memory: needs.MostMemory(), MemoryRequest: needs.Memory, MilliCores: int(needs.Cores)})
 	if memory != nil {
@@ -70,11 +72,12 @@ func limitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
 	return notices
 }
 
-// cpuPollInterval is how often it is looked whether the affinity mask or the cgroup's quota has changed.
+// cpuPollInterval is how often a run checks whether its CPU affinity mask or cgroup quota has changed.
 const cpuPollInterval = time.Second
 
-// watchCPUs changes how many commands run at once when --jobs means another number than before, because the machine allows this process more or
-// fewer CPUs. It publishes what commands use that no node of this machine counts, so that nodes leave them room. The caller calls end.
+// watchCPUs adjusts how many commands run at once when the value of --jobs changes, for example because this process
+// may now use more or fewer CPUs. It also publishes the cores in use that no local node accounts for, so that nodes
+// leave room for them. It runs until end is called.
 func (c *client) watchCPUs() (end func()) {
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		var use proc.CoreUse
@@ -95,7 +98,7 @@ func (c *client) watchCPUs() (end func()) {
 	})
 }
 
-// inProcessCores is how many cores the commands of the home in this process hold.
+// inProcessCores returns the number of cores that are reserved by running commands of the scheduler in this process.
 func (c *client) inProcessCores() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

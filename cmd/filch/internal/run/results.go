@@ -14,18 +14,20 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A results is where the output of tasks is saved, as --results asks. It is safe for concurrent use after begin.
+// A resultStore saves the output of tasks for --results, either as files in a directory tree or as records in a table
+// (CSV, TSV or JSON). It is safe for concurrent use after openTable.
 type resultStore struct {
 	*parallel.Results
 
-	tableFile  *os.File // nil: there is none, or it is standard output
-	tagsOutput bool     // the output in a table has tags
+	tableFile  *os.File // nil if there is no table, or if it goes to standard output
+	tagsOutput bool     // output lines in the table are prefixed with tags
 }
 
-// maxTableOutput is how much output of a task a record of a table has: it is made in memory.
+// maxTableOutput limits the output of one task in a table, in bytes, because each record is built in memory.
 const maxTableOutput = 1 << 30
 
-// openTable makes the table, whose header depends on the first row. The caller prints the header. A nil *results has none.
+// openTable creates the table file and returns the header for the caller to print. The header depends on row, the first
+// row of the run. It does nothing if r is nil or has no table.
 func (r *resultStore) openTable(row parallel.Row) (header string, err error) {
 	if r == nil || r.Table == "" {
 		return "", nil
@@ -40,7 +42,8 @@ func (r *resultStore) openTable(row parallel.Row) (header string, err error) {
 	return header, nil
 }
 
-// outputWriter returns what takes the place of standard output: the table, which is a file after begin, has the same order. A nil *results changes nothing.
+// outputWriter returns the writer for the run's output: r itself if records go to a table file, and otherwise stdout.
+// Records thus pass through the sequencer and have the same order as printed output. It is safe to call on nil.
 func (r *resultStore) outputWriter(stdout io.Writer) io.Writer {
 	if r == nil || r.Table == "" || r.File == "-" {
 		return stdout
@@ -48,7 +51,7 @@ func (r *resultStore) outputWriter(stdout io.Writer) io.Writer {
 	return r
 }
 
-// Write implements io.Writer: it writes to the table.
+// Write implements io.Writer by writing to the table file.
 func (r *resultStore) Write(p []byte) (int, error) {
 	n, err := r.tableFile.Write(p)
 	if err != nil {
@@ -57,7 +60,8 @@ func (r *resultStore) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// save writes what a task has printed, or returns the record of it that is to be printed. It does not close the streams.
+// save writes the output of a task to its result files or, for a table, returns the record for the caller to print. It
+// does not close the streams.
 func (r *resultStore) save(row parallel.Row, e parallel.Entry, tag string, stdout, stderr parallel.Stream) (record string, err error) {
 	if r.Table == "" {
 		err = r.writeFiles(row, stdout, stderr)
@@ -70,7 +74,7 @@ func (r *resultStore) save(row parallel.Row, e parallel.Entry, tag string, stdou
 	return record, err
 }
 
-// isSaved reports whether the output of a row is there, in whole: its number was written last.
+// isSaved reports whether the result files of row are complete. It checks the seq file, which is written last.
 func (r *resultStore) isSaved(row parallel.Row) bool {
 	_, _, seq, err := r.Files(row)
 	if err != nil || r.Table != "" {
@@ -80,9 +84,9 @@ func (r *resultStore) isSaved(row parallel.Row) bool {
 	return err == nil && info.Size() > 0
 }
 
-// stdoutPath is the file that has what the command of a row has printed.
+// stdoutPath returns the name of the file that contains the standard output of row's command.
 func (r *resultStore) stdoutPath(row parallel.Row) string {
-	name, _, _, _ := r.Files(row) // save has told of an error
+	name, _, _, _ := r.Files(row) // save has already reported any error
 	return name
 }
 
@@ -104,7 +108,7 @@ func (r *resultStore) formatRecord(row parallel.Row, e parallel.Entry, tag strin
 	return record, nil
 }
 
-// close closes the table. A nil *results has none.
+// close closes the table file, if there is one. It is safe to call on nil.
 func (r *resultStore) close() error {
 	if r == nil || r.tableFile == nil {
 		return nil
@@ -112,7 +116,7 @@ func (r *resultStore) close() error {
 	return r.tableFile.Close()
 }
 
-// writeFiles writes the files of a task.
+// writeFiles writes the stdout, stderr and seq files of a task.
 func (r *resultStore) writeFiles(row parallel.Row, stdout, stderr parallel.Stream) error {
 	out, errs, seq, err := r.Files(row)
 	if err == nil {
@@ -127,14 +131,15 @@ func (r *resultStore) writeFiles(row parallel.Row, stdout, stderr parallel.Strea
 	if err == nil {
 		err = saveStream(errs, stderr)
 	}
-	if err == nil { // last: where there is a number, the rest is whole
+	if err == nil { // written last, so that a number in seq proves that the other files are complete
 		err = os.WriteFile(seq, strconv.AppendUint(nil, row.Seq, 10), 0o666)
 	}
 	return err
 }
 
-// claimResultFiles makes the file seq of a new place empty. It marks the files beside it as results, which later ones
-// replace; other files are the user's, and an error.
+// claimResultFiles checks that the result files of a task may be written, and creates an empty seq file if there is
+// none. The seq file marks the files beside it as results, which a later run may overwrite. Non-empty files without
+// that mark belong to the user, and cause an error.
 func claimResultFiles(stdout, stderr, seq string) error {
 	foreign := func(name string) error {
 		return fmt.Errorf("%s was not written by --results and would be overwritten: give another directory, or remove the file first", name)
@@ -157,7 +162,7 @@ func claimResultFiles(stdout, stderr, seq string) error {
 	return os.WriteFile(seq, nil, 0o666)
 }
 
-// maxSeqFileSize is the longest number of a task, with a newline.
+// maxSeqFileSize is the length of the largest task number, including a newline.
 const maxSeqFileSize = len("18446744073709551615\n")
 
 func saveStream(path string, s parallel.Stream) error {

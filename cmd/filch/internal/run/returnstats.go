@@ -13,24 +13,25 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// This file has the notices about commands that other nodes have sent back to run on this machine.
+// This file builds the notices about commands that other nodes have sent back to run on this machine.
 
 const (
-	// maxNeededPaths bounds the distinct paths that a run remembers.
+	// maxNeededPaths limits how many distinct paths a returnStats records.
 	maxNeededPaths = 256
-	// maxShowHints bounds the --show flags in a notice, and maxReturnReasons the notices about other reasons.
+	// maxShowHints limits the --show flags that one notice suggests, and maxReturnReasons limits the notices about
+	// other causes.
 	maxShowHints, maxReturnReasons = 8, 4
 )
 
-// returnStats counts the commands that were sent back, by cause. Its methods may be called concurrently.
+// returnStats counts, by cause, the commands that other nodes sent back. It is safe for concurrent use.
 type returnStats struct {
 	mu            sync.Mutex
 	withheldCount int                  // commands that needed paths which are not sent to other nodes
 	neededPaths   map[machine.Need]int // how many of those commands needed each path
-	reasons       []returnReason       // of all other commands, in order of appearance
+	reasons       []returnReason       // the causes for all other commands, in order of appearance
 }
 
-// A returnReason stands for the commands whose reasons differ only in the path.
+// A returnReason counts the commands that were sent back for the same reason, apart from the path that it names.
 type returnReason struct {
 	example string
 	count   int
@@ -53,7 +54,7 @@ func (r *returnStats) add(back carry.Return) {
 	}
 }
 
-// addReason counts a command that was sent back for another reason than a withheld path. The caller holds mu.
+// addReason counts a command that was sent back for a reason other than a withheld path. The caller must hold mu.
 func (r *returnStats) addReason(reason string) {
 	kind := func(reason string) string { return reason[strings.LastIndex(reason, ": ")+1:] }
 	i := slices.IndexFunc(r.reasons, func(known returnReason) bool { return kind(known.example) == kind(reason) })
@@ -81,7 +82,7 @@ func (c *carryServer) returnNotices() []string {
 	return c.returnStats.notices(advise)
 }
 
-// notices is stayed with the function that chooses the paths for --show.
+// notices returns one notice for each kind of cause. advise chooses the paths to suggest for --show.
 func (r *returnStats) notices(advise func([]machine.Need) []string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +99,7 @@ func (r *returnStats) notices(advise func([]machine.Need) []string) (lines []str
 	return lines
 }
 
-// withheldNotice describes the commands that needed withheld paths. The caller holds mu.
+// withheldNotice describes the commands that needed withheld paths. The caller must hold mu.
 func (r *returnStats) withheldNotice(advise func([]machine.Need) []string) string {
 	needs := slices.SortedFunc(maps.Keys(r.neededPaths), func(a, b machine.Need) int {
 		return cmp.Or(cmp.Compare(r.neededPaths[b], r.neededPaths[a]), cmp.Compare(a.Path, b.Path))
@@ -130,7 +131,7 @@ func (r *returnStats) withheldNotice(advise func([]machine.Need) []string) strin
 	return line
 }
 
-// withTilde returns a path as a word for the shell, with ~ for the user's home directory.
+// withTilde quotes path for the shell, and abbreviates the user's home directory as ~.
 func withTilde(path string) string {
 	home, err := os.UserHomeDir()
 	if err == nil && path == home {

@@ -68,7 +68,7 @@ that triggered the halt.`
 // NewRunCmd returns the command "filch run".
 func NewRunCmd() *cobra.Command { return newRunCmdForDialect(filchDialect) }
 
-// newRunCmdForDialect is the same in a dialect.
+// newRunCmdForDialect returns the run command with the rules of dialect d.
 func newRunCmdForDialect(d *dialect) *cobra.Command {
 	o := &runOptions{dialect: d}
 	c := &cobra.Command{
@@ -89,8 +89,8 @@ func newRunCmdForDialect(d *dialect) *cobra.Command {
 // streams are the standard streams of a run.
 type streams struct{ in, out, err *os.File }
 
-// run is the life of a run: read the command line, open the inputs, and feed their
-// rows to commands or, with --dry-run, to the printer.
+// run implements "filch run". It validates the command line, and then submits a background job, uses a semaphore, or
+// runs the commands, as the flags ask.
 func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	answers := std.out
 	if o.print.parset != "" {
@@ -129,7 +129,8 @@ func run(ctx context.Context, o *runOptions, args []string, std streams) error {
 	return plan.start(ctx, command, sources, std)
 }
 
-// start is the rest of run, for a command and its inputs.
+// start chooses the shell, opens the inputs, and runs the command for each row. With --dry-run, it prints the commands
+// instead.
 func (p *runPlan) start(ctx context.Context, command []string, sources []parallel.Source, std streams) error {
 	o := p.options
 	jobs, err := o.concurrency(cli.UsableCPUs(), std.err)
@@ -175,7 +176,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 			if n, err := o.concurrency(cpus, io.Discard); err == nil {
 				return n
 			}
-			return jobs // the file of --jobs is being written
+			return jobs // the file that --jobs names may be half written
 		}
 		err = setUpAndExecute(&execution{
 			options: o, plan: p, commandWords: command, shell: sh, inputs: in, maxJobs: jobs, jobsForCPUs: jobsOf, stopper: s,
@@ -184,7 +185,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 	return s.Outcome(err)
 }
 
-// hintIfTerminal tells a user that has forgotten the inputs what is being waited for.
+// hintIfTerminal tells the user that filch is waiting for inputs from the terminal, in case they forgot to give any.
 func hintIfTerminal(sources []parallel.Source, std streams) {
 	if len(sources) > 0 || !render.IsTerminal(std.in) {
 		return

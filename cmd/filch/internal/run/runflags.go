@@ -18,13 +18,15 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// runOptions say what a run is to do. "filch run" fills them from its flags, and "filch exec --carry" fills them
-// directly. They hold the values as the user wrote them; plan checks and parses them.
+// runOptions describe a run. "filch run" fills them from its flags, and "filch exec --carry" fills them directly. They
+// hold the values as the user wrote them, which the method plan parses and validates.
 type runOptions struct {
-	dialect *dialect      // nil: filchDialect
-	literal bool          // the command has no replacement strings: filch exec
-	runner  *proc.Runner  // of a process that has several runs, and sees to signals itself; nil: the run has its own
-	stdin   *input.Source // what its one command reads, wherever it runs; nil: nothing
+	dialect *dialect // nil means filchDialect
+	literal bool     // the command has no replacement strings, as in "filch exec"
+	// runner is the shared runner of an attendant, which serves several runs and handles signals itself. If it is nil,
+	// the run creates its own.
+	runner *proc.Runner
+	stdin  *input.Source // standard input of the single command, wherever it runs; nil means none
 
 	input     inputOptions
 	pipe      pipeOptions
@@ -50,22 +52,22 @@ type runOptions struct {
 	explicit explicitFlags
 }
 
-// joblogOptions are the flags of run that write a job log, or resume from one.
+// joblogOptions are the flags of "filch run" that write a job log or resume from one.
 type joblogOptions struct {
 	file                              string
 	resume, resumeFailed, retryFailed bool
 }
 
-// An explicitFlags reports whether the user has set the named flag, because the meaning of some options depends on
-// that and not only on their value. It is nil if the user has set none.
+// An explicitFlags reports whether the user has set the named flag, which matters for some options regardless of their
+// value. It may be nil if the user has set no flags.
 type explicitFlags func(name string) bool
 
 func (f explicitFlags) has(name string) bool { return f != nil && f(name) }
 
-// isSet reports whether a flag was on the command line.
+// isSet reports whether the named flag was on the command line.
 func (o *runOptions) isSet(name string) bool { return o.explicit.has(name) }
 
-// setsJobs reports whether the user has said how many commands run at a time.
+// setsJobs reports whether the user has chosen how many commands run at a time.
 func (o *runOptions) setsJobs() bool { return o.isSet("jobs") || o.isSet("max-procs") }
 
 // defaultRunOptions returns the options of "filch run" without any flags.
@@ -79,7 +81,7 @@ func defaultRunOptions() *runOptions {
 	return o
 }
 
-// register adds the flags to c, under parallel's names.
+// register adds the flags of "filch run" to c. They have the same names as in GNU parallel.
 func (o *runOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
@@ -88,7 +90,7 @@ func (o *runOptions) register(c *cobra.Command) {
 		if canonical, ok := flagAliases()[name]; ok {
 			name = canonical
 		}
-		if name == "name" { // as "filch submit" calls it
+		if name == "name" { // "filch submit" calls this flag --name
 			name = "job"
 		}
 		return pflag.NormalizedName(name)
@@ -102,7 +104,7 @@ func (o *runOptions) register(c *cobra.Command) {
 	o.job.register(c)
 	o.semaphore.register(f)
 
-	// -P is -j under another letter.
+	// -P is an alias of -j.
 	f.VarP(f.Lookup("jobs").Value, "max-procs", "P", "")
 	f.Lookup("max-procs").Hidden = true
 	o.alwaysOn = make(map[string]*bool)
@@ -172,13 +174,15 @@ func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
 	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
 }
 
-// alwaysOnFlags ask for what is always so. They are accepted and have no effect.
+// alwaysOnFlags lists GNU parallel flags that ask for behaviour that filch always has. They are accepted and have no
+// effect.
 var (
 	alwaysOnFlags      = []string{"group", "gnu", "will-cite", "silent"}
 	alwaysOnShorthands = map[string]string{"group": "g"}
 )
 
-// concurrency is how many commands may run at once on a machine with cpus usable CPUs.
+// concurrency returns how many commands may run at once on a machine with cpus usable CPUs. It prints a notice to
+// stderr if a system limit lowers that number.
 func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 	if o.host.jobsByCores || o.host.jobsBySockets {
 		cpus = min(cpus, countCoresOrSockets(o.host.jobsBySockets))
@@ -194,19 +198,20 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 	switch {
 	case n == 0:
 		n = most
-	case n > most && o.literal: // one command
+	case n > most && o.literal: // "filch exec" runs only one command, so it needs no notice
 		n = most
 	case n > most:
 		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", most, n, limit)
 		n = most
 	}
-	if o.job.demands.MaxRunning > 0 { // also without a node, which would count those of all machines
+	// Apply --max-running here too, because a run may have no node to enforce it across the cluster.
+	if o.job.demands.MaxRunning > 0 {
 		n = min(n, o.job.demands.MaxRunning)
 	}
 	return n, nil
 }
 
-// applyImpliedFlags sets what other flags mean by the way.
+// applyImpliedFlags sets the options that other flags imply or override. For example, --tty implies -j1.
 func (o *runOptions) applyImpliedFlags() {
 	o.print.keepOrder = o.print.keepOrder && !o.host.noKeepOrder
 	if o.terminal.tty && !o.setsJobs() {
@@ -233,13 +238,15 @@ func (o *runOptions) applyImpliedFlags() {
 	if o.print.parset != "" {
 		o.print.lineBuffer, o.print.ungroup = false, false
 	}
-	if o.print.results != "" && (o.print.lineBuffer || o.print.ungroup) { // saved output is in one piece in any case
+	// Saved output is always written in one piece.
+	if o.print.results != "" && (o.print.lineBuffer || o.print.ungroup) {
 		o.print.outputToFiles = o.print.outputToFiles || o.print.lineBuffer
 		o.print.lineBuffer, o.print.ungroup = false, false
 	}
 }
 
-// resolveJobsFile returns what a file says, if --jobs names one, which may change while the run goes on; else s.
+// resolveJobsFile returns the contents of the file that s names, if the --jobs value s is a file name, and otherwise s
+// itself. The file may change during the run.
 func resolveJobsFile(s string) string {
 	if _, err := parallel.ParseJobs(s, 1); err == nil {
 		return s
@@ -249,11 +256,12 @@ func resolveJobsFile(s string) string {
 		return s
 	}
 	defer f.Close()
-	text, _ := io.ReadAll(io.LimitReader(f, 64)) // what is no number is an error of its own
+	text, _ := io.ReadAll(io.LimitReader(f, 64)) // after a read error, the caller fails to parse the text
 	return strings.TrimSpace(string(text))
 }
 
-// explainRunFlagError turns what pflag says of a flag of run into something to act on.
+// explainRunFlagError rewrites a flag parsing error so that it tells the user what to do, in particular for unsupported
+// GNU parallel flags.
 func explainRunFlagError(c *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
@@ -264,7 +272,7 @@ func explainRunFlagError(c *cobra.Command, err error) error {
 	return cli.ExplainFlagError(c, err)
 }
 
-// completeRunFlags completes the values of run's flags.
+// completeRunFlags registers shell completions for the flag values of "filch run".
 func completeRunFlags(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"halt":    {"never", "now,fail=1", "soon,fail=1", "now,success=1", "soon,fail=10%", "now,done=1"},

@@ -23,10 +23,12 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// semaphoreOptions are the flags of run that have one command wait for its turn among others of the same name.
+// semaphoreOptions are the flags of "filch run" that make a single command wait for a slot in a named counting
+// semaphore.
 //
-// A semaphore is a directory with a file for each slot that is taken. The filch that runs the command keeps this file open and locked, so a slot is free as soon as
-// that process has ended, whatever ended it. A command in the background has a filch of its own, which inherits the open file.
+// A semaphore is a directory with one file for each occupied slot. The filch process that runs the command keeps this
+// file open and locked, so the slot is free as soon as that process exits, for whatever reason. A background command
+// gets its own filch process, which inherits the open file.
 type semaphoreOptions struct {
 	enabled    bool
 	semName    string
@@ -35,7 +37,7 @@ type semaphoreOptions struct {
 	background bool
 	waitForAll bool
 
-	inheritedShell []string // of a command in the background: the shell that its caller has chosen
+	inheritedShell []string // in a background process, the shell that the parent process chose
 }
 
 func (o *semaphoreOptions) register(f *pflag.FlagSet) {
@@ -55,15 +57,17 @@ func (o *semaphoreOptions) register(f *pflag.FlagSet) {
 	f.Lookup("bg").Hidden = true
 }
 
-// usesSemaphore reports whether the command line is one of a semaphore.
+// usesSemaphore reports whether the flags select semaphore mode.
 func (o *runOptions) usesSemaphore() bool {
 	return o.semaphore.enabled || o.semaphore.foreground || o.semaphore.background || o.isSet("semaphore-name") || o.isSet("semaphore-timeout") || o.semaphore.waitForAll && !o.activeDialect().gnuQuirks
 }
 
-// inheritedSlotFD is the open file of the slot in a process that has firstinit.HeldSlot in its environment.
+// inheritedSlotFD is the file descriptor of the slot file in a background process, which recognises its role by
+// firstinit.HeldSlot in its environment.
 const inheritedSlotFD = 3
 
-// runWithSemaphore runs the command when there is a slot for it.
+// runWithSemaphore waits for a free slot and then runs the command, in the background unless --fg is set. With --wait,
+// it only waits until all slots are free.
 func (o *runOptions) runWithSemaphore(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
 	if !o.activeDialect().gnuQuirks && len(sources) > 0 {
 		return errors.New("--semaphore runs a single command and takes no inputs: remove the ::: arguments, or run all commands with one \"filch run -j N\"")
@@ -102,7 +106,7 @@ func (o *runOptions) runWithSemaphore(ctx context.Context, plan *runPlan, comman
 	return held.runInBackground(plan, std)
 }
 
-// openSemaphore returns the semaphore of the flags.
+// openSemaphore returns the semaphore that --semaphore-name selects, or by default that of the login session.
 func (o *runOptions) openSemaphore() (*semaphore, error) {
 	home := parallelHome()
 	if !filepath.IsAbs(home) {
@@ -118,10 +122,11 @@ func (o *runOptions) openSemaphore() (*semaphore, error) {
 	return &semaphore{dir: filepath.Join(home, "semaphores", "filch-"+name)}, nil
 }
 
-// maxSemaphoreName keeps the name of a directory below 255 bytes.
+// maxSemaphoreName limits the length of a semaphore's escaped name, so that its directory name stays below 255 bytes.
 const maxSemaphoreName = 240
 
-// acquireSlot waits for a slot, as long as --semaphore-timeout says.
+// acquireSlot waits for a free slot. When --semaphore-timeout expires, it takes an extra slot or, if the timeout is
+// negative, gives up.
 func (o *runOptions) acquireSlot(ctx context.Context, s *semaphore, std streams) (*semaphoreSlot, error) {
 	jobs := 1
 	if o.setsJobs() {
@@ -156,21 +161,21 @@ func (o *runOptions) acquireSlot(ctx context.Context, s *semaphore, std streams)
 	return s.acquire(ctx, unlimitedSlots)
 }
 
-// runInSlot runs the command here, and returns its exit code.
+// runInSlot runs the command on this machine. A non-zero exit code of the command is returned as an error.
 func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) error {
 	p.options.job.demands.Local, p.options.input.pack.maxArgs, p.options.jobs = true, 0, "1"
-	p.options.pipe.enabled = false // the command has our standard input in any case
+	p.options.pipe.enabled = false // the command reads the run's standard input anyway
 	p.options.terminal.openTTY = p.options.terminal.openTTY || render.IsTerminal(std.in)
 	if !p.options.isSet("halt") {
 		p.halt = parallel.HaltRule{Now: true, Why: parallel.OnFail, Count: 1}
 	}
 	if p.options.activeDialect().gnuQuirks && !p.options.input.quote && !strings.Contains(strings.Join(command, " "), "{") {
-		command = append(command, "") // as -v and --joblog of GNU parallel show it
+		command = append(command, "") // GNU parallel shows this empty word with -v and in --joblog
 	}
 	return p.start(ctx, command, []parallel.Source{{Values: []string{""}}}, std)
 }
 
-// Choose returns the shell of the commands.
+// chooseShell returns the shell that runs the commands.
 func (p *runPlan) chooseShell() (*shell.Shell, error) {
 	if p.options.semaphore.inheritedShell == nil {
 		return shell.Choose(p.dir)
@@ -180,25 +185,26 @@ func (p *runPlan) chooseShell() (*shell.Shell, error) {
 	return sh, nil
 }
 
-// A semaphore is a directory that has a locked file for each slot that is taken.
+// A semaphore is a directory that contains one locked file for each occupied slot.
 type semaphore struct{ dir string }
 
-// A slot is the right to run a command. Its file is locked as long as the process that runs the command has it open.
+// A semaphoreSlot is the right to run one command. Its file stays locked as long as the process that runs the command
+// has it open.
 type semaphoreSlot struct {
 	semaphore *semaphore
 	file      *os.File
 }
 
-// unlimitedSlots takes a slot however many are taken.
+// unlimitedSlots is the limit to pass to acquire in order to take a slot regardless of how many are occupied.
 const unlimitedSlots = 1 << 30
 
-// Between two looks at a semaphore without a free slot.
+// A process that waits for a semaphore polls it at intervals that grow from the minimum to the maximum.
 const (
 	minSlotPollInterval = 5 * time.Millisecond
 	maxSlotPollInterval = 50 * time.Millisecond
 )
 
-// acquire waits until fewer than most slots are taken, and takes one.
+// acquire waits until fewer than most slots are occupied, and takes one.
 func (s *semaphore) acquire(ctx context.Context, most int) (held *semaphoreSlot, err error) {
 	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
 		err := s.withDirLock(ctx, func(taken int, free string) (err error) {
@@ -217,7 +223,7 @@ func (s *semaphore) acquire(ctx context.Context, most int) (held *semaphoreSlot,
 	return held, err
 }
 
-// waitForAll waits until no slot is taken.
+// waitForAll waits until no slot is occupied.
 func (s *semaphore) waitForAll(ctx context.Context) error {
 	return again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (done bool, err error) {
 		err = s.withDirLock(ctx, func(taken int, _ string) error {
@@ -228,8 +234,8 @@ func (s *semaphore) waitForAll(ctx context.Context) error {
 	})
 }
 
-// withDirLock calls f while no other process looks at the semaphore, with the number of slots that are taken and the name of one that is not. It removes the files that no process
-// holds, and the directory if none is left.
+// withDirLock locks the semaphore against other processes and calls f with the number of occupied slots and the path of
+// a free slot. It removes the slot files that no process has locked, and the directory if no slot file remains.
 func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free string) error) error {
 	gate, err := s.lockDir(ctx)
 	if err != nil {
@@ -261,10 +267,11 @@ func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free stri
 	return nil
 }
 
-// dirLockName is the file in a semaphore's directory that is locked while a process looks at the others.
+// dirLockName is the file in a semaphore's directory that a process locks while it examines the slot files.
 const dirLockName = "gate"
 
-// lockDir locks the gate. The directory may vanish until that is done.
+// lockDir creates and locks the file dirLockName. It retries if another process removes the directory before the lock
+// is taken.
 func (s *semaphore) lockDir(ctx context.Context) (gate *os.File, err error) {
 	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
 		if err := os.MkdirAll(s.dir, 0o700); err != nil {
@@ -293,7 +300,8 @@ func (s *semaphore) lockDir(ctx context.Context) (gate *os.File, err error) {
 	return gate, err
 }
 
-// removeIfUnlocked removes the file of a slot unless a process holds it. The caller has the gate.
+// removeIfUnlocked removes a slot file unless a process has it locked, and reports whether the slot is free. The caller
+// must hold the directory lock.
 func (s *semaphore) removeIfUnlocked(path string) (free bool) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -306,16 +314,17 @@ func (s *semaphore) removeIfUnlocked(path string) (free bool) {
 	return os.Remove(path) == nil
 }
 
-// release gives the slot back.
+// release frees the slot.
 func (s *semaphoreSlot) release() {
-	_ = control.Unlock(s.file) // a process that is being forked has the file open, too
+	_ = control.Unlock(s.file) // closing is not enough, because a child that is being forked shares the file
 	s.file.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = s.semaphore.withDirLock(ctx, func(int, string) error { return nil }) // removes what is not needed; the next command does, if this fails
+	// Remove the unused files. If this fails, the next user of the semaphore removes them.
+	_ = s.semaphore.withDirLock(ctx, func(int, string) error { return nil })
 }
 
-// runInBackground starts this command line again in the background, with the slot, which it keeps.
+// runInBackground starts filch again in the background with the same command line, and hands the slot to that process.
 func (s *semaphoreSlot) runInBackground(plan *runPlan, std streams) error {
 	sh, err := shell.Choose(plan.dir)
 	if err != nil {
@@ -336,18 +345,18 @@ func (s *semaphoreSlot) runInBackground(plan *runPlan, std streams) error {
 		c.Env = append(c.Env, definitionsVariable+"="+plan.shellDefinitions)
 	}
 	c.Stdout, c.Stderr = std.out, std.err
-	if !render.IsTerminal(std.in) { // from which a command in the background cannot read
+	if !render.IsTerminal(std.in) { // a background command cannot read from a terminal
 		c.Stdin = std.in
 	}
 	c.ExtraFiles = []*os.File{s.file}
 	if err := c.Start(); err != nil {
 		return fmt.Errorf("--semaphore: cannot start the command in the background: %w; use --fg to run it in the foreground", err)
 	}
-	s.file.Close() // the lock is the other process's now
+	s.file.Close() // the lock now belongs to the child process
 	return nil
 }
 
-// A stdinFeed feed has the command read our standard input.
+// A stdinFeed connects the run's standard input to the command of each row.
 type stdinFeed struct {
 	parallel.Feed
 	stdin stdinOpener
@@ -359,7 +368,7 @@ func (f *stdinFeed) Next() (parallel.Row, error) {
 	return row, err
 }
 
-// stdinOpener is our standard input as that of a command.
+// A stdinOpener opens the run's standard input for use by a command.
 type stdinOpener struct{ open func() (*os.File, error) }
 
 func (i stdinOpener) Open() (*os.File, error) { return i.open() }

@@ -43,19 +43,20 @@ let it survive the permanent loss of its home node, use --copies 2 and see "filc
 With --file, filch reads groups of tasks and their dependencies from a job file, and submits each group as a
 separate job. Other flags on the command line apply to all groups.`
 
-// submitOptions are the flags of submit.
+// submitOptions are the flags of "filch submit".
 type submitOptions struct {
 	jobOptions
 	input        inputOptions
-	jobFile      string // a job file
+	jobFile      string // the value of --file
 	replicas     int
 	keepIfCutOff bool
 
-	// For "filch run --detach": there is a command for each input, and standard input has the inputs unless something else does.
+	// taskPerInput is set by "filch run --detach". The job then always has one task per input, and reads the inputs
+	// from standard input if no other source is given.
 	taskPerInput bool
 
-	flags      *pflag.FlagSet // that they were read from; nil for "filch run --detach"
-	fileChoice carry.Choice   // of the files that go along; commands adds what each names
+	flags      *pflag.FlagSet // the parsed flags; nil for "filch run --detach"
+	fileChoice carry.Choice   // the files to transfer; setCommands adds those of each command
 }
 
 // NewSubmitCmd returns the command "filch submit".
@@ -117,7 +118,7 @@ func (o *submitOptions) register(c *cobra.Command) {
 	c.SetFlagErrorFunc(cli.ExplainFlagError)
 }
 
-// submit reads the command line, leaves the job with the node and prints its ID.
+// submit builds a job from the command line, submits it to the node and prints its ID.
 func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Reader, out, notices io.Writer) error {
 	if o.jobFile != "" {
 		return o.submitFile(ctx, args, stdin, out, notices)
@@ -136,7 +137,8 @@ func (o *submitOptions) submit(ctx context.Context, args []string, stdin io.Read
 	return o.submitAll(ctx, []control.Submission{s}, out, notices)
 }
 
-// applyPlacement completes a submission with what decides where its commands can run.
+// applyPlacement completes the settings of s that determine where its commands can run: the home node for cluster-wide
+// resources, the default for --carry, and the files to transfer.
 func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submission, notices io.Writer) error {
 	if err := o.homeAtResourceManager(ctx, s); err != nil {
 		return err
@@ -148,8 +150,8 @@ func (o *submitOptions) applyPlacement(ctx context.Context, s *control.Submissio
 	return nil
 }
 
-// homeAtResourceManager has a job that needs resources of the whole cluster, such as cluster:licence, be left with the node that
-// counts them.
+// homeAtResourceManager makes the node that manages a cluster-wide resource, such as cluster:licence, the home of a job
+// that needs this resource. It does nothing if --home is set.
 func (o *submitOptions) homeAtResourceManager(ctx context.Context, s *control.Submission) error {
 	t, err := fit.Terms(&s.Demands)
 	if err != nil || len(t.Needs.ClusterWide()) == 0 || o.home != "" {
@@ -175,7 +177,7 @@ func (o *submitOptions) homeAtResourceManager(ctx context.Context, s *control.Su
 	return nil
 }
 
-// submitAll leaves jobs with the node, all or none, and prints their IDs.
+// submitAll submits the jobs, either all of them or none, and prints their IDs.
 func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission, out, notices io.Writer) error {
 	client, err := o.node.Find(ctx)
 	if err != nil {
@@ -185,7 +187,8 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	said := ""
 	for i := range all {
 		s := &all[i]
-		if i == 0 || len(returningNodesFor(s, members)) > 0 { // a job file may have thousands of groups
+		// A job file may have thousands of groups, so fetch the member list again only when necessary.
+		if i == 0 || len(returningNodesFor(s, members)) > 0 {
 			awaitReturningNodes(ctx, client, func(m []control.Member) []string { members = m; return returningNodesFor(s, m) }, func(format string, args ...any) {
 				fmt.Fprintf(notices, "filch: "+format+"\n", args...)
 			})
@@ -223,7 +226,7 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 		return err
 	}
 	for _, j := range jobs {
-		id := j.ID // scripts keep it, and names may change
+		id := j.ID // scripts get the ID, because node names may change
 		if render.IsTerminal(os.Stdout) {
 			id = render.JobRef(members, id)
 		}
@@ -237,7 +240,8 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 	return nil
 }
 
-// baseSubmission is what the flags say of all commands.
+// baseSubmission validates the flags and returns a submission with the settings that all commands share, but without
+// commands.
 func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	switch {
 	case o.retries < 1 || o.retries > 256:
@@ -285,7 +289,8 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 	return s, err
 }
 
-// setCommands sets the tasks of a job: the command as it stands, or one command for each input. Hints go to said.
+// setCommands sets the tasks of s: either the command as it stands, or one command for each input. It writes hints for
+// the user to said.
 func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) error {
 	one := len(sources) == 0 && !o.taskPerInput
 	files := o.files.selection(one)
@@ -294,7 +299,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		return errors.New("submit: give a command (see filch submit --help)")
 	}
 	if one && (o.input.quote || !shell.IsLine(o.workdir, words)) {
-		s.Commands = []control.Command{{Argv: words}} // without any shell
+		s.Commands = []control.Command{{Argv: words}} // runs without a shell
 		return nil
 	}
 	sh, err := shell.Choose(o.workdir)
@@ -343,13 +348,13 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 	}
 }
 
-// Where a submitted job shows what a run prints or writes down.
+// These hints in foregroundOnlyFlags point to the commands that show a background job's output and outcomes.
 const (
 	attachAdvice = "pass it to \"filch attach JOB\" instead"
 	jobsAdvice   = "\"filch jobs JOB\" lists how each command ended"
 )
 
-// foregroundOnlyFlags are the flags of run that a submitted job has no use for, with what to do instead.
+// foregroundOnlyFlags lists the flags of "filch run" that cannot be used with --detach, and what to do instead.
 var foregroundOnlyFlags = []struct{ flag, instead string }{
 	{"keep-order", attachAdvice},
 	{"tag", attachAdvice},
@@ -371,7 +376,7 @@ var foregroundOnlyFlags = []struct{ flag, instead string }{
 	{"join-file", "start a node on this machine with \"filch up\""},
 }
 
-// detach leaves the commands of a run with this machine's node, as "filch submit" does, and prints the job's ID.
+// detach submits the commands of a run to this machine's node, as "filch submit" does, and prints the job's ID.
 func (o *runOptions) detach(ctx context.Context, args []string, std streams) error {
 	for _, f := range foregroundOnlyFlags {
 		if o.isSet(f.flag) {

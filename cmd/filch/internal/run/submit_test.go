@@ -17,7 +17,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// A submitted command is what run makes of the same words, and so is the shell.
+// TestSubmitTakesCommandsAsRunDoes checks that "filch submit" builds the same command, and chooses the same shell, as
+// "filch run" does for the same words.
 func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -28,7 +29,7 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		shell, args string // separated by |
+		shell, args string // args separates the arguments with |
 		quote       bool
 		want        []control.Command
 		hint        bool
@@ -97,7 +98,7 @@ func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
 	}
 }
 
-// TestSubmitNamesAMissingShell if the command takes one.
+// TestSubmitNamesAMissingShell checks the error for a command that needs a shell that is not installed.
 func TestSubmitNamesAMissingShell(t *testing.T) {
 	t.Setenv("PARALLEL_SHELL", "/proc/not/there")
 	for _, args := range [][]string{{"a; b"}, {"echo", ":::", "1"}} {
@@ -108,7 +109,8 @@ func TestSubmitNamesAMissingShell(t *testing.T) {
 	}
 }
 
-// TestSubmitSuggestsANodeThatStaysOn, where this machine may sleep, and the nearest of those that would take the job.
+// TestSubmitSuggestsANodeThatStaysOn checks that, on a machine that may sleep, submit suggests the nearest always-on
+// node that would take the job.
 func TestSubmitSuggestsANodeThatStaysOn(t *testing.T) {
 	far, near := 0.1, 0.001
 	battery, takes := map[string]string{cli.LabelBattery: "yes"}, []string{node.KindExec}

@@ -22,7 +22,7 @@ import (
 	"github.com/filchsched/filch/node/usertext"
 )
 
-// maxJobFileSize bounds a job file in bytes.
+// maxJobFileSize limits the size of a job file in bytes.
 const maxJobFileSize = 16 << 20
 
 // submitFile submits each group of a job file as a job.
@@ -99,7 +99,8 @@ func readJobFile(name string, stdin io.Reader) (*jobfile.File, error) {
 	return jobfile.Parse(name, usertext.Decode(text))
 }
 
-// groupOptions returns the flags of a group: those of the file, its own, and over them those of the command line.
+// groupOptions returns the options for group i of a job file. It applies the file's flags first, then the group's
+// flags, and finally those of the command line, so that later values take precedence.
 func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, error) {
 	of, c := new(submitOptions), &cobra.Command{Use: "submit"}
 	of.register(c)
@@ -155,7 +156,7 @@ func (o *submitOptions) groupOptions(f *jobfile.File, i int) (*submitOptions, er
 	return of, err
 }
 
-// groupSubmission is what is submitted of a group.
+// groupSubmission returns the submission for one group of a job file.
 func (o *submitOptions) groupSubmission(ctx context.Context, g *jobfile.Group, stdin io.Reader, notices io.Writer) (s control.Submission, err error) {
 	if s, err = o.baseSubmission(); err != nil {
 		return s, err
@@ -178,10 +179,11 @@ func (o *submitOptions) groupSubmission(ctx context.Context, g *jobfile.Group, s
 	return s, o.applyPlacement(ctx, &s, notices)
 }
 
-// setArray sets one command and the range of numbers for it. If more than the number differs between the tasks, as with
-// {#}, it sets a command for each number.
+// setArray sets the tasks of s to a single command and the range of numbers to substitute into it. If the tasks differ
+// in more than that number, as with {#}, it sets a separate command for each number.
 func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfile.Range, notices io.Writer) error {
-	numbers := []string{"7310482659", "8642097531"} // that no command has by chance
+	// Build the command for two numbers that are unlikely to occur in it by chance, and compare the results.
+	numbers := []string{"7310482659", "8642097531"}
 	files := o.files.selection(false)
 	if !strings.Contains(strings.Join(words, " "), numbers[0]) && len(files.sendTemplates)+len(files.fetchTemplates) == 0 {
 		if err := o.setCommands(s, words, []parallel.Source{{Values: numbers}}, nil, notices); err != nil {
@@ -206,5 +208,6 @@ func (o *submitOptions) setArray(s *control.Submission, words []string, r jobfil
 	return o.setCommands(s, words, []parallel.Source{{Values: all}}, nil, notices)
 }
 
-// maxExpandedTasks is more than a job may have.
+// maxExpandedTasks limits how many numbers setArray expands. A range that is cut off at this limit is already too large
+// for a job.
 const maxExpandedTasks = 1 << 20

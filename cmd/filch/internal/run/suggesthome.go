@@ -15,8 +15,10 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// suggestHome names the nearest node that stays on, where this one may not, and that has room for the job; "": there is none, or no need. room is asked about one after the other, and
-// may add a remark.
+// suggestHome returns a hint that recommends a node for --home if this machine has a battery and may go to sleep. It
+// picks the nearest node that has no battery and has space for the job, and returns "" if there is none or no hint is
+// needed. room is called for each candidate in turn; it reports whether the node has space, and may add a remark to the
+// hint.
 func suggestHome(members []control.Member, room func(*control.Member) (remark string, ok bool)) string {
 	var stay []*control.Member
 	sleeps := false
@@ -47,12 +49,13 @@ func suggestHome(members []control.Member, room func(*control.Member) (remark st
 }
 
 const (
-	// maxHomeCandidates is how many nodes are asked whether they have room, and spaceQueryTimeout how long each may take.
+	// maxHomeCandidates limits how many nodes are asked for their free space, and spaceQueryTimeout limits the time for
+	// each node.
 	maxHomeCandidates = 4
 	spaceQueryTimeout = time.Second
 )
 
-// hasSpaceForJob reports whether a node has room for the files of a job.
+// hasSpaceForJob reports whether member m has enough disk space for the files of s. remark states both sizes.
 func hasSpaceForJob(ctx context.Context, client *control.Client, m *control.Member, s *control.Submission) (remark string, ok bool) {
 	if !s.Carry {
 		return "", true

@@ -24,33 +24,33 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// exitSkipped is what the job log has for a row that an expression leaves out, as with parallel.
+// exitSkipped is the exit value in the job log for a row that a Perl expression skips, as in GNU parallel.
 const exitSkipped = -2
 
-// A finished is a task that has ended, with what was tried last.
+// A finishedTask describes a task that has ended, with the result of its last attempt.
 type finishedTask struct {
 	row            parallel.Row
 	commandLine    string
 	result         proc.Result
 	attempts       int
-	leash          *proc.Leash // that its command runs on; nil: none
-	usage          *proc.Used  // what its command uses; nil: it is not measured
-	timedOut       bool        // its time was up
-	skipped        bool        // an expression has left it out, so it did not run
-	countedForHalt bool        // --halt has counted it
-	triggersHalt   bool        // and halts the run because of it
+	leash          *proc.Leash // freezes or kills the command for another job; may be nil
+	usage          *proc.Used  // records the command's process and devices; may be nil
+	timedOut       bool        // the command exceeded --timeout
+	skipped        bool        // a Perl expression or --interactive skipped the command
+	countedForHalt bool        // countForHalt has already been called for this task
+	triggersHalt   bool        // that call returned true
 
-	nodeJob    *session.Job // the job at the node that has the row; nil: no node has it
-	beforeHalt func()       // reports the end to the home; nil: the home has it already
+	nodeJob    *session.Job // the node's job that contains the row; nil if the home is not a node
+	beforeHalt func()       // reports the end to the home; nil if the home already knows it
 
-	// Of a task that may have run elsewhere.
-	host           string          // "" is here
-	bytesSent      int64           // bytes that travelled there
-	failureDetail  string          // how it failed, as package command tells it
-	stdout, stderr parallel.Stream // in place of the result's; nil: those
+	// The remaining fields matter mainly for tasks that ran on another node.
+	host           string          // the node's name; "" means this machine
+	bytesSent      int64           // bytes sent to the node, or piped to a local command
+	failureDetail  string          // the kind of failure, such as command.Timeout
+	stdout, stderr parallel.Stream // if not nil, these replace the streams of result
 }
 
-// streams are what the command printed.
+// streams returns the standard output and standard error of the command.
 func (f *finishedTask) streams() (stdout, stderr parallel.Stream) {
 	if f.stdout != nil {
 		return f.stdout, f.stderr
@@ -64,15 +64,15 @@ func (f *finishedTask) discardOutput() {
 	stderr.Close()
 }
 
-// skipOutput says that a row will print nothing, so that others do not wait for it.
+// skipOutput records that a row will print nothing, so that later rows do not wait for it under --keep-order.
 func (x *execution) skipOutput(row parallel.Row) {
 	if x.options.print.keepOrder {
-		x.output.Put(parallel.Output{Seq: row.Seq}) // the one that broke the output has said so
+		x.output.Put(parallel.Output{Seq: row.Seq}) // the write that first failed has reported any error
 		x.joblog.skip(row.Seq)
 	}
 }
 
-// notStartedResult is the result of a row that cannot be made a command.
+// notStartedResult returns the failed result of a row for which no command was started.
 func notStartedResult(err error) proc.Result {
 	return proc.Result{Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}, Start: time.Now()}
 }
@@ -81,7 +81,7 @@ func (x *execution) attemptOnce(ctx context.Context, c proc.Command, f *finished
 	x.runWithTimeout(ctx, f, func(ctx context.Context) proc.Result { return x.runProcess(ctx, c, f) })
 }
 
-// runWithTimeout has a command run for no longer than --timeout allows.
+// runWithTimeout calls perform under the limit of --timeout, and stores the result in f.
 func (x *execution) runWithTimeout(ctx context.Context, f *finishedTask, perform func(context.Context) proc.Result) {
 	timed, end := x.timeouts.begin(ctx, f.leash)
 	f.result = perform(timed)
@@ -94,8 +94,8 @@ func (x *execution) runWithTimeout(ctx context.Context, f *finishedTask, perform
 	}
 }
 
-// commit tells the world about a task: its results, the log, its output, and
-// the halter, which decides whether the run goes on.
+// commit publishes a finished task. It saves the task's results, adds it to the job log, prints its output, and halts
+// the run if the task meets the --halt condition.
 func (x *execution) commit(f finishedTask) error {
 	x.liveOutput.trimShown(&f)
 	failed := f.result.State != task.Done
@@ -162,15 +162,16 @@ func (x *execution) commit(f finishedTask) error {
 			f.beforeHalt()
 		}
 		x.halt()
-		if x.plan.halt.Now && !x.options.usesSemaphore() { // there it stands for the exit code
+		// With --semaphore, the halt only passes on the exit code, so background processes may continue.
+		if x.plan.halt.Now && !x.options.usesSemaphore() {
 			f.result.EndRest()
 		}
 	}
 	return nil
 }
 
-// commitLocal commits a row whose command ran in this process. If the row halts the run, the home gets its end first: a halt cancels the job, and the home
-// ignores ends that come later.
+// commitLocal commits a row that ran in this process. If the row halts the run, its end is reported to the home first,
+// because a halt cancels the job and the home ignores later reports.
 func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished) error {
 	c.mu.Lock()
 	f.nodeJob = u.session.nodeJob
@@ -179,7 +180,7 @@ func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished
 		c.mu.Lock()
 		report := u.reportEnd
 		end.Piece, end.Owner = u.piece, true
-		u.reportEnd, c.startsStopped = nil, true // the core that becomes free starts nothing
+		u.reportEnd, c.startsStopped = nil, true // the freed core must not start another command
 		c.mu.Unlock()
 		if report != nil {
 			report(steal.End{Finished: end})
@@ -188,7 +189,8 @@ func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished
 	return c.run.commit(f)
 }
 
-// exitCode is the exit code of a command, 128+n after a signal, and late if its time was up.
+// exitCode returns the exit code of the command. That is 128+N if signal N killed it, and the value late if it timed
+// out.
 func (f *finishedTask) exitCode(late int) int {
 	switch {
 	case f.result.State == task.Done:
@@ -201,7 +203,7 @@ func (f *finishedTask) exitCode(late int) int {
 	return max(1, f.result.Exit)
 }
 
-// joblogEntry is the line of the job log.
+// joblogEntry returns the task's entry for the job log.
 func (f *finishedTask) joblogEntry() parallel.Entry {
 	stdout, _ := f.streams()
 	e := parallel.Entry{
@@ -212,12 +214,13 @@ func (f *finishedTask) joblogEntry() parallel.Entry {
 		e.Exit = exitSkipped
 	}
 	if f.timedOut {
-		e.Exit, e.Signal = -1, int(syscall.SIGTERM) // as parallel tells it
+		e.Exit, e.Signal = -1, int(syscall.SIGTERM) // as GNU parallel logs a timeout
 	}
 	return e
 }
 
-// jsonRecord is the line of --output json. It takes the streams.
+// jsonRecord returns the task's line for --output json. The returned stream takes ownership of the task's output
+// streams.
 func (f *finishedTask) jsonRecord() (parallel.Stream, error) {
 	r := parallel.Record{
 		Seq: f.row.Seq, Inputs: f.row.Columns, Command: f.commandLine, State: f.result.State.String(), Host: cmp.Or(f.host, joblogLocalHost),
@@ -227,7 +230,7 @@ func (f *finishedTask) jsonRecord() (parallel.Stream, error) {
 	}
 	switch {
 	case f.timedOut:
-		r.State, r.Signal = command.Timeout, int(syscall.SIGTERM) // as in the job log, wherever it ran
+		r.State, r.Signal = command.Timeout, int(syscall.SIGTERM) // as in the job log, on any node
 	case f.failureDetail == command.OutOfMemory, errors.As(f.result.Err, new(*proc.MemoryError)):
 		r.State = command.OutOfMemory
 	}
@@ -240,11 +243,11 @@ func discardOutput(r proc.Result) {
 	r.Stderr.Close()
 }
 
-// abbreviate is the start of a command line.
+// abbreviate shortens a command line for use in an error message.
 func abbreviate(line string) string { return task.Clip(line, 200) }
 
-// preferredSlot is the slot that a row gets if commands start one by one: its own number for
-// the first ones.
+// preferredSlot returns the slot that a row would get if commands started strictly in order. The first maxJobs rows
+// prefer the slot with their own number, and later rows get 0, which means any slot.
 func (x *execution) preferredSlot(seq uint64) int {
 	if seq <= uint64(x.maxJobs) {
 		return int(seq)
@@ -252,14 +255,15 @@ func (x *execution) preferredSlot(seq uint64) int {
 	return 0
 }
 
-// echoCommand prints the command of a row on standard error, with --verbose.
+// echoCommand prints a command line to standard error if --verbose is set.
 func (x *execution) echoCommand(line string) {
 	if x.options.print.verbose {
 		fmt.Fprintln(x.stderr, line)
 	}
 }
 
-// buildCommand is what to execute for a row whose line is line.
+// buildCommand returns the process to start for row, given its expanded command line. It also creates the row's working
+// directory and its --template files.
 func (x *execution) buildCommand(row parallel.Row, line string) (proc.Command, error) {
 	for _, v := range row.Columns {
 		if strings.IndexByte(v, 0) >= 0 {
@@ -284,11 +288,13 @@ func (x *execution) buildCommand(row parallel.Row, line string) (proc.Command, e
 	return c, nil
 }
 
-// rowEnv are those that tell a command about its row: with the rules of GNU parallel, if the command names them, or with --process-slot-var.
+// rowEnv returns the environment variables that describe row to its command. The PARALLEL_* variables are set in GNU
+// parallel's dialect, or if the command mentions them. --process-slot-var adds one more variable.
 func (x *execution) rowEnv(row *parallel.Row) (env []string) {
 	if x.options.activeDialect().setsParallelEnv || x.inputs.template.UsesVariables() {
 		env = []string{
-			"PARALLEL_SEQ=" + strconv.FormatUint(row.Seq, 10), "PARALLEL_JOBSLOT=" + strconv.Itoa(max(1, row.Slot)), // a peer's command has no slot of its own
+			// A command on a peer has no slot, so it gets slot 1.
+			"PARALLEL_SEQ=" + strconv.FormatUint(row.Seq, 10), "PARALLEL_JOBSLOT=" + strconv.Itoa(max(1, row.Slot)),
 			"PARALLEL_PID=" + strconv.Itoa(os.Getpid()), "PARALLEL_SSHLOGIN=:", "PARALLEL_SSHHOST=:",
 		}
 	}
@@ -298,7 +304,8 @@ func (x *execution) rowEnv(row *parallel.Row) (env []string) {
 	return env
 }
 
-// directoryOf is where the command of a row runs; "" is here.
+// directoryOf returns the working directory for the command of row, or "" for the current directory. If --workdir has
+// replacement strings, it creates the directory.
 func (x *execution) directoryOf(row parallel.Row) (string, error) {
 	if x.inputs.workdirTemplate == nil {
 		return x.plan.dir, nil
@@ -310,7 +317,7 @@ func (x *execution) directoryOf(row parallel.Row) (string, error) {
 	return dir, nil
 }
 
-// runProcess runs c: its output is captured, or goes out while it runs.
+// runProcess runs c on this machine. The output is captured, or printed while c runs if the flags ask for that.
 func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedTask) proc.Result {
 	if x.runningCount.Add(1) > 1 {
 		x.raiseMaxProcs()
@@ -322,7 +329,8 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 			return notStartedResult(fmt.Errorf("task %d: cannot open its standard input: %w", f.row.Seq, err))
 		}
 		defer in.Close()
-		c.Stdin, c.Foreground = in, render.IsTerminal(in) // else the terminal stops it when it reads
+		// A background process that reads from the terminal would be stopped.
+		c.Stdin, c.Foreground = in, render.IsTerminal(in)
 	}
 	defer x.options.terminal.giveTerminal(&c).Close()
 	c.Leash, c.Used = f.leash, f.usage
@@ -337,7 +345,7 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 	}
 	switch {
 	case x.options.print.ungroup:
-		if head != "" { // a device may refuse to take nothing, too
+		if head != "" { // even an empty write fails on some devices
 			if _, err := io.WriteString(x.streams.out, head); err != nil {
 				x.stopper.Stop(asWriteError(err))
 			}
@@ -349,7 +357,7 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 		if x.latestLines != nil {
 			finish = x.showLatest(&c, f.row, finish)
 		}
-		io.WriteString(c.Stdout, head) // an error comes again at the end
+		io.WriteString(c.Stdout, head) // finish reports any error
 		result := x.runCommand(ctx, c)
 		if err := finish(); err != nil {
 			x.stopper.Stop(err)
@@ -360,7 +368,8 @@ func (x *execution) runProcess(ctx context.Context, c proc.Command, f *finishedT
 	return x.runCommand(ctx, c)
 }
 
-// showLatest has c print on its line of the terminal, and on standard error only if that goes elsewhere. It returns what to call at the end of c, which is finish and more.
+// showLatest directs the output of c to its own terminal line for --latest-line. Standard error is included only if the
+// run's standard error is a terminal. It returns a function to call when c has ended, which also calls finish.
 func (x *execution) showLatest(c *proc.Command, row parallel.Row, finish func() error) func() error {
 	tag := ""
 	if x.inputs.tagsOutput {

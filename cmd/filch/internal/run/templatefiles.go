@@ -9,9 +9,10 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A templateFile is a file with replacement strings, of which each command gets a copy with its own values, as --template asks.
+// A templateFile is a file given with --template. Each command gets a copy in which the replacement strings are
+// expanded.
 type templateFile struct {
-	name *parallel.Template // of the copy
+	name *parallel.Template // the path of the copy
 	text *parallel.Template
 }
 
@@ -38,7 +39,7 @@ func (in *runInputs) readTemplates(flags []string) error {
 	return nil
 }
 
-// writeTemplateCopies writes the copies for a row.
+// writeTemplateCopies writes the expanded copy of each template file for row.
 func (in *runInputs) writeTemplateCopies(row parallel.Row) error {
 	for _, t := range in.templateFiles {
 		if err := os.WriteFile(t.name.Line(row), []byte(t.text.Line(row)), 0o666); err != nil {
@@ -48,7 +49,8 @@ func (in *runInputs) writeTemplateCopies(row parallel.Row) error {
 	return nil
 }
 
-// removeTemplateCopies removes them when the command of the row has ended, which may have done so itself.
+// removeTemplateCopies removes the copies for row after its command has ended. It ignores errors, because the command
+// may have removed them itself.
 func (in *runInputs) removeTemplateCopies(row parallel.Row) {
 	for _, t := range in.templateFiles {
 		os.Remove(t.name.Line(row))

@@ -13,7 +13,8 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// terminalOptions are the flags of run that give commands the terminal, or ask there whether a command is to run.
+// terminalOptions are the flags of "filch run" that give commands access to the terminal, or ask for confirmation
+// before each command.
 type terminalOptions struct {
 	tty         bool
 	openTTY     bool
@@ -31,10 +32,11 @@ func (o *terminalOptions) register(f *pflag.FlagSet) {
 	f.Lookup("open-tty").Hidden = true
 }
 
-// terminalPath is the terminal of this process, wherever its standard streams go.
+// terminalPath names the controlling terminal of this process, even if its standard streams are redirected.
 const terminalPath = "/dev/tty"
 
-// giveTerminal has a command read from the terminal, if there is one, as --tty asks. The caller closes what it returns.
+// giveTerminal connects the standard input of c to the terminal for --tty and --open-tty, if there is a terminal and c
+// has no other input. The caller must close the result.
 func (o *terminalOptions) giveTerminal(c *proc.Command) io.Closer {
 	if !o.tty && !o.openTTY || c.Stdin != nil {
 		return io.NopCloser(nil)
@@ -47,13 +49,13 @@ func (o *terminalOptions) giveTerminal(c *proc.Command) io.Closer {
 	return f
 }
 
-// An asker asks at the terminal whether a command is to run. It is safe for concurrent use.
+// A prompter asks the user on the terminal whether to run a command. It is safe for concurrent use.
 type prompter struct {
-	mu       sync.Mutex // held during a question
+	mu       sync.Mutex // held from a prompt until its answer
 	terminal *bufio.Reader
 }
 
-// confirm returns the answer for a command line.
+// confirm prints a command line to out as a prompt, and reports whether the user's answer begins with y.
 func (a *prompter) confirm(line string, out io.Writer) (yes bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -62,7 +64,7 @@ func (a *prompter) confirm(line string, out io.Writer) (yes bool, err error) {
 		if err != nil {
 			return false, fmt.Errorf("--interactive requires a terminal: %w", err)
 		}
-		a.terminal = bufio.NewReader(f) // it is open until the process ends, since a read cannot be interrupted
+		a.terminal = bufio.NewReader(f) // never closed, because a pending read cannot be interrupted
 	}
 	fmt.Fprintf(out, "%s ?...", line)
 	answer, err := a.terminal.ReadString('\n')

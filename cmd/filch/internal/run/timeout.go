@@ -13,30 +13,30 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// A timeoutError is the cause of an attempt that ran too long.
+// A timeoutError is the cancellation cause of an attempt that exceeded its time limit.
 type timeoutError struct{ limit time.Duration }
 
 func (t timeoutError) Error() string {
 	return fmt.Sprintf("timed out after %v", t.limit.Round(time.Millisecond))
 }
 
-// A timekeeper ends attempts that run too long. If the limit is a part of the
-// median it is not known at first, and changes as commands end; the limit then holds
-// for those that run already, too. It is safe for concurrent use.
+// A timeoutTracker cancels attempts that run too long. A limit that is a percentage of the median run time is unknown
+// at first and changes as commands end. A new limit also applies to the attempts that are already running. It is safe
+// for concurrent use.
 type timeoutTracker struct {
 	timeout parallel.Timeout
 
 	mu         sync.Mutex
 	median     parallel.Median
-	armedLimit time.Duration // the limit that timers were set for last
+	armedLimit time.Duration // the limit for which all timers were last set
 	running    map[*timedAttempt]struct{}
 }
 
-// A timed is an attempt that runs.
+// A timedAttempt is a running attempt that a timeoutTracker watches.
 type timedAttempt struct {
 	tracker   *timeoutTracker
 	startedAt time.Time
-	leash     *proc.Leash // that stops the attempt now and then; nil: none does
+	leash     *proc.Leash // can freeze the attempt; may be nil
 	cancel    context.CancelCauseFunc
 	timer     *time.Timer // nil while there is no limit
 }
@@ -45,9 +45,10 @@ func newTimeoutTracker(t parallel.Timeout) *timeoutTracker {
 	return &timeoutTracker{timeout: t, running: map[*timedAttempt]struct{}{}}
 }
 
-// begin starts the clock of an attempt. The context ends with a timeoutError when its time is
-// up. end must be called when the attempt has ended; it says whether that was by
-// itself, so that its time counts. The time in which the command is stopped on a leash, which may be nil, does not count.
+// begin starts the clock for an attempt. The returned context is cancelled with a timeoutError when the attempt exceeds
+// the limit. Time during which the leash l has frozen the command does not count; l may be nil. The caller must call
+// end when the attempt has ended, with byItself set if it was not cancelled, so that its run time counts towards the
+// median.
 func (k *timeoutTracker) begin(parent context.Context, l *proc.Leash) (ctx context.Context, end func(byItself bool)) {
 	if k.timeout == (parallel.Timeout{}) {
 		return parent, func(bool) {}
@@ -61,7 +62,7 @@ func (k *timeoutTracker) begin(parent context.Context, l *proc.Leash) (ctx conte
 	return ctx, t.end
 }
 
-// elapsed returns how long the attempt has run.
+// elapsed returns how long the attempt has run, excluding the time during which it was frozen.
 func (t *timedAttempt) elapsed() time.Duration {
 	d := time.Since(t.startedAt)
 	if t.leash != nil {
@@ -70,7 +71,8 @@ func (t *timedAttempt) elapsed() time.Duration {
 	return d
 }
 
-// minRecheckDelay is the least time until a timer looks again whether its attempt is still stopped.
+// minRecheckDelay is the shortest timer for an attempt that can be frozen. It prevents busy polling while the attempt
+// is frozen just short of its limit.
 const minRecheckDelay = 50 * time.Millisecond
 
 func (t *timedAttempt) end(byItself bool) {
@@ -88,7 +90,8 @@ func (t *timedAttempt) end(byItself bool) {
 	}
 	k.median.Add(took)
 	limit := k.timeout.Limit(&k.median)
-	// A timer that comes early is set again; only those that would come late need care.
+	// A timer that fires too early sets itself again, so the timers need resetting only if the limit has shrunk
+	// noticeably.
 	const worthIt = 0.9
 	if limit != 0 && (k.armedLimit == 0 || float64(limit) < float64(k.armedLimit)*worthIt) {
 		k.armedLimit = limit
@@ -98,14 +101,14 @@ func (t *timedAttempt) end(byItself bool) {
 	}
 }
 
-// limit is how long an attempt may take that begins now; 0 is without limit.
+// limit returns the current time limit for an attempt, or 0 if there is none.
 func (k *timeoutTracker) limit() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.timeout.Limit(&k.median)
 }
 
-// recordRunTime counts an attempt that ended by itself elsewhere.
+// recordRunTime adds the run time of an attempt that finished on another node to the median.
 func (k *timeoutTracker) recordRunTime(took time.Duration) {
 	if k.timeout.Percent == 0 {
 		return
@@ -115,7 +118,7 @@ func (k *timeoutTracker) recordRunTime(took time.Duration) {
 	k.median.Add(took)
 }
 
-// arm sets the timer of t. The caller holds k.mu.
+// arm sets the timer of t for the given limit. The caller must hold t.tracker.mu.
 func (t *timedAttempt) arm(limit time.Duration) {
 	if limit == 0 {
 		return
@@ -143,7 +146,8 @@ func (t *timedAttempt) expire() {
 	t.cancel(timeoutError{limit})
 }
 
-// parseTermSeq reads --term-seq: names or numbers of signals, each with how long a command has to act on it, in milliseconds.
+// parseTermSeq parses --term-seq: a comma-separated list of signal names or numbers, each followed by the milliseconds
+// that a command gets to react to it.
 func parseTermSeq(s string) (asks []proc.Ask, err error) {
 	for words := strings.Split(s, ","); len(words) > 0; {
 		a := proc.Ask{Signal: signalNamed(strings.TrimPrefix(strings.ToUpper(words[0]), "SIG"))}
@@ -165,5 +169,5 @@ func parseTermSeq(s string) (asks []proc.Ask, err error) {
 	return asks, nil
 }
 
-// maxSignal is the largest number of a signal, of Linux.
+// maxSignal is the highest signal number on Linux.
 const maxSignal = 64

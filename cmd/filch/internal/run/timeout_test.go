@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A limit that becomes known, or shrinks, holds for attempts that run already.
+// TestTimekeeper checks that a limit that becomes known, or shrinks, applies to attempts that are already running.
 func TestTimekeeper(t *testing.T) {
 	k := newTimeoutTracker(parallel.Timeout{Percent: 100})
 	slow, endSlow := k.begin(t.Context(), nil)
@@ -17,7 +17,7 @@ func TestTimekeeper(t *testing.T) {
 		_, end := k.begin(t.Context(), nil)
 		end(true)
 	}
-	<-slow.Done() // of a median of next to nothing
+	<-slow.Done() // the median is close to zero, so this attempt times out
 	if k.running == nil || len(k.running) != 1 {
 		t.Errorf("%d run", len(k.running))
 	}
@@ -28,7 +28,7 @@ func TestTimekeeper(t *testing.T) {
 	}
 }
 
-// Starts are kept apart, and the end of the run ends the wait.
+// TestPace checks that a startPacer spaces out starts, and that the end of the run ends the wait.
 func TestPace(t *testing.T) {
 	p := startPacer{interval: time.Hour}
 	s := cli.NewStopper(t.Context())

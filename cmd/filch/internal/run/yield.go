@@ -6,10 +6,12 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// This file stops commands of this run, or ends them, when their home says that another tenant lacks its share (--yield).
+// This file implements --yield. It freezes or kills commands of this run when their home reports that another tenant is
+// not getting its share.
 
-// yieldPolicy returns what may happen to running commands of this run for another tenant. What was printed already cannot be dropped, nor what was read from our own
-// standard input be read again, so such commands do not start anew; those that --memsuspend stops have a leash of its own.
+// yieldPolicy returns how the run's commands may be preempted for another tenant. Commands that print directly or read
+// the run's standard input can be frozen but not restarted, because their output cannot be withdrawn and their input
+// cannot be read again. With --memsuspend they cannot be frozen either, because the Suspender controls their leashes.
 func (x *execution) yieldPolicy() task.Yield {
 	switch {
 	case x.gates.suspender != nil:
@@ -20,7 +22,8 @@ func (x *execution) yieldPolicy() task.Yield {
 	return x.plan.terms.Yield
 }
 
-// newLeash returns the leash of a command that is about to start; nil: nothing may happen to it.
+// newLeash returns the leash through which the home can freeze or kill a command that is about to start. It returns nil
+// if the run's yield policy allows neither.
 func (c *client) newLeash() *proc.Leash {
 	if c.run.yieldPolicy() == task.YieldBeside {
 		return nil
@@ -28,8 +31,9 @@ func (c *client) newLeash() *proc.Leash {
 	return proc.NewLeash(proc.Forever)
 }
 
-// Order implements home.Owner. A run that starts nothing more has cancelled its jobs, and its commands come to their end all the same; when
-// the run or its home ends, no command is stopped any more.
+// Order implements home.Owner. It ignores Halt once the run has stopped starting commands, because the run has then
+// cancelled its jobs itself and its running commands should finish. It no longer freezes or takes back commands after
+// the run or this home has stopped.
 func (h *homeSession) Order(index uint64, o steal.Order) {
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
@@ -52,7 +56,7 @@ func (h *homeSession) Order(index uint64, o steal.Order) {
 	}
 }
 
-// thawAll lets all commands go on that the post's home has stopped. The caller has mu.
+// thawAll resumes all commands that the session's home has frozen. The caller must hold client.mu.
 func (h *homeSession) thawAll() {
 	for _, u := range h.client.unfinished {
 		if u.session == h && u.leash != nil {

@@ -11,17 +11,18 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A caller is a process above this one.
+// An ancestor is the parent of this process, or a process further up the tree.
 type ancestor struct {
-	args    []string // the first words that it was started with, or its whole command line as the only one
-	program string   // the path of its program; "" if that is not known
+	args    []string // its first arguments, or its whole command line as a single element
+	program string   // the path of its executable; "" if unknown
 }
 
-// maxAncestors bounds the search: a process table that is read while it changes may have a circle in it.
+// maxAncestors limits the search, because a process table that changes while it is read may appear to contain a cycle.
 const maxAncestors = 1000
 
-// shellPath returns the path of the shell that the process is by its name; "" if it is not there. The shell of a login may
-// be called sh whatever it is, and then its program is what counts, as it is where PATH does not lead to it.
+// shellPath returns the path of the shell that the ancestor runs under the given name, or "" if it cannot be found. It
+// uses the ancestor's executable if name is not in PATH, and also for a login shell called sh, since any shell may be
+// started under that name.
 func (c *ancestor) shellPath(name string, login bool) string {
 	own := ""
 	if words, _ := parallel.ShellOf([]string{c.program}); words != nil {
@@ -33,7 +34,7 @@ func (c *ancestor) shellPath(name string, login bool) string {
 	return cmp.Or(findProgram(name), own)
 }
 
-// ancestorsFromPS asks ps(1), on systems where processes are no files.
+// ancestorsFromPS returns process pid and its ancestors according to ps(1), for systems without /proc.
 func ancestorsFromPS(pid int) iter.Seq[ancestor] {
 	return func(yield func(ancestor) bool) {
 		out, err := exec.Command("ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "args=").Output()
@@ -64,7 +65,8 @@ func ancestorsFromPS(pid int) iter.Seq[ancestor] {
 	}
 }
 
-// ancestors returns the processes above this one, the nearest first: from /proc, or by ps(1) where there is none.
+// ancestors returns the ancestors of this process, starting with its parent. It reads /proc, or runs ps(1) on systems
+// without /proc.
 func ancestors() iter.Seq[ancestor] {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		return ancestorsFromPS(os.Getppid())
@@ -76,7 +78,7 @@ func ancestors() iter.Seq[ancestor] {
 			line, err := os.ReadFile(dir + "/cmdline")
 			stat, err2 := os.ReadFile(dir + "/stat")
 			if err != nil || err2 != nil {
-				return // the last one, or one that we may not see
+				return // the top of the tree, or a process that this user may not inspect
 			}
 			args := strings.SplitN(string(line), "\x00", 3)
 			program, _ := os.Readlink(dir + "/exe")
@@ -84,7 +86,7 @@ func ancestors() iter.Seq[ancestor] {
 				return
 			}
 			_, rest, _ := strings.Cut(string(stat[strings.LastIndexByte(string(stat), ')')+1:]), " ")
-			f := strings.Fields(rest) // state, parent, …
+			f := strings.Fields(rest) // the state, the parent's ID and further fields
 			if len(f) < 2 {
 				return
 			}

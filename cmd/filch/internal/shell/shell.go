@@ -23,23 +23,24 @@ import (
 
 // A Shell runs the command lines that need one, as "SHELL -c LINE". It is safe for concurrent use.
 type Shell struct {
-	Argv   []string // its program, and what comes before -c; nil is sh, as package proc finds it
-	Name   string   // by which another machine finds the program
+	Argv   []string // the program and the arguments before -c; nil means the sh of package proc
+	Name   string   // the name under which other machines find the program
 	Syntax parallel.Syntax
 	bypass bypassPolicy
-	Dir    string // where commands run; "" is here
+	Dir    string // the commands' working directory; "" means the current one
 
-	mu          sync.Mutex      // guards known
-	bypassCache map[string]bool // by the first word of a plain line: whether the shell only starts a program
+	mu          sync.Mutex      // guards bypassCache
+	bypassCache map[string]bool // results of canBypass, by the first word of the command line
 }
 
-// An omission says whether a plain line, which is a program and its arguments, may be executed without its shell.
+// A bypassPolicy determines whether a plain command line, which is just a program and its arguments, may be executed
+// without starting the shell.
 type bypassPolicy uint8
 
 const (
-	bypassAlways     bypassPolicy = iota // the shell does nothing else
-	bypassAfterProbe                     // it reads startup files, which may define anything: ask it (probeIsProgram)
-	bypassNever                          // what the shell does is not known
+	bypassAlways     bypassPolicy = iota // the shell would only start the program
+	bypassAfterProbe                     // startup files may redefine the program; see probeIsProgram
+	bypassNever                          // the shell's behaviour is unknown
 )
 
 // Choose returns the shell that GNU parallel would use, so that a command means the same as where it was typed. That
@@ -71,14 +72,14 @@ func chooseShellFrom(getenv func(string) string, callers iter.Seq[ancestor]) (*S
 		}
 		break
 	}
-	// The shell of an account without logins is a program that refuses them.
+	// An account that cannot log in has a program such as nologin as its shell.
 	if path := findProgram(getenv("SHELL")); path != "" && !strings.HasSuffix(path, "/nologin") && !strings.HasSuffix(path, "/false") {
 		return New([]string{path}, getenv), nil
 	}
 	return New([]string{"sh"}, getenv), nil
 }
 
-// findProgram returns the path of a program; "" if there is none.
+// findProgram returns the path of the named program, or "" if it is not found.
 func findProgram(name string) string {
 	path, err := exec.LookPath(name)
 	if err != nil && path == "" {
@@ -131,9 +132,10 @@ func (s *Shell) Command(words []string, line string) proc.Command {
 	return proc.Command{Argv: s.shellArgv(s.Argv[0], line)}
 }
 
-// portableCommand is the same for another machine, which finds the shell by its name, or has to say that it has none: words
-// to execute, and a line for sh, which each machine has. With both, the line is what the words are made of, and sh gets
-// it where it has other ideas of them.
+// portableCommand is like Command, but for another machine, which looks up the shell by its name and reports an error
+// if it is missing. It returns the arguments to execute, a script for sh, which every machine has, or both. If both are
+// set, argv is the result of splitting script, and the other machine falls back to script if its sh would treat those
+// words differently.
 func (s *Shell) portableCommand(words []string, line string) (argv []string, script string) {
 	switch {
 	case s.Argv == nil:
@@ -154,7 +156,7 @@ func (s *Shell) RemoteCommand(variables, words []string, line string) (argv []st
 	case s.Syntax == parallel.Bourne:
 		return s.portableCommand(nil, "export "+strings.Join(variables, " ")+"; "+line)
 	}
-	argv, _ = s.portableCommand(nil, line) // there is no script: this is not sh
+	argv, _ = s.portableCommand(nil, line) // the script result is empty, because this shell is not sh
 	return append(append([]string{"env"}, variables...), argv...), ""
 }
 
@@ -173,8 +175,8 @@ func (s *Shell) WithDefinitions(definitions, line string) string {
 	return definitions + "\n" + line
 }
 
-// shellArgv are the words that have the shell run line. A blank keeps a line that begins with "-"
-// or "+" from being taken for options.
+// shellArgv returns the arguments that make the shell at program run line. If line begins with "-" or "+", a space is
+// prepended so that the shell does not parse it as options.
 func (s *Shell) shellArgv(program, line string) []string {
 	if strings.HasPrefix(line, "-") || strings.HasPrefix(line, "+") {
 		line = " " + line
@@ -182,10 +184,12 @@ func (s *Shell) shellArgv(program, line string) []string {
 	return append(append([]string{program}, s.Argv[1:]...), "-c", line)
 }
 
-// maxBypassCache bounds what is remembered of first words. Only lines that are commands themselves have many.
+// maxBypassCache limits the size of Shell.bypassCache. Only runs that read whole command lines as inputs have that many
+// different first words.
 const maxBypassCache = 4096
 
-// canBypass reports whether the shell does nothing with line but start the program words[0] with these words.
+// canBypass reports whether the shell would do nothing with line except start the program words[0] with the arguments
+// in words.
 func (s *Shell) canBypass(words []string, line string) bool {
 	if s.bypass == bypassNever || proc.Words(words, line).Argv == nil {
 		return false
@@ -208,7 +212,7 @@ func WordsOf(t *parallel.Template, row parallel.Row, line string) []string {
 	if !t.Verbatim() {
 		return t.Words(row)
 	}
-	c, _ := proc.Parse(line) // a NUL in there is found when the command is started
+	c, _ := proc.Parse(line) // a NUL byte in line is reported when the command starts
 	return c.Argv
 }
 
@@ -240,15 +244,16 @@ func WarnOfSplitting(out io.Writer, command []string) {
 }
 
 const (
-	// maxProbes is how many different words a shell is asked about. Commands with further ones run in the shell.
+	// maxProbes limits how many different programs probeIsProgram asks the shell about. Commands with further programs
+	// run in the shell.
 	maxProbes = 8
-	// probeTimeout is how long an answer may take. Startup files that take longer than that hold up every command.
+	// probeTimeout limits the duration of a probe. Startup files that take this long delay every command anyway.
 	probeTimeout = 10 * time.Second
 )
 
-// probeIsProgram asks the shell whether a line that begins with word starts the program of that name, in the
-// environment that is ours. The startup files of the shell may define a function or an alias of that name, or change variables. One
-// question costs as much as running one command in the shell. The caller has s.mu.
+// probeIsProgram starts the shell to find out whether a line that begins with word would run the program of that name
+// with an unchanged environment. The shell's startup files may define a function or an alias of that name, or change
+// variables. A probe costs as much as running one command in the shell. The caller must hold s.mu.
 func (s *Shell) probeIsProgram(word string) bool {
 	if len(s.bypassCache) >= maxProbes {
 		return false
@@ -271,7 +276,9 @@ func (s *Shell) probeIsProgram(word string) bool {
 	return answerMeansProgram(answer, word) && sameEnvironment(strings.Split(strings.TrimSuffix(environ, "\n"), "\n"), os.Environ())
 }
 
-// answerMeansProgram reads the answer of bash and fish, of zsh, or of csh. A built-in command that does what the program does is one.
+// answerMeansProgram reports whether answer, the output of "type -t" (bash, fish), "whence -w" (zsh) or "which" (csh),
+// identifies word as a program. The built-in commands echo, true and false count, because they behave like the
+// programs.
 func answerMeansProgram(answer, word string) bool {
 	switch strings.TrimPrefix(answer, word+": ") {
 	case "file", "command", "hashed":
@@ -282,10 +289,11 @@ func answerMeansProgram(answer, word string) bool {
 	return strings.HasPrefix(answer, "/")
 }
 
-// shellSetVariables are variables that shells set by themselves.
+// shellSetVariables lists the environment variables that shells set by themselves.
 var shellSetVariables = strings.Fields("_ SHLVL PWD OLDPWD LOGNAME USER HOST GROUP HOSTTYPE MACHTYPE OSTYPE VENDOR NLSPATH")
 
-// sameEnvironment compares what env prints with our environment, apart from what shells set by themselves.
+// sameEnvironment reports whether printed, the output lines of env(1), matches the environment own, ignoring
+// shellSetVariables.
 func sameEnvironment(printed, own []string) bool {
 	ours := strings.Split(strings.Join(own, "\n"), "\n")
 	lines := func(all []string) []string {

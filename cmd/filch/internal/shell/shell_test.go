@@ -14,7 +14,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// The shell is that of $PARALLEL_SHELL, else the nearest above filch, else that of $SHELL, else sh.
+// TestTheShellIsTheOneThatParallelTakes checks the order of preference: $PARALLEL_SHELL, the nearest shell among the
+// ancestors, $SHELL, and finally sh.
 func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 	bin := t.TempDir()
 	for _, name := range []string{"sh", "bash", "zsh", "fish", "busybox", "nologin"} {
@@ -28,7 +29,7 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 		about   string
 		environ map[string]string
 		callers []ancestor
-		want    []string // nil: sh
+		want    []string // nil means sh
 	}{
 		{"a script", nil, []ancestor{{args: []string{"/bin/bash", "./script"}}, {args: []string{"-zsh"}}}, []string{at("bash")}},
 		{"what lies between", nil, []ancestor{{args: []string{"xargs"}}, {args: []string{"timeout", "9"}}, {args: []string{"sudo"}}, {args: []string{"make"}}, {args: []string{"/usr/bin/fish"}}}, []string{at("fish")}},
@@ -54,7 +55,7 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 	}
 }
 
-// The processes above the test are found, with either means.
+// TestCallers checks that both ancestors and ancestorsFromPS find the ancestors of the test process.
 func TestCallers(t *testing.T) {
 	own, err := os.Executable()
 	if err != nil {
@@ -73,11 +74,12 @@ func TestCallers(t *testing.T) {
 	}
 }
 
-// A shell that reads startup files is left out only where it would start the program, in the same environment.
+// TestAShellWithStartupFilesIsAsked checks that a shell that reads startup files is bypassed only if it would start the
+// program with an unchanged environment.
 func TestAShellWithStartupFilesIsAsked(t *testing.T) {
 	for _, c := range []struct {
 		shell, file, text string
-		omits, runs       string // words that it only starts a program for, and others
+		omits, runs       string // programs that bypass the shell, and words that need it
 	}{
 		{"bash", "env", "f() { :; }", "gzip echo", "f"},
 		{"bash", "env", "export NEW=1", "", "gzip"},
@@ -110,7 +112,8 @@ func TestAShellWithStartupFilesIsAsked(t *testing.T) {
 	}
 }
 
-// To another machine goes the name of the shell, as a program with arguments, which each release understands.
+// TestTheShellTravelsByItsName checks that a command for another machine names the shell as a program with arguments, a
+// form that every release understands.
 func TestTheShellTravelsByItsName(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -135,7 +138,7 @@ func TestTheShellTravelsByItsName(t *testing.T) {
 	}
 }
 
-// What tells a command of a peer about its row reaches it in each shell.
+// TestVariablesTravel checks that the variables that describe a row reach a remote command in every shell.
 func TestVariablesTravel(t *testing.T) {
 	for _, name := range []string{"sh", "bash", "tcsh", "fish"} {
 		path, err := exec.LookPath(name)
@@ -152,7 +155,7 @@ func TestVariablesTravel(t *testing.T) {
 	}
 }
 
-// A machine without the shell refuses the command, and the error says what is missing, and where.
+// TestAMachineWithoutTheShellIsTold checks that IsMissing recognises the error of a machine that lacks the shell.
 func TestAMachineWithoutTheShellIsTold(t *testing.T) {
 	sh := New([]string{"/opt/x/zsh"}, os.Getenv)
 	for reason, want := range map[string]bool{`"/opt/x/zsh": no such file: check the path`: true, `"gzip": command not found`: false, "": false} {

@@ -1,5 +1,5 @@
-// Package throttle holds commands back while this machine is busy. A [Throttle] delays their start for --load, --memfree,
-// --noswap and --limit, and a [Suspender] stops running commands for --memsuspend.
+// Package throttle limits commands while this machine is busy. A [Throttle] delays their start for --load, --memfree,
+// --noswap and --limit, and a [Suspender] suspends running commands for --memsuspend.
 //
 // This package is internal to the filch command and is not stable API.
 package throttle

@@ -10,15 +10,17 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// A Suspender stops the youngest commands while memory is short, and resumes them when there is more, as --memsuspend
-// asks. One command always runs, so that memory becomes free. A nil Suspender stops nothing. It is safe for concurrent
-// use.
+// A Suspender implements --memsuspend. It suspends the newest commands while memory is low, and resumes them when more
+// memory is free. One command always keeps running, so that memory is eventually released. A nil Suspender does
+// nothing. It is safe for concurrent use.
 type Suspender struct {
-	minFreeBytes int64 // bytes: below, one command runs; below twice as many, fewer than now
+	// minFreeBytes is the value of --memsuspend. With less free memory than this, only one command runs. With less than
+	// twice as much, each check suspends one more command.
+	minFreeBytes int64
 
 	mu           sync.Mutex
-	leashes      []*proc.Leash // of the commands, the oldest first
-	runningCount int           // commands that may run: the first ones
+	leashes      []*proc.Leash // one for each command, oldest first
+	runningCount int           // the first runningCount commands run, and the others are suspended
 }
 
 // Begin registers a command that is about to start. It returns the command's leash and a function to call when the
@@ -38,7 +40,7 @@ func (s *Suspender) Begin() (*proc.Leash, func()) {
 	return l, func() { s.unregister(l) }
 }
 
-// unregister forgets a command that has ended.
+// unregister removes a command that has ended.
 func (s *Suspender) unregister(l *proc.Leash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,7 +52,7 @@ func (s *Suspender) unregister(l *proc.Leash) {
 	s.setRunning(s.runningCount)
 }
 
-// adjust stops a command, or lets one go on, for so many free bytes.
+// adjust suspends or resumes commands according to the number of free bytes of memory.
 func (s *Suspender) adjust(free int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,7 +66,7 @@ func (s *Suspender) adjust(free int64) {
 	}
 }
 
-// setRunning has the n oldest commands run, at least one, and no others. The caller has mu.
+// setRunning lets the n oldest commands run, but at least one, and suspends the others. The caller must hold mu.
 func (s *Suspender) setRunning(n int) {
 	n = min(max(n, 1), len(s.leashes))
 	for ; s.runningCount < n; s.runningCount++ {

@@ -2,7 +2,8 @@ package throttle
 
 import "testing"
 
-// TestSuspender: while memory is short the youngest commands are stopped, one always runs, and all go on when there is enough.
+// TestSuspender checks that the newest commands are suspended while memory is low, that one always runs, and that all
+// resume when enough memory is free.
 func TestSuspender(t *testing.T) {
 	s := &Suspender{minFreeBytes: 100}
 	ends := make([]func(), 4)
@@ -18,7 +19,7 @@ func TestSuspender(t *testing.T) {
 		}
 	}
 	s.adjust(50)
-	ends[0]() // the only one that runs
+	ends[0]() // end the only running command
 	if s.runningCount != 1 || len(s.leashes) != 3 {
 		t.Errorf("after the end of the oldest %d of %d commands run, want 1 of 3", s.runningCount, len(s.leashes))
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// Options are the flags of run that hold commands back while this machine is busy with other things.
+// Options are the flags of "filch run" that delay or suspend commands while this machine is busy.
 type Options struct {
 	load    string
 	memFree string
@@ -65,14 +65,14 @@ func (o *Options) FirstFlag() string {
 // A Throttle delays the start of commands while this machine is busy. A nil Throttle delays nothing. It is safe for
 // concurrent use.
 type Throttle struct {
-	maxLoad            int   // processes; 0: any number
-	minFreeBytes       int64 // bytes
+	maxLoad            int   // commands wait while this many processes are running; 0 means no limit
+	minFreeBytes       int64 // commands wait while less memory is free
 	noSwap             bool
-	maxDiskBusyPercent int    // percent of the time in which a disk is busy; 0: any
-	limitCommand       string // a command line for sh that fails while no command may start; "": none
+	maxDiskBusyPercent int    // commands wait while a disk is busier than this; 0 means no limit
+	limitCommand       string // commands wait while this sh command line fails; "" means no such check
 	notice             func(format string, args ...any)
 
-	mu       sync.Mutex // held while the caller waits: one command starts at a time
+	mu       sync.Mutex // held throughout Wait, so that commands are admitted one at a time
 	notified bool
 }
 
@@ -111,7 +111,7 @@ func (o *Options) NewThrottle(cpus int, notice func(string, ...any)) (*Throttle,
 	return t, nil
 }
 
-// parseLimit reads --limit, which has names for what other flags do.
+// parseLimit parses the value of --limit, which is either a built-in check (load, mem or io) or a shell command.
 func (t *Throttle) parseLimit(limit string, cpus int) (err error) {
 	name, value, _ := strings.Cut(strings.TrimSpace(limit), " ")
 	switch name {
@@ -132,13 +132,14 @@ func (t *Throttle) parseLimit(limit string, cpus int) (err error) {
 
 // NewSuspender returns the Suspender that --memsuspend asks for, or nil if the flag is not set.
 func (o *Options) NewSuspender() *Suspender {
-	if size, err := task.ParseBytes(o.memSuspend); err == nil && o.memSuspend != "" { // throttle tells of an error
+	// NewThrottle reports a parse error.
+	if size, err := task.ParseBytes(o.memSuspend); err == nil && o.memSuspend != "" {
 		return &Suspender{minFreeBytes: size}
 	}
 	return nil
 }
 
-// pollInterval is how often a busy machine is looked at.
+// pollInterval is how often a waiting Throttle or a Suspender checks the state of the machine.
 const pollInterval = time.Second
 
 // Wait blocks until a command may start. It returns false if ctx ends first.
@@ -165,7 +166,7 @@ func (t *Throttle) Wait(ctx context.Context) bool {
 	}
 }
 
-// busyReason returns why no command may start now; "" if one may.
+// busyReason returns the reason why no command may start now, or "" if a command may start.
 func (t *Throttle) busyReason() (why string, err error) {
 	if t.maxLoad > 0 {
 		running, err := runningProcesses()
@@ -199,7 +200,7 @@ func (t *Throttle) busyReason() (why string, err error) {
 
 var errNoProc = errors.New("checking this machine's load, memory or I/O requires /proc, which this system does not have")
 
-// runningProcesses is how many run now, apart from this one.
+// runningProcesses returns the number of currently runnable processes, not counting this one.
 func runningProcesses() (int, error) {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
@@ -214,7 +215,7 @@ func runningProcesses() (int, error) {
 	return max(0, n-1), err
 }
 
-// readProcValue reads a number from a line of a file in /proc.
+// readProcValue returns the number that follows name at the start of a line in a /proc file.
 func readProcValue(file, name string) (int64, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -228,13 +229,14 @@ func readProcValue(file, name string) (int64, error) {
 	return 0, errNoProc
 }
 
-// freeMemory is how many bytes commands may take without others having to give any.
+// freeMemory returns how many bytes of memory are available to new commands without swapping.
 func freeMemory() (int64, error) {
 	free, err := readProcValue("/proc/meminfo", "MemAvailable:")
 	return free * 1024, err
 }
 
-// diskBusyPercent is the percentage of a moment in which the busiest disk had something to do.
+// diskBusyPercent measures for sampleInterval, and returns the percentage of that time in which the busiest disk was
+// doing I/O.
 func diskBusyPercent() (int, error) {
 	before, err := diskBusyTimes()
 	if err != nil {
@@ -250,13 +252,13 @@ func diskBusyPercent() (int, error) {
 	return int(100 * most / time.Since(begun)), err
 }
 
-// diskBusyTimes is for how long each disk has been busy since the start of this machine.
+// diskBusyTimes returns the total time that each disk has spent on I/O since the machine booted.
 func diskBusyTimes() (map[string]time.Duration, error) {
 	text, err := os.ReadFile("/proc/diskstats")
 	if err != nil {
 		return nil, errNoProc
 	}
-	const name, busy = 2, 12 // fields of a line
+	const name, busy = 2, 12 // field indexes in a line of /proc/diskstats
 	times := make(map[string]time.Duration)
 	for line := range strings.Lines(string(text)) {
 		if f := strings.Fields(line); len(f) > busy {
@@ -267,7 +269,7 @@ func diskBusyTimes() (map[string]time.Duration, error) {
 	return times, nil
 }
 
-// isSwapping reports whether pages go both to disk and back within a moment.
+// isSwapping reports whether pages are both swapped in and swapped out within sampleInterval.
 func isSwapping() (bool, error) {
 	var before [2]int64
 	for round := range 2 {
@@ -289,5 +291,5 @@ func isSwapping() (bool, error) {
 	return true, nil
 }
 
-// sampleInterval is how long the movement of pages is counted.
+// sampleInterval is how long isSwapping and diskBusyPercent measure.
 const sampleInterval = 100 * time.Millisecond
