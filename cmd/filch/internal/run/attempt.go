@@ -18,8 +18,8 @@ func (c *client) runWorker(u *unfinishedRow) {
 	defer c.workers.Done()
 	for u != nil {
 		f := c.executeRow(u)
-		end, anew := c.finishAttempt(u, &f)
-		if anew {
+		end, rerun := c.finishAttempt(u, &f)
+		if rerun {
 			continue
 		}
 		if end != nil {
@@ -39,9 +39,9 @@ func (c *client) runWorker(u *unfinishedRow) {
 // finishAttempt records that the command of u has ended, and counts the calling worker as free. It returns the function
 // that reports the end to the home, or nil if no home is waiting for that report.
 //
-// If one home preempted the command and another home has started the row since, finishAttempt returns anew = true
+// If one home preempted the command and another home has started the row since, finishAttempt returns rerun = true
 // instead, and the caller must run the command again at once.
-func (c *client) finishAttempt(u *unfinishedRow, f *core.Finished) (end func(steal.End), anew bool) {
+func (c *client) finishAttempt(u *unfinishedRow, f *core.Finished) (end func(steal.End), rerun bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if taker := u.preemptedBy; taker != nil {

@@ -80,11 +80,11 @@ func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
 	}
 	settings, err := cli.ReadConfigFile("", os.Getenv)
 	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
-	said, where, _ := settings.Said("carry")
-	if len(said) == 1 && err == nil {
-		o.carry, err = strconv.ParseBool(said[0])
+	values, where, _ := settings.Said("carry")
+	if len(values) == 1 && err == nil {
+		o.carry, err = strconv.ParseBool(values[0])
 		if err != nil {
-			err = fmt.Errorf("%s: %q is not true or false", where, said[0])
+			err = fmt.Errorf("%s: %q is not true or false", where, values[0])
 		}
 	}
 	if err == nil && o.carry {

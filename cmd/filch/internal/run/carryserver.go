@@ -84,16 +84,16 @@ var machineCache struct {
 	by map[string]*machine.Machine
 }
 
-// cachedMachine returns the view of this machine for commands in dir, and opens it on first use. above is the root of
-// the enclosing build, or "".
-func cachedMachine(dir, above string, show []string) (*machine.Machine, error) {
+// cachedMachine returns the view of this machine for commands in dir, and opens it on first use. buildDir is the root
+// of the enclosing build, or "".
+func cachedMachine(dir, buildDir string, show []string) (*machine.Machine, error) {
 	machineCache.mu.Lock()
 	defer machineCache.mu.Unlock()
-	key := strings.Join(append([]string{dir, above}, show...), "\x00")
+	key := strings.Join(append([]string{dir, buildDir}, show...), "\x00")
 	if m := machineCache.by[key]; m != nil {
 		return m, nil
 	}
-	m, err := machine.Open(machine.Project{Dir: dir, Above: above, Show: show})
+	m, err := machine.Open(machine.Project{Dir: dir, Above: buildDir, Show: show})
 	if err != nil {
 		return nil, err
 	}
@@ -157,16 +157,16 @@ type fileRelay interface {
 
 // serve answers the file requests of peers in the background until close is called. One connection to the node is
 // always waiting for the next peer.
-func (c *carryServer) serve(at fileRelay) {
+func (c *carryServer) serve(relay fileRelay) {
 	if c != nil {
-		c.serving.Go(func() { c.acceptLoop(at) })
+		c.serving.Go(func() { c.acceptLoop(relay) })
 	}
 }
 
 // acceptLoop connects to the node, retrying after failures, until it has served one peer or the server is closed.
-func (c *carryServer) acceptLoop(at fileRelay) {
+func (c *carryServer) acceptLoop(relay fileRelay) {
 	for {
-		if conn, err := at.Files(c.ctx); err == nil && c.servePeer(at, conn) {
+		if conn, err := relay.Files(c.ctx); err == nil && c.servePeer(relay, conn) {
 			return
 		}
 		select {
@@ -182,7 +182,7 @@ const filesRetryDelay = 200 * time.Millisecond
 
 // servePeer waits for a peer on conn, opens a new connection for the next peer, and serves the first peer's requests.
 // It returns false if conn failed before a peer arrived.
-func (c *carryServer) servePeer(at fileRelay, conn net.Conn) bool {
+func (c *carryServer) servePeer(relay fileRelay, conn net.Conn) bool {
 	defer conn.Close()
 	defer context.AfterFunc(c.ctx, func() { conn.Close() })()
 	if _, err := conn.Write(c.runKey[:]); err != nil {
@@ -192,7 +192,7 @@ func (c *carryServer) servePeer(at fileRelay, conn net.Conn) bool {
 	if _, err := r.Peek(1); err != nil {
 		return false
 	}
-	c.serve(at)
+	c.serve(relay)
 	_ = c.folder.Serve(struct {
 		io.Reader
 		io.Writer

@@ -60,12 +60,12 @@ func (o *clusterOptions) register(c *cobra.Command) {
 	o.node.Register(c)
 }
 
-// check returns an error for invalid or contradictory cluster flags. given reports whether a flag was set.
-func (o *clusterOptions) check(given func(string) bool) error {
+// check returns an error for invalid or contradictory cluster flags. isSet reports whether a flag was set.
+func (o *clusterOptions) check(isSet func(string) bool) error {
 	switch {
-	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && given("max-running"):
+	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && isSet("max-running"):
 		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.demands.MaxRunning)
-	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && given("crash-limit"):
+	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && isSet("crash-limit"):
 		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
 	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
 		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
@@ -73,10 +73,10 @@ func (o *clusterOptions) check(given func(string) bool) error {
 		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOffAction)
 	case o.files.carriesFiles() && o.anywhere:
 		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
-	case o.hasJoinFlag() && (given("socket") || given("data-dir")):
+	case o.hasJoinFlag() && (isSet("socket") || isSet("data-dir")):
 		return errors.New("--join cannot be used with --socket or --data-dir: those flags select a running node, and --join starts a temporary one")
-	case o.demands.Local && (o.selectsNodes(given) || o.hasJoinFlag() || o.anywhere || o.files.carriesFiles() || given("socket") ||
-		given("data-dir")):
+	case o.demands.Local && (o.selectsNodes(isSet) || o.hasJoinFlag() || o.anywhere || o.files.carriesFiles() || isSet("socket") ||
+		isSet("data-dir")):
 		return errors.New("--local keeps commands on this machine, so it cannot be used with flags that select a node or send commands to other nodes")
 	}
 	for _, kv := range o.env {
@@ -100,8 +100,8 @@ func (o *clusterOptions) exportEnv() error {
 }
 
 // selectsNodes reports whether any flag selects nodes, so that the run cannot work without a node.
-func (o *clusterOptions) selectsNodes(given func(string) bool) bool {
-	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
+func (o *clusterOptions) selectsNodes(isSet func(string) bool) bool {
+	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || isSet("max-level") && o.maxLevel != levelHost
 }
 
 // resolveTerms returns the terms that the flags ask for. It resolves node names among members, and --max-level relative

@@ -56,14 +56,14 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 	if o.demands.Local {
 		return nil, nil
 	}
-	home, away := x.plan.localOnlyFlag(x.inputs.template), o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
-	if home != "" && away {
-		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", home)
+	localFlag, wantsPeers := x.plan.localOnlyFlag(x.inputs.template), o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
+	if localFlag != "" && wantsPeers {
+		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", localFlag)
 	}
 	d := &distributor{run: x}
 	var err error
-	d.cluster, err = d.findOrJoinCluster(ctx, home)
-	if errors.Is(err, errNodeUnresponsive) && !away {
+	d.cluster, err = d.findOrJoinCluster(ctx, localFlag)
+	if errors.Is(err, errNodeUnresponsive) && !wantsPeers {
 		if !x.options.quiet {
 			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, and may compete for cores with the node's own tasks: %v\n", err)
 		}
@@ -84,18 +84,18 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 		}
 	}
 	switch {
-	case d.cluster == nil && away && d.run.foreignNodes != nil:
+	case d.cluster == nil && wantsPeers && d.run.foreignNodes != nil:
 		return nil, d.run.foreignNodes
-	case d.cluster == nil && away:
+	case d.cluster == nil && wantsPeers:
 		return nil, errNoNode
 	case d.cluster == nil:
 		return nil, nil
-	case home != "":
+	case localFlag != "":
 		if peersRunCommands(d.cluster.members) && !x.options.quiet {
-			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", home)
+			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", localFlag)
 		}
 		// A node with too little memory would never start a command, so it is not used as the home.
-		if most := d.cluster.node.MemoryBytes; most == 0 || x.plan.needs.Memory <= most {
+		if nodeMemory := d.cluster.node.MemoryBytes; nodeMemory == 0 || x.plan.needs.Memory <= nodeMemory {
 			x.node = d.cluster.client
 		}
 		return nil, nil
@@ -126,15 +126,15 @@ func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*di
 }
 
 // findOrJoinCluster returns the cluster of this machine's node. Without such a node, it joins the cluster that the
-// flags or the environment name, or returns nil if they name none. home is the result of localOnlyFlag; if it is not
-// empty, the run joins no cluster.
-func (d *distributor) findOrJoinCluster(ctx context.Context, home string) (*localCluster, error) {
+// flags or the environment name, or returns nil if they name none. localFlag is the result of localOnlyFlag; if it is
+// not empty, the run joins no cluster.
+func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (*localCluster, error) {
 	o := &d.run.options.job
 	environment := node.EnvironmentSettings(os.LookupEnv)
-	var invited joinRequest
-	if home == "" && o.node.SocketPath() == "" {
+	var request joinRequest
+	if localFlag == "" && o.node.SocketPath() == "" {
 		var err error
-		if invited, err = o.parseJoinRequest(&environment); err != nil {
+		if request, err = o.parseJoinRequest(&environment); err != nil {
 			return nil, err
 		}
 	}
@@ -142,21 +142,21 @@ func (d *distributor) findOrJoinCluster(ctx context.Context, home string) (*loca
 	if err != nil {
 		return nil, err
 	}
-	if absent != nil && len(absent.Others) > 0 && home == "" {
+	if absent != nil && len(absent.Others) > 0 && localFlag == "" {
 		d.run.foreignNodes = absent
 	}
 	if cluster != nil {
-		if err := invited.checkLocalNode(cluster.node); err != nil {
+		if err := request.checkLocalNode(cluster.node); err != nil {
 			return nil, err
 		}
 	}
 	if !d.run.options.quiet {
-		invited.printWarnings(d.run.streams.err, cluster)
+		request.printWarnings(d.run.streams.err, cluster)
 	}
-	if cluster != nil || len(invited.joinStrings) == 0 {
+	if cluster != nil || len(request.joinStrings) == 0 {
 		return cluster, nil
 	}
-	own, err := invited.startTempNode(ctx, d.run.capacity(d.run.maxJobs).Cores.Ceil(), &environment)
+	own, err := request.startTempNode(ctx, d.run.capacity(d.run.maxJobs).Cores.Ceil(), &environment)
 	if err != nil {
 		return nil, err
 	}

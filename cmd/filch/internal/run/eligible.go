@@ -48,7 +48,7 @@ func (d *distributor) checkEligibleNodes() error {
 
 // awaitEligibleNodes waits for an eligible node to return if all eligible nodes have failed or departed.
 func (d *distributor) awaitEligibleNodes() error {
-	away := func(members []control.Member) []string {
+	absent := func(members []control.Member) []string {
 		t, err := d.run.options.job.resolveTerms(d.cluster.node, members)
 		if err != nil {
 			return nil
@@ -57,10 +57,10 @@ func (d *distributor) awaitEligibleNodes() error {
 		d.cluster.members, d.terms.Where.On, d.terms.Where.Avoid = members, t.Where.On, t.Where.Avoid
 		return fit.Returning(&d.terms, d.withExtraCores(members))
 	}
-	if len(away(d.cluster.members)) == 0 {
+	if len(absent(d.cluster.members)) == 0 {
 		return nil
 	}
-	awaitReturningNodes(d.run.stopper.Feeding, d.cluster.client, away, func(format string, args ...any) {
+	awaitReturningNodes(d.run.stopper.Feeding, d.cluster.client, absent, func(format string, args ...any) {
 		if !d.run.options.quiet {
 			fmt.Fprintf(d.run.streams.err, "filch: "+format+"\n", args...)
 		}
@@ -152,26 +152,26 @@ const (
 	nodeReturnPollInterval = 200 * time.Millisecond
 )
 
-// awaitReturningNodes polls the member list until away returns no names, for at most nodeReturnTimeout. away returns
-// the names of the absent nodes that are worth waiting for. say is called at most once, to tell the user about the
-// wait.
+// awaitReturningNodes polls the member list until absent returns no names, for at most nodeReturnTimeout. absent
+// returns the names of the absent nodes that are worth waiting for. notify is called at most once, to tell the user
+// about the wait.
 func awaitReturningNodes(ctx context.Context, node interface {
 	Members(context.Context) ([]control.Member, error)
-}, away func([]control.Member) []string, say func(format string, args ...any)) {
+}, absent func([]control.Member) []string, notify func(format string, args ...any)) {
 	ctx, cancel := context.WithTimeout(ctx, nodeReturnTimeout)
 	defer cancel()
-	for said := false; ctx.Err() == nil; {
+	for notified := false; ctx.Err() == nil; {
 		members, err := node.Members(ctx)
 		if err != nil {
 			return // the next request to the node reports the error
 		}
-		names := away(members)
+		names := absent(members)
 		if len(names) == 0 {
 			return
 		}
-		if !said {
-			said = true
-			say("waiting up to %v for %s to come back: no other node can run these commands", nodeReturnTimeout, strings.Join(names, ", "))
+		if !notified {
+			notified = true
+			notify("waiting up to %v for %s to come back: no other node can run these commands", nodeReturnTimeout, strings.Join(names, ", "))
 		}
 		select {
 		case <-ctx.Done():

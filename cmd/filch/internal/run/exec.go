@@ -86,14 +86,14 @@ func (o *execOptions) registerFlags(c *cobra.Command) {
 		"with --carry, run the command on `NODE`; repeat the flag to allow several nodes")
 }
 
-// exec runs the command on this machine. It returns the exit code, and an error for the caller to print. niced reports
-// whether --nice was given.
-func (o *execOptions) exec(args []string, niced bool) (int, error) {
+// exec runs the command on this machine. It returns the exit code, and an error for the caller to print. hasNice
+// reports whether --nice was given.
+func (o *execOptions) exec(args []string, hasNice bool) (int, error) {
 	if len(args) == 0 {
 		return proc.ExitFilchFailed, errors.New("exec: give a command (see filch exec --help)")
 	}
 	c := single.Command(args)
-	if err := o.apply(&c, niced); err != nil {
+	if err := o.apply(&c, hasNice); err != nil {
 		return proc.ExitFilchFailed, err
 	}
 	if shell.IsLine(o.workdir, args) {
@@ -107,15 +107,15 @@ func (o *execOptions) exec(args []string, niced bool) (int, error) {
 	return single.Run(c)
 }
 
-// apply sets the working directory and the timeout of c from the flags. If niced is true, it also sets the nice value
+// apply sets the working directory and the timeout of c from the flags. If hasNice is true, it also sets the nice value
 // of this process.
-func (o *execOptions) apply(c *proc.Command, niced bool) (err error) {
+func (o *execOptions) apply(c *proc.Command, hasNice bool) (err error) {
 	if o.workdir != "" {
 		if c.Dir, err = checkWorkdir(o.workdir); err != nil {
 			return fmt.Errorf("--workdir: %w", err)
 		}
 	}
-	if niced {
+	if hasNice {
 		if err := checkNice(o.nice); err != nil {
 			return err
 		}

@@ -91,18 +91,18 @@ func (h *homeSession) tryReconnect() bool {
 	if h.client.hasStoppedStarting() || len(h.client.sessions) > maxSessions {
 		return false
 	}
-	if away := h.rowIndexes(true); len(away) > 0 {
+	if onPeers := h.rowIndexes(true); len(onPeers) > 0 {
 		past := session.Past{Job: h.nodeJob.Number(), Tasks: h.nextIndex}
-		for _, i := range away {
+		for _, i := range onPeers {
 			past.Out = append(past.Out, core.Span{Lo: i, Hi: i + 1})
 		}
 		// Resuming fails if the node is not back yet, or if it never restarted and has cancelled the job.
-		if again, err := h.client.openNodeSession(h.client.run.node, &past); err == nil {
-			again.nextIndex = h.nextIndex
+		if resumed, err := h.client.openNodeSession(h.client.run.node, &past); err == nil {
+			resumed.nextIndex = h.nextIndex
 			h.client.mu.Lock()
-			for _, i := range away {
+			for _, i := range onPeers {
 				if u := h.client.unfinished[i]; u != nil && u.session == h {
-					u.session = again
+					u.session = resumed
 				}
 			}
 			h.client.mu.Unlock()
@@ -111,26 +111,26 @@ func (h *homeSession) tryReconnect() bool {
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
 		return true // another session has already reconnected
 	}
-	at, err := h.client.openNodeSession(h.client.run.node, &session.Past{})
+	next, err := h.client.openNodeSession(h.client.run.node, &session.Past{})
 	if err != nil {
 		return false
 	}
 	old := h.client.currentSession
-	h.client.currentSession = at
+	h.client.currentSession = next
 	if old.nodeJob == nil {
 		h.client.run.notice("this machine's node is responding again")
 	}
-	old.moveRowsTo(at, false)
+	old.moveRowsTo(next, false)
 	return true
 }
 
-// rowIndexes returns the sorted indexes of the session's rows without a claimed outcome. If away is true, it selects
+// rowIndexes returns the sorted indexes of the session's rows without a claimed outcome. If onPeers is true, it selects
 // the rows that were sent to peers, and otherwise the remaining rows.
-func (h *homeSession) rowIndexes(away bool) (all []uint64) {
+func (h *homeSession) rowIndexes(onPeers bool) (all []uint64) {
 	h.client.mu.Lock()
 	defer h.client.mu.Unlock()
 	for i, u := range h.client.unfinished {
-		if u.session == h && u.sentToPeer == away && !u.outcomeClaimed {
+		if u.session == h && u.sentToPeer == onPeers && !u.outcomeClaimed {
 			all = append(all, i)
 		}
 	}
@@ -139,12 +139,12 @@ func (h *homeSession) rowIndexes(away bool) (all []uint64) {
 }
 
 // failOver moves rows of this session to a new job: on the node if the run has reconnected to it, and otherwise in this
-// process. away selects the rows as in rowIndexes. The caller must hold feedMu.
-func (h *homeSession) failOver(away bool) {
+// process. onPeers selects the rows as in rowIndexes. The caller must hold feedMu.
+func (h *homeSession) failOver(onPeers bool) {
 	if h.client.currentSession != h && h.client.currentSession.nodeJob != nil {
-		if at, err := h.client.openNodeSession(h.client.run.node, nil); err == nil {
-			h.client.currentSession = at
-			h.moveRowsTo(at, away)
+		if next, err := h.client.openNodeSession(h.client.run.node, nil); err == nil {
+			h.client.currentSession = next
+			h.moveRowsTo(next, onPeers)
 			return
 		}
 	}
@@ -156,13 +156,13 @@ func (h *homeSession) failOver(away bool) {
 		h.client.run.stopper.Stop(err)
 		return
 	}
-	h.moveRowsTo(h.client.currentSession, away)
+	h.moveRowsTo(h.client.currentSession, onPeers)
 }
 
-// moveRowsTo moves the rows that away selects, as in rowIndexes, to the session at. A running command continues, and
-// counts as the row's attempt when the new home starts that row. The caller must hold feedMu.
-func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
-	rows := h.rowIndexes(away)
+// moveRowsTo moves the rows that onPeers selects, as in rowIndexes, to the session next. A running command continues,
+// and counts as the row's attempt when the new home starts that row. The caller must hold feedMu.
+func (h *homeSession) moveRowsTo(next *homeSession, onPeers bool) {
+	rows := h.rowIndexes(onPeers)
 	var ends []func()
 	h.client.mu.Lock()
 	for _, i := range rows {
@@ -174,7 +174,7 @@ func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
 			f := core.Finished{Piece: u.piece, State: task.Cancelled, Owner: true}
 			ends = append(ends, func() { end(steal.End{Finished: f}) })
 		}
-		u.session, u.reportEnd, u.sentToPeer = at, nil, false
+		u.session, u.reportEnd, u.sentToPeer = next, nil, false
 	}
 	h.client.mu.Unlock()
 	if h.nodeJob == nil {
@@ -184,7 +184,7 @@ func (h *homeSession) moveRowsTo(at *homeSession, away bool) {
 		end()
 	}
 	for _, i := range rows {
-		if err := at.addRow(i); err != nil {
+		if err := next.addRow(i); err != nil {
 			h.client.run.stopper.Stop(err)
 			return
 		}

@@ -118,27 +118,27 @@ func sendToHome(ctx context.Context, client *control.Client, home string, all []
 	if len(all) > 1 {
 		s = control.Submission{Together: all}
 	}
-	shows, began, last := render.IsTerminal(os.Stderr), time.Now(), ""
+	isTerminal, began, last := render.IsTerminal(os.Stderr), time.Now(), ""
 	j, err := client.Send(ctx, home, s, func(p control.Sent) {
 		if last == "" && len(p.Keepers) > 0 {
 			fmt.Fprintf(notices, "filch: the job's files take %s of disk space on %s and on each node with a replica (%s); results are replicated too\n", formatSize(p.Size), home, render.Sanitize(strings.Join(p.Keepers, ", ")))
 		}
 		text := fmt.Sprintf("filch: sending %s to %s", formatSize(p.Size), home)
-		if shows {
+		if isTerminal {
 			text += formatSendProgress(&p, time.Since(began))
 		}
-		if shows && text != last {
+		if isTerminal && text != last {
 			fmt.Fprintf(notices, "\r\x1b[K%s", text)
 		} else if last == "" {
 			fmt.Fprintln(notices, text)
 		}
 		last = text
 	})
-	if shows && last != "" && err == nil {
+	if isTerminal && last != "" && err == nil {
 		before, _, _ := strings.Cut(strings.TrimPrefix(last, "filch: "), ": ")
 		fmt.Fprintf(notices, "\r\x1b[Kfilch: %s … done", before)
 	}
-	if shows && last != "" {
+	if isTerminal && last != "" {
 		fmt.Fprintln(notices)
 	}
 	if len(all) > 1 {
@@ -168,7 +168,7 @@ const firstCommandTimeout = 15 * time.Second
 // safe once one command has finished, because the other commands are then unlikely to need files that the home node
 // lacks. It waits for that command only if standard error is a terminal.
 func adviseDisconnect(ctx context.Context, client *control.Client, home string, j control.Job, notices io.Writer) {
-	for late := time.Now().Add(firstCommandTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(late); time.Sleep(firstCommandTimeout / 50) {
+	for deadline := time.Now().Add(firstCommandTimeout); render.IsTerminal(os.Stderr) && ctx.Err() == nil && time.Now().Before(deadline); time.Sleep(firstCommandTimeout / 50) {
 		d, err := client.Job(ctx, j.ID, 0, 0)
 		if err == nil && d.Done > 0 {
 			fmt.Fprintf(notices, "filch: you can now disconnect this machine: %s keeps the results until you return\n", home)

@@ -217,9 +217,9 @@ var optionalValueFlags = map[string]struct{ name, value string }{
 
 // normalizeGNUArgs rewrites a GNU parallel command line for "filch run". It returns the flags in out, with bundled and
 // abbreviated flags spelled out as --name or --name=value. It returns the command and everything after it in words.
-// Flags that only "filch run" has are passed through; values reports whether a name is such a flag and whether it takes
-// a value.
-func normalizeGNUArgs(args []string, values func(name string) (known, value bool)) (out, words []string, err error) {
+// Flags that only "filch run" has are passed through; lookupRunFlag reports whether a name is such a flag and whether
+// it takes a value.
+func normalizeGNUArgs(args []string, lookupRunFlag func(name string) (known, value bool)) (out, words []string, err error) {
 	names := gnuFlagsByName(false)
 	// These long flags have optional values, like -e, -l and -i, and unlike -E, -L and -I.
 	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"]
@@ -242,7 +242,7 @@ func normalizeGNUArgs(args []string, values func(name string) (known, value bool
 		given, value, hasValue := strings.Cut(arg[2:], "=")
 		flag, err := lookupLongFlag(names, given)
 		if err != nil {
-			if known, wants := values(given); known {
+			if known, wants := lookupRunFlag(given); known {
 				if out = append(out, arg); wants && !hasValue && len(args) > 0 {
 					out, args = append(out, args[0]), args[1:]
 				}

@@ -60,25 +60,25 @@ func (o *runOptions) partitionCommand(in io.Reader, names ...string) (*exec.Cmd,
 		return nil, errors.New("--group-by, --bin and --shard require Perl, which is not installed: install perl, or sort the input and use --recstart")
 	}
 	how, key := o.pipe.partitionMode()
-	between := o.input.colsep
+	separator := o.input.colsep
 	switch {
-	case between == "" && o.input.csv:
-		between = ","
-	case between == "" && how == "group":
-		between = `\t`
-	case between == "" && o.activeDialect().gnuQuirks:
-		between = ","
-	case between == "":
-		between = `[,\t]`
+	case separator == "" && o.input.csv:
+		separator = ","
+	case separator == "" && how == "group":
+		separator = `\t`
+	case separator == "" && o.activeDialect().gnuQuirks:
+		separator = ","
+	case separator == "":
+		separator = `[,\t]`
 	}
-	headed, repeats := "", ""
+	hasHeader, repeats := "", ""
 	if o.isSet("header") && o.input.header != "0" {
-		headed = "1"
+		hasHeader = "1"
 	}
 	if !o.activeDialect().gnuQuirks {
 		repeats = "1"
 	}
-	c := exec.Command(program, append([]string{"-e", groupByScript, "--", how, key, between, headed, repeats}, names...)...)
+	c := exec.Command(program, append([]string{"-e", groupByScript, "--", how, key, separator, hasHeader, repeats}, names...)...)
 	c.Env = append(os.Environ(), "PERL_HASH_SEED=0") // makes the partitioning reproducible
 	c.Stderr = os.Stderr
 	to, err := c.StdinPipe()

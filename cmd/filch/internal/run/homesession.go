@@ -150,26 +150,26 @@ var errRowGone = errors.New("the task is no longer part of the run")
 
 // Bodies implements home.Owner. Once a peer has received a row's command, the peer may be running it until the outcome
 // arrives. Bodies therefore refuses to send a row that an earlier home has started and that is still running locally.
-func (h *homeSession) Bodies(s core.Span, most int) ([][]byte, error) {
-	leaves := most > 0
-	return steal.Bodies(s, max(most, 1), func(index uint64) ([]byte, error) {
+func (h *homeSession) Bodies(s core.Span, maxBytes int) ([][]byte, error) {
+	forPeer := maxBytes > 0
+	return steal.Bodies(s, max(maxBytes, 1), func(index uint64) ([]byte, error) {
 		h.client.mu.Lock()
 		u := h.client.unfinished[index]
-		if u == nil || u.session != h || h.homeStopped || h.client.startsStopped || leaves && u.isRunning && u.reportEnd == nil {
+		if u == nil || u.session != h || h.homeStopped || h.client.startsStopped || forPeer && u.isRunning && u.reportEnd == nil {
 			h.client.mu.Unlock()
 			return nil, errRowGone
 		}
-		u.sentToPeer = u.sentToPeer || leaves
+		u.sentToPeer = u.sentToPeer || forPeer
 		h.client.mu.Unlock()
 		body, err := h.client.run.remoteBody(u.Row)
 		if err != nil {
 			return nil, err
 		}
-		if !leaves {
+		if !forPeer {
 			body.Process, body.Devices = u.usage.Process(), u.usage.Devices()
 		}
 		b, err := body.Append(nil)
-		if leaves {
+		if forPeer {
 			h.client.mu.Lock()
 			u.bytesSent, u.remoteTimeout = int64(len(b)), body.Timeout
 			h.client.mu.Unlock()
@@ -232,17 +232,17 @@ func (c *client) cancelAll() {
 	c.feedMu.Lock()
 	posts := slices.Clone(c.sessions)
 	c.feedMu.Unlock()
-	var away []*homeSession
+	var withPeers []*homeSession
 	for _, h := range posts {
 		h.client.mu.Lock()
 		h.thawAll()
 		h.client.mu.Unlock()
 		if h.nodeJob != nil && len(h.rowIndexes(true)) > 0 {
-			away = append(away, h)
+			withPeers = append(withPeers, h)
 			_ = h.job.Pause()
 		}
 	}
-	for _, h := range away {
+	for _, h := range withPeers {
 		select {
 		case <-h.peersIdle:
 		case <-c.run.stopper.Running.Done():
@@ -251,9 +251,9 @@ func (c *client) cancelAll() {
 	for _, h := range posts {
 		_ = h.job.Cancel() // the error is harmless, because a stopped node starts no tasks either
 	}
-	late := time.NewTimer(stopConfirmTimeout)
-	defer late.Stop()
-	for waited := false; len(away) > 0; {
+	timeout := time.NewTimer(stopConfirmTimeout)
+	defer timeout.Stop()
+	for waited := false; len(withPeers) > 0; {
 		var impatient chan struct{}
 		if waited {
 			impatient = c.run.stopper.Impatient
@@ -261,17 +261,17 @@ func (c *client) cancelAll() {
 		select {
 		case <-impatient:
 			return
-		case e := <-away[0].cancelReplies:
-			away = away[1:]
+		case e := <-withPeers[0].cancelReplies:
+			withPeers = withPeers[1:]
 			if u, ok := e.(core.Unconfirmed); ok && len(u.Peers) == 0 {
 				c.run.notice("this machine's node has stopped: commands of this run on other nodes will stop within %v", core.LeaseTTL)
 			} else if ok {
 				c.run.notice("could not confirm that all commands have stopped on %s", c.run.distributor.nodeNames.joinNames(u.Peers))
 			}
-		case <-late.C:
+		case <-timeout.C:
 			if c.run.distributor.hasPendingFiles(!waited) {
 				waited = true
-				late.Reset(stopConfirmTimeout)
+				timeout.Reset(stopConfirmTimeout)
 				continue
 			}
 			c.run.notice("some nodes did not confirm within %v that their commands have stopped", stopConfirmTimeout)

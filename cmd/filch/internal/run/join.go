@@ -109,14 +109,14 @@ type tempNode struct {
 
 // startTempNode starts a temporary node, and returns it once it has joined and learned the members' resources.
 func (i *joinRequest) startTempNode(ctx context.Context, workers int, environment *node.Settings) (*tempNode, error) {
-	var said node.Settings
+	var settings node.Settings
 	for _, name := range []string{"listen", "label"} {
 		if v, where, ok := environment.Said(name); ok {
-			said.Say(name, where, v...)
+			settings.Say(name, where, v...)
 		}
 	}
 	c := node.Config{Name: tempNodeName(), Join: i.joinStrings, Workers: workers, DrainTimeout: leaveTimeout}
-	err := said.Apply(&c)
+	err := settings.Apply(&c)
 	if err == nil && len(c.Listen) == 0 {
 		c.Listen, err = node.PrivateListen(0)
 	}
@@ -144,8 +144,8 @@ func tempNodeName() string {
 	if err != nil || host == "" {
 		host = "node"
 	}
-	const most = 64 // bytes of the host name, well below the limit for node names
-	return fmt.Sprintf("%.*s-run-%d", most, host, os.Getpid())
+	const maxHostLen = 64 // bytes of the host name, well below the limit for node names
+	return fmt.Sprintf("%.*s-run-%d", maxHostLen, host, os.Getpid())
 }
 
 // waitJoined waits until the node has joined, and then briefly for the members to announce their resources.

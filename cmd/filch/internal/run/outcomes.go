@@ -146,7 +146,7 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 	if err != nil {
 		r = command.Result{State: task.Failed, Exit: proc.ExitFilchFailed, Reason: fmt.Sprintf("task %d: %v", u.Seq, err), Start: time.Now()}
 	}
-	discarded, notTaken := d.applyChanges(c, o, index, r.State)
+	discarded, applyErr := d.applyChanges(c, o, index, r.State)
 	if discarded {
 		return errDiscarded
 	}
@@ -171,8 +171,8 @@ func (d *distributor) commitOutcome(c *client, o *outcome) error {
 		}
 	}
 	f.stdout, f.stderr = o.takeStream(index, command.Stdout, r.Stdout), o.takeStream(index, command.Stderr, r.Stderr)
-	if notTaken != nil {
-		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(notTaken)
+	if applyErr != nil {
+		f.result.State, f.result.Exit, f.result.Err = task.Failed, proc.ExitFilchFailed, carry.PrintableError(applyErr)
 	}
 	// Acknowledge before printing the output, which may block.
 	o.acknowledge()

@@ -192,16 +192,16 @@ func (o *runOptions) openBlocks(b parallel.Blocks, sources []parallel.Source, en
 			env.stdin = stream
 			return o.openStream(b, given, env)
 		}
-		divides := 0
+		parts := 0
 		switch {
 		case o.pipe.roundRobin: // the data bypasses filch, so each command gets one contiguous part
-			divides = env.maxJobs
+			parts = env.maxJobs
 		case !o.isSet("block"):
-			divides = partsPerJob * env.maxJobs
+			parts = partsPerJob * env.maxJobs
 		case strings.HasPrefix(o.pipe.blockSize, "-"):
-			divides = b.Size * env.maxJobs
+			parts = b.Size * env.maxJobs
 		}
-		return parallel.OpenParts(files, b, divides)
+		return parallel.OpenParts(files, b, parts)
 	}
 	return o.openStream(b, given, env)
 }

@@ -62,16 +62,16 @@ const (
 
 // systemJobLimit returns how many commands can run at once within the resource limits of this process, and a
 // description of the limit that applies.
-func systemJobLimit() (most int, limit string) {
-	most, limit = proc.MostCommands()
+func systemJobLimit() (maxJobs int, limit string) {
+	maxJobs, limit = proc.MostCommands()
 	var l unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &l) == nil {
 		files := uint64(l.Cur)
-		if n := (max(files, filesReserved+filesPerJob) - filesReserved) / filesPerJob; n < uint64(most) {
+		if n := (max(files, filesReserved+filesPerJob) - filesReserved) / filesPerJob; n < uint64(maxJobs) {
 			return int(n), fmt.Sprintf("ulimit -n is %d", files)
 		}
 	}
-	return most, limit
+	return maxJobs, limit
 }
 
 // listSignals are the signals that make a run list its running commands.

@@ -28,7 +28,7 @@ func dupFile(f *os.File) (*os.File, error) { return f, nil }
 func umask() *int { return nil }
 
 // systemJobLimit returns how many commands can run at once, and a description of that limit.
-func systemJobLimit() (most int, limit string) { return 256, "that is the maximum on this system" }
+func systemJobLimit() (maxJobs int, limit string) { return 256, "that is the maximum on this system" }
 
 // listSignals is empty, because Windows has no signal that could make a run list its commands.
 var listSignals []os.Signal

@@ -56,10 +56,10 @@ func (x *execution) startStatusLine(stderr *os.File) *statusLine {
 	return newStatusLine(stderr, func(now parallel.Progress) string { return now.Local(p.options.print.eta) }, true)
 }
 
-// newStatusLine starts to draw progress on terminal, formatted by line. If stays is true, terminal is a file and lines
+// newStatusLine starts to draw progress on terminal, formatted by line. If toFile is true, terminal is a file and lines
 // are not erased. The caller must call close.
-func newStatusLine(terminal *os.File, line func(parallel.Progress) string, stays bool) *statusLine {
-	s := &statusLine{terminal: terminal, format: line, appendOnly: stays, startedAt: time.Now(), stop: make(chan struct{}), stopped: make(chan struct{})}
+func newStatusLine(terminal *os.File, line func(parallel.Progress) string, toFile bool) *statusLine {
+	s := &statusLine{terminal: terminal, format: line, appendOnly: toFile, startedAt: time.Now(), stop: make(chan struct{}), stopped: make(chan struct{})}
 	go s.drawLoop()
 	return s
 }

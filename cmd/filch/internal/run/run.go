@@ -92,27 +92,27 @@ type streams struct{ in, out, err *os.File }
 // run implements "filch run". It validates the command line, and then submits a background job, uses a semaphore, or
 // runs the commands, as the flags ask.
 func run(ctx context.Context, o *runOptions, args []string, std streams) error {
-	answers := std.out
+	infoOut := std.out
 	if o.print.parset != "" {
-		answers = std.err
+		infoOut = std.err
 	}
-	if informed, err := o.host.printInfo(answers); informed {
+	if informed, err := o.host.printInfo(infoOut); informed {
 		return err
 	}
 	o.applyImpliedFlags()
-	before := ""
+	definitions := ""
 	if o.activeDialect().gnuQuirks {
 		var err error
-		if before, err = takeEnvDefinitions(); err != nil {
+		if definitions, err = takeEnvDefinitions(); err != nil {
 			return err
 		}
-		o.job.demands.Local = o.job.demands.Local || before != ""
+		o.job.demands.Local = o.job.demands.Local || definitions != ""
 	}
 	plan, err := o.plan()
 	if err != nil {
 		return err
 	}
-	plan.shellDefinitions = before
+	plan.shellDefinitions = definitions
 	if o.detached && !o.dryRun {
 		return o.detach(ctx, args, std)
 	}

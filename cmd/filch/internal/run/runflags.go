@@ -194,15 +194,15 @@ func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
 	if _, t, err := o.job.parseDemands(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
 		n = int(task.Count(n) / t.Needs.Cores)
 	}
-	most, limit := systemJobLimit()
+	maxJobs, limit := systemJobLimit()
 	switch {
 	case n == 0:
-		n = most
-	case n > most && o.literal: // "filch exec" runs only one command, so it needs no notice
-		n = most
-	case n > most:
-		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", most, n, limit)
-		n = most
+		n = maxJobs
+	case n > maxJobs && o.literal: // "filch exec" runs only one command, so it needs no notice
+		n = maxJobs
+	case n > maxJobs:
+		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", maxJobs, n, limit)
+		n = maxJobs
 	}
 	// Apply --max-running here too, because a run may have no node to enforce it across the cluster.
 	if o.job.demands.MaxRunning > 0 {

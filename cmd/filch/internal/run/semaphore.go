@@ -135,29 +135,29 @@ func (o *runOptions) acquireSlot(ctx context.Context, s *semaphore, std streams)
 			return nil, err
 		}
 	}
-	text, gives := strings.CutPrefix(o.semaphore.semTimeout, "-")
-	patience := time.Duration(0)
+	text, givesUp := strings.CutPrefix(o.semaphore.semTimeout, "-")
+	timeout := time.Duration(0)
 	if text != "" {
 		var err error
-		if patience, err = parallel.ParseDuration(text); err != nil {
+		if timeout, err = parallel.ParseDuration(text); err != nil {
 			return nil, fmt.Errorf("--semaphore-timeout: %w", err)
 		}
 	}
 	waiting := ctx
-	if patience > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeout(ctx, patience)
+		waiting, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	held, err := s.acquire(waiting, jobs)
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
 		return held, err
-	case gives:
-		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.activeDialect().programName, patience)
+	case givesUp:
+		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.activeDialect().programName, timeout)
 		return nil, cli.ExitCode(1)
 	}
-	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.activeDialect().programName, patience)
+	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.activeDialect().programName, timeout)
 	return s.acquire(ctx, unlimitedSlots)
 }
 
@@ -204,11 +204,11 @@ const (
 	maxSlotPollInterval = 50 * time.Millisecond
 )
 
-// acquire waits until fewer than most slots are occupied, and takes one.
-func (s *semaphore) acquire(ctx context.Context, most int) (held *semaphoreSlot, err error) {
+// acquire waits until fewer than limit slots are occupied, and takes one.
+func (s *semaphore) acquire(ctx context.Context, limit int) (held *semaphoreSlot, err error) {
 	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
 		err := s.withDirLock(ctx, func(taken int, free string) (err error) {
-			if taken >= most {
+			if taken >= limit {
 				return nil
 			}
 			f, err := os.OpenFile(free, os.O_RDWR|os.O_CREATE, 0o600)
@@ -237,12 +237,12 @@ func (s *semaphore) waitForAll(ctx context.Context) error {
 // withDirLock locks the semaphore against other processes and calls f with the number of occupied slots and the path of
 // a free slot. It removes the slot files that no process has locked, and the directory if no slot file remains.
 func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free string) error) error {
-	gate, err := s.lockDir(ctx)
+	lock, err := s.lockDir(ctx)
 	if err != nil {
 		return err
 	}
-	defer gate.Close()
-	defer control.Unlock(gate)
+	defer lock.Close()
+	defer control.Unlock(lock)
 	files, err := os.ReadDir(s.dir)
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free stri
 		return err
 	}
 	if files, err := os.ReadDir(s.dir); err == nil && len(files) == 1 {
-		os.Remove(gate.Name())
+		os.Remove(lock.Name())
 		os.Remove(s.dir)
 	}
 	return nil
@@ -272,7 +272,7 @@ const dirLockName = "gate"
 
 // lockDir creates and locks the file dirLockName. It retries if another process removes the directory before the lock
 // is taken.
-func (s *semaphore) lockDir(ctx context.Context) (gate *os.File, err error) {
+func (s *semaphore) lockDir(ctx context.Context) (lock *os.File, err error) {
 	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
 		if err := os.MkdirAll(s.dir, 0o700); err != nil {
 			return false, err
@@ -287,7 +287,7 @@ func (s *semaphore) lockDir(ctx context.Context) (gate *os.File, err error) {
 		if err = control.TryLock(f); err == nil {
 			own, _ := f.Stat()
 			if there, e := os.Stat(f.Name()); e == nil && os.SameFile(own, there) {
-				gate = f
+				lock = f
 				return true, nil
 			}
 		}
@@ -297,7 +297,7 @@ func (s *semaphore) lockDir(ctx context.Context) (gate *os.File, err error) {
 		}
 		return false, err
 	})
-	return gate, err
+	return lock, err
 }
 
 // removeIfUnlocked removes a slot file unless a process has it locked, and reports whether the slot is free. The caller

@@ -184,7 +184,7 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 		return err
 	}
 	var members []control.Member
-	said := ""
+	lastNotice := ""
 	for i := range all {
 		s := &all[i]
 		// A job file may have thousands of groups, so fetch the member list again only when necessary.
@@ -193,8 +193,8 @@ func (o *submitOptions) submitAll(ctx context.Context, all []control.Submission,
 				fmt.Fprintf(notices, "filch: "+format+"\n", args...)
 			})
 		}
-		if lacked := fit.Unpreferred(s.Prefer, members); lacked != said {
-			said = lacked
+		if lacked := fit.Unpreferred(s.Prefer, members); lacked != lastNotice {
+			lastNotice = lacked
 			fmt.Fprintf(notices, "filch: %s\n", lacked)
 		}
 		if o.homeIsLocal(members) {
@@ -290,8 +290,8 @@ func (o *submitOptions) baseSubmission() (s control.Submission, err error) {
 }
 
 // setCommands sets the tasks of s: either the command as it stands, or one command for each input. It writes hints for
-// the user to said.
-func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, said io.Writer) error {
+// the user to notices.
+func (o *submitOptions) setCommands(s *control.Submission, words []string, sources []parallel.Source, stdin io.Reader, notices io.Writer) error {
 	one := len(sources) == 0 && !o.taskPerInput
 	files := o.files.selection(one)
 	o.fileChoice = files.choice
@@ -313,7 +313,7 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 		return fmt.Errorf("--max-args: %d must be at least 1", o.input.pack.maxArgs)
 	}
 	if !o.input.quote {
-		shell.WarnOfSplitting(said, words)
+		shell.WarnOfSplitting(notices, words)
 	}
 	in, err := o.input.open(words, sources, inputEnv{stdin: stdin, dialect: filchDialect, syntax: sh.Syntax, maxJobs: 1})
 	if err != nil {

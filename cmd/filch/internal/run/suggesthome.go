@@ -17,31 +17,31 @@ import (
 
 // suggestHome returns a hint that recommends a node for --home if this machine has a battery and may go to sleep. It
 // picks the nearest node that has no battery and has space for the job, and returns "" if there is none or no hint is
-// needed. room is called for each candidate in turn; it reports whether the node has space, and may add a remark to the
-// hint.
-func suggestHome(members []control.Member, room func(*control.Member) (remark string, ok bool)) string {
-	var stay []*control.Member
+// needed. hasSpace is called for each candidate in turn; it reports whether the node has space, and may add a remark to
+// the hint.
+func suggestHome(members []control.Member, hasSpace func(*control.Member) (remark string, ok bool)) string {
+	var candidates []*control.Member
 	sleeps := false
 	for k := range members {
 		switch m := &members[k]; {
 		case m.Self:
 			sleeps = m.Labels[cli.LabelBattery] != ""
 		case m.State == control.StateAlive && m.Labels[cli.LabelBattery] == "" && slices.Contains(m.Kinds, node.KindExec):
-			stay = append(stay, m)
+			candidates = append(candidates, m)
 		}
 	}
 	if !sleeps {
 		return ""
 	}
-	away := func(m *control.Member) float64 {
+	distance := func(m *control.Member) float64 {
 		if m.RTTSeconds == nil {
 			return math.MaxFloat64
 		}
 		return *m.RTTSeconds
 	}
-	slices.SortStableFunc(stay, func(a, b *control.Member) int { return cmp.Compare(away(a), away(b)) })
-	for _, m := range stay[:min(len(stay), maxHomeCandidates)] {
-		if remark, ok := room(m); ok {
+	slices.SortStableFunc(candidates, func(a, b *control.Member) int { return cmp.Compare(distance(a), distance(b)) })
+	for _, m := range candidates[:min(len(candidates), maxHomeCandidates)] {
+		if remark, ok := hasSpace(m); ok {
 			return fmt.Sprintf("filch: this machine has a battery, and the job will pause while it sleeps: use --home %s to store the job on a node that stays on%s\n", cmp.Or(m.Name, m.ID), remark)
 		}
 	}

@@ -85,12 +85,12 @@ func (x *execution) attemptOnce(ctx context.Context, c proc.Command, f *finished
 func (x *execution) runWithTimeout(ctx context.Context, f *finishedTask, perform func(context.Context) proc.Result) {
 	timed, end := x.timeouts.begin(ctx, f.leash)
 	f.result = perform(timed)
-	var late timeoutError
-	f.timedOut = f.result.State == task.Cancelled && errors.As(context.Cause(timed), &late)
+	var timeoutErr timeoutError
+	f.timedOut = f.result.State == task.Cancelled && errors.As(context.Cause(timed), &timeoutErr)
 	end(f.result.State != task.Cancelled)
 	if f.timedOut {
 		f.result.State, f.result.Exit = task.Failed, cli.ExitTimedOut
-		f.result.Err = fmt.Errorf("task %d %w: %s", f.row.Seq, late, abbreviate(f.commandLine))
+		f.result.Err = fmt.Errorf("task %d %w: %s", f.row.Seq, timeoutErr, abbreviate(f.commandLine))
 	}
 }
 
@@ -189,14 +189,14 @@ func (c *client) commitLocal(u *unfinishedRow, f finishedTask, end core.Finished
 	return c.run.commit(f)
 }
 
-// exitCode returns the exit code of the command. That is 128+N if signal N killed it, and the value late if it timed
-// out.
-func (f *finishedTask) exitCode(late int) int {
+// exitCode returns the exit code of the command. That is 128+N if signal N killed it, and the value timeoutCode if it
+// timed out.
+func (f *finishedTask) exitCode(timeoutCode int) int {
 	switch {
 	case f.result.State == task.Done:
 		return 0
 	case f.timedOut:
-		return late
+		return timeoutCode
 	case f.result.Signal != 0:
 		return 128 + f.result.Signal
 	}

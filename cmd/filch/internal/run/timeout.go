@@ -92,8 +92,8 @@ func (t *timedAttempt) end(byItself bool) {
 	limit := k.timeout.Limit(&k.median)
 	// A timer that fires too early sets itself again, so the timers need resetting only if the limit has shrunk
 	// noticeably.
-	const worthIt = 0.9
-	if limit != 0 && (k.armedLimit == 0 || float64(limit) < float64(k.armedLimit)*worthIt) {
+	const resetRatio = 0.9
+	if limit != 0 && (k.armedLimit == 0 || float64(limit) < float64(k.armedLimit)*resetRatio) {
 		k.armedLimit = limit
 		for r := range k.running {
 			r.arm(limit)
