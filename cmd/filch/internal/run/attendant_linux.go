@@ -38,7 +38,7 @@ func ServeAttendant(socket *os.File) int {
 	runner.WarmUp()
 	var serving sync.WaitGroup
 	defer serving.Wait()
-	var served atomic.Int64 // clients that are there
+	var served atomic.Int64 // number of connected clients
 	for {
 		_ = clients.SetDeadline(time.Now().Add(attendant.PatienceSeconds * time.Second))
 		conn, err := clients.AcceptUnix()
@@ -52,14 +52,15 @@ func ServeAttendant(socket *os.File) int {
 		serving.Go(func() {
 			defer served.Add(-1)
 			defer conn.Close()
-			serveClient(conn, runner)
+			serveAttendantClient(conn, runner)
 		})
 	}
 }
 
-// serveClient runs one command. It does not answer what a process has to run itself.
-func serveClient(conn *net.UnixConn, runner *proc.Runner) {
-	client, ok := clientOf(conn)
+// serveAttendantClient runs the command that one client sends. If the attendant cannot run that command, it returns
+// without a reply, and the client runs the command itself.
+func serveAttendantClient(conn *net.UnixConn, runner *proc.Runner) {
+	client, ok := peerPID(conn)
 	if !ok {
 		return
 	}
@@ -68,7 +69,7 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 	if err != nil {
 		return
 	}
-	std, err := streamsOf(rights[:rn])
+	std, err := receivedStreams(rights[:rn])
 	if err != nil {
 		return
 	}
@@ -76,31 +77,34 @@ func serveClient(conn *net.UnixConn, runner *proc.Runner) {
 	args := strings.Split(strings.TrimSuffix(string(text[:n]), "\x00"), "\x00")
 	var o execOptions
 	var c cobra.Command
-	o.flags(&c)
-	if c.ParseFlags(args) != nil || !o.carries() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
-		return // what there is to say is said there
+	o.registerFlags(&c)
+	if c.ParseFlags(args) != nil || !o.carriesFiles() || c.Flags().NArg() == 0 || c.Flags().Changed("nice") || c.Flags().Changed("help") {
+		return // the client prints any error or help text itself
 	}
 	if _, err := conn.Write([]byte{attendant.Accepts}); err != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	go func() { // until the client ends, or shuts down its side after a signal
+	// Cancel the command when the client exits, or shuts down its side of the connection after a signal.
+	go func() {
 		_, _ = conn.Read(make([]byte, 1))
 		cancel()
 	}()
-	o.caller = client
-	err = o.runAnywhere(ctx, c.Flags().Args(), std, runner)
+	o.callerPID = client
+	err = o.runCarried(ctx, c.Flags().Args(), std, runner)
 	if ctx.Err() != nil {
 		return // the client was killed or interrupted
 	}
 	code := cli.Report(err, std.err)
-	std.close() // a reader sees the end of the output no later than that of the client
+	// Close the streams before replying, so that a reader sees the end of the output no later than the client exits.
+	std.close()
 	_, _ = conn.Write([]byte{byte(code)})
 }
 
-// clientOf returns the process at the other end; false: it is not this user's.
-func clientOf(conn *net.UnixConn) (pid int, own bool) {
+// peerPID returns the ID of the process at the other end of conn. own is false if that process belongs to another user
+// or cannot be identified.
+func peerPID(conn *net.UnixConn) (pid int, own bool) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return 0, false
@@ -114,8 +118,9 @@ func clientOf(conn *net.UnixConn) (pid int, own bool) {
 	return pid, err == nil && own
 }
 
-// streamsOf returns the standard streams that came with a message.
-func streamsOf(rights []byte) (s streams, err error) {
+// receivedStreams returns the standard input, output and error that a client passed as file descriptors in the socket
+// control message rights.
+func receivedStreams(rights []byte) (s streams, err error) {
 	messages, err := unix.ParseSocketControlMessage(rights)
 	if err != nil {
 		return s, err

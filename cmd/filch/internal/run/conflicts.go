@@ -10,64 +10,65 @@ import (
 	"github.com/filchsched/filch/node/command"
 )
 
-// This file applies the files that a command has changed on another node. If they conflict with changes on this
-// machine, the attempt is discarded and the command runs again here.
+// This file applies the file changes that a command made on another node. If they conflict with changes on this
+// machine, the attempt is discarded and the command runs again locally.
 
-// take applies the changes of an outcome. It returns true if it has discarded the outcome instead, and the row is
-// queued again. An error is the task's outcome.
-func (s *spread) take(c *client, o *outcome, index uint64, state task.State) (discarded bool, err error) {
-	if s.carried == nil {
+// applyChanges applies the file changes of a remote outcome to this machine. If they conflict and the command may run
+// again, it queues the row again and returns discarded = true. The caller must treat an error as a failure of the task.
+func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state task.State) (discarded bool, err error) {
+	if d.carry == nil {
 		return false, nil
 	}
-	changes := o.stream(index, command.Files, nil)
+	changes := o.takeStream(index, command.Files, nil)
 	defer changes.Close()
 	if changes.Len() == 0 {
 		return false, nil
 	}
-	mayRerun := o.MayRerun && s.run.stopper.Feeding.Err() == nil && !s.run.shown.wasRead()
-	t, err := s.carried.folder.Apply(changes.Reader, state == task.Done, fmt.Sprint(index+1), mayRerun)
+	mayRerun := o.MayRerun && d.run.stopper.Feeding.Err() == nil && !d.run.liveOutput.wasRead()
+	t, err := d.carry.folder.Apply(changes.Reader, state == task.Done, fmt.Sprint(index+1), mayRerun)
 	for _, name := range t.Secret {
-		if s.carried.first(name) {
-			s.run.notice("%s may contain secrets, so it is not copied back from other nodes by default: add --fetch %s to copy it", name, name)
+		if d.carry.isNewNotice(name) {
+			d.run.notice("%s may contain secrets, so it is not copied back from other nodes by default: add --fetch %s to copy it", name, name)
 		}
 	}
 	switch conflict := new(carry.ConflictError); {
 	case err == nil:
-		recentConflicts.forget(s.programInProject())
+		recentConflicts.reset(d.programInProject())
 		return false, t.Err()
 	case !errors.As(err, &conflict):
 		return false, fmt.Errorf("cannot save the files that the command wrote: %w", err)
 	case !mayRerun:
 		return false, err
 	}
-	s.noteConflict(err.Error(), o.Ran)
-	c.requeue(o, err.Error())
+	d.noteConflict(err.Error(), o.Ran)
+	c.requeueLocally(o, err.Error())
 	return true, nil
 }
 
-// noteConflict tells the user, once per run, why a command restarts on this machine. ran is how long it ran in
-// vain. It may be called concurrently.
-func (s *spread) noteConflict(reason string, ran time.Duration) {
-	if s.here {
-		recentConflicts.add(s.programInProject(), ran, time.Now())
-		s.conflictNotice.Do(func() { s.run.notice("restarting a command on this machine, because %s", reason) })
+// noteConflict records a conflict and tells the user, once per run, why a command restarts on this machine. ran is the
+// run time of the discarded attempt. It may be called concurrently.
+func (d *distributor) noteConflict(reason string, ran time.Duration) {
+	if d.canRunLocally {
+		recentConflicts.add(d.programInProject(), ran, time.Now())
+		d.conflictNotice.Do(func() { d.run.notice("restarting a command on this machine, because %s", reason) })
 	}
 }
 
-// requeue discards an outcome that was claimed, and has the row's home start the row on this machine.
-func (c *client) requeue(o *outcome, reason string) {
-	p := o.from
+// requeueLocally discards a claimed outcome and asks the row's home to start the row again on this machine.
+func (c *client) requeueLocally(o *outcome, reason string) {
+	h := o.session
 	c.mu.Lock()
-	o.row.claimed = false
-	stranded := p.left && o.row.post == p // other homes have taken over only the rows that were not claimed
+	o.row.outcomeClaimed = false
+	// If the home has stopped, the failover skipped this row, because its outcome was claimed at the time.
+	stranded := h.homeStopped && o.row.session == h
 	if stranded {
-		o.row.away = false
+		o.row.sentToPeer = false
 	}
 	c.mu.Unlock()
-	o.kept = nil
+	o.ack = nil
 	if stranded {
-		p.late.Go(p.retrieve)
+		h.recovery.Go(h.reclaimRows)
 		return
 	}
-	p.link.Rerun(&o.Commit, reason)
+	h.nodeJob.Rerun(&o.Commit, reason)
 }

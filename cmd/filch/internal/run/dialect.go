@@ -5,36 +5,43 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A dialect is what the command line means where GNU parallel and "filch run" differ. The binary has the rules of GNU parallel exactly
-// when it is called as parallel or sem. Called as filch, it has those that lose no data and start nothing by mistake; docs/parallel.md gives the reasons.
+// A dialect selects the behaviour in the cases where GNU parallel and "filch run" differ. The binary follows GNU
+// parallel's rules when it is called as parallel or sem. When it is called as filch, it follows rules that lose no data
+// and start no command by mistake. docs/parallel.md gives the reasons.
 type dialect struct {
-	program string // in messages
+	programName string // the prefix of messages
 
-	tidyInput      bool // inputs lose CR before a newline, byte-order marks, UTF-16, and quotes around columns
-	chars          int  // the length of a command line that has as many inputs as fit; 0: parallel.DefaultChars
-	splitsValues   bool // a value after ::: that has a delimiter in it is several ones
-	emptyReads     bool // ::: with nothing after it, and no other source, reads standard input
-	resumeByNumber bool // --resume skips a task whatever its command is
-	logsInOrder    bool // with --keep-order the job log has the order of the inputs, not that of the ends
-	exactResults   bool // --results names directories after values even if these are empty or too long
-	makesWorkdir   bool // --workdir is made if need be
-	variables      bool // commands find PARALLEL_SEQ, PARALLEL_JOBSLOT and PARALLEL_PID
-	ungroupWins    bool // -u with -k is -u
-	wraps          bool // {-3} of two columns is the last one; else there is none
-	tagsReturns    bool // a tag stands after each CR, too
-	quiet          bool // no hints about a command line that may surprise
-	interrupts     bool // the first interrupt ends the commands that run, and the exit code is 255
-	lateExit       int  // with --halt, the exit code of a command whose time was up
-	wellExit       int  // with --halt WHEN,done=N, the exit code when none of several commands has failed
-	drawsInFiles   bool // --bar, --eta and --progress write also where standard error is no terminal
-	voidInput      bool // a block of --pipe has one input, which is empty: {} is ''
-	lenient        bool // numbers of inputs below 0 are 1, packing may leave inputs out, and die in an expression ends the run with its exit code
+	// normalizesInput decodes UTF-16 input, and removes byte-order marks, carriage returns before newlines, and quotes
+	// around columns.
+	normalizesInput bool
+	// defaultMaxChars limits the length of a command line with several inputs if --max-chars is not given. 0 means
+	// parallel.DefaultChars.
+	defaultMaxChars         int
+	splitsValues            bool // a value after ::: is split at the input delimiter
+	emptySourceReadsStdin   bool // a lone ::: without values reads standard input
+	resumeByNumber          bool // --resume matches tasks by number and ignores their commands
+	logsInOrder             bool // with --keep-order, the job log is in input order too
+	exactResultPaths        bool // --results names directories after values, even empty or overlong ones
+	makesWorkdir            bool // a missing --workdir is created
+	setsParallelEnv         bool // commands always get PARALLEL_SEQ, PARALLEL_JOBSLOT and PARALLEL_PID
+	ungroupOverridesOrder   bool // -u together with -k means -u, and is not an error
+	wrapsColumnIndex        bool // column numbers wrap around, so {-3} of two columns is the last column
+	tagsAfterCR             bool // the tag is also printed after each carriage return
+	noHints                 bool // suppresses hints about surprising command lines
+	firstInterruptKills     bool // the first interrupt terminates running commands, with exit code 255
+	timeoutExitCode         int  // with --halt, the exit code of a command that timed out
+	haltDoneExitCode        int  // with --halt WHEN,done=N, the exit code if none of several commands failed
+	progressWithoutTerminal bool // --bar, --eta and --progress write even without a terminal
+	pipeHasEmptyInput       bool // each block of --pipe has one empty input, so {} expands to ''
+	// gnuQuirks enables GNU parallel's remaining peculiarities. For example, a negative number of inputs means 1,
+	// packing may drop inputs, and die in a Perl expression ends the run with Perl's exit code.
+	gnuQuirks bool
 }
 
 var (
-	filchRun    = &dialect{program: "filch", tidyInput: true, lateExit: cli.ExitTimedOut}
-	gnuParallel = &dialect{
-		program: "parallel", chars: 63664, splitsValues: true, emptyReads: true, resumeByNumber: true, logsInOrder: true, exactResults: true, makesWorkdir: true, variables: true, wraps: true, ungroupWins: true,
-		tagsReturns: true, quiet: true, interrupts: true, lateExit: parallel.ExitError, wellExit: parallel.MaxFailures + 1, drawsInFiles: true, voidInput: true, lenient: true,
+	filchDialect = &dialect{programName: "filch", normalizesInput: true, timeoutExitCode: cli.ExitTimedOut}
+	gnuDialect   = &dialect{
+		programName: "parallel", defaultMaxChars: 63664, splitsValues: true, emptySourceReadsStdin: true, resumeByNumber: true, logsInOrder: true, exactResultPaths: true, makesWorkdir: true, setsParallelEnv: true, wrapsColumnIndex: true, ungroupOverridesOrder: true,
+		tagsAfterCR: true, noHints: true, firstInterruptKills: true, timeoutExitCode: parallel.ExitError, haltDoneExitCode: parallel.MaxFailures + 1, progressWithoutTerminal: true, pipeHasEmptyInput: true, gnuQuirks: true,
 	}
 )

@@ -10,9 +10,11 @@ import (
 	"sync"
 )
 
-// gnuFlags are the flags of GNU parallel 20221122: the name in filch, what follows it (- nothing, = a value, ? perhaps a value, 9 perhaps a
-// number), and its other names there. A letter is a short flag.
-const gnuFlags = `
+// gnuFlagTable lists the flags of GNU parallel 20221122, one per line. The first field is the flag's name in filch. The
+// second is the kind of value that it takes: "-" for none, "=" for a required value, "?" for an optional value, and "9"
+// for an optional number. The remaining fields are its other names in GNU parallel, where a single letter is a short
+// flag.
+const gnuFlagTable = `
 	arg-file = a argfile
 	arg-file-sep = argfilesep
 	arg-sep = argsep
@@ -173,14 +175,15 @@ const gnuFlags = `
 
 // A gnuFlag is a flag of GNU parallel.
 type gnuFlag struct {
-	name  string // in filch
-	value byte   // - = ? or 9
+	name      string // the flag's name in filch
+	valueKind byte   // '-', '=', '?' or '9'; see gnuFlagTable
 }
 
-// gnuNames returns the flags by each of their names there, without the letters if long.
-func gnuNames(long bool) map[string]gnuFlag {
+// gnuFlagsByName returns the flags of gnuFlagTable, indexed by each of their names. If long is true, it omits the
+// one-letter names.
+func gnuFlagsByName(long bool) map[string]gnuFlag {
 	all := make(map[string]gnuFlag)
-	for line := range strings.Lines(gnuFlags) {
+	for line := range strings.Lines(gnuFlagTable) {
 		f := strings.Fields(line)
 		if len(f) < 2 {
 			continue
@@ -195,10 +198,10 @@ func gnuNames(long bool) map[string]gnuFlag {
 	return all
 }
 
-// flagAliases are GNU parallel's other names of flags.
+// flagAliases returns a map from GNU parallel's alternative long flag names to the names that filch uses.
 var flagAliases = sync.OnceValue(func() map[string]string {
 	aliases := make(map[string]string)
-	for name, f := range gnuNames(true) {
+	for name, f := range gnuFlagsByName(true) {
 		if name != f.name {
 			aliases[name] = f.name
 		}
@@ -206,16 +209,20 @@ var flagAliases = sync.OnceValue(func() map[string]string {
 	return aliases
 })
 
-// optional flags are those that may have a value, with the flag that they stand for and the value without one.
-var optional = map[string]struct{ name, value string }{
+// optionalValueFlags maps each flag with an optional value to the flag of "filch run" that implements it, and to the
+// default for an omitted value.
+var optionalValueFlags = map[string]struct{ name, value string }{
 	"eof-optional": {"eof", ""}, "max-lines-optional": {"max-lines-optional", "1"}, "replace-optional": {"replace", "{}"},
 }
 
-// gnuArgs rewrites a command line of GNU parallel into one of "filch run": bundled and abbreviated flags in full, with their values in the same word. What
-// begins with the first word of the command is returned as words. Other flags of run may stand between; of these values returns whether a value follows.
-func gnuArgs(args []string, values func(name string) (known, value bool)) (out, words []string, err error) {
-	names := gnuNames(false)
-	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"] // their values may be left out, unlike those of -E, -L and -I
+// normalizeGNUArgs rewrites a GNU parallel command line for "filch run". It returns the flags in out, with bundled and
+// abbreviated flags spelled out as --name or --name=value. It returns the command and everything after it in words.
+// Flags that only "filch run" has are passed through; lookupRunFlag reports whether a name is such a flag and whether
+// it takes a value.
+func normalizeGNUArgs(args []string, lookupRunFlag func(name string) (known, value bool)) (out, words []string, err error) {
+	names := gnuFlagsByName(false)
+	// These long flags have optional values, like -e, -l and -i, and unlike -E, -L and -I.
+	names["eof"], names["max-lines"], names["replace"] = names["e"], names["l"], names["i"]
 	for len(args) > 0 {
 		arg := args[0]
 		if arg == "-" || !strings.HasPrefix(arg, "-") {
@@ -225,7 +232,7 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 			break
 		}
 		if !strings.HasPrefix(arg, "--") {
-			more, rest, err := gnuLetters(names, arg[1:], args)
+			more, rest, err := expandShortFlags(names, arg[1:], args)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -233,9 +240,9 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 			continue
 		}
 		given, value, hasValue := strings.Cut(arg[2:], "=")
-		flag, err := gnuLong(names, given)
+		flag, err := lookupLongFlag(names, given)
 		if err != nil {
-			if known, wants := values(given); known {
+			if known, wants := lookupRunFlag(given); known {
 				if out = append(out, arg); wants && !hasValue && len(args) > 0 {
 					out, args = append(out, args[0]), args[1:]
 				}
@@ -243,44 +250,44 @@ func gnuArgs(args []string, values func(name string) (known, value bool)) (out, 
 			}
 			return nil, nil, err
 		}
-		if flag.value == '=' && !hasValue {
+		if flag.valueKind == '=' && !hasValue {
 			if len(args) == 0 {
 				return nil, nil, fmt.Errorf("--%s: give a value", given)
 			}
 			value, args = args[0], args[1:]
 		}
-		if !hasValue && flag.takes(args) {
+		if !hasValue && flag.consumesNextArg(args) {
 			value, hasValue, args = args[0], true, args[1:]
 		}
-		out = append(out, flag.with(value, hasValue))
+		out = append(out, flag.longForm(value, hasValue))
 	}
 	if slices.ContainsFunc(out, func(f string) bool { return strings.HasPrefix(f, "--max-lines-optional") }) {
-		out = append(out, "--xargs") // it does not repeat words with {}, as -L does
+		out = append(out, "--xargs") // unlike -L, -l does not repeat words that contain {}
 	}
 	return out, args, nil
 }
 
-// aNumber is what may follow -l.
-var aNumber = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]*)?`)
+// numberPrefix matches the optional number after -l.
+var numberPrefix = regexp.MustCompile(`^[-+]?[0-9]+(\.[0-9]*)?`)
 
-// takes reports whether the next word is the value of a flag that may have one.
-func (f gnuFlag) takes(args []string) bool {
+// consumesNextArg reports whether f takes an optional value and args[0] is such a value.
+func (f gnuFlag) consumesNextArg(args []string) bool {
 	switch {
 	case len(args) == 0:
 		return false
-	case f.value == '9':
-		return aNumber.FindString(args[0]) == args[0] && args[0] != ""
+	case f.valueKind == '9':
+		return numberPrefix.FindString(args[0]) == args[0] && args[0] != ""
 	}
-	return f.value == '?' && (args[0] == "-" || !strings.HasPrefix(args[0], "-"))
+	return f.valueKind == '?' && (args[0] == "-" || !strings.HasPrefix(args[0], "-"))
 }
 
-// with is the flag in full.
-func (f gnuFlag) with(value string, given bool) string {
+// longForm returns the flag as --name or --name=value. given reports whether the user supplied a value.
+func (f gnuFlag) longForm(value string, given bool) string {
 	switch {
-	case f.value == '-':
+	case f.valueKind == '-':
 		return "--" + f.name
-	case f.value == '?', f.value == '9':
-		o := optional[f.name]
+	case f.valueKind == '?', f.valueKind == '9':
+		o := optionalValueFlags[f.name]
 		if !given {
 			value = o.value
 		}
@@ -291,7 +298,7 @@ func (f gnuFlag) with(value string, given bool) string {
 			value = strconv.Itoa(n)
 		}
 	}
-	if f.name == "memfree" || f.name == "memsuspend" { // k is 1000, too
+	if f.name == "memfree" || f.name == "memsuspend" { // in GNU parallel, the suffix k means 1000 here too
 		if n, err := parseCount(value); err == nil {
 			value = strconv.Itoa(max(n, 1))
 		}
@@ -299,8 +306,8 @@ func (f gnuFlag) with(value string, given bool) string {
 	return "--" + f.name + "=" + value
 }
 
-// gnuLong finds a flag by its name or the beginning of it.
-func gnuLong(names map[string]gnuFlag, given string) (gnuFlag, error) {
+// lookupLongFlag finds a flag by its full name or by an unambiguous prefix.
+func lookupLongFlag(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	if f, ok := names[given]; ok {
 		return f, nil
 	}
@@ -322,8 +329,9 @@ func gnuLong(names map[string]gnuFlag, given string) (gnuFlag, error) {
 	return flag, fmt.Errorf("--%s is ambiguous: it could mean %s", given, strings.Join(found, " or "))
 }
 
-// gnuLetters takes bundled letters apart, of which the last may have a value: the rest of the word, or the next one.
-func gnuLetters(names map[string]gnuFlag, letters string, args []string) (out, rest []string, err error) {
+// expandShortFlags converts bundled short flags such as -kj4 to their long forms. The last flag may have a value, which
+// is either the rest of the word or the next argument. It also returns the arguments that it did not consume.
+func expandShortFlags(names map[string]gnuFlag, letters string, args []string) (out, rest []string, err error) {
 	for letters != "" {
 		f, ok := names[letters[:1]]
 		if !ok {
@@ -331,25 +339,25 @@ func gnuLetters(names map[string]gnuFlag, letters string, args []string) (out, r
 		}
 		letters = letters[1:]
 		switch {
-		case f.value == '-':
-			out = append(out, f.with("", false))
+		case f.valueKind == '-':
+			out = append(out, f.longForm("", false))
 			continue
-		case f.value == '=' && letters == "" && len(args) == 0:
+		case f.valueKind == '=' && letters == "" && len(args) == 0:
 			return nil, nil, fmt.Errorf("--%s: give a value", f.name)
-		case f.value == '9' && letters != "": // -l2k is -l2 -k
-			n := aNumber.FindString(letters)
-			out, letters = append(out, f.with(n, n != "")), letters[len(n):]
+		case f.valueKind == '9' && letters != "": // -l2k means -l2 -k
+			n := numberPrefix.FindString(letters)
+			out, letters = append(out, f.longForm(n, n != "")), letters[len(n):]
 			continue
-		case letters == "" && (f.value == '=' || f.takes(args)):
+		case letters == "" && (f.valueKind == '=' || f.consumesNextArg(args)):
 			letters, args = args[0], args[1:]
 		}
-		return append(out, f.with(letters, letters != "")), args, nil
+		return append(out, f.longForm(letters, letters != "")), args, nil
 	}
 	return out, args, nil
 }
 
-// substitutes are what to do instead of flags of GNU parallel that filch does not have.
-var substitutes = map[string]string{
+// unsupportedFlagAdvice tells the user what to do in place of the GNU parallel flags that filch does not support.
+var unsupportedFlagAdvice = map[string]string{
 	"sshlogin": "filch does not log in to run commands: join that machine to the cluster once (\"filch add HOST\" or \"filch up --join\"), then omit this flag",
 	"sql":      "filch stores jobs on a node instead of in a database: use \"filch run --detach\", \"filch jobs\" and \"filch attach\"",
 	"tmux":     "use --tag --line-buffer to watch the output of all commands while they run",
@@ -361,21 +369,22 @@ var substitutes = map[string]string{
 	"version":  "use \"filch version\"",
 }
 
-// substituteOf names the entry of substitutes for the flags that have one.
-var substituteOf = map[string]string{
+// adviceKeyByFlag maps the flags that share another flag's advice to their key in unsupportedFlagAdvice.
+var adviceKeyByFlag = map[string]string{
 	"sshloginfile": "sshlogin", "hostgroups": "sshlogin",
 	"sql-master": "sql", "sql-worker": "sql", "sql-and-worker": "sql", "tmux-pane": "tmux", "shebang-wrap": "shebang", "onall": "nonall",
 	"session": "ignored", "record-env": "ignored",
 }
 
-// insteadOf returns what to do instead of a flag of GNU parallel; "" if there is no such flag.
-func insteadOf(name string) string {
-	f, ok := gnuNames(false)[name]
+// adviceForFlag returns what to do in place of an unsupported GNU parallel flag, or "" if GNU parallel has no flag of
+// that name either.
+func adviceForFlag(name string) string {
+	f, ok := gnuFlagsByName(false)[name]
 	if !ok {
 		return ""
 	}
-	if _, ok := optional[f.name]; ok {
+	if _, ok := optionalValueFlags[f.name]; ok {
 		return "use --" + strings.TrimSuffix(f.name, "-optional")
 	}
-	return cmp.Or(substitutes[f.name], substitutes[substituteOf[f.name]], "filch does not support this flag; see docs/parallel.md")
+	return cmp.Or(unsupportedFlagAdvice[f.name], unsupportedFlagAdvice[adviceKeyByFlag[f.name]], "filch does not support this flag; see docs/parallel.md")
 }

@@ -15,12 +15,13 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// keyOptions are the flags of run that divide lines by a key: a column, by its number or name, and perhaps an expression in Perl that changes it.
-type keyOptions struct {
+// partitionOptions are the flags of "filch run" that partition input lines by a key. The key is a column, given by
+// number or name, and may be transformed by a Perl expression.
+type partitionOptions struct {
 	groupBy, bin, shard string
 }
 
-func (o *keyOptions) register(f *pflag.FlagSet) {
+func (o *partitionOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.groupBy, "group-by", "",
 		"with --pipe, keep consecutive lines that have the same `KEY` in one block; KEY is a column, a Perl "+
 			"expression, or both; for example, '2 s/ .*//' compares the first word of column 2")
@@ -31,8 +32,9 @@ func (o *keyOptions) register(f *pflag.FlagSet) {
 		"with --pipe, send all lines that have the same value in the column `KEY` to the same command")
 }
 
-// divides returns the flag that is given, and its key.
-func (o *keyOptions) divides() (how, key string) {
+// partitionMode returns "group", "bin" or "shard" according to the flag that is set, and that flag's key. Both results
+// are empty if none is set.
+func (o *partitionOptions) partitionMode() (how, key string) {
 	switch {
 	case o.groupBy != "":
 		return "group", o.groupBy
@@ -44,56 +46,60 @@ func (o *keyOptions) divides() (how, key string) {
 	return "", ""
 }
 
-// keyedScript reads lines and writes them with their divisions.
+// groupByScript is the Perl program that partitions lines for --group-by, --bin and --shard.
 //
 //go:embed groupby.pl
-var keyedScript string
+var groupByScript string
 
-// keyed is a command that reads a stream and divides it by key. It writes to files of these names, or puts the only word behind the last line of a key.
-func (o *runOptions) keyed(in io.Reader, names ...string) (*exec.Cmd, error) {
+// partitionCommand returns a Perl process, not yet started, that reads in and partitions its lines by key. For --bin
+// and --shard, names are the files to write. For --group-by, names is a single separator, which the process prints
+// after each group.
+func (o *runOptions) partitionCommand(in io.Reader, names ...string) (*exec.Cmd, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
 		return nil, errors.New("--group-by, --bin and --shard require Perl, which is not installed: install perl, or sort the input and use --recstart")
 	}
-	how, key := o.pipe.divides()
-	between := o.input.colsep
+	how, key := o.pipe.partitionMode()
+	separator := o.input.colsep
 	switch {
-	case between == "" && o.input.csv:
-		between = ","
-	case between == "" && how == "group":
-		between = `\t`
-	case between == "" && o.speaks().lenient:
-		between = ","
-	case between == "":
-		between = `[,\t]`
+	case separator == "" && o.input.csv:
+		separator = ","
+	case separator == "" && how == "group":
+		separator = `\t`
+	case separator == "" && o.activeDialect().gnuQuirks:
+		separator = ","
+	case separator == "":
+		separator = `[,\t]`
 	}
-	headed, repeats := "", ""
-	if o.given("header") && o.input.header != "0" {
-		headed = "1"
+	hasHeader, repeats := "", ""
+	if o.isSet("header") && o.input.header != "0" {
+		hasHeader = "1"
 	}
-	if !o.speaks().lenient {
+	if !o.activeDialect().gnuQuirks {
 		repeats = "1"
 	}
-	c := exec.Command(program, append([]string{"-e", keyedScript, "--", how, key, between, headed, repeats}, names...)...)
-	c.Env = append(os.Environ(), "PERL_HASH_SEED=0") // the same lines are divided in the same way each time
+	c := exec.Command(program, append([]string{"-e", groupByScript, "--", how, key, separator, hasHeader, repeats}, names...)...)
+	c.Env = append(os.Environ(), "PERL_HASH_SEED=0") // makes the partitioning reproducible
 	c.Stderr = os.Stderr
 	to, err := c.StdinPipe()
 	if err != nil {
 		return nil, err
 	}
-	go func() { // not exec's: that one keeps a command that has failed until the input ends
-		_, _ = io.Copy(to, in) // Perl has said what is wrong
+	// Copy the input by hand. With c.Stdin set, Wait would block until the input ends, even after Perl has failed.
+	go func() {
+		_, _ = io.Copy(to, in) // if the write fails, Perl has already printed the reason
 		to.Close()
 	}()
 	return c, nil
 }
 
-// groupEnd ends a group of lines in the stream that --pipe cuts. No text has it.
-const groupEnd = "\n\x1bfilch: the next group\x1b\n"
+// groupSeparator marks the end of a group of lines in the stream that --pipe splits. It is chosen not to occur in real
+// input.
+const groupSeparator = "\n\x1bfilch: the next group\x1b\n"
 
-// openGroups returns blocks of whole groups.
+// openGroups implements --group-by. It returns a feed of blocks that each consist of whole groups.
 func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe, error) {
-	c, err := o.keyed(in, groupEnd)
+	c, err := o.partitionCommand(in, groupSeparator)
 	if err != nil {
 		return nil, err
 	}
@@ -104,17 +110,18 @@ func (o *runOptions) openGroups(b parallel.Blocks, in io.Reader) (*parallel.Pipe
 	if err != nil {
 		return nil, fmt.Errorf("--group-by: %w", err)
 	}
-	b.Marks, b.Remove, b.Text = parallel.Marks{End: groupEnd}, true, false
-	return parallel.OpenPipe(&outputOf{out, c}, b)
+	b.Marks, b.Remove, b.Text = parallel.Marks{End: groupSeparator}, true, false
+	return parallel.OpenPipe(&commandReader{out, c}, b)
 }
 
-// An outputOf a command ends with an error if the command failed.
-type outputOf struct {
+// A commandReader reads the output of the --group-by process. At the end of the output, it returns an error instead of
+// io.EOF if the process failed.
+type commandReader struct {
 	io.Reader
 	command *exec.Cmd
 }
 
-func (r *outputOf) Read(p []byte) (int, error) {
+func (r *commandReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
 	if err == io.EOF && n == 0 {
 		if failed := r.command.Wait(); failed != nil && r.command.ProcessState != nil && !r.command.ProcessState.Success() {
@@ -124,18 +131,19 @@ func (r *outputOf) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openBins reads a stream to its end, and returns a row for each command that runs at a time, with its lines.
+// openBins implements --bin and --shard. It reads in to its end, distributes the lines over jobs temporary files, and
+// returns a feed with one row for each file.
 func (o *runOptions) openBins(in io.Reader, jobs int) (parallel.Feed, error) {
 	dir, err := os.MkdirTemp("", "filch-bins-")
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) // the files stay as long as they are open
+	defer os.RemoveAll(dir) // the files remain readable while they are open
 	names := make([]string, jobs)
 	for i := range names {
 		names[i] = filepath.Join(dir, strconv.Itoa(i))
 	}
-	c, err := o.keyed(in, names...)
+	c, err := o.partitionCommand(in, names...)
 	if err == nil {
 		err = c.Run()
 	}

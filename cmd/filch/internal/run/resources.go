@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// usableMemory is how much memory commands may hold together, in bytes: that of
-// this machine, or what our cgroup allows if that is less. Where it is not known there is no bound.
+// usableMemory returns how many bytes of memory all commands together may reserve: the machine's memory, or the limit
+// of this process's cgroup if that is lower. If neither is known, there is no limit.
 func usableMemory() int64 {
 	t, err := topology.Read()
 	if err != nil || t.Memory <= 0 {
@@ -25,8 +25,9 @@ func usableMemory() int64 {
 	return min(t.Memory, proc.MemoryLimit())
 }
 
-// ownUmask is this process's umask; -1 where it cannot be had without changing it for a moment.
-func ownUmask() int {
+// readUmask returns the umask of this process from /proc, or -1 if it is not available there. Unlike umask, it does not
+// change the umask temporarily.
+func readUmask() int {
 	b, err := os.ReadFile("/proc/self/status")
 	if err != nil {
 		return -1
@@ -41,24 +42,25 @@ func ownUmask() int {
 	return -1
 }
 
-// supplies is what this machine has for the commands beside cores and memory: what its node says, or what is found. A run without such needs does not look.
-func (x *execution) supplies() (has []task.Supply) {
+// namedResources returns this machine's resources other than cores and memory, such as GPUs. It takes them from the
+// node if the run uses the cluster, and otherwise detects them. It returns nil if the commands need no such resources.
+func (x *execution) namedResources() (has []task.Supply) {
 	switch {
 	case len(x.plan.needs.Named) == 0:
 		return nil
-	case x.spread == nil || x.spread.cluster == nil:
+	case x.distributor == nil || x.distributor.cluster == nil:
 		return proc.Devices()
 	}
-	for _, text := range x.spread.cluster.node.Has {
-		if s, err := task.ParseSupply(text); err == nil { // else the node is of a later release
+	for _, text := range x.distributor.cluster.node.Has {
+		if s, err := task.ParseSupply(text); err == nil { // a newer node may use an unknown syntax
 			has = append(has, s)
 		}
 	}
 	return has
 }
 
-// limitNotices say how the grant of commands is enforced where a cgroup does not do it, one
-// for each flag.
+// limitNotices returns a notice for each of --mem and --cores that no cgroup can enforce. The notice explains how the
+// limit is handled instead.
 func limitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
 	memory, cores := r.NoCgroup(proc.Command{Memory: needs.MostMemory(), MemoryRequest: needs.Memory, MilliCores: int(needs.Cores)})
 	if memory != nil {
@@ -70,23 +72,24 @@ func limitNotices(r *proc.Runner, needs task.Resources) (notices []string) {
 	return notices
 }
 
-// followEvery is how often it is looked whether the affinity mask or the cgroup's quota has changed.
-const followEvery = time.Second
+// cpuPollInterval is how often a run checks whether its CPU affinity mask or cgroup quota has changed.
+const cpuPollInterval = time.Second
 
-// followCPUs changes how many commands run at once when --jobs means another number than before, because the machine allows this process more or
-// fewer CPUs. It publishes what commands use that no node of this machine counts, so that nodes leave them room. The caller calls end.
-func (c *client) followCPUs() (end func()) {
+// watchCPUs adjusts how many commands run at once when the value of --jobs changes, for example because this process
+// may now use more or fewer CPUs. It also publishes the cores in use that no local node accounts for, so that nodes
+// leave room for them. It runs until end is called.
+func (c *client) watchCPUs() (end func()) {
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
 		var use proc.CoreUse
 		defer use.Close()
-		jobs := c.run.jobs
-		for range again.Every(ctx, followEvery) {
+		jobs := c.run.maxJobs
+		for range again.Every(ctx, cpuPollInterval) {
 			cpus := cli.UsableCPUs()
-			if now := c.run.jobsOf(cpus); now != jobs {
+			if now := c.run.jobsForCPUs(cpus); now != jobs {
 				jobs = now
 				c.resize(jobs)
 			}
-			if n := c.uncounted(); n > 0 {
+			if n := c.inProcessCores(); n > 0 {
 				use.Divide(cpus, n)
 			} else {
 				use.Close()
@@ -95,13 +98,13 @@ func (c *client) followCPUs() (end func()) {
 	})
 }
 
-// uncounted is how many cores the commands of the home in this process hold.
-func (c *client) uncounted() int {
+// inProcessCores returns the number of cores that are reserved by running commands of the scheduler in this process.
+func (c *client) inProcessCores() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var cores task.Amount
-	for _, u := range c.open {
-		if u.runs && u.post != nil && u.post.link == nil {
+	for _, u := range c.unfinished {
+		if u.isRunning && u.session != nil && u.session.nodeJob == nil {
 			cores += c.run.plan.needs.CoresOrOne()
 		}
 	}

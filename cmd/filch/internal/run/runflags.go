@@ -18,19 +18,21 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// runOptions say what a run is to do. "filch run" fills them from its flags, and "filch exec --carry" fills them
-// directly. They hold the values as the user wrote them; plan checks and parses them.
+// runOptions describe a run. "filch run" fills them from its flags, and "filch exec --carry" fills them directly. They
+// hold the values as the user wrote them, which the method plan parses and validates.
 type runOptions struct {
-	dialect *dialect      // nil: filchRun
-	literal bool          // the command has no replacement strings: filch exec
-	runner  *proc.Runner  // of a process that has several runs, and sees to signals itself; nil: the run has its own
-	stdin   *input.Source // what its one command reads, wherever it runs; nil: nothing
+	dialect *dialect // nil means filchDialect
+	literal bool     // the command has no replacement strings, as in "filch exec"
+	// runner is the shared runner of an attendant, which serves several runs and handles signals itself. If it is nil,
+	// the run creates its own.
+	runner *proc.Runner
+	stdin  *input.Source // standard input of the single command, wherever it runs; nil means none
 
 	input     inputOptions
 	pipe      pipeOptions
 	print     printOptions
-	log       joblogOptions
-	job       spreadOptions
+	joblog    joblogOptions
+	job       clusterOptions
 	throttle  throttle.Options
 	terminal  terminalOptions
 	host      hostOptions
@@ -46,40 +48,40 @@ type runOptions struct {
 	detached     bool
 	quiet        bool
 
-	alwaysOn map[string]*bool // the values of impliedFlags, by name
+	alwaysOn map[string]*bool // the values of alwaysOnFlags, by name
 	explicit explicitFlags
 }
 
-// joblogOptions are the flags of run that write a job log, or resume from one.
+// joblogOptions are the flags of "filch run" that write a job log or resume from one.
 type joblogOptions struct {
 	file                              string
 	resume, resumeFailed, retryFailed bool
 }
 
-// An explicitFlags reports whether the user has set the named flag, because the meaning of some options depends on
-// that and not only on their value. It is nil if the user has set none.
+// An explicitFlags reports whether the user has set the named flag, which matters for some options regardless of their
+// value. It may be nil if the user has set no flags.
 type explicitFlags func(name string) bool
 
 func (f explicitFlags) has(name string) bool { return f != nil && f(name) }
 
-// given reports whether a flag was on the command line.
-func (o *runOptions) given(name string) bool { return o.explicit.has(name) }
+// isSet reports whether the named flag was on the command line.
+func (o *runOptions) isSet(name string) bool { return o.explicit.has(name) }
 
-// setsJobs reports whether the user has said how many commands run at a time.
-func (o *runOptions) setsJobs() bool { return o.given("jobs") || o.given("max-procs") }
+// setsJobs reports whether the user has chosen how many commands run at a time.
+func (o *runOptions) setsJobs() bool { return o.isSet("jobs") || o.isSet("max-procs") }
 
 // defaultRunOptions returns the options of "filch run" without any flags.
 func defaultRunOptions() *runOptions {
 	o := &runOptions{jobs: "100%", jobName: "run"}
 	o.input.pack.maxArgs = 1
-	o.pipe.block, o.pipe.recEnd = "1M", "\n"
+	o.pipe.blockSize, o.pipe.recEnd = "1M", "\n"
 	o.print.output = cli.OutputText
-	o.job.retries, o.job.maxLevel, o.job.cutOff = 1, levelRemote, cutOffStop
+	o.job.retries, o.job.maxLevel, o.job.cutOffAction = 1, levelRemote, cutOffStop
 	o.job.demands.Yield = task.YieldBeside.String()
 	return o
 }
 
-// register adds the flags to c, under parallel's names.
+// register adds the flags of "filch run" to c. They have the same names as in GNU parallel.
 func (o *runOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	f.SetInterspersed(false)
@@ -88,7 +90,7 @@ func (o *runOptions) register(c *cobra.Command) {
 		if canonical, ok := flagAliases()[name]; ok {
 			name = canonical
 		}
-		if name == "name" { // as "filch submit" calls it
+		if name == "name" { // "filch submit" calls this flag --name
 			name = "job"
 		}
 		return pflag.NormalizedName(name)
@@ -96,25 +98,25 @@ func (o *runOptions) register(c *cobra.Command) {
 	o.explicit = f.Changed
 	o.input.register(f)
 	o.pipe.register(f)
-	o.registerRunning(f)
+	o.registerExecution(f)
 	o.registerOutput(c, f)
 	o.print.register(f)
 	o.job.register(c)
 	o.semaphore.register(f)
 
-	// -P is -j under another letter.
+	// -P is an alias of -j.
 	f.VarP(f.Lookup("jobs").Value, "max-procs", "P", "")
 	f.Lookup("max-procs").Hidden = true
 	o.alwaysOn = make(map[string]*bool)
-	for _, name := range impliedFlags {
-		o.alwaysOn[name] = f.BoolP(name, impliedShort[name], true, "")
+	for _, name := range alwaysOnFlags {
+		o.alwaysOn[name] = f.BoolP(name, alwaysOnShorthands[name], true, "")
 		f.Lookup(name).Hidden = true
 	}
 	o.host.register(f)
 	c.SetFlagErrorFunc(explainRunFlagError)
 }
 
-func (o *runOptions) registerRunning(f *pflag.FlagSet) {
+func (o *runOptions) registerExecution(f *pflag.FlagSet) {
 	f.StringVarP(&o.jobs, "jobs", "j", "100%",
 		"run `N` commands at a time on this machine; N% is a percentage of the CPUs, +N and -N are relative to "+
 			"the number of CPUs, 0 is as many as possible, and if N is the name of a file, filch reads the number "+
@@ -154,71 +156,74 @@ func (o *runOptions) registerOutput(c *cobra.Command, f *pflag.FlagSet) {
 	f.StringVar(&o.print.results, "results", "",
 		"save each command's output in files under the directory `DIR` instead of printing it; if DIR ends in "+
 			".csv, .tsv or .json, write all results to a single file in that format")
-	if o.speaks().lenient {
+	if o.activeDialect().gnuQuirks {
 		f.StringVar(&o.print.parset, "parset", "", "")
 		f.Lookup("parset").Hidden = true
 	}
-	f.StringVar(&o.log.file, "joblog", "",
+	f.StringVar(&o.joblog.file, "joblog", "",
 		"write a line for each finished task to `FILE`; +FILE appends to an existing log")
-	f.BoolVar(&o.log.resume, "resume", false,
+	f.BoolVar(&o.joblog.resume, "resume", false,
 		"skip the tasks that the --joblog file already lists with the same number and command")
-	f.BoolVar(&o.log.resumeFailed, "resume-failed", false,
+	f.BoolVar(&o.joblog.resumeFailed, "resume-failed", false,
 		"skip the tasks that the --joblog file lists as successful, and run all others, including those that "+
 			"failed")
-	f.BoolVar(&o.log.retryFailed, "retry-failed", false,
+	f.BoolVar(&o.joblog.retryFailed, "retry-failed", false,
 		"rerun only the commands that the --joblog file lists as failed; you need not give a command or inputs")
-	f.BoolVar(&o.print.bar, "bar", false, "show a progress bar, if standard error is a terminal")
+	f.BoolVar(&o.print.progressBar, "bar", false, "show a progress bar, if standard error is a terminal")
 	f.BoolVar(&o.print.eta, "eta", false, "show progress and the estimated remaining time, if standard error is a terminal")
 	f.BoolVar(&o.quiet, "quiet", false, "suppress filch's progress display and notices, but not its errors")
 }
 
-// impliedFlags ask for what is always so. They are accepted and have no effect.
+// alwaysOnFlags lists GNU parallel flags that ask for behaviour that filch always has. They are accepted and have no
+// effect.
 var (
-	impliedFlags = []string{"group", "gnu", "will-cite", "silent"}
-	impliedShort = map[string]string{"group": "g"}
+	alwaysOnFlags      = []string{"group", "gnu", "will-cite", "silent"}
+	alwaysOnShorthands = map[string]string{"group": "g"}
 )
 
-// concurrency is how many commands may run at once on a machine with cpus usable CPUs.
+// concurrency returns how many commands may run at once on a machine with cpus usable CPUs. It prints a notice to
+// stderr if a system limit lowers that number.
 func (o *runOptions) concurrency(cpus int, stderr io.Writer) (int, error) {
-	if o.host.byCores || o.host.bySocket {
-		cpus = min(cpus, countUnits(o.host.bySocket))
+	if o.host.jobsByCores || o.host.jobsBySockets {
+		cpus = min(cpus, countCoresOrSockets(o.host.jobsBySockets))
 	}
-	n, err := parallel.ParseJobs(jobsIn(o.jobs), cpus)
+	n, err := parallel.ParseJobs(resolveJobsFile(o.jobs), cpus)
 	if err != nil {
 		return 0, fmt.Errorf("--jobs: %w", err)
 	}
-	if _, t, err := o.job.asked(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
+	if _, t, err := o.job.parseDemands(); err == nil && t.Needs.CoresOrOne() < task.One && !o.setsJobs() {
 		n = int(task.Count(n) / t.Needs.Cores)
 	}
-	most, limit := mostJobs()
+	maxJobs, limit := systemJobLimit()
 	switch {
 	case n == 0:
-		n = most
-	case n > most && o.literal: // one command
-		n = most
-	case n > most:
-		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", most, n, limit)
-		n = most
+		n = maxJobs
+	case n > maxJobs && o.literal: // "filch exec" runs only one command, so it needs no notice
+		n = maxJobs
+	case n > maxJobs:
+		fmt.Fprintf(stderr, "filch: running at most %d commands at a time instead of %d (--jobs): %s\n", maxJobs, n, limit)
+		n = maxJobs
 	}
-	if o.job.demands.MaxRunning > 0 { // also without a node, which would count those of all machines
+	// Apply --max-running here too, because a run may have no node to enforce it across the cluster.
+	if o.job.demands.MaxRunning > 0 {
 		n = min(n, o.job.demands.MaxRunning)
 	}
 	return n, nil
 }
 
-// implied sets what other flags mean by the way.
-func (o *runOptions) implied() {
-	o.print.keepOrder = o.print.keepOrder && !o.host.noOrder
+// applyImpliedFlags sets the options that other flags imply or override. For example, --tty implies -j1.
+func (o *runOptions) applyImpliedFlags() {
+	o.print.keepOrder = o.print.keepOrder && !o.host.noKeepOrder
 	if o.terminal.tty && !o.setsJobs() {
 		o.jobs = "1"
 	}
-	if o.terminal.tty && !o.print.keepOrder && !o.print.lineBuffer && !o.print.tag && o.print.output != cli.OutputJSON && o.print.results == "" && !o.print.files {
+	if o.terminal.tty && !o.print.keepOrder && !o.print.lineBuffer && !o.print.tag && o.print.output != cli.OutputJSON && o.print.results == "" && !o.print.outputToFiles {
 		o.print.ungroup = true
 	}
 	o.print.lineBuffer = o.print.lineBuffer || o.print.latestLine && !o.print.ungroup
-	o.print.color = o.print.color || o.print.colorTag || o.given("ctag-string")
+	o.print.color = o.print.color || o.print.colorTag || o.isSet("ctag-string")
 	o.print.tag = o.print.tag || o.print.colorTag
-	if !o.speaks().lenient {
+	if !o.activeDialect().gnuQuirks {
 		return
 	}
 	if o.input.pack.maxArgs < 0 {
@@ -233,14 +238,16 @@ func (o *runOptions) implied() {
 	if o.print.parset != "" {
 		o.print.lineBuffer, o.print.ungroup = false, false
 	}
-	if o.print.results != "" && (o.print.lineBuffer || o.print.ungroup) { // saved output is in one piece in any case
-		o.print.files = o.print.files || o.print.lineBuffer
+	// Saved output is always written in one piece.
+	if o.print.results != "" && (o.print.lineBuffer || o.print.ungroup) {
+		o.print.outputToFiles = o.print.outputToFiles || o.print.lineBuffer
 		o.print.lineBuffer, o.print.ungroup = false, false
 	}
 }
 
-// jobsIn returns what a file says, if --jobs names one, which may change while the run goes on; else s.
-func jobsIn(s string) string {
+// resolveJobsFile returns the contents of the file that s names, if the --jobs value s is a file name, and otherwise s
+// itself. The file may change during the run.
+func resolveJobsFile(s string) string {
 	if _, err := parallel.ParseJobs(s, 1); err == nil {
 		return s
 	}
@@ -249,22 +256,23 @@ func jobsIn(s string) string {
 		return s
 	}
 	defer f.Close()
-	text, _ := io.ReadAll(io.LimitReader(f, 64)) // what is no number is an error of its own
+	text, _ := io.ReadAll(io.LimitReader(f, 64)) // after a read error, the caller fails to parse the text
 	return strings.TrimSpace(string(text))
 }
 
-// explainRunFlagError turns what pflag says of a flag of run into something to act on.
+// explainRunFlagError rewrites a flag parsing error so that it tells the user what to do, in particular for unsupported
+// GNU parallel flags.
 func explainRunFlagError(c *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
-		if instead := insteadOf(unknown.GetSpecifiedName()); instead != "" {
+		if instead := adviceForFlag(unknown.GetSpecifiedName()); instead != "" {
 			return fmt.Errorf("%s is a GNU parallel flag: %s", cli.FlagAsTyped(unknown), instead)
 		}
 	}
 	return cli.ExplainFlagError(c, err)
 }
 
-// completeRunFlags completes the values of run's flags.
+// completeRunFlags registers shell completions for the flag values of "filch run".
 func completeRunFlags(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"halt":    {"never", "now,fail=1", "soon,fail=1", "now,success=1", "soon,fail=10%", "now,done=1"},

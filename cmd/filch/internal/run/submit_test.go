@@ -17,7 +17,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// A submitted command is what run makes of the same words, and so is the shell.
+// TestSubmitTakesCommandsAsRunDoes checks that "filch submit" builds the same command, and chooses the same shell, as
+// "filch run" does for the same words.
 func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -28,7 +29,7 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		shell, args string // separated by |
+		shell, args string // args separates the arguments with |
 		quote       bool
 		want        []control.Command
 		hint        bool
@@ -60,7 +61,7 @@ func TestSubmitTakesCommandsAsRunDoes(t *testing.T) {
 // submittedCommands returns the commands that submit would send for the arguments.
 func submittedCommands(o *submitOptions, args []string, said io.Writer) ([]control.Command, error) {
 	var s control.Submission
-	words, sources := o.input.split(args)
+	words, sources := o.input.splitArgs(args)
 	err := o.setCommands(&s, words, sources, strings.NewReader(""), said)
 	return s.Commands, err
 }
@@ -90,14 +91,14 @@ func TestAJobFileWithTooManyGroupsIsRefusedWithoutANode(t *testing.T) {
 	for i := range node.MaxJobs + 1 {
 		fmt.Fprintf(&file, "[[task]]\nid = \"t%d\"\nrun = \"true\"\n", i)
 	}
-	o := submitOptions{file: "-"}
+	o := submitOptions{jobFile: "-"}
 	err := o.submit(t.Context(), nil, strings.NewReader(file.String()), io.Discard, io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "4097 groups") || !strings.Contains(err.Error(), "at most 4096") {
 		t.Errorf("got %v, want an error that names the number of groups and the limit", err)
 	}
 }
 
-// TestSubmitNamesAMissingShell if the command takes one.
+// TestSubmitNamesAMissingShell checks the error for a command that needs a shell that is not installed.
 func TestSubmitNamesAMissingShell(t *testing.T) {
 	t.Setenv("PARALLEL_SHELL", "/proc/not/there")
 	for _, args := range [][]string{{"a; b"}, {"echo", ":::", "1"}} {
@@ -108,7 +109,8 @@ func TestSubmitNamesAMissingShell(t *testing.T) {
 	}
 }
 
-// TestSubmitSuggestsANodeThatStaysOn, where this machine may sleep, and the nearest of those that would take the job.
+// TestSubmitSuggestsANodeThatStaysOn checks that, on a machine that may sleep, submit suggests the nearest always-on
+// node that would take the job.
 func TestSubmitSuggestsANodeThatStaysOn(t *testing.T) {
 	far, near := 0.1, 0.001
 	battery, takes := map[string]string{cli.LabelBattery: "yes"}, []string{node.KindExec}
@@ -138,11 +140,11 @@ func TestSubmitSuggestsANodeThatStaysOn(t *testing.T) {
 
 func hasAll(*control.Member) (string, bool) { return "", true }
 
-// TestDetachRefusesFlagsThatNeedTheRun checks that each flag of neverDetached is refused before a node is asked.
+// TestDetachRefusesFlagsThatNeedTheRun checks that each flag of foregroundOnlyFlags is refused before a node is asked.
 func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 	t.Parallel()
 	flags := NewRunCmd().Flags()
-	for _, f := range neverDetached {
+	for _, f := range foregroundOnlyFlags {
 		given, value := "--"+f.flag, map[string]string{"output": "=json", "halt": "=never", "delay": "=1", "jobs": "=2", "max-procs": "=2", "max-level": "=rack", "crash-limit": "=1"}[f.flag]
 		if value == "" && flags.Lookup(f.flag).Value.Type() != "bool" {
 			value = "=x"

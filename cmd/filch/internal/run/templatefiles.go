@@ -9,14 +9,15 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A templateFile is a file with replacement strings, of which each command gets a copy with its own values, as --template asks.
+// A templateFile is a file given with --template. Each command gets a copy in which the replacement strings are
+// expanded.
 type templateFile struct {
-	name *parallel.Template // of the copy
+	name *parallel.Template // the path of the copy
 	text *parallel.Template
 }
 
 // readTemplates reads the files of --template.
-func (in *intake) readTemplates(flags []string) error {
+func (in *runInputs) readTemplates(flags []string) error {
 	for _, f := range flags {
 		from, to, ok := strings.Cut(f, "=")
 		if !ok || from == "" || to == "" {
@@ -33,14 +34,14 @@ func (in *intake) readTemplates(flags []string) error {
 		if err = errors.Join(err, failed); err != nil {
 			return fmt.Errorf("--template: %w", err)
 		}
-		in.copies = append(in.copies, t)
+		in.templateFiles = append(in.templateFiles, t)
 	}
 	return nil
 }
 
-// writeCopies writes the copies for a row.
-func (in *intake) writeCopies(row parallel.Row) error {
-	for _, t := range in.copies {
+// writeTemplateCopies writes the expanded copy of each template file for row.
+func (in *runInputs) writeTemplateCopies(row parallel.Row) error {
+	for _, t := range in.templateFiles {
 		if err := os.WriteFile(t.name.Line(row), []byte(t.text.Line(row)), 0o666); err != nil {
 			return fmt.Errorf("--template: %w", err)
 		}
@@ -48,9 +49,10 @@ func (in *intake) writeCopies(row parallel.Row) error {
 	return nil
 }
 
-// removeCopies removes them when the command of the row has ended, which may have done so itself.
-func (in *intake) removeCopies(row parallel.Row) {
-	for _, t := range in.copies {
+// removeTemplateCopies removes the copies for row after its command has ended. It ignores errors, because the command
+// may have removed them itself.
+func (in *runInputs) removeTemplateCopies(row parallel.Row) {
+	for _, t := range in.templateFiles {
 		os.Remove(t.name.Line(row))
 	}
 }

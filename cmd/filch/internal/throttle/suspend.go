@@ -10,15 +10,17 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// A Suspender stops the youngest commands while memory is short, and resumes them when there is more, as --memsuspend
-// asks. One command always runs, so that memory becomes free. A nil Suspender stops nothing. It is safe for concurrent
-// use.
+// A Suspender implements --memsuspend. It suspends the newest commands while memory is low, and resumes them when more
+// memory is free. One command always keeps running, so that memory is eventually released. A nil Suspender does
+// nothing. It is safe for concurrent use.
 type Suspender struct {
-	size int64 // bytes: below, one command runs; below twice as many, fewer than now
+	// minFreeBytes is the value of --memsuspend. With less free memory than this, only one command runs. With less than
+	// twice as much, each check suspends one more command.
+	minFreeBytes int64
 
-	mu      sync.Mutex
-	leashes []*proc.Leash // of the commands, the oldest first
-	awake   int           // commands that may run: the first ones
+	mu           sync.Mutex
+	leashes      []*proc.Leash // one for each command, oldest first
+	runningCount int           // the first runningCount commands run, and the others are suspended
 }
 
 // Begin registers a command that is about to start. It returns the command's leash and a function to call when the
@@ -31,47 +33,47 @@ func (s *Suspender) Begin() (*proc.Leash, func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.leashes = append(s.leashes, l)
-	if s.awake++; s.awake < len(s.leashes) {
-		s.awake--
+	if s.runningCount++; s.runningCount < len(s.leashes) {
+		s.runningCount--
 		l.Freeze()
 	}
-	return l, func() { s.end(l) }
+	return l, func() { s.unregister(l) }
 }
 
-// end forgets a command that has ended.
-func (s *Suspender) end(l *proc.Leash) {
+// unregister removes a command that has ended.
+func (s *Suspender) unregister(l *proc.Leash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.Index(s.leashes, l)
 	s.leashes = slices.Delete(s.leashes, i, i+1)
-	if i < s.awake {
-		s.awake--
+	if i < s.runningCount {
+		s.runningCount--
 	}
-	s.allow(s.awake)
+	s.setRunning(s.runningCount)
 }
 
-// look stops a command, or lets one go on, for so many free bytes.
-func (s *Suspender) look(free int64) {
+// adjust suspends or resumes commands according to the number of free bytes of memory.
+func (s *Suspender) adjust(free int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case free < s.size:
-		s.allow(1)
-	case free < 2*s.size:
-		s.allow(s.awake - 1)
+	case free < s.minFreeBytes:
+		s.setRunning(1)
+	case free < 2*s.minFreeBytes:
+		s.setRunning(s.runningCount - 1)
 	default:
-		s.allow(s.awake + 1)
+		s.setRunning(s.runningCount + 1)
 	}
 }
 
-// allow has the n oldest commands run, at least one, and no others. The caller has mu.
-func (s *Suspender) allow(n int) {
+// setRunning lets the n oldest commands run, but at least one, and suspends the others. The caller must hold mu.
+func (s *Suspender) setRunning(n int) {
 	n = min(max(n, 1), len(s.leashes))
-	for ; s.awake < n; s.awake++ {
-		s.leashes[s.awake].Thaw()
+	for ; s.runningCount < n; s.runningCount++ {
+		s.leashes[s.runningCount].Thaw()
 	}
-	for ; s.awake > n; s.awake-- {
-		s.leashes[s.awake-1].Freeze()
+	for ; s.runningCount > n; s.runningCount-- {
+		s.leashes[s.runningCount-1].Freeze()
 	}
 }
 
@@ -81,9 +83,9 @@ func (s *Suspender) Watch() (end func()) {
 		return func() {}
 	}
 	return cli.InBackground(context.Background(), func(ctx context.Context) {
-		for range again.Every(ctx, throttlePeriod) {
+		for range again.Every(ctx, pollInterval) {
 			if free, err := freeMemory(); err == nil {
-				s.look(free)
+				s.adjust(free)
 			}
 		}
 	})

@@ -16,14 +16,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// spreadOptions are the flags of run that say how far commands may go, and what happens if a line breaks.
-type spreadOptions struct {
+// clusterOptions are the flags of "filch run" that control which nodes may run commands, and what happens when a
+// connection is lost.
+type clusterOptions struct {
 	jobOptions
-	maxLevel   string
-	cutOff     string
-	crashLimit int
-	join       []string
-	joinFile   string
+	maxLevel     string
+	cutOffAction string
+	crashLimit   int
+	join         []string
+	joinFile     string
 }
 
 // Values of --max-level and --cut-off.
@@ -32,10 +33,10 @@ const (
 	cutOffStop, cutOffKeep                       = "stop", "keep"
 )
 
-func (o *spreadOptions) register(c *cobra.Command) {
+func (o *clusterOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	o.jobOptions.register(f, "with --detach, ")
-	o.cores = "" // without the flag a command does not say how many it uses
+	o.cores = "" // without --cores, a command declares no core count
 	o.files.registerTransfer(f)
 	f.BoolVar(&o.demands.Local, "local", false, "run all commands on this machine, without contacting any node")
 	f.StringArrayVar(&o.env, "env", nil,
@@ -44,7 +45,7 @@ func (o *spreadOptions) register(c *cobra.Command) {
 	f.StringVar(&o.maxLevel, "max-level", levelRemote,
 		"limit how far from this machine commands may run; `LEVEL` is host (only this machine's own node), rack "+
 			"(the same rack), zone (the same zone) or remote (any node)")
-	f.StringVar(&o.cutOff, "cut-off", cutOffStop,
+	f.StringVar(&o.cutOffAction, "cut-off", cutOffStop,
 		"choose what a node does with your commands if it loses contact with this machine: the `ACTION` \"stop\" "+
 			"terminates them, and \"keep\" lets them finish, at the risk that they run twice")
 	f.IntVar(&o.crashLimit, "crash-limit", 0,
@@ -59,23 +60,23 @@ func (o *spreadOptions) register(c *cobra.Command) {
 	o.node.Register(c)
 }
 
-// check refuses what cannot be meant.
-func (o *spreadOptions) check(given func(string) bool) error {
+// check returns an error for invalid or contradictory cluster flags. isSet reports whether a flag was set.
+func (o *clusterOptions) check(isSet func(string) bool) error {
 	switch {
-	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && given("max-running"):
+	case o.demands.MaxRunning < 0 || o.demands.MaxRunning == 0 && isSet("max-running"):
 		return fmt.Errorf("--max-running: %d: the number of tasks that may run at a time must be at least 1", o.demands.MaxRunning)
-	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && given("crash-limit"):
+	case o.crashLimit < 0 || o.crashLimit > math.MaxUint8 || o.crashLimit == 0 && isSet("crash-limit"):
 		return fmt.Errorf("--crash-limit: %d is not between 1 and %d", o.crashLimit, math.MaxUint8)
 	case !slices.Contains([]string{"", levelHost, levelRack, levelZone, levelRemote}, o.maxLevel):
 		return fmt.Errorf("--max-level: %q is not a level: give host, rack, zone or remote", o.maxLevel)
-	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOff):
-		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOff)
-	case o.files.carries() && o.anywhere:
+	case !slices.Contains([]string{"", cutOffStop, cutOffKeep}, o.cutOffAction):
+		return fmt.Errorf("--cut-off: %q is neither stop nor keep", o.cutOffAction)
+	case o.files.carriesFiles() && o.anywhere:
 		return errors.New("--carry and --anywhere cannot be used together: --carry sends this directory's files to other nodes, and --anywhere sends none")
-	case o.joins() && (given("socket") || given("data-dir")):
+	case o.hasJoinFlag() && (isSet("socket") || isSet("data-dir")):
 		return errors.New("--join cannot be used with --socket or --data-dir: those flags select a running node, and --join starts a temporary one")
-	case o.demands.Local && (o.spreads(given) || o.joins() || o.anywhere || o.files.carries() || given("socket") ||
-		given("data-dir")):
+	case o.demands.Local && (o.selectsNodes(isSet) || o.hasJoinFlag() || o.anywhere || o.files.carriesFiles() || isSet("socket") ||
+		isSet("data-dir")):
 		return errors.New("--local keeps commands on this machine, so it cannot be used with flags that select a node or send commands to other nodes")
 	}
 	for _, kv := range o.env {
@@ -86,10 +87,10 @@ func (o *spreadOptions) check(given func(string) bool) error {
 	return nil
 }
 
-// apply sets the variables of --env for commands that have this process's environment.
-func (o *spreadOptions) apply() error {
+// exportEnv sets the variables of --env in this process, if commands inherit its environment.
+func (o *clusterOptions) exportEnv() error {
 	for _, kv := range o.env {
-		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.files.carries() {
+		if name, value, ok := strings.Cut(kv, "="); ok && !o.anywhere && !o.files.carriesFiles() {
 			if err := os.Setenv(name, value); err != nil {
 				return fmt.Errorf("--env: %w", err)
 			}
@@ -98,19 +99,21 @@ func (o *spreadOptions) apply() error {
 	return nil
 }
 
-// spreads tells whether flags make sense only with a node.
-func (o *spreadOptions) spreads(given func(string) bool) bool {
-	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || given("max-level") && o.maxLevel != levelHost
+// selectsNodes reports whether any flag selects nodes, so that the run cannot work without a node.
+func (o *clusterOptions) selectsNodes(isSet func(string) bool) bool {
+	return len(o.demands.Require)+len(o.demands.On)+len(o.demands.Avoid) > 0 || isSet("max-level") && o.maxLevel != levelHost
 }
 
-// among returns what the flags ask for as terms, with the nodes that they name, as a node sees its cluster.
-func (o *spreadOptions) among(node control.Node, members []control.Member) (t core.Terms, err error) {
-	d, _, err := o.asked()
+// resolveTerms returns the terms that the flags ask for. It resolves node names among members, and --max-level relative
+// to the labels of node.
+func (o *clusterOptions) resolveTerms(node control.Node, members []control.Member) (t core.Terms, err error) {
+	d, _, err := o.parseDemands()
 	if err != nil {
 		return t, err
 	}
 	switch o.maxLevel {
-	// others of this machine have the same cores; and so it needs no node, and goes on when ours is gone
+	// Other nodes on this machine share the same cores, so "host" can mean local. Such a run needs no node, and
+	// continues if its node stops.
 	case levelHost:
 		d.Local = true
 	case levelRack, levelZone:
@@ -120,14 +123,16 @@ func (o *spreadOptions) among(node control.Node, members []control.Member) (t co
 				"--label %[1]s=…", o.maxLevel, o.maxLevel)
 		}
 		d.Require = append(slices.Clone(d.Require), o.maxLevel+"="+value)
-		if zone, ok := node.Labels[levelZone]; ok && o.maxLevel == levelRack { // racks are counted anew in each zone
+		// Rack names are unique only within a zone.
+		if zone, ok := node.Labels[levelZone]; ok && o.maxLevel == levelRack {
 			d.Require = append(d.Require, levelZone+"="+zone)
 		}
 	}
 	if t, err = fit.TermsAmong(&d, members); err != nil {
 		return t, fmt.Errorf("--%w", err)
 	}
-	for _, m := range members { // a node of an earlier release avoids no labels, but the nodes that have them
+	// Earlier releases cannot avoid a label, so also list the nodes that have an avoided label.
+	for _, m := range members {
 		has := func(l core.PeerID) bool { return slices.Contains(fit.Labels(m.Labels, m.OS, m.Arch), string(l)) }
 		if len(t.Where.Avoid) < fit.MaxNamed && slices.ContainsFunc(t.Where.Avoid, has) {
 			t.Where.Avoid = append(t.Where.Avoid, core.PeerID(m.ID))
@@ -136,11 +141,11 @@ func (o *spreadOptions) among(node control.Node, members []control.Member) (t co
 	return t, nil
 }
 
-// homebound says what of the command line needs this machine, as the flag that says so; "" is
-// nothing.
-func (p *runPlan) homebound(t *parallel.Template) string {
+// localOnlyFlag returns the first flag or replacement string of the command line that works only for commands on this
+// machine, or "" if there is none.
+func (p *runPlan) localOnlyFlag(t *parallel.Template) string {
 	o := p.options
-	flag, pipes := o.pipe.pipes()
+	flag, pipes := o.pipe.activeFlag()
 	switch {
 	case pipes:
 		return flag
@@ -156,7 +161,7 @@ func (p *runPlan) homebound(t *parallel.Template) string {
 		return "--ungroup"
 	case p.delay > 0:
 		return "--delay"
-	case p.ending != nil:
+	case p.termSequence != nil:
 		return "--term-seq"
 	case t.UsesSlot():
 		return "{%}"
