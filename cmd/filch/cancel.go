@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// cancelPatience is how long a cancel waits for all nodes to confirm that they have stopped.
-const cancelPatience = 15 * time.Second
+// defaultCancelTimeout is how long a cancel waits for all nodes to confirm that they have stopped.
+const defaultCancelTimeout = 15 * time.Second
 
 // newCancelCmd is `filch cancel`.
 func newCancelCmd() *cobra.Command {
@@ -24,7 +24,7 @@ func newCancelCmd() *cobra.Command {
 		local   cli.LocalNode
 		output  cli.OutputFormat
 		timeout string
-		states  stateList
+		states  stateFilter
 	)
 	c := &cobra.Command{
 		Use:   "cancel job…",
@@ -45,10 +45,10 @@ filch reports the progress of each job with these words:
 		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := cli.ContextOf(c)
-			patience := cancelPatience
+			confirmTimeout := defaultCancelTimeout
 			if timeout != "" {
 				var err error
-				if patience, err = parallel.ParseDuration(timeout); err != nil {
+				if confirmTimeout, err = parallel.ParseDuration(timeout); err != nil {
 					return fmt.Errorf("--timeout: %w", err)
 				}
 			}
@@ -56,36 +56,39 @@ filch reports the progress of each job with these words:
 			if err != nil {
 				return err
 			}
-			jobs, err := pickJobs(ctx, client, args, states)
+			jobs, err := resolveJobs(ctx, client, args, states)
 			if err != nil {
 				return err
 			}
-			var links []*jobLink
+			var links []*jobClient
 			for _, j := range jobs {
-				if j.slash {
+				if j.hasTaskSuffix {
 					return fmt.Errorf("cancel: %s/%s: only whole jobs can be cancelled: omit the task numbers", j.name, j.tasks)
 				}
-				link, err := linkJob(ctx, client, "cancel", j, c.ErrOrStderr())
+				link, err := newJobClient(ctx, client, "cancel", j, c.ErrOrStderr())
 				if err != nil {
 					return err
 				}
-				if !j.found || link.job.Ended == nil {
+				if !j.isOneOfMany || link.job.Ended == nil {
 					links = append(links, link)
 				}
 			}
 			if len(links) == 0 {
-				return nothingToDo(c.ErrOrStderr(), "cancel", args)
+				return reportNoMatchingJobs(c.ErrOrStderr(), "cancel", args)
 			}
-			answers := cancelTogether(ctx, client, links, patience)
+			answers := cancelBatch(ctx, client, links, confirmTimeout)
 			for _, link := range links {
 				a, answered := answers[link.job.ID]
 				if !answered {
-					err = link.ask(ctx, func(ctx context.Context) (err error) { a, err = client.Cancel(ctx, link.job.ID, patience); return err })
+					err = link.callWithReconnect(ctx, func(ctx context.Context) (err error) {
+						a, err = client.Cancel(ctx, link.job.ID, confirmTimeout)
+						return err
+					})
 					if err != nil {
 						return err
 					}
 				}
-				if err := writeCancelled(c.OutOrStdout(), link.name, a, output, len(links) > 1 || len(args) > 1); err != nil {
+				if err := writeCancelResult(c.OutOrStdout(), link.name, a, output, len(links) > 1 || len(args) > 1); err != nil {
 					return err
 				}
 				if a.ResultsDeleted > 0 {
@@ -104,8 +107,8 @@ filch reports the progress of each job with these words:
 	return c
 }
 
-// cancelTogether cancels several jobs at once. The jobs that are missing from the result must be cancelled one by one.
-func cancelTogether(ctx context.Context, client *control.Client, links []*jobLink, patience time.Duration) map[string]control.Cancelled {
+// cancelBatch cancels several jobs at once. The jobs that are missing from the result must be cancelled one by one.
+func cancelBatch(ctx context.Context, client *control.Client, links []*jobClient, confirmTimeout time.Duration) map[string]control.Cancelled {
 	if len(links) == 1 {
 		return nil
 	}
@@ -113,10 +116,10 @@ func cancelTogether(ctx context.Context, client *control.Client, links []*jobLin
 	for k, link := range links {
 		ids[k] = link.job.ID
 	}
-	return client.CancelJobs(ctx, ids, patience)
+	return client.CancelJobs(ctx, ids, confirmTimeout)
 }
 
-func writeCancelled(w io.Writer, id string, a control.Cancelled, format cli.OutputFormat, several bool) (err error) {
+func writeCancelResult(w io.Writer, id string, a control.Cancelled, format cli.OutputFormat, several bool) (err error) {
 	if format == cli.OutputJSON {
 		return render.WriteJSON(w, struct {
 			Job string `json:"job"`

@@ -13,7 +13,7 @@ import (
 
 // newCordonCmd is `filch cordon`.
 func newCordonCmd() *cobra.Command {
-	return cordonCmd(&cobra.Command{
+	return configureCordonCmd(&cobra.Command{
 		Use:   "cordon [node]",
 		Short: "Stop a node from starting new tasks",
 		Long: `Stop a node from starting new tasks, including the tasks of its own jobs and runs. NODE defaults to
@@ -29,7 +29,7 @@ To also wait for the running tasks to finish, use "filch drain".`,
 
 // newUncordonCmd is `filch uncordon`.
 func newUncordonCmd() *cobra.Command {
-	return cordonCmd(&cobra.Command{
+	return configureCordonCmd(&cobra.Command{
 		Use:   "uncordon [node]",
 		Short: "Let a cordoned node start tasks again",
 		Long: `Let a node start tasks again after "filch cordon" or "filch drain". NODE defaults to this
@@ -37,7 +37,7 @@ machine's node.`,
 	}, false, "%s can start tasks again")
 }
 
-func cordonCmd(c *cobra.Command, on bool, says string) *cobra.Command {
+func configureCordonCmd(c *cobra.Command, on bool, successFormat string) *cobra.Command {
 	var local cli.LocalNode
 	c.Args, c.ValidArgsFunction = cli.Arguments(0, 1, "one node"), local.CompleteNodes(1)
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -45,11 +45,11 @@ func cordonCmd(c *cobra.Command, on bool, says string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		is, err := client.Cordon(cli.ContextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
+		status, err := client.Cordon(cli.ContextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(c.OutOrStdout(), says+"\n", render.Sanitize(is.Node))
+		_, err = fmt.Fprintf(c.OutOrStdout(), successFormat+"\n", render.Sanitize(status.Node))
 		return err
 	}
 	local.Register(c)

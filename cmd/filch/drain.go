@@ -21,10 +21,10 @@ import (
 // newDrainCmd is `filch drain`.
 func newDrainCmd() *cobra.Command {
 	var (
-		local  cli.LocalNode
-		force  bool
-		dry    bool
-		within string
+		local       cli.LocalNode
+		force       bool
+		dryRun      bool
+		timeoutText string
 	)
 	c := &cobra.Command{
 		Use:   "drain [flags] [node]",
@@ -44,10 +44,10 @@ one node at a time.`,
 		Example: "  filch drain web2 && ssh web2 systemctl restart filch && filch uncordon web2",
 		Args:    cli.Arguments(0, 1, "one node"), ValidArgsFunction: local.CompleteNodes(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			ctx, patience := cli.ContextOf(c), time.Duration(math.MaxInt64)
-			if within != "" {
+			ctx, timeout := cli.ContextOf(c), time.Duration(math.MaxInt64)
+			if timeoutText != "" {
 				var err error
-				if patience, err = parallel.ParseDuration(within); err != nil {
+				if timeout, err = parallel.ParseDuration(timeoutText); err != nil {
 					return fmt.Errorf("--timeout: %w", err)
 				}
 			}
@@ -55,76 +55,76 @@ one node at a time.`,
 			if err != nil {
 				return err
 			}
-			if dry {
-				return wouldDrain(ctx, c.OutOrStdout(), client, strings.Join(args, ""))
+			if dryRun {
+				return printDrainDryRun(ctx, c.OutOrStdout(), client, strings.Join(args, ""))
 			}
-			return drain(ctx, c, client, strings.Join(args, ""), force, patience)
+			return drain(ctx, c, client, strings.Join(args, ""), force, timeout)
 		},
 	}
 	local.Register(c)
 	c.Flags().BoolVar(&force, "force", false,
 		"stop the node's running commands and restart them on other nodes, instead of waiting for them")
-	c.Flags().BoolVar(&dry, "dry-run", false,
+	c.Flags().BoolVar(&dryRun, "dry-run", false,
 		"print which work a restart of the node would delay or lose, without draining the node")
-	c.Flags().StringVar(&within, "timeout", "", "give up waiting after `TIME`, such as 10m; the node stays cordoned")
+	c.Flags().StringVar(&timeoutText, "timeout", "", "give up waiting after `TIME`, such as 10m; the node stays cordoned")
 	return c
 }
 
-var errNotEmpty = errors.New("the node is not empty yet and remains cordoned, so it starts no new tasks: run \"filch drain\" again to keep waiting, or add --force to stop its commands")
+var errNodeNotEmpty = errors.New("the node is not empty yet and remains cordoned, so it starts no new tasks: run \"filch drain\" again to keep waiting, or add --force to stop its commands")
 
-// saidEvery is how often a drain names what it waits for.
-const saidEvery = 10 * time.Second
+// drainReportInterval is how often a drain names what it waits for.
+const drainReportInterval = 10 * time.Second
 
-// drain waits for patience at most. The node is asked once in any case, so that it is cordoned when errNotEmpty says so.
-func drain(ctx context.Context, c *cobra.Command, client *control.Client, node string, force bool, patience time.Duration) error {
-	on, said, began := true, "", time.Now()
+// drain waits for patience at most. The node is asked once in any case, so that it is cordoned when errNodeNotEmpty says so.
+func drain(ctx context.Context, c *cobra.Command, client *control.Client, node string, force bool, timeout time.Duration) error {
+	on, lastReport, began := true, "", time.Now()
 	what := control.Cordoning{On: &on, Evict: force}
-	for wait := time.Second; ; wait = saidEvery {
-		is, err := client.Cordon(ctx, node, what, max(0, min(wait, patience-time.Since(began))))
+	for wait := time.Second; ; wait = drainReportInterval {
+		status, err := client.Cordon(ctx, node, what, max(0, min(wait, timeout-time.Since(began))))
 		if err != nil {
 			return err
 		}
-		if !is.Cordoned {
-			return fmt.Errorf("drain: someone uncordoned %s during the drain: check with them, then drain it again", render.Sanitize(is.Node))
+		if !status.Cordoned {
+			return fmt.Errorf("drain: someone uncordoned %s during the drain: check with them, then drain it again", render.Sanitize(status.Node))
 		}
-		if is.Empty {
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s is empty: you can restart or remove it, or let it start tasks again with \"filch uncordon\"\n", render.Sanitize(is.Node))
+		if status.Empty {
+			_, err = fmt.Fprintf(c.OutOrStdout(), "%s is empty: you can restart or remove it, or let it start tasks again with \"filch uncordon\"\n", render.Sanitize(status.Node))
 			return err
 		}
 		what = control.Cordoning{}
 		members, _ := client.Members(ctx) // without them jobs have the IDs of their homes
-		if now := held(is, members); now != said {
-			fmt.Fprintf(c.ErrOrStderr(), "filch: drain: %s: waiting for %s\n", render.Sanitize(is.Node), now)
-			said = now
+		if now := describeDrainBlockers(status, members); now != lastReport {
+			fmt.Fprintf(c.ErrOrStderr(), "filch: drain: %s: waiting for %s\n", render.Sanitize(status.Node), now)
+			lastReport = now
 		}
-		if time.Since(began) >= patience {
-			return errNotEmpty
+		if time.Since(began) >= timeout {
+			return errNodeNotEmpty
 		}
 	}
 }
 
-// maxNamed is how much of what holds a node up is named.
-const maxNamed = 5
+// maxBlockersListed is how much of what holds a node up is named.
+const maxBlockersListed = 5
 
-// held says what keeps a node from being empty: the tasks of each job, the oldest first.
-func held(is control.Cordon, members []control.Member) string {
-	names := runningThere(is, members)
+// describeDrainBlockers says what keeps a node from being empty: the tasks of each job, the oldest first.
+func describeDrainBlockers(status control.Cordon, members []control.Member) string {
+	names := describeRunningTasks(status, members)
 	if len(names) == 0 {
-		return fmt.Sprintf("the results of %s to reach their home nodes", render.TaskCount(is.Tasks))
+		return fmt.Sprintf("the results of %s to reach their home nodes", render.TaskCount(status.Tasks))
 	}
-	if more := len(names) - maxNamed; more > 0 {
-		names = append(names[:maxNamed], fmt.Sprintf("%d more jobs", more))
+	if more := len(names) - maxBlockersListed; more > 0 {
+		names = append(names[:maxBlockersListed], fmt.Sprintf("%d more jobs", more))
 	}
 	return strings.Join(names, "; ")
 }
 
-// runningThere names the tasks that run on a node, by job, the oldest first.
-func runningThere(is control.Cordon, members []control.Member) (names []string) {
+// describeRunningTasks names the tasks that run on a node, by job, the oldest first.
+func describeRunningTasks(status control.Cordon, members []control.Member) (names []string) {
 	running := make(map[string]int)
-	for _, b := range is.Busy {
+	for _, b := range status.Busy {
 		running[b.Job] += b.Tasks
 	}
-	for _, b := range is.Busy {
+	for _, b := range status.Busy {
 		if running[b.Job] == 0 {
 			continue // it was named
 		}
@@ -135,9 +135,9 @@ func runningThere(is control.Cordon, members []control.Member) (names []string) 
 	return names
 }
 
-// wouldDrain prints what becomes of the work at a node that is drained and restarted. The error is the exit code if that is more than a restart.
-func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node string) error {
-	is, err := client.Cordon(ctx, node, control.Cordoning{}, 0)
+// printDrainDryRun prints what becomes of the work at a node that is drained and restarted. The error is the exit code if that is more than a restart.
+func printDrainDryRun(ctx context.Context, out io.Writer, client *control.Client, node string) error {
+	status, err := client.Cordon(ctx, node, control.Cordoning{}, 0)
 	if err != nil {
 		return err
 	}
@@ -149,19 +149,19 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	if err != nil {
 		return err
 	}
-	name, lines := render.Sanitize(is.Node), []string(nil)
-	for _, what := range runningThere(is, members) {
+	name, lines := render.Sanitize(status.Node), []string(nil)
+	for _, what := range describeRunningTasks(status, members) {
 		lines = append(lines, "waits for      "+what+"; --force restarts them on other nodes")
 	}
-	if len(lines) == 0 && is.Tasks > 0 {
-		lines = append(lines, "waits for      "+held(is, members))
+	if len(lines) == 0 && status.Tasks > 0 {
+		lines = append(lines, "waits for      "+describeDrainBlockers(status, members))
 	}
 	for _, j := range jobs {
-		left := j.Tasks - j.Done - j.Failed - j.Cancelled
-		if j.Ended != nil || j.State == control.JobMoved || left <= 0 {
+		remaining := j.Tasks - j.Done - j.Failed - j.Cancelled
+		if j.Ended != nil || j.State == control.JobMoved || remaining <= 0 {
 			continue
 		}
-		what := fmt.Sprintf("job %s (%s), with %s left", render.JobRef(members, j.ID), render.Sanitize(cmp.Or(j.Name, j.Runs)), render.TaskCount(left))
+		what := fmt.Sprintf("job %s (%s), with %s left", render.JobRef(members, j.ID), render.Sanitize(cmp.Or(j.Name, j.Runs)), render.TaskCount(remaining))
 		if j.Durable {
 			lines = append(lines, "delays         "+what+": it resumes when "+name+" is back, or on another node after \"filch take\"")
 		} else {
@@ -172,9 +172,9 @@ func wouldDrain(ctx context.Context, out io.Writer, client *control.Client, node
 	if err != nil {
 		return err
 	}
-	for _, there := range work.Nodes {
-		for _, r := range there.Runs {
-			if there.Node == is.Node && (there.NodeID == is.NodeID || there.NodeID == "" || is.NodeID == "") { // earlier releases give only the name, which two nodes may have
+	for _, nodeWork := range work.Nodes {
+		for _, r := range nodeWork.Runs {
+			if nodeWork.Node == status.Node && (nodeWork.NodeID == status.NodeID || nodeWork.NodeID == "" || status.NodeID == "") { // earlier releases give only the name, which two nodes may have
 				lines = append(lines, fmt.Sprintf("may stop       the run %s (%s): it stops if the machine is switched off, and otherwise continues without the node", render.Sanitize(cmp.Or(r.Name, r.ID)), render.Sanitize(r.Runs)))
 			}
 		}

@@ -51,7 +51,7 @@ func TestWaitGoesOnAfterARestartOfTheNode(t *testing.T) {
 			dir := t.TempDir()
 			job := node.submitIn(t, dir, "--", "until test -e go; do sleep 0.1; done; exit {}", ":::", "0", "3")
 			said := new(tail)
-			link, err := linkJob(t.Context(), control.NewClient(node.socket), "wait", picked{id: "1.1", name: "1.1"}, said)
+			link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selectedJob{id: "1.1", name: "1.1"}, said)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -87,20 +87,20 @@ func TestAJobThatIsLostIsNotWaitedFor(t *testing.T) {
 	t.Parallel()
 	node := startUp(t, t.TempDir(), "", "--solo", "--workers", "1")
 	job := node.submitIn(t, t.TempDir(), "--", "sleep", "600")
-	link, err := linkJob(t.Context(), control.NewClient(node.socket), "wait", picked{id: job, name: job}, io.Discard)
+	link, err := newJobClient(t.Context(), control.NewClient(node.socket), "wait", selectedJob{id: job, name: job}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
 	node.killed()
 	bounded, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	link.within = 50 * time.Millisecond
+	link.restartTimeout = 50 * time.Millisecond
 	if _, _, err := link.wait(bounded, bounded); err == nil || !strings.Contains(err.Error(), `did not come back within 50ms: start it with "filch up"`) {
 		t.Errorf("without its node: %v", err)
 	}
 	short, end := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer end()
-	link.within = restartWithin
+	link.restartTimeout = nodeRestartTimeout
 	if j, late, err := link.wait(t.Context(), short); err != nil || !late || j.Tasks != 1 {
 		t.Errorf("without its node, for a short time: %v, %v, %+v", err, late, j)
 	}

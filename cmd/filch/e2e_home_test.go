@@ -63,7 +63,7 @@ func TestAJobIsLeftWithAnotherNode(t *testing.T) {
 		ids = append(ids, strings.TrimSpace(out))
 	}
 	client := control.NewClient(laptop.socket)
-	if got := client.CancelJobs(t.Context(), append(ids, server.id(t)+"/9.9"), cancelPatience); len(got) != 2 || !got[ids[0]].Stopped || !got[ids[1]].Stopped {
+	if got := client.CancelJobs(t.Context(), append(ids, server.id(t)+"/9.9"), defaultCancelTimeout); len(got) != 2 || !got[ids[0]].Stopped || !got[ids[1]].Stopped {
 		t.Errorf("cancelling two jobs and an unknown one together: %+v", got)
 	}
 	if d, err := client.Job(t.Context(), ids[1], 1499, 1); err != nil || d.Cancelled != 1500 || d.Page[0].Runs != "echo x" {

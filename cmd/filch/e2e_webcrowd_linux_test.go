@@ -20,7 +20,7 @@ func (b *browser) visit(t *testing.T, c *crowd) {
 		s.Config.Close()
 	})
 	b.size(t, 1280)
-	b.call(t, "Page.navigate", map[string]any{"url": pageURL(s.Listener.Addr(), token)}, nil)
+	b.call(t, "Page.navigate", map[string]any{"url": dashboardURL(s.Listener.Addr(), token)}, nil)
 }
 
 // filter sets the filter.

@@ -51,14 +51,14 @@ If several jobs or runs have the same name, filch uses the newest.`,
 			}
 			e, err := client.Explain(ctx, args[0])
 			if err != nil { // no run has that name: a job may, as "filch logs" knows it
-				job, unclear := pickOne(ctx, client, args[0])
+				job, resolveErr := resolveOneJob(ctx, client, args[0])
 				refusal := new(control.Error) // of a node that shows others no jobs
 				switch s := parseSelector(args[0]); {
-				case unclear != nil && (cli.IsNodeAway(unclear) || errors.As(unclear, &refusal) && refusal.Reason == control.ReasonForbidden || s.slash && s.job() == ""):
-					return unclear
-				case unclear == nil && !job.slash:
-					e, err = explainOnly(ctx, client, job)
-				case unclear == nil && job.tasks != "":
+				case resolveErr != nil && (cli.IsNodeAway(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.hasTaskSuffix && s.singleJobRef() == ""):
+					return resolveErr
+				case resolveErr == nil && !job.hasTaskSuffix:
+					e, err = explainSingleTask(ctx, client, job)
+				case resolveErr == nil && job.tasks != "":
 					e, err = client.Explain(ctx, job.id+"/"+job.tasks)
 				}
 			}
@@ -76,8 +76,8 @@ If several jobs or runs have the same name, filch uses the newest.`,
 	return c
 }
 
-// explainOnly explains the only task of a job.
-func explainOnly(ctx context.Context, client *control.Client, job picked) (e control.Explanation, err error) {
+// explainSingleTask explains the only task of a job.
+func explainSingleTask(ctx context.Context, client *control.Client, job selectedJob) (e control.Explanation, err error) {
 	d, err := client.Job(ctx, job.id, 0, 0)
 	if err != nil {
 		return e, err

@@ -18,26 +18,26 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// greetingPatience is how long a node on a terminal waits for other members before it says that it is alone.
-const greetingPatience = 2 * time.Second
+// discoveryTimeout is how long a node on a terminal waits for other members before it says that it is alone.
+const discoveryTimeout = 2 * time.Second
 
-// neighbours returns the members, as soon as there are others and their names have arrived.
-func neighbours(ctx context.Context, n *node.Node) (all []control.Member) {
-	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
+// waitForPeers returns the members, as soon as there are others and their names have arrived.
+func waitForPeers(ctx context.Context, n *node.Node) (all []control.Member) {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	_ = again.Until(ctx, greetingPatience/20, greetingPatience/20, func() (bool, error) { // a node may be alone
+	_ = again.Until(ctx, discoveryTimeout/20, discoveryTimeout/20, func() (bool, error) { // a node may be alone
 		all = n.Members()
-		return len(all) > 1 && !slices.ContainsFunc(all, unnamed), nil
+		return len(all) > 1 && !slices.ContainsFunc(all, isAwaitingName), nil
 	})
 	return all
 }
 
-// unnamed reports whether a member is alive and its name has not arrived yet.
-func unnamed(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
+// isAwaitingName reports whether a member is alive and its name has not arrived yet.
+func isAwaitingName(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
 
-// nearby says which other cluster is on the local network, while a node that is alone waits for its own; "": none. One that admits machines now comes first.
-func nearby(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
+// discoverNearbyClusters says which other cluster is on the local network, while a node that is alone waits for its own; "": none. One that admits machines now comes first.
+func discoverNearbyClusters(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	var machines []netip.Addr
 	var asking sync.WaitGroup
@@ -45,11 +45,11 @@ func nearby(ctx context.Context) string {
 	found, _ := hosts.FindAdmitting(ctx, 0) // without a local network there are none
 	cancel()
 	asking.Wait()
-	return sayNearby(slices.Sorted(maps.Keys(found)), machines)
+	return describeNearbyClusters(slices.Sorted(maps.Keys(found)), machines)
 }
 
-// sayNearby is nearby for the names of members that admit machines, and a machine of each cluster.
-func sayNearby(admit []string, machines []netip.Addr) string {
+// describeNearbyClusters is nearby for the names of members that admit machines, and a machine of each cluster.
+func describeNearbyClusters(admit []string, machines []netip.Addr) string {
 	var all []string
 	for _, m := range machines {
 		all = append(all, m.String())
@@ -65,8 +65,8 @@ func sayNearby(admit []string, machines []netip.Addr) string {
 	return ""
 }
 
-// greeting says in three lines whether a node is alone, and how other machines join it.
-func greeting(members []control.Member, nearby string) string {
+// greetingText says in three lines whether a node is alone, and how other machines join it.
+func greetingText(members []control.Member, nearby string) string {
 	var self control.Member
 	var others []string
 	for _, m := range members {
@@ -74,13 +74,13 @@ func greeting(members []control.Member, nearby string) string {
 			self = m
 		}
 	}
-	twice := false
+	hasDuplicateName := false
 	for _, m := range members {
 		switch {
 		case m.Self:
 		case m.State == control.StateAlive:
 			others = append(others, render.Sanitize(cmp.Or(m.Name, m.ID)))
-			twice = twice || m.Name == self.Name
+			hasDuplicateName = hasDuplicateName || m.Name == self.Name
 		}
 	}
 	text := fmt.Sprintf("node %s is running, and is the only node in its cluster", render.Sanitize(self.Name))
@@ -95,7 +95,7 @@ func greeting(members []control.Member, nearby string) string {
 	} else if !slices.Contains(self.Kinds, "exec") {
 		text += "; it does not run commands for other nodes unless you start it with --accept exec"
 	}
-	if twice {
+	if hasDuplicateName {
 		text += "; another node has the same name: rename this node with --name"
 	}
 	return text + `

@@ -10,16 +10,16 @@ import (
 // TestGreeting says in three lines whether the node is alone, and how others join.
 func TestGreeting(t *testing.T) {
 	self := control.Member{Name: "laptop", Self: true, State: control.StateAlive}
-	alone := greeting([]control.Member{self, {Name: "gone", State: control.StateLeft}}, "")
+	alone := greetingText([]control.Member{self, {Name: "gone", State: control.StateLeft}}, "")
 	self.Kinds = []string{"exec"}
-	beside := greeting([]control.Member{self, {Name: "p\x1bi", State: control.StateAlive}}, "x")
-	if twice := greeting([]control.Member{{Name: "laptop", State: control.StateAlive}, self}, ""); !strings.Contains(twice, "--name") {
+	beside := greetingText([]control.Member{self, {Name: "p\x1bi", State: control.StateAlive}}, "x")
+	if twice := greetingText([]control.Member{{Name: "laptop", State: control.StateAlive}, self}, ""); !strings.Contains(twice, "--name") {
 		t.Error(twice)
 	}
-	if early := greeting([]control.Member{{ID: "12D3", State: control.StateAlive}, self}, ""); !strings.Contains(early, "with 12D3\n") {
+	if early := greetingText([]control.Member{{ID: "12D3", State: control.StateAlive}, self}, ""); !strings.Contains(early, "with 12D3\n") {
 		t.Error(early)
 	}
-	if near := greeting([]control.Member{self}, sayNearby([]string{"ann-laptop"}, nil)); !strings.Contains(near, "ann-laptop is admitting new machines") {
+	if near := greetingText([]control.Member{self}, describeNearbyClusters([]string{"ann-laptop"}, nil)); !strings.Contains(near, "ann-laptop is admitting new machines") {
 		t.Error(near)
 	}
 	for text, want := range map[string]string{

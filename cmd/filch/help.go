@@ -10,13 +10,13 @@ import (
 )
 
 // A listing is a part of a command's help: verbs or flags below a heading.
-type listing struct {
+type helpSection struct {
 	title string
 	names []string // the most used first
 }
 
-// verbListings are the verbs as "filch help" shows them.
-var verbListings = []listing{
+// rootVerbSections are the verbs as "filch help" shows them.
+var rootVerbSections = []helpSection{
 	{"Run commands", []string{"run", "exec", "submit", "jobs", "logs"}},
 	{"Set up a cluster", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
 	{"Manage background jobs", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
@@ -25,8 +25,8 @@ var verbListings = []listing{
 	{"Other commands", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
 }
 
-// runListings are the flags of run as its help shows them.
-var runListings = []listing{
+// runFlagSections are the flags of run as its help shows them.
+var runFlagSections = []helpSection{
 	{"Common flags", []string{"jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries"}},
 	{"Inputs", []string{"arg-file", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
 	{"Several inputs per command", []string{"max-args", "max-replace-args", "max-lines", "fill", "fill-words", "xargs", "max-chars"}},
@@ -44,24 +44,24 @@ var runListings = []listing{
 	}},
 }
 
-// arrange divides names among parts. Names that no part has come last, below heading; parts without any are left out.
-func arrange(parts []listing, heading string, names []string) (arranged []listing) {
+// groupIntoSections divides names among parts. Names that no part has come last, below heading; parts without any are left out.
+func groupIntoSections(parts []helpSection, heading string, names []string) (arranged []helpSection) {
 	rest := slices.Clone(names)
 	for _, part := range parts {
 		have := slices.DeleteFunc(slices.Clone(part.names), func(name string) bool { return !slices.Contains(names, name) })
 		rest = slices.DeleteFunc(rest, func(name string) bool { return slices.Contains(have, name) })
 		if len(have) > 0 {
-			arranged = append(arranged, listing{part.title, have})
+			arranged = append(arranged, helpSection{part.title, have})
 		}
 	}
 	if len(rest) > 0 {
-		arranged = append(arranged, listing{heading, rest})
+		arranged = append(arranged, helpSection{heading, rest})
 	}
 	return arranged
 }
 
-// verbs lists the commands below c that help shows, by heading.
-func verbs(c *cobra.Command) []listing {
+// verbSections lists the commands below c that help shows, by heading.
+func verbSections(c *cobra.Command) []helpSection {
 	var names []string
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() || sub.Name() == "help" {
@@ -69,13 +69,13 @@ func verbs(c *cobra.Command) []listing {
 		}
 	}
 	if c.HasParent() {
-		return arrange(nil, "Commands", names)
+		return groupIntoSections(nil, "Commands", names)
 	}
-	return arrange(verbListings, "Other commands", names)
+	return groupIntoSections(rootVerbSections, "Other commands", names)
 }
 
-// flags lists the flags of c that help shows, by heading.
-func flags(c *cobra.Command) []listing {
+// flagSections lists the flags of c that help shows, by heading.
+func flagSections(c *cobra.Command) []helpSection {
 	var names []string
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden && f.Deprecated == "" {
@@ -83,9 +83,9 @@ func flags(c *cobra.Command) []listing {
 		}
 	})
 	if c.CommandPath() == "filch run" {
-		return arrange(runListings, "Other flags", names)
+		return groupIntoSections(runFlagSections, "Other flags", names)
 	}
-	return arrange(nil, "Flags", names)
+	return groupIntoSections(nil, "Flags", names)
 }
 
 // newHelpCmd is the verb help: it shows a command's help, or writes all of it as manual pages.

@@ -26,10 +26,10 @@ func TestHelpListsEachFlagOnce(t *testing.T) {
 	}
 	run.InitDefaultHelpFlag()
 	for _, c := range []struct {
-		parts   []listing
-		names   []listing
+		parts   []helpSection
+		names   []helpSection
 		without string // a name that no part needs to have
-	}{{verbListings, verbs(root), ""}, {runListings, flags(run), "help"}} {
+	}{{rootVerbSections, verbSections(root), ""}, {runFlagSections, flagSections(run), "help"}} {
 		var wanted, got []string
 		for _, part := range c.parts {
 			wanted = append(wanted, part.names...)
@@ -47,7 +47,7 @@ func TestHelpListsEachFlagOnce(t *testing.T) {
 		}
 	}
 	help := helpText(run, defaultHelpWidth)
-	for _, part := range flags(run) {
+	for _, part := range flagSections(run) {
 		for _, name := range part.names {
 			if n := strings.Count(help, "--"+name+" ") + strings.Count(help, "--"+name+"\n"); n == 0 {
 				t.Errorf("--%s is not explained", name)
@@ -93,7 +93,7 @@ func checkHelpLayout(t *testing.T, c *cobra.Command, help string, width int) {
 	if !strings.Contains(help, unwrap(c.Long)) {
 		t.Errorf("%s: the description is incomplete at %d columns", c.CommandPath(), width)
 	}
-	for _, part := range flags(c) {
+	for _, part := range flagSections(c) {
 		for _, name := range part.names {
 			_, text := pflag.UnquoteUsage(c.LocalFlags().Lookup(name))
 			before, _, found := strings.Cut(help, " "+unwrap(text))
@@ -134,15 +134,15 @@ func TestManualPages(t *testing.T) {
 	var check func(c *cobra.Command)
 	check = func(c *cobra.Command) {
 		pages++
-		text, err := os.ReadFile(filepath.Join(dir, pageName(c)+".1"))
+		text, err := os.ReadFile(filepath.Join(dir, manPageName(c)+".1"))
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		for _, part := range flags(c) {
+		for _, part := range flagSections(c) {
 			for _, name := range part.names {
-				if !strings.Contains(string(text), `\fB`+roff("--"+name)+`\fR`) {
-					t.Errorf("%s.1 has no --%s", pageName(c), name)
+				if !strings.Contains(string(text), `\fB`+roffEscape("--"+name)+`\fR`) {
+					t.Errorf("%s.1 has no --%s", manPageName(c), name)
 				}
 			}
 		}
@@ -156,7 +156,7 @@ func TestManualPages(t *testing.T) {
 	if pages < 20 {
 		t.Errorf("%d pages", pages)
 	}
-	if got := roffText(".PP is text\n\n  'so is \\this"); got != ".PP\n\\&.PP is text\n.PP\n.nf\n  'so is \\ethis\n.fi\n" {
+	if got := roffParagraphs(".PP is text\n\n  'so is \\this"); got != ".PP\n\\&.PP is text\n.PP\n.nf\n  'so is \\ethis\n.fi\n" {
 		t.Errorf("%q", got)
 	}
 }

@@ -13,11 +13,11 @@ import (
 
 // These sizes are in columns.
 const (
-	defaultHelpWidth = 80  // for pipes and files; it suits a pager on any usual terminal
-	maxHelpWidth     = 120 // longer lines are hard to read
-	maxTermWidth     = 26  // a longer flag gets a line of its own, so that it does not narrow all descriptions
-	minTextWidth     = 36  // if less room remains beside the terms, the descriptions go below them
-	stackedIndent    = 10  // the indentation of descriptions that are below their terms
+	defaultHelpWidth    = 80  // for pipes and files; it suits a pager on any usual terminal
+	maxHelpWidth        = 120 // longer lines are hard to read
+	maxTermWidth        = 26  // a longer flag gets a line of its own, so that it does not narrow all descriptions
+	minDescriptionWidth = 36  // if less room remains beside the terms, the descriptions go below them
+	stackedIndent       = 10  // the indentation of descriptions that are below their terms
 )
 
 // helpWidth returns the width to which the help is wrapped.
@@ -39,34 +39,34 @@ func printHelp(c *cobra.Command, _ []string) {
 func helpText(c *cobra.Command, width int) string {
 	p := helpPage{width: width}
 	if c.Long != "" {
-		p.paragraphs(c.Long)
+		p.writeParagraphs(c.Long)
 	} else {
-		p.paragraphs(c.Short)
+		p.writeParagraphs(c.Short)
 	}
-	p.heading("Usage")
+	p.writeHeading("Usage")
 	if c.Runnable() {
-		p.wrap("  ", c.UseLine(), 6)
+		p.writeWrapped("  ", c.UseLine(), 6)
 	}
 	if c.HasAvailableSubCommands() {
-		p.wrap("  ", c.CommandPath()+" [command]", 6)
+		p.writeWrapped("  ", c.CommandPath()+" [command]", 6)
 	}
 	if c.HasExample() {
-		p.heading("Examples")
+		p.writeHeading("Examples")
 		p.WriteString(c.Example + "\n")
 	}
-	p.definitions(verbs(c), func(name string) (string, string) {
+	p.writeDefinitions(verbSections(c), func(name string) (string, string) {
 		sub, _, _ := c.Find([]string{name})
 		return "  " + name, sub.Short
 	})
-	p.definitions(flags(c), func(name string) (string, string) {
+	p.writeDefinitions(flagSections(c), func(name string) (string, string) {
 		f := c.LocalFlags().Lookup(name)
 		value, text := describeFlag(f)
-		return flagTerm(f, value), text
+		return formatFlagSyntax(f, value), text
 	})
 	if c.HasAvailableSubCommands() {
 		root := c.Root().Name()
 		p.WriteString("\n")
-		p.wrap("", fmt.Sprintf(`Run "%s help%s COMMAND" for more about a command.`,
+		p.writeWrapped("", fmt.Sprintf(`Run "%s help%s COMMAND" for more about a command.`,
 			root, strings.TrimPrefix(c.CommandPath(), root)), 0)
 	}
 	return p.String()
@@ -87,8 +87,8 @@ func describeFlag(f *pflag.Flag) (value, text string) {
 	return value, text
 }
 
-// flagTerm returns f as the help lists it, such as "  -j, --jobs N". Long names are aligned with each other.
-func flagTerm(f *pflag.Flag, value string) string {
+// formatFlagSyntax returns f as the help lists it, such as "  -j, --jobs N". Long names are aligned with each other.
+func formatFlagSyntax(f *pflag.Flag, value string) string {
 	term := "      --" + f.Name
 	if f.Shorthand != "" {
 		term = "  -" + f.Shorthand + ", --" + f.Name
@@ -108,8 +108,8 @@ type helpPage struct {
 	width int // in columns
 }
 
-// paragraphs writes text, in which blank lines separate the paragraphs. An indented paragraph is written unchanged.
-func (p *helpPage) paragraphs(text string) {
+// writeParagraphs writes text, in which blank lines separate the paragraphs. An indented paragraph is written unchanged.
+func (p *helpPage) writeParagraphs(text string) {
 	for i, paragraph := range strings.Split(strings.Trim(text, "\n"), "\n\n") {
 		if i > 0 {
 			p.WriteString("\n")
@@ -117,20 +117,20 @@ func (p *helpPage) paragraphs(text string) {
 		if strings.HasPrefix(paragraph, " ") || strings.HasPrefix(paragraph, "\t") {
 			p.WriteString(paragraph + "\n")
 		} else {
-			p.wrap("", paragraph, 0)
+			p.writeWrapped("", paragraph, 0)
 		}
 	}
 }
 
-// heading starts a section.
-func (p *helpPage) heading(title string) {
+// writeHeading starts a section.
+func (p *helpPage) writeHeading(title string) {
 	p.WriteString("\n")
-	p.wrap("", title+":", 0)
+	p.writeWrapped("", title+":", 0)
 }
 
-// definitions writes a section for each of parts. define returns the term and the description for a name. The
+// writeDefinitions writes a section for each of parts. define returns the term and the description for a name. The
 // descriptions of all sections begin in the same column.
-func (p *helpPage) definitions(parts []listing, define func(name string) (term, text string)) {
+func (p *helpPage) writeDefinitions(parts []helpSection, define func(name string) (term, text string)) {
 	const gap = 2
 	column := 0
 	for _, part := range parts {
@@ -139,26 +139,26 @@ func (p *helpPage) definitions(parts []listing, define func(name string) (term, 
 			column = max(column, min(len(term), maxTermWidth)+gap)
 		}
 	}
-	stacked := p.width-column < minTextWidth
+	stacked := p.width-column < minDescriptionWidth
 	if stacked {
 		column = stackedIndent
 	}
 	for _, part := range parts {
-		p.heading(part.title)
+		p.writeHeading(part.title)
 		for _, name := range part.names {
 			term, text := define(name)
 			if stacked || len(term)+gap > column {
 				p.WriteString(term + "\n")
 				term = ""
 			}
-			p.wrap(fmt.Sprintf("%-*s", column, term), text, column)
+			p.writeWrapped(fmt.Sprintf("%-*s", column, term), text, column)
 		}
 	}
 }
 
-// wrap writes prefix and then the words of text, and indents continuation lines by indent columns. It breaks lines only
+// writeWrapped writes prefix and then the words of text, and indents continuation lines by indent columns. It breaks lines only
 // between words, so a flag or a path is never split, even if it is too long for a line.
-func (p *helpPage) wrap(prefix, text string, indent int) {
+func (p *helpPage) writeWrapped(prefix, text string, indent int) {
 	line := prefix
 	for i, word := range strings.Fields(text) {
 		switch {

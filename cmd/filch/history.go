@@ -20,8 +20,8 @@ func newHistoryCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
 		output cli.OutputFormat
-		when   period
-		owner  ownerFilter
+		when   periodFlags
+		owner  submitterFilter
 		job    string
 	)
 	c := &cobra.Command{
@@ -56,7 +56,7 @@ see the same data as a timeline, use "filch trace --node".`,
 			}
 			for i := range all.Nodes {
 				h := &all.Nodes[i]
-				h.Spans = slices.DeleteFunc(h.Spans, func(s control.Span) bool { j := render.JobOfSpan(h, &s); return !owner.has(j.User, j.Tenant) })
+				h.Spans = slices.DeleteFunc(h.Spans, func(s control.Span) bool { j := render.JobOfSpan(h, &s); return !owner.matches(j.User, j.Tenant) })
 			}
 			members, err := client.Members(ctx)
 			if err != nil {
@@ -67,7 +67,7 @@ see the same data as a timeline, use "filch trace --node".`,
 				if job != "" && !slices.ContainsFunc(all.Nodes, func(h control.History) bool { return len(h.Spans) > 0 }) {
 					text += fmt.Sprintf("no task of job %s ran in this period: omit --job to see the names of all jobs\n", render.Sanitize(job))
 				}
-				return text + historyGaps(all, &when)
+				return text + describeHistoryGaps(all, &when)
 			})
 		},
 	}
@@ -82,12 +82,12 @@ see the same data as a timeline, use "filch trace --node".`,
 }
 
 // readHistory asks some nodes what they ran, or all nodes if none is named. It fails if none of them answers.
-func readHistory(ctx context.Context, client *control.Client, nodes []string, job string, when *period) (all control.Histories, err error) {
+func readHistory(ctx context.Context, client *control.Client, nodes []string, job string, when *periodFlags) (all control.Histories, err error) {
 	q := control.HistoryQuery{Nodes: nodes, All: len(nodes) == 0}
 	if q.From, q.To, err = when.bounds(); err != nil {
 		return all, err
 	}
-	if q.Job, err = jobInHistory(ctx, client, job); err != nil {
+	if q.Job, err = resolveHistoryJob(ctx, client, job); err != nil {
 		return all, err
 	}
 	if all, err = client.History(ctx, q); err == nil && len(all.Nodes) == 0 && len(all.Silent) > 0 {
@@ -96,8 +96,8 @@ func readHistory(ctx context.Context, client *control.Client, nodes []string, jo
 	return all, cli.ExplainOldNode(err, "keep a history")
 }
 
-// jobInHistory returns the whole ID of the job that a word names, or the word if it is a name. NODE/START.NUMBER needs no answer of the job's home.
-func jobInHistory(ctx context.Context, client *control.Client, word string) (string, error) {
+// resolveHistoryJob returns the whole ID of the job that a word names, or the word if it is a name. NODE/START.NUMBER needs no answer of the job's home.
+func resolveHistoryJob(ctx context.Context, client *control.Client, word string) (string, error) {
 	if _, run, _ := strings.Cut(word, "/"); strings.HasPrefix(run, "run-") { // as the table of failures calls it
 		run, _, _ = strings.Cut(run, "/")
 		failures, err := client.Failures(ctx, time.Time{})
@@ -106,24 +106,24 @@ func jobInHistory(ctx context.Context, client *control.Client, word string) (str
 		}
 	}
 	s := parseSelector(word)
-	if s.slash || !namesJobs(s.jobs) {
+	if s.hasTaskSuffix || !isJobSpec(s.jobSpec) {
 		return word, nil
 	}
-	if s.job() == "" {
-		one, err := pickOne(ctx, client, word)
+	if s.singleJobRef() == "" {
+		one, err := resolveOneJob(ctx, client, word)
 		return one.id, err
 	}
 	members, err := client.Members(ctx)
 	for _, m := range members {
-		if id := m.ID + "/" + s.jobs; m.Self && s.node == "" || m.Name == s.node && render.QualifiedJobRef(members, id) == word {
+		if id := m.ID + "/" + s.jobSpec; m.Self && s.node == "" || m.Name == s.node && render.QualifiedJobRef(members, id) == word {
 			return id, nil
 		}
 	}
 	return word, err
 }
 
-// historyGaps says what a history lacks of the period that was asked for.
-func historyGaps(all control.Histories, when *period) (text string) {
+// describeHistoryGaps says what a history lacks of the period that was asked for.
+func describeHistoryGaps(all control.Histories, when *periodFlags) (text string) {
 	from, _, _ := when.bounds()
 	var short []string
 	for _, h := range all.Nodes {

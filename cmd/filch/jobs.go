@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-const jobsLong = `List the jobs of this machine's node, oldest first. With JOB, list that job's tasks with their
+const jobsHelp = `List the jobs of this machine's node, oldest first. With JOB, list that job's tasks with their
 state, exit code and node.
 
 ` + selectorHelp + ` A job without a name is listed under the name of its program.
@@ -44,13 +44,13 @@ up --remember".`
 func newJobsCmd() *cobra.Command {
 	var (
 		local cli.LocalNode
-		l     jobListing
-		whole bool
+		l     jobsOptions
+		wide  bool
 	)
 	c := &cobra.Command{
 		Use:   "jobs [job[/tasks]…]",
 		Short: "List jobs, or the tasks of a job",
-		Long:  jobsLong,
+		Long:  jobsHelp,
 		Example: `  filch jobs
   filch jobs 3.7
   filch jobs last --state failed,running
@@ -64,87 +64,87 @@ func newJobsCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := l.check(args, c.Flags().Changed("task")); err != nil {
+			if err := l.validate(args, c.Flags().Changed("task")); err != nil {
 				return err
 			}
-			l.paper = render.StdoutPage(whole)
+			l.page = render.StdoutPage(wide)
 			return l.run(c, client, args)
 		},
 	}
 	local.Register(c)
 	l.format.Register(c)
-	l.owner.register(c)
-	c.Flags().IntVar(&l.task, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
-	c.Flags().StringVar(&l.home, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
+	l.submitter.register(c)
+	c.Flags().IntVar(&l.taskIndex, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
+	c.Flags().StringVar(&l.homeNode, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
 	l.states.register(c, "list only jobs or tasks in these comma-separated `STATES`, such as failed,running")
 	c.Flags().Var(&l.since, "since",
 		"omit jobs that finished before `TIME`, such as 24h (ago), 03:15 or 2026-12-24; with --all, also list the "+
 			"failures since that time")
-	c.Flags().BoolVar(&l.goOn, "continue", false,
+	c.Flags().BoolVar(&l.resume, "continue", false,
 		"resume a paused job, or immediately start a job that was delayed with --at")
-	c.Flags().BoolVar(&l.all, "all", false,
+	c.Flags().BoolVar(&l.allNodes, "all", false,
 		"list the unfinished jobs and runs of the whole cluster; with --state failed, list the cluster's recent "+
 			"failures instead")
-	c.Flags().BoolVar(&l.runs, "runs", false,
+	c.Flags().BoolVar(&l.showRuns, "runs", false,
 		"list recent invocations of \"filch run\" on this machine instead of jobs")
-	c.Flags().BoolVar(&whole, "wide", false, render.WideHelp)
+	c.Flags().BoolVar(&wide, "wide", false, render.WideHelp)
 	cli.CompleteWords(c, map[string][]string{"since": nil})
 	return c
 }
 
-// A jobListing is the flags of "filch jobs". The zero value lists all jobs of the asked node, as for a pipe.
-type jobListing struct {
-	format cli.OutputFormat
-	paper  render.Page
-	states stateList
-	since  pastTime
-	owner  ownerFilter
+// A jobsOptions is the flags of "filch jobs". The zero value lists all jobs of the asked node, as for a pipe.
+type jobsOptions struct {
+	format    cli.OutputFormat
+	page      render.Page
+	states    stateFilter
+	since     pastTime
+	submitter submitterFilter
 
-	home            string
-	task            int
-	all, runs, goOn bool
+	homeNode                   string
+	taskIndex                  int
+	allNodes, showRuns, resume bool
 }
 
-// check refuses flags that do not go together.
-func (l *jobListing) check(args []string, oneTask bool) error {
+// validate refuses flags that do not go together.
+func (l *jobsOptions) validate(args []string, oneTask bool) error {
 	switch {
-	case l.runs && (len(args) > 0 || oneTask):
+	case l.showRuns && (len(args) > 0 || oneTask):
 		return errors.New("--runs cannot be used with a job or --task: to inspect a task of a run, use \"filch explain RUN/NUMBER\"")
-	case (l.runs || l.goOn) && len(l.states) > 0:
+	case (l.showRuns || l.resume) && len(l.states) > 0:
 		return errors.New("--state cannot be used with --runs or --continue")
-	case l.all && (len(args) > 0 || l.runs || l.home != "" || oneTask):
+	case l.allNodes && (len(args) > 0 || l.showRuns || l.homeNode != "" || oneTask):
 		return errors.New("--all lists the jobs of all nodes, so it cannot be used with a job, --home, --runs or --task")
-	case len(args) > 0 && (!l.since.IsZero() || l.owner != ownerFilter{}):
+	case len(args) > 0 && (!l.since.IsZero() || l.submitter != submitterFilter{}):
 		return errors.New("--since, --user and --tenant filter the list of jobs, so they cannot be used with a job argument")
 	case len(args) == 0 && oneTask:
-		return fmt.Errorf("--task requires a job: filch jobs JOB --task %d", l.task)
-	case len(args) == 0 && l.goOn:
+		return fmt.Errorf("--task requires a job: filch jobs JOB --task %d", l.taskIndex)
+	case len(args) == 0 && l.resume:
 		return errors.New("--continue requires a job: filch jobs JOB --continue")
 	}
 	return nil
 }
 
-func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string) error {
+func (l *jobsOptions) run(c *cobra.Command, client *control.Client, args []string) error {
 	ctx, w := cli.ContextOf(c), c.OutOrStdout()
 	switch {
-	case l.all:
-		return l.cluster(ctx, client, w, c.ErrOrStderr())
-	case l.runs:
+	case l.allNodes:
+		return l.listClusterJobs(ctx, client, w, c.ErrOrStderr())
+	case l.showRuns:
 		runs, err := client.Runs(ctx)
 		if err != nil {
 			return err
 		}
-		runs = slices.DeleteFunc(runs, l.omitsRun)
-		return l.format.Write(w, runs, func() string { return l.paper.RunTable(runs) })
+		runs = slices.DeleteFunc(runs, l.excludesRun)
+		return l.format.Write(w, runs, func() string { return l.page.RunTable(runs) })
 	case len(args) == 0:
-		return l.jobs(ctx, client, w)
+		return l.listJobs(ctx, client, w)
 	}
-	jobs, err := pickJobs(ctx, client, args, nil)
+	jobs, err := resolveJobs(ctx, client, args, nil)
 	if err != nil {
 		return err
 	}
 	switch {
-	case l.goOn:
+	case l.resume:
 		for _, j := range jobs {
 			if _, err := client.Continue(ctx, j.id); err != nil {
 				return err
@@ -152,47 +152,47 @@ func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string
 		}
 		return nil
 	case c.Flags().Changed("task") && len(jobs) > 1:
-		return fmt.Errorf("--task %d: give exactly one job", l.task)
+		return fmt.Errorf("--task %d: give exactly one job", l.taskIndex)
 	case c.Flags().Changed("task"):
-		return printTask(c, client, jobs[0], l.task, l.format)
+		return printTaskOutput(c, client, jobs[0], l.taskIndex, l.format)
 	}
-	return l.tasks(ctx, client, jobs, w)
+	return l.listTasks(ctx, client, jobs, w)
 }
 
-// omits reports whether the flags leave a job out.
-func (l *jobListing) omits(j control.Job) bool {
-	return !l.states.has(j.State) || !l.owner.has(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
+// excludesJob reports whether the flags leave a job out.
+func (l *jobsOptions) excludesJob(j control.Job) bool {
+	return !l.states.matches(j.State) || !l.submitter.matches(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
 }
 
-func (l *jobListing) omitsRun(r control.Run) bool { return l.omits(render.RunAsJob(&r)) }
+func (l *jobsOptions) excludesRun(r control.Run) bool { return l.excludesJob(render.RunAsJob(&r)) }
 
-// jobs lists those of one node.
-func (l *jobListing) jobs(ctx context.Context, c *control.Client, w io.Writer) error {
-	jobs, err := c.JobsAt(ctx, l.home)
+// listJobs lists those of one node.
+func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writer) error {
+	jobs, err := c.JobsAt(ctx, l.homeNode)
 	if err != nil {
 		return err
 	}
-	jobs = slices.DeleteFunc(jobs, l.omits)
+	jobs = slices.DeleteFunc(jobs, l.excludesJob)
 	if l.format == cli.OutputJSON {
 		return render.WriteJSON(w, jobs)
 	}
-	if _, err = io.WriteString(w, l.paper.JobTable(jobs)+pausedJobs(jobs, l.home)); err != nil || l.home != "" {
+	if _, err = io.WriteString(w, l.page.JobTable(jobs)+jobStatusNotes(jobs, l.homeNode)); err != nil || l.homeNode != "" {
 		return err
 	}
-	left, err := leftJobs(ctx, c)
+	left, err := describeRemoteCarriedJobs(ctx, c)
 	if err != nil {
 		return err
 	}
-	_, err = io.WriteString(w, left+othersWork(ctx, c))
+	_, err = io.WriteString(w, left+summarizeRemoteWork(ctx, c))
 	return err
 }
 
-// othersPatience is how long a list of one node's jobs waits for a word on the others.
-const othersPatience = time.Second
+// remoteWorkTimeout is how long a list of one node's jobs waits for a word on the others.
+const remoteWorkTimeout = time.Second
 
-// othersWork says how much is under way at other nodes.
-func othersWork(ctx context.Context, c *control.Client) string {
-	ctx, cancel := context.WithTimeout(ctx, othersPatience)
+// summarizeRemoteWork says how much is under way at other nodes.
+func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, remoteWorkTimeout)
 	defer cancel()
 	all, err := c.AllWork(ctx)
 	if ctx.Err() != nil {
@@ -211,18 +211,18 @@ func othersWork(ctx context.Context, c *control.Client) string {
 	return fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
 }
 
-// pausedJobs says why jobs of a node are paused, or wait; "" is the local one.
-func pausedJobs(jobs []control.Job, node string) (text string) {
-	at := selector{node: node}
+// jobStatusNotes says why jobs of a node are paused, or wait; "" is the local one.
+func jobStatusNotes(jobs []control.Job, node string) (text string) {
+	at := jobSelector{node: node}
 	for _, j := range jobs {
 		if j.Begins != nil {
 			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.beside(render.ShortJob(j.ID)))
+				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.qualify(render.ShortJob(j.ID)))
 		} else if j.Resumes {
 			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", render.ShortJob(j.ID), render.Sanitize(j.Paused))
 		} else if j.Paused != "" {
 			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", render.ShortJob(j.ID),
-				render.Sanitize(j.Paused), at.beside(render.ShortJob(j.ID)))
+				render.Sanitize(j.Paused), at.qualify(render.ShortJob(j.ID)))
 		} else if j.Waits != "" {
 			text += fmt.Sprintf("%s is waiting: %s\n", render.ShortJob(j.ID), render.Sanitize(j.Waits))
 		}
@@ -233,8 +233,8 @@ func pausedJobs(jobs []control.Job, node string) (text string) {
 	return text
 }
 
-// tasks lists tasks of jobs: an object for one job in JSON, else a list.
-func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked, w io.Writer) error {
+// listTasks lists tasks of jobs: an object for one job in JSON, else a list.
+func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []selectedJob, w io.Writer) error {
 	var all []control.JobDetail
 	members, _ := c.Members(ctx) // without them jobs have the IDs of their homes
 	for _, j := range jobs {
@@ -248,7 +248,7 @@ func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked
 			if word == d.ID { // which would fill each row
 				word = render.ShortJob(d.ID)
 			}
-			text := l.paper.TaskTable(&d, word) + pausedJobs([]control.Job{d.Job}, home)
+			text := l.page.TaskTable(&d, word) + jobStatusNotes([]control.Job{d.Job}, home)
 			if _, err := io.WriteString(w, text); err != nil {
 				return err
 			}
@@ -264,8 +264,8 @@ func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked
 }
 
 // readTasks asks for the tasks of a job that are picked and in one of some states.
-func readTasks(ctx context.Context, c *control.Client, job picked, states stateList) (all control.JobDetail, err error) {
-	wanted, err := job.wanted("jobs")
+func readTasks(ctx context.Context, c *control.Client, job selectedJob, states stateFilter) (all control.JobDetail, err error) {
+	wanted, err := job.parseTasks("jobs")
 	if err != nil {
 		return all, err
 	}
@@ -278,18 +278,18 @@ func readTasks(ctx context.Context, c *control.Client, job picked, states stateL
 		if err != nil {
 			return all, err
 		}
-		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.has(t.State) })...)
+		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.matches(t.State) })...)
 		if all = page; all.Next == 0 || all.Next > last {
 			return all, nil
 		}
 	}
 }
 
-// printTask prints a task's output.
-func printTask(c *cobra.Command, client *control.Client, job picked, task int, format cli.OutputFormat) error {
+// printTaskOutput prints a task's output.
+func printTaskOutput(c *cobra.Command, client *control.Client, job selectedJob, task int, format cli.OutputFormat) error {
 	if format != cli.OutputJSON {
-		job.tasks, job.slash = fmt.Sprint(task), true
-		_, err := new(outputsShown).print(c, client, "jobs", job, false)
+		job.tasks, job.hasTaskSuffix = fmt.Sprint(task), true
+		_, err := new(outputOptions).print(c, client, "jobs", job, false)
 		return err
 	}
 	o, err := client.Output(cli.ContextOf(c), job.id, task)
@@ -299,8 +299,8 @@ func printTask(c *cobra.Command, client *control.Client, job picked, task int, f
 	return render.WriteJSON(c.OutOrStdout(), o)
 }
 
-// leftJobs lists the jobs that this machine has left with other nodes, and whose results are not here yet.
-func leftJobs(ctx context.Context, c *control.Client) (text string, err error) {
+// describeRemoteCarriedJobs lists the jobs that this machine has left with other nodes, and whose results are not here yet.
+func describeRemoteCarriedJobs(ctx context.Context, c *control.Client) (text string, err error) {
 	left, err := c.Left(ctx)
 	if err != nil || len(left) == 0 {
 		return "", err

@@ -21,14 +21,14 @@ type clusterJobs struct {
 	Failures *control.Failures `json:"failures,omitempty"`
 }
 
-// failuresKept is for how long nodes remember failures.
-const failuresKept = 24 * time.Hour
+// failureRetention is for how long nodes remember failures.
+const failureRetention = 24 * time.Hour
 
 // unfinishedStates are those of jobs that are under way.
 var unfinishedStates = []string{control.JobRunning, control.JobPaused, control.JobCutOff, control.JobStuck}
 
-// cluster lists the jobs of all nodes: those under way unless --state has only failed, and failures if it has that or --since stands alone.
-func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices io.Writer) error {
+// listClusterJobs lists the jobs of all nodes: those under way unless --state has only failed, and failures if it has that or --since stands alone.
+func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w, notices io.Writer) error {
 	for _, state := range l.states {
 		if state != control.JobFailed && !slices.Contains(unfinishedStates, state) {
 			return fmt.Errorf("--state %s: --all lists only failed and unfinished jobs; use \"filch jobs --home NODE\" for all jobs of one node, or \"filch history\" for past tasks", state)
@@ -40,39 +40,39 @@ func (l *jobListing) cluster(ctx context.Context, c *control.Client, w, notices 
 	}
 	var all clusterJobs
 	text := ""
-	if slices.ContainsFunc(unfinishedStates, l.states.has) {
+	if slices.ContainsFunc(unfinishedStates, l.states.matches) {
 		work, err := c.AllWork(ctx)
 		if err != nil {
 			return err
 		}
 		for i := range work.Nodes {
 			n := &work.Nodes[i]
-			n.Jobs, n.Runs = slices.DeleteFunc(n.Jobs, l.omits), slices.DeleteFunc(n.Runs, l.omitsRun)
+			n.Jobs, n.Runs = slices.DeleteFunc(n.Jobs, l.excludesJob), slices.DeleteFunc(n.Runs, l.excludesRun)
 		}
-		all.AllWork, text = &work, l.paper.WorkTable(work)+unlisted(members, work)
+		all.AllWork, text = &work, l.page.WorkTable(work)+describeUnresponsiveNodes(members, work)
 	}
 	if slices.Contains(l.states, control.JobFailed) || len(l.states) == 0 && !l.since.IsZero() {
 		failures, err := cli.ReadFailures(ctx, c, l.since.Time)
 		if err != nil {
 			return err
 		}
-		if !l.since.IsZero() && time.Since(l.since.Time) > failuresKept+time.Minute {
+		if !l.since.IsZero() && time.Since(l.since.Time) > failureRetention+time.Minute {
 			fmt.Fprintln(notices, "filch: --since: only failures from the last 24 hours are listed; for older ones, try \"filch jobs --home NODE --state failed\"")
 		}
-		failures.Jobs = slices.DeleteFunc(failures.Jobs, func(f control.FailedJob) bool { return !l.owner.has(f.User, f.Tenant) })
+		failures.Jobs = slices.DeleteFunc(failures.Jobs, func(f control.FailedJob) bool { return !l.submitter.matches(f.User, f.Tenant) })
 		if all.Failures = &failures; text != "" {
 			text += "\n"
 		}
 		if l.format != cli.OutputJSON {
 			explained := cli.ExplainFailures(ctx, c, failures, nil)
-			text += l.paper.FailuresText(&explained, members, time.Now())
+			text += l.page.FailuresText(&explained, members, time.Now())
 		}
 	}
 	return l.format.Write(w, all, func() string { return text })
 }
 
-// unlisted names the nodes that are gone without a word: what they had under way may go on.
-func unlisted(members []control.Member, in control.AllWork) string {
+// describeUnresponsiveNodes names the nodes that are gone without a word: what they had under way may go on.
+func describeUnresponsiveNodes(members []control.Member, in control.AllWork) string {
 	var gone []string
 	for _, m := range members {
 		silent := m.State == control.StateSuspect || m.State == control.StateFailed

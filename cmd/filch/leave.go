@@ -16,8 +16,8 @@ import (
 // newLeaveCmd is `filch leave`.
 func newLeaveCmd() *cobra.Command {
 	var (
-		local  cli.LocalNode
-		within string
+		local       cli.LocalNode
+		timeoutText string
 	)
 	cmd := &cobra.Command{
 		Use:   "leave",
@@ -31,10 +31,10 @@ the node has jobs that are not saved on disk, those jobs are lost, and filch lis
 		Args: cli.NoArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx := cli.ContextOf(cmd)
-			patience := time.Duration(0)
-			if within != "" {
+			drainTimeout := time.Duration(0)
+			if timeoutText != "" {
 				var err error
-				if patience, err = parallel.ParseDuration(within); err != nil {
+				if drainTimeout, err = parallel.ParseDuration(timeoutText); err != nil {
 					return fmt.Errorf("--drain-timeout: %w", err)
 				}
 			}
@@ -46,30 +46,30 @@ the node has jobs that are not saved on disk, those jobs are lost, and filch lis
 			if err != nil {
 				return err
 			}
-			unfinished, err := c.Leave(ctx, patience)
+			unfinished, err := c.Leave(ctx, drainTimeout)
 			if err != nil {
 				return err
 			}
-			printUnfinished(cmd.ErrOrStderr(), unfinished)
+			printUnfinishedJobs(cmd.ErrOrStderr(), unfinished)
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "node %s (%s) has left\n", n.Name, n.ID)
 			return err
 		},
 	}
 	local.Register(cmd)
-	cmd.Flags().StringVar(&within, "drain-timeout", "",
+	cmd.Flags().StringVar(&timeoutText, "drain-timeout", "",
 		"allow `TIME` for the shutdown, such as 60s (default: the node's own drain-timeout setting)")
 	cli.CompleteWords(cmd, map[string][]string{"drain-timeout": nil})
 	return cmd
 }
 
-// maxUnfinished is how many jobs are named.
-const maxUnfinished = 10
+// maxUnfinishedListed is how many jobs are named.
+const maxUnfinishedListed = 10
 
-// printUnfinished names the jobs that ended with their node, or wait for its next start, and says what can be done.
-func printUnfinished(w io.Writer, jobs []control.Job) {
+// printUnfinishedJobs names the jobs that ended with their node, or wait for its next start, and says what can be done.
+func printUnfinishedJobs(w io.Writer, jobs []control.Job) {
 	lost := false
 	for k, j := range jobs {
-		if k == maxUnfinished {
+		if k == maxUnfinishedListed {
 			fmt.Fprintf(w, "filch: leave: %d more jobs had not finished and are not listed\n", len(jobs)-k)
 			break
 		}

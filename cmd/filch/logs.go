@@ -21,7 +21,7 @@ import (
 func newLogsCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
-		shown  outputsShown
+		shown  outputOptions
 		follow bool
 	)
 	c := &cobra.Command{
@@ -46,18 +46,18 @@ The exit code is 0 if the output was printed, even if tasks failed, and 255 othe
 		Args:              cli.Arguments(1, math.MaxInt, "a job"),
 		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
-			shown.lines = true
+			shown.lineBuffer = true
 			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
-			jobs, err := pickJobs(cli.ContextOf(c), client, args, nil)
+			jobs, err := resolveJobs(cli.ContextOf(c), client, args, nil)
 			for _, j := range jobs {
 				if err == nil {
 					_, err = shown.print(c, client, "logs", j, follow)
 				}
 			}
-			return explainIfRun("logs", args, err)
+			return explainRunIsNotJob("logs", args, err)
 		},
 	}
 	shown.states.register(c,
@@ -70,16 +70,16 @@ The exit code is 0 if the output was printed, even if tasks failed, and 255 othe
 	return c
 }
 
-// runWord matches [NODE/]RUN[/NUMBER], with the ID of a run as tables show it.
-var runWord = regexp.MustCompile(`^((?:[^/]+/)?run-[0-9a-f]{8,32})(/[0-9]+)?$`)
+// runRefPattern matches [NODE/]RUN[/NUMBER], with the ID of a run as tables show it.
+var runRefPattern = regexp.MustCompile(`^((?:[^/]+/)?run-[0-9a-f]{8,32})(/[0-9]+)?$`)
 
-// explainIfRun replaces the error of a verb that prints outputs, if one of its words names a run and no job.
-func explainIfRun(verb string, words []string, err error) error {
+// explainRunIsNotJob replaces the error of a verb that prints outputs, if one of its words names a run and no job.
+func explainRunIsNotJob(verb string, words []string, err error) error {
 	if err == nil || errors.As(err, new(cli.ExitCode)) {
 		return err
 	}
 	for _, word := range words {
-		if m := runWord.FindStringSubmatch(word); m != nil {
+		if m := runRefPattern.FindStringSubmatch(word); m != nil {
 			return fmt.Errorf("%s: %s is a run, not a submitted job, so its output went to its terminal and was not stored; \"filch explain %[2]s%s\" shows where and how the task ended", verb, m[1], cmp.Or(m[2], "/1"))
 		}
 	}
@@ -90,7 +90,7 @@ func explainIfRun(verb string, words []string, err error) error {
 func newAttachCmd() *cobra.Command {
 	var (
 		local cli.LocalNode
-		shown outputsShown
+		shown outputOptions
 	)
 	c := &cobra.Command{
 		Use:   "attach [flags] job",
@@ -110,53 +110,53 @@ fails.`,
 		ValidArgsFunction: local.CompleteJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
-			case shown.lines && shown.pieces:
+			case shown.lineBuffer && shown.ungroup:
 				return errors.New("--line-buffer and --ungroup cannot be used together")
-			case shown.keepOrder && (shown.lines || shown.pieces):
+			case shown.keepOrder && (shown.lineBuffer || shown.ungroup):
 				return errors.New("--line-buffer and --ungroup print output immediately, so they cannot be used with --keep-order")
 			}
 			client, err := local.Find(cli.ContextOf(c))
 			if err != nil {
 				return err
 			}
-			job, err := pickOne(cli.ContextOf(c), client, args[0])
+			job, err := resolveOneJob(cli.ContextOf(c), client, args[0])
 			if err != nil {
-				return explainIfRun("attach", args, err)
+				return explainRunIsNotJob("attach", args, err)
 			}
-			if job.slash {
+			if job.hasTaskSuffix {
 				return fmt.Errorf("attach: %q selects tasks, but attach needs a whole job: give %s, or use \"filch logs -f\"", args[0], job.name)
 			}
 			failed, err := shown.print(c, client, "attach", job, true)
 			if err == nil && failed > 0 {
 				err = cli.ExitCode(parallel.ExitCode(failed))
 			}
-			return explainIfRun("attach", args, err)
+			return explainRunIsNotJob("attach", args, err)
 		},
 	}
-	c.Flags().BoolVar(&shown.lines, "line-buffer", false, "print each line of output as soon as it is complete")
-	c.Flags().BoolVarP(&shown.pieces, "ungroup", "u", false,
+	c.Flags().BoolVar(&shown.lineBuffer, "line-buffer", false, "print each line of output as soon as it is complete")
+	c.Flags().BoolVarP(&shown.ungroup, "ungroup", "u", false,
 		"print output as soon as it arrives; the output of several commands can be mixed within a line")
 	shown.register(c)
 	local.Register(c)
 	return c
 }
 
-// outputsShown are the flags that say how outputs appear.
-type outputsShown struct {
-	keepOrder, tag bool
-	lines, pieces  bool // while commands run
-	states         stateList
+// outputOptions are the flags that say how outputs appear.
+type outputOptions struct {
+	keepOrder, tag      bool
+	lineBuffer, ungroup bool // while commands run
+	states              stateFilter
 }
 
-func (o *outputsShown) register(c *cobra.Command) {
+func (o *outputOptions) register(c *cobra.Command) {
 	c.Flags().BoolVarP(&o.keepOrder, "keep-order", "k", false, "print the output in the order of the task numbers")
 	c.Flags().BoolVar(&o.tag, "tag", false, "prefix each line of output with the task number and a tab")
 }
 
-// wanted returns the tasks of a picked job.
-func (p *picked) wanted(verb string) (tasks control.Tasks, err error) {
-	if tasks, err = control.ParseTasks(p.tasks); err == nil && p.slash && p.tasks == "" {
-		err = errNoTasks
+// parseTasks returns the tasks of a picked job.
+func (p *selectedJob) parseTasks(verb string) (tasks control.Tasks, err error) {
+	if tasks, err = control.ParseTasks(p.tasks); err == nil && p.hasTaskSuffix && p.tasks == "" {
+		err = errEmptyTaskList
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s/%s: %w", verb, p.name, p.tasks, err)
@@ -165,13 +165,13 @@ func (p *picked) wanted(verb string) (tasks control.Tasks, err error) {
 }
 
 // print prints the outputs of a job's tasks: those that are there, or with follow all. It returns how many of the tasks were not done.
-func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb string, job picked, follow bool) (failed int64, err error) {
-	tasks, err := job.wanted(verb)
+func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb string, job selectedJob, follow bool) (failed int64, err error) {
+	tasks, err := job.parseTasks(verb)
 	if err != nil {
 		return 0, err
 	}
 	ctx := cli.ContextOf(c)
-	link, err := linkJob(ctx, client, verb, job, c.ErrOrStderr())
+	link, err := newJobClient(ctx, client, verb, job, c.ErrOrStderr())
 	if err != nil {
 		return 0, err
 	}
@@ -182,14 +182,14 @@ func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb stri
 	s.HandleSignals(false, false, io.Discard)
 	defer s.Finish(nil)
 	one := tasks.Rank(link.job.Tasks) == 1
-	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.pieces || one && verb != "attach"}
+	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.ungroup || one && verb != "attach"}
 	out := parallel.NewSequencer(s.UntilAbandoned(c.OutOrStdout(), os.Stdout), s.UntilAbandoned(c.ErrOrStderr(), os.Stderr), arrange)
 	defer out.Close()
-	shown := outputs{link: link, tasks: tasks, to: out, states: o.states, running: make(map[int]*runningOutput)}
+	shown := outputPrinter{link: link, tasks: tasks, sequencer: out, states: o.states, liveByIndex: make(map[int]*liveOutput)}
 	if follow {
-		failed, err = shown.follow(s.Feeding, (o.lines || o.pieces) && !arrange.KeepOrder && len(o.states) == 0)
+		failed, err = shown.follow(s.Feeding, (o.lineBuffer || o.ungroup) && !arrange.KeepOrder && len(o.states) == 0)
 	} else {
-		failed, err = shown.soFar(s.Feeding)
+		failed, err = shown.printAvailable(s.Feeding)
 	}
 	if broken := out.Drain(); !errors.Is(err, broken) {
 		err = errors.Join(err, broken)
@@ -201,4 +201,4 @@ func (o *outputsShown) print(c *cobra.Command, client *control.Client, verb stri
 	return failed, err
 }
 
-var errNoTasks = errors.New("give task numbers after the slash, or omit the slash")
+var errEmptyTaskList = errors.New("give task numbers after the slash, or omit the slash")

@@ -26,7 +26,7 @@ func newNodesCmd() *cobra.Command {
 		local  cli.LocalNode
 		output cli.OutputFormat
 		watch  bool
-		whole  bool
+		wide   bool
 		order  render.NodeOrder
 	)
 	cmd := &cobra.Command{
@@ -72,7 +72,7 @@ line for each change instead. With --watch --output json, it prints one control 
 			}
 			order.Sort(members)
 			return output.Write(cmd.OutOrStdout(), members, func() string {
-				text := render.StdoutPage(whole).NodeTable(members)
+				text := render.StdoutPage(wide).NodeTable(members)
 				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
 					text += "use \"filch nodes --wide\" for more columns, including addresses and IDs\n"
 				}
@@ -86,7 +86,7 @@ line for each change instead. With --watch --output json, it prints one control 
 	cmd.Flags().Var(&order, "sort",
 		"sort by `COLUMN`, such as speed, cpu, memory, disk or gpus, with the slowest, fullest or largest node "+
 			"first")
-	cmd.Flags().BoolVar(&whole, "wide", false, render.WideHelp)
+	cmd.Flags().BoolVar(&wide, "wide", false, render.WideHelp)
 	cli.CompleteWords(cmd, map[string][]string{"sort": render.NodeOrders()})
 	return cmd
 }
@@ -144,7 +144,7 @@ type nodesModel struct {
 	members       []control.Member // by name
 	err           error            // why there is nothing new; nil if there is
 	width, height int
-	top           int // first line shown
+	scrollOffset  int // first line shown
 }
 
 // Init begins with nothing to do.
@@ -158,13 +158,13 @@ func (m nodesModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		case "q", "ctrl+c", "esc":
 			return m, tea.Quit
 		case "down", "j":
-			m.top++
+			m.scrollOffset++
 		case "up", "k":
-			m.top--
+			m.scrollOffset--
 		case "pgdown", "space":
-			m.top += m.height
+			m.scrollOffset += m.height
 		case "pgup":
-			m.top -= m.height
+			m.scrollOffset -= m.height
 		}
 	case tea.WindowSizeMsg:
 		m.width, m.height = msg.Width, msg.Height
@@ -173,7 +173,7 @@ func (m nodesModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	case []control.Member:
 		m.members, m.err = msg, nil
 	}
-	m.top = max(0, min(m.top, len(m.lines())-m.height))
+	m.scrollOffset = max(0, min(m.scrollOffset, len(m.lines())-m.height))
 	return m, nil
 }
 
@@ -190,7 +190,7 @@ func (m nodesModel) View() tea.View {
 	}
 	rows := lines[1 : len(lines)-1]
 	if room := m.height - 2; room > 0 && len(rows) > room {
-		rows = rows[min(m.top, len(rows)-room):][:room]
+		rows = rows[min(m.scrollOffset, len(rows)-room):][:room]
 	}
 	lines = append(append([]string{lines[0]}, rows...), last)
 	for i, line := range lines {

@@ -16,23 +16,23 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// nameFile is in the data directory if the node's name is neither the machine's nor chosen by the user.
-const nameFile = "name"
+// nodeNameFile is in the data directory if the node's name is neither the machine's nor chosen by the user.
+const nodeNameFile = "name"
 
-// startNamed starts a node. A node without a name is called as the machine. If it joins a cluster with a member of this name, it gets a number, as
+// startWithUniqueName starts a node. A node without a name is called as the machine. If it joins a cluster with a member of this name, it gets a number, as
 // pi-2, and keeps it.
-func startNamed(ctx context.Context, config node.Config, errs io.Writer) (*node.Node, error) {
-	file := filepath.Join(config.DataDir, nameFile)
+func startWithUniqueName(ctx context.Context, config node.Config, errs io.Writer) (*node.Node, error) {
+	file := filepath.Join(config.DataDir, nodeNameFile)
 	if config.Name == "" && config.DataDir != "" {
-		if kept, err := os.ReadFile(file); err == nil {
-			config.Name = strings.TrimSpace(string(kept))
+		if stored, err := os.ReadFile(file); err == nil {
+			config.Name = strings.TrimSpace(string(stored))
 		}
 	}
 	n, err := node.Start(ctx, config)
 	if err != nil || config.Name != "" || config.DataDir == "" || len(config.Join) == 0 {
 		return n, err
 	}
-	own, taken := namesAround(ctx, n)
+	own, taken := waitForMemberNames(ctx, n)
 	name := machines.FreeName(own, taken)
 	if own == "" || name == own {
 		return n, nil
@@ -48,15 +48,15 @@ func startNamed(ctx context.Context, config node.Config, errs io.Writer) (*node.
 	return node.Start(ctx, config)
 }
 
-// namesPatience is how long a new node waits for the names of the others.
-const namesPatience = 2 * time.Second
+// memberNamesTimeout is how long a new node waits for the names of the others.
+const memberNamesTimeout = 2 * time.Second
 
-// namesAround returns the names of a node that joins, and of the other members.
-func namesAround(ctx context.Context, n *node.Node) (own string, taken []string) {
-	ctx, cancel := context.WithTimeout(ctx, namesPatience)
+// waitForMemberNames returns the names of a node that joins, and of the other members.
+func waitForMemberNames(ctx context.Context, n *node.Node) (own string, taken []string) {
+	ctx, cancel := context.WithTimeout(ctx, memberNamesTimeout)
 	defer cancel()
 	_ = n.WaitJoined(ctx)
-	_ = again.Until(ctx, namesPatience/100, namesPatience/100, func() (bool, error) { // those that are known by then count
+	_ = again.Until(ctx, memberNamesTimeout/100, memberNamesTimeout/100, func() (bool, error) { // those that are known by then count
 		all := n.Members()
 		own, taken = "", nil
 		for _, m := range all {
@@ -66,7 +66,7 @@ func namesAround(ctx context.Context, n *node.Node) (own string, taken []string)
 				taken = append(taken, m.Name)
 			}
 		}
-		return !slices.ContainsFunc(all, unnamed) && len(taken) > 0, nil
+		return !slices.ContainsFunc(all, isAwaitingName) && len(taken) > 0, nil
 	})
 	return own, taken
 }

@@ -24,15 +24,15 @@ func (t *pastTime) String() string {
 
 // Set implements pflag.Value.
 func (t *pastTime) Set(text string) (err error) {
-	t.Time, err = parsePast(text, time.Now())
+	t.Time, err = parsePastTime(text, time.Now())
 	return err
 }
 
 // Type implements pflag.Value.
 func (*pastTime) Type() string { return "time" }
 
-// parsePast reads how long ago (90m), the last time that the clock showed a time (03:15), or a date with or without a time, in the zone of now.
-func parsePast(text string, now time.Time) (time.Time, error) {
+// parsePastTime reads how long ago (90m), the last time that the clock showed a time (03:15), or a date with or without a time, in the zone of now.
+func parsePastTime(text string, now time.Time) (time.Time, error) {
 	if ago, err := parallel.ParseDuration(text); err == nil {
 		return now.Add(-ago).Round(0), nil
 	}
@@ -59,12 +59,12 @@ func parsePast(text string, now time.Time) (time.Time, error) {
 }
 
 // A period is the flags that choose a part of the last day.
-type period struct{ at, since, until pastTime }
+type periodFlags struct{ at, since, until pastTime }
 
-// aroundAt is how far --at reaches to either side: "an hour ago" is not meant to the second.
-const aroundAt = 5 * time.Minute
+// atFlagMargin is how far --at reaches to either side: "an hour ago" is not meant to the second.
+const atFlagMargin = 5 * time.Minute
 
-func (p *period) register(c *cobra.Command) {
+func (p *periodFlags) register(c *cobra.Command) {
 	c.Flags().Var(&p.at, "at",
 		"include only the ten minutes around `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
 	c.Flags().Var(&p.since, "since",
@@ -77,9 +77,9 @@ func (p *period) register(c *cobra.Command) {
 }
 
 // bounds returns the first and the last moment; zero: no bound.
-func (p *period) bounds() (from, to time.Time, err error) {
+func (p *periodFlags) bounds() (from, to time.Time, err error) {
 	if !p.at.IsZero() {
-		return p.at.Add(-aroundAt), p.at.Add(aroundAt), nil
+		return p.at.Add(-atFlagMargin), p.at.Add(atFlagMargin), nil
 	}
 	if !p.until.IsZero() && p.until.Before(p.since.Time) {
 		return from, to, fmt.Errorf("--until %v is before --since %v: swap them", &p.until, &p.since)

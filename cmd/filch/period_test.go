@@ -12,12 +12,12 @@ func TestTimesOfThePast(t *testing.T) {
 		"1h": "2026-02-28 23:30:00", "1d": "2026-02-28 00:30:00", "00:15": "2026-03-01 00:15:00", "03:15:20": "2026-02-28 03:15:20",
 		"2026-02-01": "2026-02-01 00:00:00", "2026-02-28 03:15": "2026-02-28 03:15:00", "2026-03-02": "", "-1h": "", "yesterday": "", "25:00": "", "": "",
 	} {
-		if at, err := parsePast(text, afterMidnight); (err != nil) != (want == "") || err == nil && at.Format(time.DateTime) != want {
+		if at, err := parsePastTime(text, afterMidnight); (err != nil) != (want == "") || err == nil && at.Format(time.DateTime) != want {
 			t.Errorf("%q: %v, %v, want %q", text, at, err, want)
 		}
 	}
 	for month, want := range map[string]string{"2026-01": "2026-01-31", "2025-12": "", "2026-02": "2026-02-28", "2026-03": "", "3": ""} { // March has not begun in UTC
-		if _, last, err := daysOfMonth(month, afterMidnight); (err != nil) != (want == "") || err == nil && last.UTC().Format(time.DateOnly) != want {
+		if _, last, err := monthBounds(month, afterMidnight); (err != nil) != (want == "") || err == nil && last.UTC().Format(time.DateOnly) != want {
 			t.Errorf("%q ends %v, %v, want %q", month, last, err, want)
 		}
 	}
@@ -29,7 +29,7 @@ func FuzzParsePast(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if at, err := parsePast(text, afterMidnight); err == nil && (at.IsZero() || at.After(afterMidnight)) {
+		if at, err := parsePastTime(text, afterMidnight); err == nil && (at.IsZero() || at.After(afterMidnight)) {
 			t.Errorf("%q is %v", text, at)
 		}
 	})

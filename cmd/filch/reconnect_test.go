@@ -47,7 +47,7 @@ func TestAVerbWaitsForAJobThatItsNodeLooksFor(t *testing.T) {
 		}
 	})
 	said := new(tail)
-	link, err := linkJob(t.Context(), node, "cancel", picked{id: "n/1.1", name: "1.1"}, said)
+	link, err := newJobClient(t.Context(), node, "cancel", selectedJob{id: "n/1.1", name: "1.1"}, said)
 	if err != nil || link.job.Tasks != 3 {
 		t.Fatalf("%+v, %v", link.job, err)
 	}

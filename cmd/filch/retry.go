@@ -18,7 +18,7 @@ func newRetryCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
 		output cli.OutputFormat
-		states stateList
+		states stateFilter
 	)
 	c := &cobra.Command{
 		Use:   "retry [flags] job[/tasks]…",
@@ -38,20 +38,20 @@ again. The old job keeps its outcomes and output.
 			if err != nil {
 				return err
 			}
-			jobs, err := pickJobs(ctx, client, args, nil)
+			jobs, err := resolveJobs(ctx, client, args, nil)
 			if err != nil {
 				return err
 			}
-			var nothing error // why a job of a list has no task to retry
+			var noTasksErr error // why a job of a list has no task to retry
 			retried := false
 			for _, old := range jobs {
-				tasks, err := old.wanted("retry")
+				tasks, err := old.parseTasks("retry")
 				if err != nil {
 					return err
 				}
 				j, err := client.Retry(ctx, old.id, control.Retrying{Tasks: tasks, States: states})
-				if refusal := new(control.Error); old.found && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
-					nothing = fmt.Errorf("retry: %s: %w", old.name, err)
+				if refusal := new(control.Error); old.isOneOfMany && errors.As(err, &refusal) && refusal.Status == http.StatusConflict && refusal.Reason == control.ReasonRefused {
+					noTasksErr = fmt.Errorf("retry: %s: %w", old.name, err)
 					continue
 				}
 				retried = retried || err == nil
@@ -67,7 +67,7 @@ again. The old job keeps its outcomes and output.
 			if retried {
 				return nil
 			}
-			return nothing
+			return noTasksErr
 		},
 	}
 	local.Register(c)

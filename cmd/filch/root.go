@@ -19,12 +19,12 @@ func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (cod
 	if len(args) == 1 && args[0] == attendant.Name {
 		return run.ServeAttendant(stdin)
 	}
-	out := &checked{w: stdout}
+	out := &errorTrackingWriter{w: stdout}
 	if run.IsParset(os.Args[0], args) {
 		out.w = stderr
 		defer func() { fmt.Fprintf(stdout, "return %d\n", code) }()
 	}
-	root, args, err := commandLine(os.Args[0], args)
+	root, args, err := commandForProgram(os.Args[0], args)
 	if err != nil {
 		return cli.Report(err, stderr)
 	}
@@ -39,8 +39,8 @@ func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (cod
 	return cli.Report(err, stderr)
 }
 
-// commandLine returns the command line of the binary as it is called.
-func commandLine(program string, args []string) (*cobra.Command, []string, error) {
+// commandForProgram returns the command line of the binary as it is called.
+func commandForProgram(program string, args []string) (*cobra.Command, []string, error) {
 	if c, args, ok, err := run.GNUCommandLine(program, args); ok {
 		if c != nil {
 			c.SetHelpFunc(printHelp)
@@ -53,13 +53,13 @@ func commandLine(program string, args []string) (*cobra.Command, []string, error
 	return newRootCmd(args...), args, nil
 }
 
-// checked remembers that a write failed: cobra prints help and does not look.
-type checked struct {
+// errorTrackingWriter remembers that a write failed: cobra prints help and does not look.
+type errorTrackingWriter struct {
 	w   io.Writer
 	err error
 }
 
-func (c *checked) Write(p []byte) (int, error) {
+func (c *errorTrackingWriter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p)
 	if err != nil && c.err == nil {
 		c.err = fmt.Errorf("cannot write to standard output: %w", err)
@@ -67,7 +67,7 @@ func (c *checked) Write(p []byte) (int, error) {
 	return n, err
 }
 
-const rootLong = `filch runs many commands in parallel, on this machine or across a cluster.
+const rootHelp = `filch runs many commands in parallel, on this machine or across a cluster.
 
   filch run gzip -9k {} ::: *.log    # one command for each file
   find . -name '*.png' | filch run 'convert {} {.}.jpg'
@@ -86,7 +86,7 @@ func newRootCmd(args ...string) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "filch",
 		Short:         "Run many commands in parallel, on one machine or a cluster",
-		Long:          rootLong,
+		Long:          rootHelp,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
@@ -103,7 +103,7 @@ func newRootCmd(args ...string) *cobra.Command {
 			return root
 		}
 	}
-	// This flag exists for the help and for completion. commandLine turns it into the verb version.
+	// This flag exists for the help and for completion. commandForProgram turns it into the verb version.
 	root.Flags().Bool("version", false, "print filch's version")
 	root.AddCommand(run.NewRunCmd(), run.NewExecCmd(), newTopologyCmd(), newVersionCmd())
 	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())

@@ -23,35 +23,35 @@ const selectorHelp = `JOB is an ID as shown by "filch jobs" (3.7), a job number 
 "last", "all", or a name, which selects the newest job with that name.`
 
 // A selector is one word that names jobs.
-type selector struct {
-	word  string // all of it
-	node  string // "": the one that is asked
-	jobs  string
-	tasks string // as control.ParseTasks reads them
-	slash bool   // something follows the job, so that there should be tasks
+type jobSelector struct {
+	text          string // all of it
+	node          string // "": the one that is asked
+	jobSpec       string
+	tasks         string // as control.ParseTasks reads them
+	hasTaskSuffix bool   // something follows the job, so that there should be tasks
 }
 
-func parseSelector(word string) selector {
-	s := selector{word: word, jobs: word}
+func parseSelector(word string) jobSelector {
+	s := jobSelector{text: word, jobSpec: word}
 	parts := strings.Split(word, "/")
-	if last := len(parts) - 1; last > 0 && (!namesJobs(parts[last]) || namesJobs(parts[last-1]) && isTasks(parts[last])) {
-		s.tasks, s.slash, parts = parts[last], true, parts[:last]
+	if last := len(parts) - 1; last > 0 && (!isJobSpec(parts[last]) || isJobSpec(parts[last-1]) && looksLikeTaskRange(parts[last])) {
+		s.tasks, s.hasTaskSuffix, parts = parts[last], true, parts[:last]
 	}
-	s.jobs = parts[len(parts)-1]
+	s.jobSpec = parts[len(parts)-1]
 	s.node = strings.Join(parts[:len(parts)-1], "/")
 	return s
 }
 
-// isTasks reports whether a word that names jobs could name tasks as well.
-func isTasks(word string) bool { return strings.Trim(word, "0123456789-") == "" }
+// looksLikeTaskRange reports whether a word that names jobs could name tasks as well.
+func looksLikeTaskRange(word string) bool { return strings.Trim(word, "0123456789-") == "" }
 
-func namesJobs(word string) bool {
-	_, _, _, ok := jobNumbers(word)
+func isJobSpec(word string) bool {
+	_, _, _, ok := parseJobRange(word)
 	return ok || word == "last" || word == "all"
 }
 
-// jobNumbers reads START.NUMBER, NUMBER, or a range of either. start is "" if any will do.
-func jobNumbers(word string) (start string, first, last uint64, ok bool) {
+// parseJobRange reads START.NUMBER, NUMBER, or a range of either. start is "" if any will do.
+func parseJobRange(word string) (start string, first, last uint64, ok bool) {
 	start, numbers, dot := strings.Cut(word, ".")
 	if !dot {
 		start, numbers = "", word
@@ -66,35 +66,35 @@ func jobNumbers(word string) (start string, first, last uint64, ok bool) {
 	return start, first, last, err1 == nil && err2 == nil && (err3 == nil || !dot)
 }
 
-// job is the name of the one job that a selector has, as a node takes it; "": only a list of jobs tells.
-func (s *selector) job() string {
-	if start, first, last, ok := jobNumbers(s.jobs); s.jobs == "all" || s.jobs == "last" || ok && (start == "" || first != last || strings.Contains(s.jobs, "-")) {
+// singleJobRef is the name of the one job that a selector has, as a node takes it; "": only a list of jobs tells.
+func (s *jobSelector) singleJobRef() string {
+	if start, first, last, ok := parseJobRange(s.jobSpec); s.jobSpec == "all" || s.jobSpec == "last" || ok && (start == "" || first != last || strings.Contains(s.jobSpec, "-")) {
 		return ""
 	}
-	return s.beside(s.jobs)
+	return s.qualify(s.jobSpec)
 }
 
-// beside puts the node of the selector before a job.
-func (s *selector) beside(job string) string {
+// qualify puts the node of the selector before a job.
+func (s *jobSelector) qualify(job string) string {
 	if s.node == "" {
 		return job
 	}
 	return s.node + "/" + job
 }
 
-// among returns the jobs of a node that a selector names, the oldest first.
-func (s *selector) among(all []control.Job) (found []control.Job, err error) {
-	start, first, last, ok := jobNumbers(s.jobs)
+// filterJobs returns the jobs of a node that a selector names, the oldest first.
+func (s *jobSelector) filterJobs(all []control.Job) (found []control.Job, err error) {
+	start, first, last, ok := parseJobRange(s.jobSpec)
 	switch {
-	case s.jobs == "all":
+	case s.jobSpec == "all":
 		return all, nil
 	case len(all) == 0:
 		return nil, nil
-	case s.jobs == "last":
+	case s.jobSpec == "last":
 		newest := slices.MaxFunc(all, func(a, b control.Job) int { return a.Submitted.Compare(b.Submitted) })
 		return []control.Job{newest}, nil
 	case !ok || first > last:
-		return nil, fmt.Errorf("%s: %q does not select any job: give an ID or name from \"filch jobs\", a number, a range such as 3-5, \"last\" or \"all\"", s.word, s.jobs)
+		return nil, fmt.Errorf("%s: %q does not select any job: give an ID or name from \"filch jobs\", a number, a range such as 3-5, \"last\" or \"all\"", s.text, s.jobSpec)
 	}
 	names := make(map[uint64]string)
 	for _, j := range all {
@@ -104,7 +104,7 @@ func (s *selector) among(all []control.Job) (found []control.Job, err error) {
 			continue
 		}
 		if names[n] != "" {
-			return nil, fmt.Errorf("%s: both %s and %s have the number %d: give the full job ID", s.word, names[n], render.ShortJob(j.ID), n)
+			return nil, fmt.Errorf("%s: both %s and %s have the number %d: give the full job ID", s.text, names[n], render.ShortJob(j.ID), n)
 		}
 		names[n] = render.ShortJob(j.ID)
 		found = append(found, j)
@@ -113,35 +113,35 @@ func (s *selector) among(all []control.Job) (found []control.Job, err error) {
 }
 
 // A picked job is one that the words of a command line name.
-type picked struct {
-	id    string // as a node takes it
-	name  string // for messages
-	tasks string // "": all
-	slash bool
-	found bool // in a list: it was not named alone
+type selectedJob struct {
+	id            string // as a node takes it
+	name          string // for messages
+	tasks         string // "": all
+	hasTaskSuffix bool
+	isOneOfMany   bool // in a list: it was not named alone
 
-	listed *control.Job // the job as that list has shown it; nil unless found
+	listEntry *control.Job // the job as that list has shown it; nil unless found
 }
 
-// pickJobs returns the jobs that words name and that are in one of some states, if any are given. It asks for lists of jobs only where it has to.
-func pickJobs(ctx context.Context, client *control.Client, words []string, states stateList) (all []picked, err error) {
+// resolveJobs returns the jobs that words name and that are in one of some states, if any are given. It asks for lists of jobs only where it has to.
+func resolveJobs(ctx context.Context, client *control.Client, words []string, states stateFilter) (all []selectedJob, err error) {
 	for _, word := range words {
 		s := parseSelector(word)
-		j, name, err := s.named(ctx, client)
+		j, name, err := s.findByName(ctx, client)
 		if err != nil {
 			return nil, err
 		}
 		if name != "" {
-			if states.has(j.State) {
-				all = append(all, picked{id: j.ID, name: name, tasks: strings.TrimPrefix(word[len(name):], "/"), slash: name != word})
+			if states.matches(j.State) {
+				all = append(all, selectedJob{id: j.ID, name: name, tasks: strings.TrimPrefix(word[len(name):], "/"), hasTaskSuffix: name != word})
 			}
 			continue
 		}
-		if job := s.job(); job != "" && len(states) == 0 {
-			all = append(all, picked{id: job, name: job, tasks: s.tasks, slash: s.slash})
+		if job := s.singleJobRef(); job != "" && len(states) == 0 {
+			all = append(all, selectedJob{id: job, name: job, tasks: s.tasks, hasTaskSuffix: s.hasTaskSuffix})
 			continue
 		}
-		some, err := s.list(ctx, client)
+		some, err := s.fetchJobs(ctx, client)
 		if err != nil {
 			return nil, err
 		}
@@ -149,10 +149,10 @@ func pickJobs(ctx context.Context, client *control.Client, words []string, state
 			return nil, fmt.Errorf("%s: there is no such job: list the jobs with \"filch jobs\"", word)
 		}
 		for _, j := range some {
-			if states.has(j.State) {
-				one := picked{id: j.ID, name: s.beside(render.ShortJob(j.ID)), tasks: s.tasks, slash: s.slash, found: len(some) > 1}
-				if one.found {
-					one.listed = &j
+			if states.matches(j.State) {
+				one := selectedJob{id: j.ID, name: s.qualify(render.ShortJob(j.ID)), tasks: s.tasks, hasTaskSuffix: s.hasTaskSuffix, isOneOfMany: len(some) > 1}
+				if one.isOneOfMany {
+					one.listEntry = &j
 				}
 				all = append(all, one)
 			}
@@ -161,10 +161,10 @@ func pickJobs(ctx context.Context, client *control.Client, words []string, state
 	return all, nil
 }
 
-// named returns the last job with a name, and this name: tasks may stand behind it. NAME/7 is such a task only if no node has the name. The error says
+// findByName returns the last job with a name, and this name: tasks may stand behind it. NAME/7 is such a task only if no node has the name. The error says
 // why there is no such name, if the word can mean nothing else.
-func (s *selector) named(ctx context.Context, client *control.Client) (j control.Job, name string, err error) {
-	if namesJobs(s.jobs) && (s.node == "" || s.slash || !isTasks(s.jobs)) {
+func (s *jobSelector) findByName(ctx context.Context, client *control.Client) (j control.Job, name string, err error) {
+	if isJobSpec(s.jobSpec) && (s.node == "" || s.hasTaskSuffix || !looksLikeTaskRange(s.jobSpec)) {
 		return j, "", nil
 	}
 	own, err := client.JobsAt(ctx, "")
@@ -172,18 +172,18 @@ func (s *selector) named(ctx context.Context, client *control.Client) (j control
 		return j, "", err
 	}
 	var others []control.Job
-	node, _, slash := strings.Cut(s.word, "/")
+	node, _, slash := strings.Cut(s.text, "/")
 	if slash && node != "" {
 		others, err = client.JobsAt(ctx, node)
 	}
-	if namesJobs(s.jobs) && node == s.node && err == nil {
+	if isJobSpec(s.jobSpec) && node == s.node && err == nil {
 		return j, "", nil
 	}
-	for _, name := range []string{s.word, s.word[:max(0, strings.LastIndexByte(s.word, '/'))]} {
-		if j, ok := lastNamed(own, name); ok {
+	for _, name := range []string{s.text, s.text[:max(0, strings.LastIndexByte(s.text, '/'))]} {
+		if j, ok := newestJobNamed(own, name); ok {
 			return j, name, nil
 		}
-		if j, ok := lastNamed(others, strings.TrimPrefix(name, node+"/")); ok && name != node {
+		if j, ok := newestJobNamed(others, strings.TrimPrefix(name, node+"/")); ok && name != node {
 			return j, name, nil
 		}
 	}
@@ -193,13 +193,13 @@ func (s *selector) named(ctx context.Context, client *control.Client) (j control
 	case noTasks == nil && errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound:
 		return j, "", nil // it may be a job and its tasks
 	case noTasks != nil && err == nil:
-		err = fmt.Errorf("%s: %s has no job of that name: list its jobs with \"filch jobs --home %[2]s\"", s.word, node)
+		err = fmt.Errorf("%s: %s has no job of that name: list its jobs with \"filch jobs --home %[2]s\"", s.text, node)
 	}
 	return j, "", err
 }
 
-// lastNamed returns the job with a name that was submitted last. Without any it is the last job that tables call so, after its program.
-func lastNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
+// newestJobNamed returns the job with a name that was submitted last. Without any it is the last job that tables call so, after its program.
+func newestJobNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
 	given := slices.ContainsFunc(jobs, func(j control.Job) bool { return j.Name == name })
 	for _, j := range jobs {
 		if name != "" && (j.Name == name || !given && control.NameOrProgram(j.Name, j.Runs) == name) && (!ok || j.Submitted.After(newest.Submitted)) {
@@ -209,9 +209,9 @@ func lastNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
 	return newest, ok
 }
 
-// list returns the jobs that a selector names.
-func (s *selector) list(ctx context.Context, client *control.Client) ([]control.Job, error) {
-	if job := s.job(); job != "" {
+// fetchJobs returns the jobs that a selector names.
+func (s *jobSelector) fetchJobs(ctx context.Context, client *control.Client) ([]control.Job, error) {
+	if job := s.singleJobRef(); job != "" {
 		d, err := client.Job(ctx, job, 0, 0)
 		return []control.Job{d.Job}, err
 	}
@@ -219,23 +219,23 @@ func (s *selector) list(ctx context.Context, client *control.Client) ([]control.
 	if err != nil {
 		return nil, err
 	}
-	return s.among(jobs)
+	return s.filterJobs(jobs)
 }
 
-// pickOne is pickJobs for a verb that takes one.
-func pickOne(ctx context.Context, client *control.Client, word string) (picked, error) {
-	all, err := pickJobs(ctx, client, []string{word}, nil)
+// resolveOneJob is resolveJobs for a verb that takes one.
+func resolveOneJob(ctx context.Context, client *control.Client, word string) (selectedJob, error) {
+	all, err := resolveJobs(ctx, client, []string{word}, nil)
 	if err != nil {
-		return picked{}, err
+		return selectedJob{}, err
 	}
 	if len(all) > 1 {
-		return picked{}, fmt.Errorf("%s matches %d jobs: give exactly one", word, len(all))
+		return selectedJob{}, fmt.Errorf("%s matches %d jobs: give exactly one", word, len(all))
 	}
 	return all[0], nil
 }
 
-// A stateList is the value of --state: states of jobs or tasks; none: any.
-type stateList []string
+// A stateFilter is the value of --state: states of jobs or tasks; none: any.
+type stateFilter []string
 
 // jobStates and taskStates are those that there are.
 var (
@@ -243,16 +243,16 @@ var (
 	jobStates  = []string{control.JobRunning, control.JobPaused, control.JobDone, control.JobFailed, control.JobCancelled, control.JobCutOff, control.JobStuck, control.JobMoved, control.JobLost}
 )
 
-func (l *stateList) register(c *cobra.Command, usage string) {
+func (l *stateFilter) register(c *cobra.Command, usage string) {
 	c.Flags().Var(l, "state", usage)
 	cli.CompleteWords(c, map[string][]string{"state": append(slices.Clone(taskStates), control.JobPaused, control.JobStuck)})
 }
 
 // String, Set and Type make it a flag's value.
-func (l *stateList) String() string { return strings.Join(*l, ",") }
+func (l *stateFilter) String() string { return strings.Join(*l, ",") }
 
 // Set adds states, with commas between them.
-func (l *stateList) Set(text string) error {
+func (l *stateFilter) Set(text string) error {
 	for _, one := range strings.Split(text, ",") {
 		one = strings.TrimSpace(one)
 		if !slices.Contains(jobStates, one) && !slices.Contains(taskStates, one) {
@@ -264,12 +264,12 @@ func (l *stateList) Set(text string) error {
 }
 
 // Type is shown in the help.
-func (l *stateList) Type() string { return "states" }
+func (l *stateFilter) Type() string { return "states" }
 
-func (l stateList) has(state string) bool { return len(l) == 0 || slices.Contains(l, state) }
+func (l stateFilter) matches(state string) bool { return len(l) == 0 || slices.Contains(l, state) }
 
-// nothingToDo says that the words of a verb name no job for it, which is no failure.
-func nothingToDo(w io.Writer, verb string, words []string) error {
+// reportNoMatchingJobs says that the words of a verb name no job for it, which is no failure.
+func reportNoMatchingJobs(w io.Writer, verb string, words []string) error {
 	_, err := fmt.Fprintf(w, "filch: %s: %s: no matching job is in progress\n", verb, strings.Join(words, " "))
 	return err
 }

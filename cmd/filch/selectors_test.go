@@ -33,7 +33,7 @@ func TestSelectorsNameJobs(t *testing.T) {
 		{"x", "", "", `x: "x" does not select any job: give an ID or name from "filch jobs", a number, a range such as 3-5, "last" or "all"`},
 	} {
 		s := parseSelector(c.word)
-		found, err := s.among(all)
+		found, err := s.filterJobs(all)
 		var names []string
 		for _, j := range found {
 			names = append(names, render.ShortJob(j.ID))
@@ -49,8 +49,8 @@ func TestSelectorsNameJobs(t *testing.T) {
 		"3.7": "3.7", "3.7/2": "3.7", "one/3.7": "one/3.7", "one/3.7/0-4": "one/3.7", "3.7/": "3.7", "12D3x/1.1": "12D3x/1.1", "x": "x",
 		"last": "", "3": "", "3.7-8": "", "one/last/2": "",
 	} {
-		if s := parseSelector(word); s.job() != want {
-			t.Errorf("%s is the one job %q", word, s.job())
+		if s := parseSelector(word); s.singleJobRef() != want {
+			t.Errorf("%s is the one job %q", word, s.singleJobRef())
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
 		"live/gone": `live/gone: live has no job of that name: list its jobs with "filch jobs --home live"`,
 		"none/gone": "no node is called none",
 	} {
-		one, err := pickOne(t.Context(), node, word)
+		one, err := resolveOneJob(t.Context(), node, word)
 		got := one.id + " " + one.tasks
 		if err != nil {
 			got = err.Error()
@@ -97,10 +97,10 @@ func TestAJobAtANodeThatIsGoneIsNoTask(t *testing.T) {
 func TestSilentNodesAreNamed(t *testing.T) {
 	all := control.AllWork{Nodes: []control.Work{{Node: "web1"}, {Node: "web2"}}}
 	members := []control.Member{{Name: "web1", State: control.StateAlive}, {Name: "web2", State: control.StateSuspect}, {Name: "web3", State: control.StateFailed}, {ID: "Qm4", State: control.StateSuspect}, {Name: "web5", State: control.StateLeft}}
-	if got, want := unlisted(members, all), "the jobs of these nodes are not listed, because the nodes do not respond: web3, Qm4\n"; got != want {
+	if got, want := describeUnresponsiveNodes(members, all), "the jobs of these nodes are not listed, because the nodes do not respond: web3, Qm4\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if got := unlisted(members[:2], all); got != "" {
+	if got := describeUnresponsiveNodes(members[:2], all); got != "" {
 		t.Errorf("when all are listed: %q", got)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-const testbedLong = `Run a test cluster in containers on this machine, so that you can watch filch work and try
+const testbedHelp = `Run a test cluster in containers on this machine, so that you can watch filch work and try
 out failures.
 
 You need a Docker engine and either "docker compose" or "docker-compose". filch builds the image from its own
@@ -35,7 +35,7 @@ func newTestbedCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "testbed",
 		Short: "Run a test cluster in containers on this machine",
-		Long:  testbedLong,
+		Long:  testbedHelp,
 		Example: `  filch testbed up --racks 3 --nodes 3
   docker exec filch-r1n1 filch run 'sleep 1; hostname' ::: 1 2 3 4 5 6 7 8 9
   docker network disconnect filch_backbone filch-r2n1
@@ -54,25 +54,25 @@ func newTestbedCmd() *cobra.Command {
 }
 
 // A testbed is the flags of the verbs of testbed.
-type testbed struct {
-	dir     string
-	plan    compose.Plan
-	parts   compose.Parts
-	subnet  string
-	metrics bool
-	timeout time.Duration
+type testbedOptions struct {
+	dir        string
+	plan       compose.Plan
+	imageParts compose.Parts
+	subnet     string
+	metrics    bool
+	timeout    time.Duration
 }
 
-// where adds the flags that all verbs have.
-func (t *testbed) where(c *cobra.Command) {
+// registerDirFlag adds the flags that all verbs have.
+func (t *testbedOptions) registerDirFlag(c *cobra.Command) {
 	c.Flags().StringVar(&t.dir, "dir", "filch-testbed", "keep the testbed's files in the directory `DIR`")
 	if err := c.MarkFlagDirname("dir"); err != nil {
 		panic(err) // a bug: there is no such flag
 	}
 }
 
-// what adds the flags that say what a testbed consists of.
-func (t *testbed) what(c *cobra.Command) {
+// registerPlanFlags adds the flags that say what a testbed consists of.
+func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.SortFlags = false
 	f.IntVar(&t.plan.Racks, "racks", compose.DefaultRacks, "create `N` racks")
@@ -85,61 +85,61 @@ func (t *testbed) what(c *cobra.Command) {
 	f.StringVar(&t.subnet, "subnet", compose.DefaultSubnet,
 		"take the testbed's addresses from this /16 `NETWORK`, which must be unused on this machine")
 	f.StringVar(&t.plan.User, "user", compose.Caller(), "run the nodes and their commands as `UID:GID`")
-	f.StringVar(&t.parts.Filch, "binary", "",
+	f.StringVar(&t.imageParts.Filch, "binary", "",
 		"put the filch binary `FILE` into the image; it must be statically linked for the Docker engine's "+
 			"architecture (default: this program)")
-	f.StringVar(&t.parts.Busybox, "busybox", "",
+	f.StringVar(&t.imageParts.Busybox, "busybox", "",
 		"use the statically linked busybox `FILE` as the shell in the image (default: this machine's busybox, if "+
 			"it has one)")
-	f.StringArrayVar(&t.parts.Programs, "program", nil,
+	f.StringArrayVar(&t.imageParts.Programs, "program", nil,
 		"add the statically linked program `FILE` to /bin in the image; may be repeated")
-	t.where(c)
+	t.registerDirFlag(c)
 }
 
-// complete fills in what the flags left open, for an engine's architecture or "", and checks it.
-func (t *testbed) complete(arch string, said io.Writer) (err error) {
+// applyDefaults fills in what the flags left open, for an engine's architecture or "", and checks it.
+func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error) {
 	t.plan.Fuse = compose.HasFuse()
 	if t.plan.Subnet, err = netip.ParsePrefix(t.subnet); err != nil {
 		return fmt.Errorf("--subnet: %w", err)
 	}
-	if t.parts.Filch == "" {
+	if t.imageParts.Filch == "" {
 		if runtime.GOOS != "linux" {
 			return errors.New("the containers need a Linux build of filch: build one with \"GOOS=linux CGO_ENABLED=0 go build\", and pass it with --binary")
 		}
-		if t.parts.Filch, err = os.Executable(); err != nil {
+		if t.imageParts.Filch, err = os.Executable(); err != nil {
 			return err
 		}
 	}
 	if err := t.plan.Check(); err != nil {
 		return err
 	}
-	if t.parts.Busybox == "" {
-		if t.parts.Busybox, err = compose.FindShell(arch); err != nil {
-			fmt.Fprintf(said, "filch: %v. Without a shell, the containers can run only programs added with --program, and no commands that use shell syntax\n", err)
+	if t.imageParts.Busybox == "" {
+		if t.imageParts.Busybox, err = compose.FindShell(arch); err != nil {
+			fmt.Fprintf(stderr, "filch: %v. Without a shell, the containers can run only programs added with --program, and no commands that use shell syntax\n", err)
 		}
 	}
 	return nil
 }
 
-// untilEnd is a context that ends with the first signal to end.
-func untilEnd(c *cobra.Command) (context.Context, context.CancelFunc) {
+// signalContext is a context that ends with the first signal to end.
+func signalContext(c *cobra.Command) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(cli.ContextOf(c), syscall.SIGINT, syscall.SIGTERM)
 }
 
 // newTestbedUpCmd is `filch testbed up`.
 func newTestbedUpCmd() *cobra.Command {
-	var t testbed
+	var t testbedOptions
 	c := &cobra.Command{
 		Use:   "up",
 		Short: "Create and start a testbed, and wait until its nodes are connected",
 		Args:  cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			ctx, stop := untilEnd(c)
+			ctx, stop := signalContext(c)
 			defer stop()
 			return t.up(ctx, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
-	t.what(c)
+	t.registerPlanFlags(c)
 	c.Flags().BoolVar(&t.metrics, "metrics", false,
 		"also start Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000), downloading their images from a "+
 			"registry")
@@ -149,15 +149,15 @@ func newTestbedUpCmd() *cobra.Command {
 }
 
 // up starts the testbed. Where it fails half-way what is there stays, so that one can look at it.
-func (t *testbed) up(ctx context.Context, out, said io.Writer) error {
+func (t *testbedOptions) up(ctx context.Context, out, stderr io.Writer) error {
 	engine, err := compose.Find(ctx)
 	if err != nil {
 		return err
 	}
-	if err := t.complete(engine.Arch, said); err != nil {
+	if err := t.applyDefaults(engine.Arch, stderr); err != nil {
 		return err
 	}
-	if err := engine.Write(ctx, &t.plan, t.dir, t.parts); err != nil {
+	if err := engine.Write(ctx, &t.plan, t.dir, t.imageParts); err != nil {
 		return err
 	}
 	if err := engine.Build(ctx, t.dir); err != nil {
@@ -167,14 +167,14 @@ func (t *testbed) up(ctx context.Context, out, said io.Writer) error {
 	if t.metrics {
 		args = append([]string{"--profile", compose.MetricsProfile}, args...)
 	}
-	if err := engine.Run(ctx, t.dir, said, args...); err != nil {
-		return fmt.Errorf("%w; see the error above (if address pools overlap, choose another --subnet). To clean up, run: %s", err, t.end())
+	if err := engine.Run(ctx, t.dir, stderr, args...); err != nil {
+		return fmt.Errorf("%w; see the error above (if address pools overlap, choose another --subnet). To clean up, run: %s", err, t.downCommand())
 	}
-	return t.found(ctx, engine, out)
+	return t.waitForCluster(ctx, engine, out)
 }
 
-// found waits for the cluster and shows it.
-func (t *testbed) found(ctx context.Context, engine *compose.Engine, out io.Writer) error {
+// waitForCluster waits for the cluster and shows it.
+func (t *testbedOptions) waitForCluster(ctx context.Context, engine *compose.Engine, out io.Writer) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, t.timeout, errors.New("gave up after "+t.timeout.String()))
 	defer cancel()
 	if err := engine.Assemble(ctx, &t.plan); err != nil {
@@ -189,7 +189,7 @@ func (t *testbed) found(ctx context.Context, engine *compose.Engine, out io.Writ
 		return err
 	}
 	try := `run 'sleep 0.2; echo {} at $(hostname)' ::: 1 2 3 4 5 6 7 8 9`
-	if t.parts.Busybox == "" {
+	if t.imageParts.Busybox == "" {
 		try = "nodes"
 	}
 	_, err = fmt.Fprintf(out, `
@@ -197,35 +197,35 @@ try       docker exec %s filch %s
 files     %s/files is mounted at %s on every node
 cut       docker network disconnect %s %[1]s
 end       %[6]s
-`, first, try, t.dir, compose.Shared, t.plan.Nodes()[0].Spine, t.end())
+`, first, try, t.dir, compose.Shared, t.plan.Nodes()[0].Spine, t.downCommand())
 	return err
 }
 
-// end is the command line that removes the testbed. This program need not be in the path.
-func (t *testbed) end() []byte {
+// downCommand is the command line that removes the testbed. This program need not be in the path.
+func (t *testbedOptions) downCommand() []byte {
 	line := append(parallel.AppendQuoted(nil, os.Args[0]), " testbed down --dir "...)
 	return parallel.AppendQuoted(line, t.dir)
 }
 
 // newTestbedStatusCmd is `filch testbed status`.
 func newTestbedStatusCmd() *cobra.Command {
-	var t testbed
+	var t testbedOptions
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "Show a testbed's containers and nodes",
 		Args:  cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			ctx, stop := untilEnd(c)
+			ctx, stop := signalContext(c)
 			defer stop()
-			return t.status(ctx, c.OutOrStdout())
+			return t.printStatus(ctx, c.OutOrStdout())
 		},
 	}
-	t.where(c)
+	t.registerDirFlag(c)
 	return c
 }
 
-func (t *testbed) status(ctx context.Context, out io.Writer) error {
-	engine, err := t.there(ctx)
+func (t *testbedOptions) printStatus(ctx context.Context, out io.Writer) error {
+	engine, err := t.findEngine(ctx)
 	if err != nil {
 		return err
 	}
@@ -248,8 +248,8 @@ func (t *testbed) status(ctx context.Context, out io.Writer) error {
 	return last
 }
 
-// there is the engine, and an error if there is no testbed in the directory.
-func (t *testbed) there(ctx context.Context) (*compose.Engine, error) {
+// findEngine is the engine, and an error if there is no testbed in the directory.
+func (t *testbedOptions) findEngine(ctx context.Context) (*compose.Engine, error) {
 	if _, err := compose.ProjectIn(t.dir); err != nil {
 		return nil, fmt.Errorf("there is no testbed in %s: %w; give its directory with --dir", strings.TrimSuffix(t.dir, "/"), err)
 	}
@@ -258,7 +258,7 @@ func (t *testbed) there(ctx context.Context) (*compose.Engine, error) {
 
 // newTestbedDownCmd is `filch testbed down`.
 func newTestbedDownCmd() *cobra.Command {
-	var t testbed
+	var t testbedOptions
 	c := &cobra.Command{
 		Use:   "down",
 		Short: "Stop a testbed and remove its containers, networks and image",
@@ -266,9 +266,9 @@ func newTestbedDownCmd() *cobra.Command {
 is kept, including the shared subdirectory "files".`,
 		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			ctx, stop := untilEnd(c)
+			ctx, stop := signalContext(c)
 			defer stop()
-			engine, err := t.there(ctx)
+			engine, err := t.findEngine(ctx)
 			if err != nil {
 				return err
 			}
@@ -278,13 +278,13 @@ is kept, including the shared subdirectory "files".`,
 			return nil
 		},
 	}
-	t.where(c)
+	t.registerDirFlag(c)
 	return c
 }
 
 // newTestbedPlanCmd is `filch testbed plan`.
 func newTestbedPlanCmd() *cobra.Command {
-	var t testbed
+	var t testbedOptions
 	c := &cobra.Command{
 		Use:   "plan",
 		Short: "Write a testbed's Compose file and build context without starting it",
@@ -295,16 +295,16 @@ To start the testbed yourself, run "docker compose build" and "docker compose up
 "--profile metrics" to include Prometheus and Grafana.`,
 		Args: cli.NoArguments,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if err := t.complete("", c.ErrOrStderr()); err != nil {
+			if err := t.applyDefaults("", c.ErrOrStderr()); err != nil {
 				return err
 			}
-			if err := t.plan.Write(t.dir, t.parts, ""); err != nil {
+			if err := t.plan.Write(t.dir, t.imageParts, ""); err != nil {
 				return err
 			}
 			_, err := fmt.Fprintf(c.OutOrStdout(), "wrote the files for %d racks of %d nodes to %s\n", t.plan.Racks, t.plan.PerRack, t.dir)
 			return err
 		},
 	}
-	t.what(c)
+	t.registerPlanFlags(c)
 	return c
 }

@@ -26,7 +26,7 @@ func newTraceCmd() *cobra.Command {
 		local  cli.LocalNode
 		newest int
 		nodes  []string
-		when   period
+		when   periodFlags
 	)
 	c := &cobra.Command{
 		Use:   "trace [flags] [job]",
@@ -48,7 +48,7 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 		Args:              cli.Arguments(0, 1, "one job"),
 		ValidArgsFunction: local.CompleteJobs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			ofNodes := len(nodes) > 0 || when != period{}
+			ofNodes := len(nodes) > 0 || when != periodFlags{}
 			switch {
 			case newest < 0:
 				return fmt.Errorf("--newest %d: give a positive number of tasks, or 0 for all", newest)
@@ -77,7 +77,7 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 }
 
 func traceJob(c *cobra.Command, client *control.Client, word string, newest int) error {
-	one, err := pickOne(cli.ContextOf(c), client, word)
+	one, err := resolveOneJob(cli.ContextOf(c), client, word)
 	if err != nil {
 		return err
 	}
@@ -91,13 +91,13 @@ func traceJob(c *cobra.Command, client *control.Client, word string, newest int)
 	return writeTrace(c.OutOrStdout(), map[string]any{"job": job.ID, "name": job.Name, "submitted": job.Submitted}, spans)
 }
 
-func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job string, when *period) error {
+func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job string, when *periodFlags) error {
 	all, err := readHistory(cli.ContextOf(c), client, nodes, job, when)
 	if err != nil {
 		return err
 	}
-	zero, spans := spansOfNodes(all)
-	gaps := historyGaps(all, when)
+	zero, spans := spansFromHistory(all)
+	gaps := describeHistoryGaps(all, when)
 	if len(spans) == 0 {
 		gaps += "no task ran in that period\n"
 	}
@@ -107,8 +107,8 @@ func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job st
 	return writeTrace(c.OutOrStdout(), map[string]any{"zero": zero}, spans)
 }
 
-// spansOfNodes returns what nodes ran, with the first start.
-func spansOfNodes(all control.Histories) (zero time.Time, spans []span) {
+// spansFromHistory returns what nodes ran, with the first start.
+func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
 	for _, h := range all.Nodes {
 		if len(h.Spans) > 0 && (zero.IsZero() || h.Spans[0].Start.Before(zero)) {
 			zero = h.Spans[0].Start
@@ -147,7 +147,7 @@ func readSpans(ctx context.Context, client *control.Client, id string, newest in
 			return page.Job, nil, err
 		}
 		for _, t := range page.Page {
-			if s, ok := spanOf(t, page.Submitted, time.Now()); ok {
+			if s, ok := spanFromTask(t, page.Submitted, time.Now()); ok {
 				spans = append(spans, s)
 			}
 		}
@@ -163,7 +163,7 @@ func readSpans(ctx context.Context, client *control.Client, id string, newest in
 	}
 }
 
-func spanOf(t control.Task, submitted, now time.Time) (s span, ran bool) {
+func spanFromTask(t control.Task, submitted, now time.Time) (s span, ran bool) {
 	switch {
 	case t.Host == "": // it never ran
 		return s, false
@@ -180,12 +180,12 @@ func spanOf(t control.Task, submitted, now time.Time) (s span, ran bool) {
 	return s, true
 }
 
-// sameMoment is how late an end may be told, beside a start.
-const sameMoment = 5 * time.Millisecond
+// maxStartShift is how late an end may be told, beside a start.
+const maxStartShift = 5 * time.Millisecond
 
-// layOut gives each span the first lane of its node that is free, and returns the nodes by name. Two spans of a lane never overlap: a start is moved for
-// that by up to sameMoment, and by no more than half of the time that the task ran.
-func layOut(spans []span) (hosts []string) {
+// assignLanes gives each span the first lane of its node that is free, and returns the nodes by name. Two spans of a lane never overlap: a start is moved for
+// that by up to maxStartShift, and by no more than half of the time that the task ran.
+func assignLanes(spans []span) (hosts []string) {
 	slices.SortFunc(spans, func(a, b span) int {
 		return cmp.Or(cmp.Compare(a.task.Host, b.task.Host), cmp.Compare(a.start, b.start), cmp.Compare(a.task.Index, b.task.Index))
 	})
@@ -195,7 +195,7 @@ func layOut(spans []span) (hosts []string) {
 		if i == 0 || s.task.Host != spans[i-1].task.Host {
 			hosts, free = append(hosts, s.task.Host), free[:0]
 		}
-		latest := s.start + min(sameMoment, (s.end-s.start)/2)
+		latest := s.start + min(maxStartShift, (s.end-s.start)/2)
 		s.lane = slices.IndexFunc(free, func(at time.Duration) bool { return at <= latest })
 		if s.lane < 0 {
 			s.lane, free = len(free), append(free, 0)
@@ -218,10 +218,10 @@ type traceEvent struct {
 }
 
 // writeTrace writes one event per line, and what the trace is of.
-func writeTrace(w io.Writer, of map[string]any, spans []span) error {
-	hosts := layOut(spans)
+func writeTrace(w io.Writer, metadata map[string]any, spans []span) error {
+	hosts := assignLanes(spans)
 	out := bufio.NewWriterSize(w, 64<<10)
-	about, err := json.Marshal(of)
+	about, err := json.Marshal(metadata)
 	if err != nil {
 		return err
 	}
@@ -245,7 +245,7 @@ func writeTrace(w io.Writer, of map[string]any, spans []span) error {
 		if i == 0 || s.task.Host != spans[i-1].task.Host {
 			node++
 		}
-		if err := put(s.event(node)); err != nil {
+		if err := put(s.toTraceEvent(node)); err != nil {
 			return err
 		}
 	}
@@ -255,7 +255,7 @@ func writeTrace(w io.Writer, of map[string]any, spans []span) error {
 	return out.Flush()
 }
 
-func (s span) event(node int) traceEvent {
+func (s span) toTraceEvent(node int) traceEvent {
 	took := microseconds(s.end - s.start)
 	e := traceEvent{Name: render.Clip(s.task.Runs), Kind: "X", Start: microseconds(s.start), Took: &took, Node: node, Lane: s.lane + 1}
 	e.Args = map[string]any{"task": s.task.Index, "state": s.task.State}

@@ -35,7 +35,7 @@ func TestTraceShowsEachCoreOnce(t *testing.T) {
 	}
 	var spans []span
 	for _, task := range tasks {
-		if s, ran := spanOf(task, time.Unix(0, 0), time.Unix(1, 0)); ran {
+		if s, ran := spanFromTask(task, time.Unix(0, 0), time.Unix(1, 0)); ran {
 			spans = append(spans, s)
 		}
 	}

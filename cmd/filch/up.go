@@ -54,37 +54,37 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if o.ask == cli.AnyMember && len(args) == 1 { // --ask HOST
-				o.ask = args[0]
+			if o.askAddress == cli.AnyMember && len(args) == 1 { // --ask HOST
+				o.askAddress = args[0]
 				return nil
 			}
 			return cli.NoArguments(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return up(cli.ContextOf(cmd), &o, cmd)
+			return runNode(cli.ContextOf(cmd), &o, cmd)
 		},
 	}
 	o.register(cmd)
 	return cmd
 }
 
-// up runs a node until a signal or "filch leave" ends it.
-func up(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
+// runNode runs a node until a signal or "filch leave" ends it.
+func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	out, errs := cmd.OutOrStdout(), cmd.ErrOrStderr()
-	config, notices, err := o.config(os.LookupEnv, cmd.InOrStdin())
+	config, notices, err := o.buildConfig(os.LookupEnv, cmd.InOrStdin())
 	if err != nil {
 		return err
 	}
 	for _, n := range notices {
 		fmt.Fprintf(errs, "filch: %s\n", n)
 	}
-	if o.ask != "" {
+	if o.askAddress != "" {
 		end, err := node.ChangeOver(config.DataDir) // before users have exchanged words in vain
 		if err != nil {
 			return err
 		}
 		host, _ := os.Hostname()
-		join, err := hosts.AskToJoin(ctx, o.ask, cmp.Or(config.Name, host, "a new machine"), cmd.InOrStdin(), errs)
+		join, err := hosts.AskToJoin(ctx, o.askAddress, cmp.Or(config.Name, host, "a new machine"), cmd.InOrStdin(), errs)
 		if err := errors.Join(err, end(err == nil)); err != nil {
 			return err
 		}
@@ -93,33 +93,33 @@ func up(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.level.level}))
 	ctx, stop := cli.UntilSignal(ctx)
 	defer stop()
-	service := newService(os.Getenv)
-	config.ShareCores = true // all are for tasks: makeRoom sees to the network
-	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplies) {
+	service := detectServiceManager(os.Getenv)
+	config.ShareCores = true // all are for tasks: reserveNetworkThread sees to the network
+	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplyDir) {
 		config.Labels = withLabel(config.Labels, cli.LabelBattery, "yes")
 	}
-	n, err := startNamed(ctx, config, errs)
+	n, err := startWithUniqueName(ctx, config, errs)
 	if err != nil {
 		return cli.ExplainStartError(err)
 	}
 	if slow := wasm.Slow(); slow != "" {
 		config.Logger.Info(slow)
 	}
-	makeRoom(cmp.Or(config.Workers, cli.UsableCPUs()), os.Getenv)
-	if render.IsTerminal(os.Stdout) && !service.managed() {
-		members, others := neighbours(ctx, n), ""
+	reserveNetworkThread(cmp.Or(config.Workers, cli.UsableCPUs()), os.Getenv)
+	if render.IsTerminal(os.Stdout) && !service.isPresent() {
+		members, others := waitForPeers(ctx, n), ""
 		if len(members) == 1 && config.MDNS && n.Joined() {
-			others = nearby(ctx)
+			others = discoverNearbyClusters(ctx)
 		}
-		fmt.Fprint(out, greeting(members, others))
-	} else if err := printNode(ctx, out, n, service.managed()); err != nil {
+		fmt.Fprint(out, greetingText(members, others))
+	} else if err := printNodeInfo(ctx, out, n, service.isPresent()); err != nil {
 		return err
 	}
-	service.ready(ctx, n)
+	service.notifyReady(ctx, n)
 	<-n.Ending()
-	service.stopping()
+	service.notifyStopping()
 	<-n.Done()
-	return explainEnd(n.Err(), errs)
+	return nodeExitError(n.Err(), errs)
 }
 
 func withLabel(labels map[string]string, key, value string) map[string]string {
@@ -128,30 +128,30 @@ func withLabel(labels map[string]string, key, value string) map[string]string {
 	return all
 }
 
-// exitCopied is the exit code of a node that would end again after each start, because it runs with the identity of an older one.
+// exitDuplicateIdentity is the exit code of a node that would end again after each start, because it runs with the identity of an older one.
 // docs/filch.service names it, so that systemd does not start the node again.
-const exitCopied = 78 // sysexits' EX_CONFIG, which systemctl status shows as CONFIG
+const exitDuplicateIdentity = 78 // sysexits' EX_CONFIG, which systemctl status shows as CONFIG
 
-// explainEnd gives the end of a node that a restart does not help an exit code of its own.
-func explainEnd(err error, errs io.Writer) error {
+// nodeExitError gives the end of a node that a restart does not help an exit code of its own.
+func nodeExitError(err error, errs io.Writer) error {
 	if !errors.Is(err, node.ErrCopied) {
 		return err
 	}
 	fmt.Fprintf(errs, "filch: %v\n", err)
-	return cli.ExitCode(exitCopied)
+	return cli.ExitCode(exitDuplicateIdentity)
 }
 
-// makeRoom lets Go run one thread more than there are workers: beside busy ones the network
+// reserveNetworkThread lets Go run one thread more than there are workers: beside busy ones the network
 // would starve, and others would take the node for dead. GOMAXPROCS in the environment takes precedence.
-func makeRoom(workers int, getenv func(string) string) {
+func reserveNetworkThread(workers int, getenv func(string) string) {
 	if getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(workers + 1)
 	}
 }
 
-// printNode prints the node's name, its addresses, and how to join it. Under a service
+// printNodeInfo prints the node's name, its addresses, and how to join it. Under a service
 // manager it leaves out the join string, since the output is kept in logs.
-func printNode(ctx context.Context, w io.Writer, n *node.Node, managed bool) error {
+func printNodeInfo(ctx context.Context, w io.Writer, n *node.Node, managed bool) error {
 	about, err := n.About(ctx)
 	if err != nil {
 		return err
@@ -186,8 +186,8 @@ func printNode(ctx context.Context, w io.Writer, n *node.Node, managed bool) err
 	return err
 }
 
-// powerSupplies is where Linux lists them: Documentation/ABI/testing/sysfs-class-power.
-const powerSupplies = "/sys/class/power_supply"
+// powerSupplyDir is where Linux lists them: Documentation/ABI/testing/sysfs-class-power.
+const powerSupplyDir = "/sys/class/power_supply"
 
 // hasBattery reports whether a machine runs on a battery at times, by the power supplies in dir. Those of its mouse and the like do not count.
 func hasBattery(dir string) bool {

@@ -20,7 +20,7 @@ import (
 func TestACopiedNodeIsNotRestarted(t *testing.T) {
 	t.Parallel()
 	var errs strings.Builder
-	code := cli.Report(explainEnd(fmt.Errorf("cluster: %w", node.ErrCopied), &errs), &errs)
+	code := cli.Report(nodeExitError(fmt.Errorf("cluster: %w", node.ErrCopied), &errs), &errs)
 	if code != 78 || strings.Count(errs.String(), "\n") != 1 || !strings.HasPrefix(errs.String(), "filch: cluster: another node with the same identity") {
 		t.Errorf("exit code %d, and %q", code, errs.String())
 	}
@@ -28,7 +28,7 @@ func TestACopiedNodeIsNotRestarted(t *testing.T) {
 	if err != nil || !strings.Contains(string(unit), fmt.Sprintf("\nRestartPreventExitStatus=%d\n", code)) {
 		t.Errorf("%v; the unit file restarts it", err)
 	}
-	if got := explainEnd(node.ErrEnded, &errs); got != node.ErrEnded {
+	if got := nodeExitError(node.ErrEnded, &errs); got != node.ErrEnded {
 		t.Errorf("another error became %v", got)
 	}
 }
@@ -66,7 +66,7 @@ func TestJoinStringsOfEverySource(t *testing.T) {
 			}
 			return c.variable, true
 		}
-		config, _, err := o.config(lookup, strings.NewReader(c.stdin))
+		config, _, err := o.buildConfig(lookup, strings.NewReader(c.stdin))
 		if err != nil || !slices.Equal(config.Join, []string{one}) {
 			t.Errorf("%s: %q, %v", c.name, config.Join, err)
 		}

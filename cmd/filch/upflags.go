@@ -21,13 +21,13 @@ import (
 // what the environment and the file say, so that all three are judged alike.
 type upOptions struct {
 	configFile string
-	ask        string // the member that is asked for a join string; "": none
+	askAddress string // the member that is asked for a join string; "": none
 	level      logLevel
 	flags      *pflag.FlagSet
 }
 
-// upFlags are those flags of up that are settings of a node, with what the help says.
-var upFlags = [...]struct{ name, help string }{
+// nodeSettingFlags are those flags of up that are settings of a node, with what the help says.
+var nodeSettingFlags = [...]struct{ name, help string }{
 	{"join",
 		"join a cluster using the join `STRING`, or read the string from standard input if STRING is -; other " +
 			"users can see it in the process list, so prefer --join-file; may be repeated"},
@@ -80,8 +80,8 @@ func (o *upOptions) register(c *cobra.Command) {
 	f := c.Flags()
 	f.SortFlags = false
 	o.flags = f
-	for _, to := range upFlags {
-		if repeats(to.name) {
+	for _, to := range nodeSettingFlags {
+		if isRepeatableFlag(to.name) {
 			f.StringArray(to.name, nil, to.help)
 		} else {
 			f.String(to.name, "", to.help)
@@ -89,7 +89,7 @@ func (o *upOptions) register(c *cobra.Command) {
 	}
 	f.Bool("solo", false, "run a standalone node that does not listen on the network or join a cluster")
 	f.Bool("no-mdns", false, "do not use mDNS to find other nodes on the local network or to announce this node")
-	f.StringVar(&o.ask, "ask", "",
+	f.StringVar(&o.askAddress, "ask", "",
 		"ask to join the cluster of a machine that is running \"filch admit\"; give its address as `HOST[:PORT]`, or "+
 			"omit the address to search the local network")
 	f.Lookup("ask").NoOptDefVal = cli.AnyMember
@@ -100,7 +100,7 @@ func (o *upOptions) register(c *cobra.Command) {
 	completeUpFlags(c)
 }
 
-func repeats(name string) bool {
+func isRepeatableFlag(name string) bool {
 	switch name {
 	case "join", "listen", "label", "accept", "has", "share", "group":
 		return true
@@ -122,8 +122,8 @@ func completeUpFlags(c *cobra.Command) {
 	}
 }
 
-// said is what the flags say.
-func (o *upOptions) said() (s node.Settings) {
+// flagSettings is what the flags say.
+func (o *upOptions) flagSettings() (s node.Settings) {
 	o.flags.Visit(func(f *pflag.Flag) {
 		if f.Name == "config" || f.Name == "log" || f.Name == "ask" {
 			return
@@ -137,15 +137,15 @@ func (o *upOptions) said() (s node.Settings) {
 	return s
 }
 
-// config puts together what flags, environment and file say, and what is usual where
+// buildConfig puts together what flags, environment and file say, and what is usual where
 // they say nothing. The notices are for the user.
-func (o *upOptions) config(lookup func(string) (string, bool), stdin io.Reader) (c node.Config, notices []string, err error) {
+func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Reader) (c node.Config, notices []string, err error) {
 	getenv := func(name string) string { v, _ := lookup(name); return v }
 	file, err := cli.ReadConfigFile(o.configFile, getenv)
 	if err != nil {
 		return c, nil, err
 	}
-	flags, environment := o.said(), node.EnvironmentSettings(lookup)
+	flags, environment := o.flagSettings(), node.EnvironmentSettings(lookup)
 	if join, _, ok := flags.Said("join"); ok && (len(join) != 1 || join[0] != "-") {
 		notices = append(notices, cli.JoinStringWarning)
 	}
@@ -159,11 +159,11 @@ func (o *upOptions) config(lookup func(string) (string, bool), stdin io.Reader) 
 	if err := all.Apply(&c); err != nil {
 		return c, nil, err
 	}
-	return o.usual(c, all, getenv, notices)
+	return o.applyDefaults(c, all, getenv, notices)
 }
 
-// usual fills in the defaults.
-func (o *upOptions) usual(c node.Config, s node.Settings, getenv func(string) string, notices []string) (node.Config, []string, error) {
+// applyDefaults fills in the defaults.
+func (o *upOptions) applyDefaults(c node.Config, s node.Settings, getenv func(string) string, notices []string) (node.Config, []string, error) {
 	var err error
 	if c.DataDir == "" {
 		if c.DataDir, err = control.DefaultDataDir(getenv); err != nil {

@@ -21,7 +21,7 @@ func newUsageCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
 		output cli.OutputFormat
-		owner  ownerFilter
+		owner  submitterFilter
 		month  cli.NonEmptyString
 		by     []string
 	)
@@ -43,7 +43,7 @@ prints the node's name.`,
 			if len(by) == 0 || slices.ContainsFunc(by, func(word string) bool { return word != "tenant" && word != "user" }) {
 				return errors.New("--by: give tenant, user, or tenant,user")
 			}
-			from, to, err := daysOfMonth(string(month), time.Now())
+			from, to, err := monthBounds(string(month), time.Now())
 			if err != nil {
 				return err
 			}
@@ -55,7 +55,7 @@ prints the node's name.`,
 			if err != nil {
 				return cli.ExplainOldNode(err, "record usage by tenant")
 			}
-			all.Rows = summed(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.has(u.User, u.Tenant) }), by)
+			all.Rows = aggregateUsage(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.matches(u.User, u.Tenant) }), by)
 			return output.Write(c.OutOrStdout(), all, func() string { return render.StdoutPage(false).UsageTable(all, by) })
 		},
 	}
@@ -70,8 +70,8 @@ prints the node's name.`,
 	return c
 }
 
-// daysOfMonth returns the first day of a month in UTC, and its last one or today. Of "" both are zero.
-func daysOfMonth(month string, now time.Time) (first, last time.Time, err error) {
+// monthBounds returns the first day of a month in UTC, and its last one or today. Of "" both are zero.
+func monthBounds(month string, now time.Time) (first, last time.Time, err error) {
 	if month == "" {
 		return first, last, nil
 	}
@@ -87,8 +87,8 @@ func daysOfMonth(month string, now time.Time) (first, last time.Time, err error)
 	return first, last, nil
 }
 
-// summed adds up the rows that have the same tenant, user, or both, and sorts them by core-hours. Private work keeps its own row.
-func summed(rows []control.Used, by []string) []control.Used {
+// aggregateUsage adds up the rows that have the same tenant, user, or both, and sorts them by core-hours. Private work keeps its own row.
+func aggregateUsage(rows []control.Used, by []string) []control.Used {
 	sums, index := []control.Used{}, make(map[[2]string]int)
 	for _, u := range rows {
 		if u.Tenant == control.Private || u.Tenant == control.Others {
@@ -112,17 +112,17 @@ func summed(rows []control.Used, by []string) []control.Used {
 	return sums
 }
 
-// An ownerFilter is the flags --user and --tenant. The zero value lets all pass.
-type ownerFilter struct{ user, tenant cli.NonEmptyString }
+// An submitterFilter is the flags --user and --tenant. The zero value lets all pass.
+type submitterFilter struct{ user, tenant cli.NonEmptyString }
 
-func (f *ownerFilter) register(c *cobra.Command) {
+func (f *submitterFilter) register(c *cobra.Command) {
 	c.Flags().Var(&f.user, "user", "include only the work that the user `NAME` submitted")
 	c.Flags().Var(&f.tenant, "tenant",
 		"include only the work of the tenant `NAME` and its subtenants, such as lab and lab/vision")
 	cli.CompleteWords(c, map[string][]string{"user": nil, "tenant": nil})
 }
 
-// has reports whether work of a user and a tenant passes. lab/vision is below lab.
-func (f *ownerFilter) has(user, tenant string) bool {
+// matches reports whether work of a user and a tenant passes. lab/vision is below lab.
+func (f *submitterFilter) matches(user, tenant string) bool {
 	return (f.user == "" || user == string(f.user)) && (f.tenant == "" || strings.HasPrefix(tenant+"/", strings.TrimSuffix(string(f.tenant), "/")+"/"))
 }

@@ -19,7 +19,7 @@ func TestUsageNamesTheNodesThatItLacks(t *testing.T) {
 		"tenant": "TENANT CORE-HOURS SHARE GPU-HOURS TASKS FAILED lab 5.00 50% 1.50 6 2 web 4.00 40% 0 1 0 (private) 1.00 10% 0 0 0 - <0.01 0% 0 0 0 " + end,
 		"user":   "USER CORE-HOURS SHARE GPU-HOURS TASKS FAILED bob 6.00 60% 0.50 2 0 ann 3.00 30% 1.00 5 2 (private) 1.00 10% 0 0 0 - <0.01 0% 0 0 0 " + end,
 	} {
-		all := control.Usage{From: "2026-11-01", To: "2026-11-30", Rows: summed(rows, []string{by}), Nodes: 3, Silent: []control.Silent{{Node: "pi", Why: "no answer"}}}
+		all := control.Usage{From: "2026-11-01", To: "2026-11-30", Rows: aggregateUsage(rows, []string{by}), Nodes: 3, Silent: []control.Silent{{Node: "pi", Why: "no answer"}}}
 		if got := (render.Page{}).UsageTable(all, []string{by}); strings.Join(strings.Fields(got), " ") != want {
 			t.Errorf("by %s:\n%s", by, got)
 		}

@@ -21,7 +21,7 @@ func newWaitCmd() *cobra.Command {
 	var (
 		local   cli.LocalNode
 		timeout string
-		states  stateList
+		states  stateFilter
 	)
 	c := &cobra.Command{
 		Use:   "wait job…",
@@ -37,51 +37,51 @@ The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, 
 		ValidArgsFunction: local.CompleteJobs(0),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := cli.ContextOf(c)
-			timed := ctx
-			var patience time.Duration
+			timeoutCtx := ctx
+			var waitTimeout time.Duration
 			if timeout != "" {
 				var err error
-				if patience, err = parallel.ParseDuration(timeout); err != nil {
+				if waitTimeout, err = parallel.ParseDuration(timeout); err != nil {
 					return fmt.Errorf("--timeout: %w", err)
 				}
 				var cancel context.CancelFunc
-				timed, cancel = context.WithTimeout(ctx, patience)
+				timeoutCtx, cancel = context.WithTimeout(ctx, waitTimeout)
 				defer cancel()
 			}
 			client, err := local.Find(ctx)
 			if err != nil {
 				return err
 			}
-			jobs, err := pickJobs(ctx, client, args, states)
+			jobs, err := resolveJobs(ctx, client, args, states)
 			if err != nil {
 				return err
 			}
 			if len(jobs) == 0 {
-				return nothingToDo(c.ErrOrStderr(), "wait", args)
+				return reportNoMatchingJobs(c.ErrOrStderr(), "wait", args)
 			}
-			bad := false
+			anyFailed := false
 			for _, one := range jobs {
-				if one.slash {
+				if one.hasTaskSuffix {
 					return fmt.Errorf("wait: %s/%s: you can wait only for a whole job: omit the task numbers, or use \"filch logs -f\"", one.name, one.tasks)
 				}
-				link, err := linkJob(ctx, client, "wait", one, c.ErrOrStderr())
+				link, err := newJobClient(ctx, client, "wait", one, c.ErrOrStderr())
 				if err != nil {
 					return err
 				}
-				j, late, err := link.wait(ctx, timed)
-				if err == nil && late {
-					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.name, patience, render.JobProgress(j))
+				j, timedOut, err := link.wait(ctx, timeoutCtx)
+				if err == nil && timedOut {
+					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s: timed out after %v: %s\n", one.name, waitTimeout, render.JobProgress(j))
 					return cli.ExitCode(cli.ExitTimedOut)
 				}
 				if err != nil {
 					return err
 				}
 				if j.State != control.JobDone || j.Waits != "" {
-					bad = true
+					anyFailed = true
 					fmt.Fprintf(c.ErrOrStderr(), "filch: wait: %s %s: %s\n", one.name, j.State, cmp.Or(j.Waits, render.JobProgress(j)))
 				}
 			}
-			if bad {
+			if anyFailed {
 				return cli.ExitCode(1)
 			}
 			return nil
@@ -94,23 +94,23 @@ The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, 
 	return c
 }
 
-// lastLook is how long it may take to learn how a job stands when the time for it is up.
-const lastLook = time.Second
+// finalStatusTimeout is how long it may take to learn how a job stands when the time for it is up.
+const finalStatusTimeout = time.Second
 
 // wait returns when the job has ended, or timed is over: late says that it had not ended then. timed comes from ctx. The
 // user gets a notice of what keeps idle nodes from the job's tasks; if no node can run them, that is the error.
-func (l *jobLink) wait(ctx, timed context.Context) (j control.Job, late bool, err error) {
-	waiting, hopeless := context.WithCancelCause(timed)
-	defer hopeless(nil)
-	defer l.watchIdle(waiting, hopeless)()
-	err = l.ask(waiting, func(ctx context.Context) (err error) { j, err = l.node.Wait(ctx, l.job.ID); return err })
+func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedOut bool, err error) {
+	waiting, abort := context.WithCancelCause(timeoutCtx)
+	defer abort(nil)
+	defer l.watchIdleNodes(waiting, abort)()
+	err = l.callWithReconnect(waiting, func(ctx context.Context) (err error) { j, err = l.node.Wait(ctx, l.job.ID); return err })
 	if why := context.Cause(waiting); err != nil && errors.As(why, new(*cli.NoEligibleNodeError)) {
 		return j, false, why
 	}
-	if err == nil || ctx.Err() != nil || !errors.Is(timed.Err(), context.DeadlineExceeded) {
+	if err == nil || ctx.Err() != nil || !errors.Is(timeoutCtx.Err(), context.DeadlineExceeded) {
 		return j, false, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lastLook)
+	ctx, cancel := context.WithTimeout(ctx, finalStatusTimeout)
 	defer cancel()
 	d, err := l.node.Job(ctx, l.job.ID, 0, 0)
 	if cli.IsNodeAway(err) {
@@ -119,16 +119,16 @@ func (l *jobLink) wait(ctx, timed context.Context) (j control.Job, late bool, er
 	return d.Job, d.Ended == nil, err
 }
 
-// watchIdle gives the user a notice of what keeps idle nodes from the job's tasks, until the caller calls end. It calls hopeless if no node can run them.
-func (l *jobLink) watchIdle(ctx context.Context, hopeless context.CancelCauseFunc) (end func()) {
+// watchIdleNodes gives the user a notice of what keeps idle nodes from the job's tasks, until the caller calls end. It calls hopeless if no node can run them.
+func (l *jobClient) watchIdleNodes(ctx context.Context, abort context.CancelCauseFunc) (end func()) {
 	return cli.InBackground(ctx, func(ctx context.Context) {
 		last := func() (string, bool) {
 			d, err := l.node.Job(ctx, l.job.ID, 0, 0)
 			return fmt.Sprintf("%s/%d", d.ID, d.Tasks-1), err == nil && d.Ended == nil
 		}
-		w := cli.IdleWatch{Node: l.node, Task: last, Say: func(text string) { l.say("%s", text) }}
+		w := cli.IdleWatch{Node: l.node, Task: last, Say: func(text string) { l.printNotice("%s", text) }}
 		if err := w.Watch(ctx); err != nil {
-			hopeless(fmt.Errorf("%s: %s: %w", l.verb, l.name, err))
+			abort(fmt.Errorf("%s: %s: %w", l.verb, l.name, err))
 		}
 	})
 }

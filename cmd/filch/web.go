@@ -54,10 +54,10 @@ read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 			}
 			defer l.Close()
 			token := rand.Text()
-			if _, err := fmt.Fprintln(c.OutOrStdout(), pageURL(l.Addr(), token)); err != nil {
+			if _, err := fmt.Fprintln(c.OutOrStdout(), dashboardURL(l.Addr(), token)); err != nil {
 				return err
 			}
-			return servePage(ctx, l, token, client.Way())
+			return serveDashboard(ctx, l, token, client.Way())
 		},
 	}
 	local.Register(c)
@@ -66,8 +66,8 @@ read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 	return c
 }
 
-// pageURL has the token in its fragment, which browsers do not send.
-func pageURL(at net.Addr, token string) string {
+// dashboardURL has the token in its fragment, which browsers do not send.
+func dashboardURL(at net.Addr, token string) string {
 	host := at.String()
 	if a, err := netip.ParseAddrPort(host); err == nil && a.Addr().IsUnspecified() {
 		if name, err := os.Hostname(); err == nil {
@@ -77,22 +77,22 @@ func pageURL(at net.Addr, token string) string {
 	return "http://" + host + "/#token=" + token
 }
 
-// onlyHere reports whether no other machine can reach an address.
-func onlyHere(at net.Addr) bool {
+// isLoopback reports whether no other machine can reach an address.
+func isLoopback(at net.Addr) bool {
 	own, err := netip.ParseAddrPort(at.String())
 	return err == nil && own.Addr().Unmap().IsLoopback()
 }
 
-// servePage serves the page until ctx ends. Beyond loopback it only shows.
-func servePage(ctx context.Context, l net.Listener, token string, node http.RoundTripper) error {
-	steers := onlyHere(l.Addr())
+// serveDashboard serves the page until ctx ends. Beyond loopback it only shows.
+func serveDashboard(ctx context.Context, l net.Listener, token string, node http.RoundTripper) error {
+	allowControl := isLoopback(l.Addr())
 	var names []string
-	if name, err := os.Hostname(); err == nil && !steers {
+	if name, err := os.Hostname(); err == nil && !allowControl {
 		names = []string{name}
 	}
-	const patience = 10 * time.Second
+	const readTimeout = 10 * time.Second
 	s := &http.Server{
-		Handler: page.New(control.NewBrowser(token, steers, names...), node), ReadHeaderTimeout: patience, ReadTimeout: patience, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
+		Handler: page.New(control.NewBrowser(token, allowControl, names...), node), ReadHeaderTimeout: readTimeout, ReadTimeout: readTimeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
 	stopped := make(chan struct{})

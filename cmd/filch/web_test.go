@@ -14,10 +14,10 @@ func TestThePageSteersOnlyFromItsMachine(t *testing.T) {
 		"0.0.0.0:80": false, "[::]:80": false, "10.0.0.1:80": false, "[fe80::1%eth0]:80": false, "[::ffff:10.0.0.1]:80": false,
 	} {
 		addr := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(at))
-		if onlyHere(addr) != steers {
+		if isLoopback(addr) != steers {
 			t.Errorf("%s: steers %v", at, !steers)
 		}
-		if url := pageURL(addr, "x"); !strings.HasPrefix(url, "http://") || !strings.HasSuffix(url, ":80/#token=x") || strings.Contains(url, "0.0.0.0") {
+		if url := dashboardURL(addr, "x"); !strings.HasPrefix(url, "http://") || !strings.HasSuffix(url, ":80/#token=x") || strings.Contains(url, "0.0.0.0") {
 			t.Errorf("%s: %s", at, url)
 		}
 	}

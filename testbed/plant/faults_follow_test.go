@@ -13,14 +13,14 @@ var followFaults = []fault{
 	{
 		name: "a wait for a node that does not come back has no end",
 		file: "cmd/filch/reconnect.go",
-		old:  `context.WithTimeout(ctx, l.within)`,
+		old:  `context.WithTimeout(ctx, l.restartTimeout)`,
 		new:  `context.WithCancel(ctx)`,
 		test: runTest("TestAJobThatIsLostIsNotWaitedFor"),
 		says: "without its node: ",
 	},
 	{
 		name: "attach ends well whatever the tasks did",
-		file: "cmd/filch/follow.go",
+		file: "cmd/filch/taskoutput.go",
 		old:  `if t.State != control.TaskDone {`,
 		new:  `if t.State == control.TaskCancelled {`,
 		test: runTest("TestOutputsOfAJobAreShown"),

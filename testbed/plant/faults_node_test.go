@@ -158,8 +158,8 @@ var nodeFaults = []fault{
 	{
 		name: "the service manager is not told that the node stops",
 		file: "cmd/filch/up.go",
-		old:  `	service.stopping()`,
-		new:  `	_ = service.stopping`,
+		old:  `	service.notifyStopping()`,
+		new:  `	_ = service.notifyStopping`,
 		test: upService,
 		says: "waiting for STOPPING=1",
 	},
@@ -174,8 +174,8 @@ var nodeFaults = []fault{
 	{
 		name: "a second signal waits as the first one does",
 		file: "cmd/filch/internal/cli/exit.go",
-		old:  `os.Exit(exitOfSignal(s))`,
-		new:  `_ = exitOfSignal(s)`,
+		old:  `os.Exit(signalExitCode(s))`,
+		new:  `_ = signalExitCode(s)`,
 		test: upSignals,
 		says: "exit 0, want 130",
 	},

@@ -16,7 +16,7 @@ func TestNearest(t *testing.T) {
 	for word, want := range map[string]string{
 		"keep": "keep-order", "keep-oder": "keep-order", "dryrunn": "dry-run", "job": "jobs", "tga": "", "zzz": "", "": "keep-order",
 	} {
-		if got := nearest(word, names); got != want {
+		if got := closestName(word, names); got != want {
 			t.Errorf("%q: got %q, want %q", word, got, want)
 		}
 	}
@@ -24,7 +24,7 @@ func TestNearest(t *testing.T) {
 		a, b string
 		want int
 	}{{"", "", 0}, {"a", "", 1}, {"", "ab", 2}, {"kitten", "sitting", 3}, {"ab", "ba", 2}} {
-		if got := distance(c.a, c.b); got != c.want {
+		if got := editDistance(c.a, c.b); got != c.want {
 			t.Errorf("%q, %q: got %d, want %d", c.a, c.b, got, c.want)
 		}
 	}

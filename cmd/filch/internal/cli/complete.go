@@ -10,16 +10,16 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// completionPatience limits how long a completion waits for the node.
-const completionPatience = time.Second
+// completionTimeout limits how long a completion waits for the node.
+const completionTimeout = time.Second
 
-// complete completes the first arguments with what the local node answers, at most so many; 0 is any number. Without an
+// completeFromNode completes the first arguments with what the local node answers, at most so many; 0 is any number. Without an
 // answer there is nothing to offer.
-func (l *LocalNode) complete(most int, ask func(context.Context, *control.Client) []string) cobra.CompletionFunc {
+func (l *LocalNode) completeFromNode(maxArgs int, ask func(context.Context, *control.Client) []string) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
-		ctx, cancel := context.WithTimeout(ContextOf(c), completionPatience)
+		ctx, cancel := context.WithTimeout(ContextOf(c), completionTimeout)
 		defer cancel()
-		if most == 0 || len(args) < most {
+		if maxArgs == 0 || len(args) < maxArgs {
 			if client, err := l.Find(ctx); err == nil {
 				words = ask(ctx, client)
 			}
@@ -30,8 +30,8 @@ func (l *LocalNode) complete(most int, ask func(context.Context, *control.Client
 
 // CompleteJobs returns a function that completes up to most arguments with the IDs of the node's jobs. If most is 0,
 // there is no limit.
-func (l *LocalNode) CompleteJobs(most int) cobra.CompletionFunc {
-	return l.complete(most, func(ctx context.Context, client *control.Client) (words []string) {
+func (l *LocalNode) CompleteJobs(maxArgs int) cobra.CompletionFunc {
+	return l.completeFromNode(maxArgs, func(ctx context.Context, client *control.Client) (words []string) {
 		jobs, _ := client.Jobs(ctx)
 		for _, j := range jobs {
 			words = append(words, render.ShortJob(j.ID)+"\t"+render.Sanitize(j.Name)+" "+j.State)
@@ -42,8 +42,8 @@ func (l *LocalNode) CompleteJobs(most int) cobra.CompletionFunc {
 
 // CompleteNodes returns a function that completes up to most arguments with the names of nodes. If most is 0, there is
 // no limit.
-func (l *LocalNode) CompleteNodes(most int) cobra.CompletionFunc {
-	return l.complete(most, func(ctx context.Context, client *control.Client) (words []string) {
+func (l *LocalNode) CompleteNodes(maxArgs int) cobra.CompletionFunc {
+	return l.completeFromNode(maxArgs, func(ctx context.Context, client *control.Client) (words []string) {
 		members, _ := client.Members(ctx)
 		for _, m := range members {
 			words = append(words, render.Sanitize(m.Name)+"\t"+m.State)

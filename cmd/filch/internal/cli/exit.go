@@ -58,7 +58,7 @@ func UntilSignal(parent context.Context) (context.Context, context.CancelFunc) {
 				return
 			}
 			if ctx.Err() != nil {
-				os.Exit(exitOfSignal(s))
+				os.Exit(signalExitCode(s))
 			}
 			cancel()
 		}
@@ -66,7 +66,7 @@ func UntilSignal(parent context.Context) (context.Context, context.CancelFunc) {
 	return ctx, func() { signal.Stop(signals); close(signals); cancel() }
 }
 
-func exitOfSignal(s os.Signal) int {
+func signalExitCode(s os.Signal) int {
 	if n, ok := s.(syscall.Signal); ok {
 		return 128 + int(n)
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// nearest returns the name that word most likely was meant to be, or "" if none
+// closestName returns the name that word most likely was meant to be, or "" if none
 // is near: one that it begins, else one at a distance of at most a third of
 // its letters. Of equals the first wins.
-func nearest(word string, names []string) string {
+func closestName(word string, names []string) string {
 	best, at := "", len(word)/3+1
 	for _, name := range names {
-		d := distance(word, name)
+		d := editDistance(word, name)
 		if strings.HasPrefix(name, word) {
 			d = 0
 		}
@@ -27,8 +27,8 @@ func nearest(word string, names []string) string {
 	return best
 }
 
-// distance is the Levenshtein distance in bytes.
-func distance(a, b string) int {
+// editDistance is the Levenshtein distance in bytes.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
@@ -59,7 +59,7 @@ func ExplainFlagError(c *cobra.Command, err error) error {
 		return fmt.Errorf("%w %s", err, help)
 	}
 	if name := unknown.GetSpecifiedName(); len(name) > 1 {
-		if near := nearest(name, knownFlags(c.Flags())); near != "" {
+		if near := closestName(name, visibleFlagNames(c.Flags())); near != "" {
 			return fmt.Errorf("unknown flag --%s: did you mean --%s?", name, near)
 		}
 	}
@@ -94,8 +94,8 @@ func FlagAsTyped(e *pflag.NotExistError) string {
 	return "--" + e.GetSpecifiedName()
 }
 
-// knownFlags lists the flags that one may have meant.
-func knownFlags(f *pflag.FlagSet) []string {
+// visibleFlagNames lists the flags that one may have meant.
+func visibleFlagNames(f *pflag.FlagSet) []string {
 	var names []string
 	f.VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {

@@ -19,15 +19,15 @@ import (
 
 // Arguments returns a check that a command has between least and most arguments and that none is empty. what describes
 // the arguments in error messages.
-func Arguments(least, most int, what string) cobra.PositionalArgs {
+func Arguments(minArgs, maxArgs int, what string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		help := "(see " + c.CommandPath() + " --help)"
 		switch {
-		case len(args) > most && most == 0:
+		case len(args) > maxArgs && maxArgs == 0:
 			return fmt.Errorf("%s: unexpected argument %q: this command takes only flags %s", c.Name(), args[0], help)
-		case len(args) > most:
-			return fmt.Errorf("%s: unexpected argument %q: give only %s %s", c.Name(), args[most], what, help)
-		case len(args) < least || slices.Contains(args, ""):
+		case len(args) > maxArgs:
+			return fmt.Errorf("%s: unexpected argument %q: give only %s %s", c.Name(), args[maxArgs], what, help)
+		case len(args) < minArgs || slices.Contains(args, ""):
 			return fmt.Errorf("%s: missing argument: give %s %s", c.Name(), what, help)
 		}
 		return nil

@@ -12,8 +12,8 @@ import (
 const (
 	// IdleCheckDelay is how long commands wait before the run asks what keeps idle nodes from them. Most runs end sooner.
 	IdleCheckDelay = 2 * time.Second
-	// maxLookForIdle is the longest pause between two questions; each pause is twice the one before.
-	maxLookForIdle = time.Minute
+	// maxIdleCheckInterval is the longest pause between two questions; each pause is twice the one before.
+	maxIdleCheckInterval = time.Minute
 )
 
 // An IdleWatch asks a node why idle nodes do not take the waiting tasks, and what the first task waits for. It reports
@@ -27,15 +27,15 @@ type IdleWatch struct {
 }
 
 // A NoEligibleNodeError reports that no node of the cluster can run the waiting tasks.
-type NoEligibleNodeError struct{ why string }
+type NoEligibleNodeError struct{ reason string }
 
-func (e *NoEligibleNodeError) Error() string { return e.why }
+func (e *NoEligibleNodeError) Error() string { return e.reason }
 
 // Watch polls the node until ctx is done, and then returns nil. It returns a *NoEligibleNodeError as soon as no node
 // can run the tasks.
 func (w *IdleWatch) Watch(ctx context.Context) error {
-	said, toldWait := map[string]bool{}, false
-	for pause := IdleCheckDelay; ; pause = min(2*pause, maxLookForIdle) {
+	reported, reportedWait := map[string]bool{}, false
+	for pause := IdleCheckDelay; ; pause = min(2*pause, maxIdleCheckInterval) {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -52,13 +52,13 @@ func (w *IdleWatch) Watch(ctx context.Context) error {
 		if e.Hopeless != "" {
 			return &NoEligibleNodeError{e.Hopeless}
 		}
-		if e.NotBegun != "" && !toldWait {
-			toldWait = true
+		if e.NotBegun != "" && !reportedWait {
+			reportedWait = true
 			w.Say("nothing has started yet: " + render.Sanitize(e.NotBegun))
 		}
 		for _, u := range e.Unable {
-			if !said[u.Hint] {
-				said[u.Hint] = true
+			if !reported[u.Hint] {
+				reported[u.Hint] = true
 				w.Say(u.String())
 			}
 		}

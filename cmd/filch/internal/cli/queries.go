@@ -33,23 +33,23 @@ func ExplainOldNode(err error, lacks string) error {
 
 // Limits of ExplainFailures: each output has up to 128 KiB, and a frozen home holds no list up.
 const (
-	mostExplained   = 20
-	explainPatience = time.Second
+	maxExplainedFailures   = 20
+	explainFailuresTimeout = time.Second
 )
 
 // ExplainFailures asks the home nodes of the latest failures for the last line that each failed task printed. It skips
 // the tasks that known already lists by ID.
 func ExplainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
-	ctx, cancel := context.WithTimeout(ctx, explainPatience)
+	ctx, cancel := context.WithTimeout(ctx, explainFailuresTimeout)
 	defer cancel()
 	jobs := slices.DeleteFunc(slices.Clone(all.Jobs), func(f control.FailedJob) bool { return !f.Outputs || len(f.First) == 0 })
-	jobs = jobs[:min(len(jobs), mostExplained)]
+	jobs = jobs[:min(len(jobs), maxExplainedFailures)]
 	words, answered := make([]string, len(jobs)), make([]bool, len(jobs))
-	control.AtOnce(len(jobs), mostExplained, func(i int) {
+	control.AtOnce(len(jobs), maxExplainedFailures, func(i int) {
 		first := &jobs[i].First[0]
 		if words[i], answered[i] = known[first.ID]; !answered[i] {
 			o, err := c.Output(ctx, jobs[i].ID, first.Index)
-			words[i], answered[i] = cmp.Or(lastPrinted(o.Stderr), lastPrinted(o.Stdout)), err == nil || !IsNodeAway(err)
+			words[i], answered[i] = cmp.Or(lastOutputLine(o.Stderr), lastOutputLine(o.Stdout)), err == nil || !IsNodeAway(err)
 		}
 	})
 	e := render.ExplainedFailures{Failures: all, LastWords: make(map[string]string)}
@@ -61,8 +61,8 @@ func ExplainFailures(ctx context.Context, c *control.Client, all control.Failure
 	return e
 }
 
-// lastPrinted returns the last line of an output that is not blank.
-func lastPrinted(output []byte) string {
+// lastOutputLine returns the last line of an output that is not blank.
+func lastOutputLine(output []byte) string {
 	text := strings.TrimSpace(string(output))
 	const whole = 0
 	return strings.TrimSpace(strings.Join(render.WrapOutput(text[strings.LastIndexByte(text, '\n')+1:], whole), ""))

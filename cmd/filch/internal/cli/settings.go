@@ -62,7 +62,7 @@ func ReadConfigFile(named string, getenv func(string) string) (node.Settings, er
 		}
 		return s, nil
 	}
-	for _, path := range usualConfigs(getenv) {
+	for _, path := range defaultConfigPaths(getenv) {
 		s, err := node.FileSettings(path)
 		if !errors.Is(err, os.ErrNotExist) {
 			return s, err
@@ -71,8 +71,8 @@ func ReadConfigFile(named string, getenv func(string) string) (node.Settings, er
 	return node.Settings{}, nil
 }
 
-// usualConfigs returns the paths where a configuration file is looked for without --config.
-func usualConfigs(getenv func(string) string) (paths []string) {
+// defaultConfigPaths returns the paths where a configuration file is looked for without --config.
+func defaultConfigPaths(getenv func(string) string) (paths []string) {
 	if dir := getenv("XDG_CONFIG_HOME"); filepath.IsAbs(dir) {
 		paths = append(paths, filepath.Join(dir, "filch", "filch.toml"))
 	} else if home := getenv("HOME"); filepath.IsAbs(home) {
@@ -81,8 +81,8 @@ func usualConfigs(getenv func(string) string) (paths []string) {
 	return append(paths, "/etc/filch/filch.toml")
 }
 
-// maxJoinFile bounds what is read of join strings, in bytes.
-const maxJoinFile = 1 << 20
+// maxJoinFileSize bounds what is read of join strings, in bytes.
+const maxJoinFileSize = 1 << 20
 
 // ReadJoinFile adds the join strings in the file of the setting join-file to the setting join, and replaces the value
 // "-" by the join strings on stdin.
@@ -98,27 +98,27 @@ func ReadJoinFile(s *node.Settings, stdin io.Reader) error {
 			}
 			continue
 		}
-		more, err := joinStrings(stdin, where+": standard input")
+		more, err := readJoinStrings(stdin, where+": standard input")
 		if err != nil {
 			return err
 		}
 		texts = append(texts, more...)
 	}
-	if path, said, ok := s.Said("join-file"); ok && len(path) == 1 {
+	if path, fileSource, ok := s.Said("join-file"); ok && len(path) == 1 {
 		from, name := stdin, "standard input"
 		if path[0] != "-" {
 			f, err := os.Open(path[0])
 			if err != nil {
-				return fmt.Errorf("%s: %w", said, err)
+				return fmt.Errorf("%s: %w", fileSource, err)
 			}
 			defer f.Close()
 			from, name = f, path[0]
 		}
-		more, err := joinStrings(from, said+": "+name)
+		more, err := readJoinStrings(from, fileSource+": "+name)
 		if err != nil {
 			return err
 		}
-		texts, where = append(texts, more...), said
+		texts, where = append(texts, more...), fileSource
 	}
 	if len(texts) > 0 {
 		s.Say("join", where, texts...)
@@ -126,9 +126,9 @@ func ReadJoinFile(s *node.Settings, stdin io.Reader) error {
 	return nil
 }
 
-// joinStrings reads the join strings of a file; see usertext.JoinStrings.
-func joinStrings(r io.Reader, name string) ([]string, error) {
-	text, err := usertext.ReadFrom(r, name, maxJoinFile)
+// readJoinStrings reads the join strings of a file; see usertext.JoinStrings.
+func readJoinStrings(r io.Reader, name string) ([]string, error) {
+	text, err := usertext.ReadFrom(r, name, maxJoinFileSize)
 	if err != nil {
 		return nil, err
 	}

@@ -16,8 +16,8 @@ import (
 
 // A SignalError is the cause with which a signal ends a run.
 type SignalError struct {
-	signal syscall.Signal
-	exit   int // code of filch; 0: 128 and the signal
+	signal   syscall.Signal
+	exitCode int // code of filch; 0: 128 and the signal
 }
 
 func (s SignalError) Error() string { return "stopped by signal: " + s.signal.String() }
@@ -74,7 +74,7 @@ func (s *Stopper) HandleSignals(gnu, single bool, notices io.Writer) {
 		for sig := range wanted {
 			cause := SignalError{signal: sig.(syscall.Signal)}
 			if gnu {
-				cause.exit = parallel.ExitError
+				cause.exitCode = parallel.ExitError
 			}
 			if gnu && sig == syscall.SIGHUP {
 				s.Finish(ErrNoMoreCommands)
@@ -109,7 +109,7 @@ func (s *Stopper) Outcome(err error) error {
 	}
 	var sig SignalError
 	if errors.As(cause, &sig) {
-		return ExitCode(cmp.Or(sig.exit, 128+int(sig.signal)))
+		return ExitCode(cmp.Or(sig.exitCode, 128+int(sig.signal)))
 	}
 	var w *parallel.WriteError
 	if errors.As(cause, &w) && errors.Is(w, syscall.EPIPE) {
@@ -122,17 +122,17 @@ func (s *Stopper) Outcome(err error) error {
 // when the run is abandoned, so that a run can always be ended. What
 // remains is a goroutine in the kernel, until the process ends or the reader goes on.
 // It is safe for concurrent use.
-type stallable struct {
-	abandoned context.Context
-	w         io.Writer
+type cancelableWriter struct {
+	ctx context.Context
+	w   io.Writer
 
-	mu      sync.Mutex // held during a write
-	copied  []byte     // of the caller's bytes, since the caller may reuse them after we gave up
-	work    chan []byte
-	written chan written
+	mu       sync.Mutex // held during a write
+	buf      []byte     // of the caller's bytes, since the caller may reuse them after we gave up
+	requests chan []byte
+	results  chan writeResult
 }
 
-type written struct {
+type writeResult struct {
 	n   int
 	err error
 }
@@ -143,37 +143,37 @@ func (s *Stopper) UntilAbandoned(w io.Writer, file *os.File) io.Writer {
 	if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
 		return w
 	}
-	return &stallable{abandoned: s.Writing, w: w}
+	return &cancelableWriter{ctx: s.Writing, w: w}
 }
 
-func (s *stallable) Write(p []byte) (int, error) {
+func (s *cancelableWriter) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.abandoned.Err() != nil {
-		return 0, context.Cause(s.abandoned)
+	if s.ctx.Err() != nil {
+		return 0, context.Cause(s.ctx)
 	}
-	if s.work == nil {
-		s.work = make(chan []byte, 1) // for a goroutine that has just ended
-		s.written = make(chan written, 1)
-		go s.write()
+	if s.requests == nil {
+		s.requests = make(chan []byte, 1) // for a goroutine that has just ended
+		s.results = make(chan writeResult, 1)
+		go s.writeLoop()
 	}
-	s.copied = append(s.copied[:0], p...)
-	s.work <- s.copied // the goroutine is idle: after giving up once, Write does not come here
+	s.buf = append(s.buf[:0], p...)
+	s.requests <- s.buf // the goroutine is idle: after giving up once, Write does not come here
 	select {
-	case r := <-s.written:
+	case r := <-s.results:
 		return r.n, r.err
-	case <-s.abandoned.Done():
-		return 0, context.Cause(s.abandoned)
+	case <-s.ctx.Done():
+		return 0, context.Cause(s.ctx)
 	}
 }
 
-func (s *stallable) write() {
+func (s *cancelableWriter) writeLoop() {
 	for {
 		select {
-		case p := <-s.work:
+		case p := <-s.requests:
 			n, err := s.w.Write(p)
-			s.written <- written{n, err}
-		case <-s.abandoned.Done():
+			s.results <- writeResult{n, err}
+		case <-s.ctx.Done():
 			return
 		}
 	}

@@ -59,7 +59,7 @@ secrets.`,
 				_, err := io.WriteString(c.OutOrStdout(), machines.Script())
 				return err
 			}
-			return addAll(cli.ContextOf(c), &local, args, c.OutOrStdout(), c.ErrOrStderr())
+			return addHosts(cli.ContextOf(c), &local, args, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
 	local.Register(c)
@@ -69,35 +69,35 @@ secrets.`,
 }
 
 // An adder makes machines members of the cluster of one node.
-type adder struct {
-	node *control.Client
-	join string
-	id   string // of the cluster
+type hostAdder struct {
+	localNode  *control.Client
+	joinString string
+	clusterID  string // of the cluster
 
-	mu    sync.Mutex
-	names []string // that nodes of this command get
+	mu            sync.Mutex
+	reservedNames []string // that nodes of this command get
 }
 
-// name returns what a new node is to be called where another member has the name of its machine; "" where none has.
-func (a *adder) name(h *sshHost, members []control.Member) string {
+// reserveName returns what a new node is to be called where another member has the name of its machine; "" where none has.
+func (a *hostAdder) reserveName(h *sshHost, members []control.Member) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	taken := slices.Clone(a.names)
+	taken := slices.Clone(a.reservedNames)
 	for _, m := range members {
 		if m.State != control.StateLeft {
 			taken = append(taken, m.Name)
 		}
 	}
 	name := h.facts.Name(taken)
-	a.names = append(a.names, name)
+	a.reservedNames = append(a.reservedNames, name)
 	if name == h.facts["host"] {
 		return ""
 	}
 	return name
 }
 
-// addAll logs in to one machine after another, since ssh may ask questions, and then works on all at once.
-func addAll(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) error {
+// addHosts logs in to one machine after another, since ssh may ask questions, and then works on all at once.
+func addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) error {
 	node, err := findOrStartNode(ctx, local, errs)
 	if err != nil {
 		return err
@@ -106,10 +106,10 @@ func addAll(ctx context.Context, local *cli.LocalNode, targets []string, out, er
 	if err != nil {
 		return err
 	}
-	a := &adder{node: node, join: join.JoinString, id: join.Cluster}
+	a := &hostAdder{localNode: node, joinString: join.JoinString, clusterID: join.Cluster}
 	slices.Sort(targets)
 	targets = slices.Compact(targets)
-	r := newHostReport(out, errs, targets)
+	r := newProgressReport(out, errs, targets)
 	var working sync.WaitGroup
 	for _, h := range logInAll(ctx, targets, r) {
 		working.Go(func() {
@@ -118,7 +118,7 @@ func addAll(ctx context.Context, local *cli.LocalNode, targets []string, out, er
 			if n, ok := h.facts.Node(); ok && h.facts["added"] != "" && !errors.As(err, new(machines.Refusal)) { // also behind a closed port
 				err = cmp.Or(err, rememberHost(h.target, n.ID))
 			}
-			r.ended(h.name, text, err)
+			r.printResult(h.name, text, err)
 		})
 	}
 	working.Wait()
@@ -126,17 +126,17 @@ func addAll(ctx context.Context, local *cli.LocalNode, targets []string, out, er
 }
 
 // logInAll returns the machines that answer, each once, whatever names it was given.
-func logInAll(ctx context.Context, targets []string, r *hostReport) (all []*sshHost) {
+func logInAll(ctx context.Context, targets []string, r *progressReport) (all []*sshHost) {
 	for _, target := range targets {
 		h, err := logIn(ctx, target)
 		if err != nil {
-			r.ended(h.name, "", err)
+			r.printResult(h.name, "", err)
 			continue
 		}
 		same := func(other *sshHost) bool { return h.facts["place"] != "" && other.facts["place"] == h.facts["place"] }
 		if i := slices.IndexFunc(all, same); i >= 0 {
 			h.close()
-			r.ended(h.name, "is the same machine as "+render.Sanitize(all[i].target), nil)
+			r.printResult(h.name, "is the same machine as "+render.Sanitize(all[i].target), nil)
 			continue
 		}
 		all = append(all, h)
@@ -145,28 +145,28 @@ func logInAll(ctx context.Context, targets []string, r *hostReport) (all []*sshH
 }
 
 // add makes one machine a member, and says what it is now.
-func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, error) {
-	members, err := a.node.Members(ctx)
+func (a *hostAdder) add(ctx context.Context, h *sshHost, r *progressReport) (string, error) {
+	members, err := a.localNode.Members(ctx)
 	if err != nil {
 		return "", err
 	}
-	do, err := a.decide(ctx, h, members)
+	plan, err := a.planAddition(ctx, h, members)
 	if err != nil {
 		return "", err
 	}
-	if do.Copy {
+	if plan.Copy {
 		if err := sendBinary(h, r); err != nil {
 			return "", err
 		}
 	}
 	how, joined := "", "is already a member"
-	if !do.Member {
-		r.doing(h.name, "starting")
+	if !plan.Member {
+		r.setStep(h.name, "starting")
 		name := ""
 		if h.facts["added"] == "" {
-			name = a.name(h, members)
+			name = a.reserveName(h, members)
 		}
-		answer, err := h.order(strings.TrimSpace("start "+name), strings.NewReader(a.join+"\n"))
+		answer, err := h.sendCommand(strings.TrimSpace("start "+name), strings.NewReader(a.joinString+"\n"))
 		if err != nil {
 			return "", err
 		}
@@ -177,50 +177,50 @@ func (a *adder) add(ctx context.Context, h *sshHost, r *hostReport) (string, err
 	if !ok {
 		return "", errors.New("the node on that machine does not respond: run \"filch add\" again")
 	}
-	r.doing(h.name, "joining")
-	if !a.meets(ctx, n, joinPatience) {
-		return "", cmp.Or(ctx.Err(), a.unreached(ctx, n))
+	r.setStep(h.name, "joining")
+	if !a.waitForMember(ctx, n, joinTimeout) {
+		return "", cmp.Or(ctx.Err(), a.diagnoseUnreachable(ctx, n))
 	}
 	if n.Name != h.name {
 		joined += " as " + render.Sanitize(n.Name) // what "filch nodes" shows, and --on takes
 	}
-	return joined + describe(n, how), nil
+	return joined + describeAddedNode(n, how), nil
 }
 
-// decide returns what a machine needs. A node of this cluster that the one here has not seen yet, as after a reboot here, is not restarted
+// planAddition returns what a machine needs. A node of this cluster that the one here has not seen yet, as after a reboot here, is not restarted
 // if the two can meet; one that "filch add" has not started never is.
-func (a *adder) decide(ctx context.Context, h *sshHost, members []control.Member) (machines.Addition, error) {
-	do, err := h.facts.Addition(ownRelease(), func(id string) bool {
+func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []control.Member) (machines.Addition, error) {
+	plan, err := h.facts.Addition(ownRelease(), func(id string) bool {
 		return slices.ContainsFunc(members, func(m control.Member) bool { return m.ID == id && m.State == control.StateAlive })
 	})
-	if err != nil || !do.Ask {
-		return do, err
+	if err != nil || !plan.Ask {
+		return plan, err
 	}
-	if err := a.ask(h); err != nil {
-		return do, err
+	if err := a.checkSameCluster(h); err != nil {
+		return plan, err
 	}
-	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.meets(ctx, n, meetPatience) {
-		return do, nil // it starts again, with the addresses in the join string
+	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.waitForMember(ctx, n, rejoinTimeout) {
+		return plan, nil // it starts again, with the addresses in the join string
 	}
 	return h.facts.Addition(ownRelease(), func(string) bool { return true })
 }
 
-// ask returns an error if the node of a machine belongs to another cluster.
-func (a *adder) ask(h *sshHost) error {
-	answer, err := h.order("cluster")
+// checkSameCluster returns an error if the node of a machine belongs to another cluster.
+func (a *hostAdder) checkSameCluster(h *sshHost) error {
+	answer, err := h.sendCommand("cluster")
 	if err != nil {
 		return err
 	}
 	inv, err := identity.ParseInvitation(answer["join"])
-	if err != nil || inv.Secret.Cluster().ID() != a.id {
+	if err != nil || inv.Secret.Cluster().ID() != a.clusterID {
 		return h.facts.OtherCluster()
 	}
 	return nil
 }
 
-// describe says what a machine brings.
-func describe(n machines.Node, how string) string {
-	text := ", " + someCores(n.Cores)
+// describeAddedNode says what a machine brings.
+func describeAddedNode(n machines.Node, how string) string {
+	text := ", " + formatCores(n.Cores)
 	if n.Arch != "" && n.Arch != runtime.GOARCH {
 		text += ", " + render.Sanitize(n.Arch)
 	}
@@ -230,7 +230,7 @@ func describe(n machines.Node, how string) string {
 	return text
 }
 
-func someCores(n int) string {
+func formatCores(n int) string {
 	if n == 1 {
 		return "1 core"
 	}
@@ -238,7 +238,7 @@ func someCores(n int) string {
 }
 
 // sendBinary copies filch for the machine's processor there.
-func sendBinary(h *sshHost, r *hostReport) error {
+func sendBinary(h *sshHost, r *progressReport) error {
 	arch, err := h.facts.Arch()
 	if err != nil {
 		return err
@@ -255,24 +255,24 @@ func sendBinary(h *sshHost, r *hostReport) error {
 		return err
 	}
 	defer f.Close()
-	_, err = h.order(fmt.Sprint("copy ", b.size), r.copying(h.name, f, b.size))
+	_, err = h.sendCommand(fmt.Sprint("copy ", b.size), r.trackCopy(h.name, f, b.size))
 	return err
 }
 
 // How long the node here may take to see another one.
 const (
-	joinPatience = 20 * time.Second // a node that has just started
-	meetPatience = 10 * time.Second // a node that was running, before it is restarted
+	joinTimeout   = 20 * time.Second // a node that has just started
+	rejoinTimeout = 10 * time.Second // a node that was running, before it is restarted
 )
 
-// meets reports whether the node here sees another one within some time.
-func (a *adder) meets(ctx context.Context, n machines.Node, patience time.Duration) bool {
+// waitForMember reports whether the node here sees another one within some time.
+func (a *hostAdder) waitForMember(ctx context.Context, n machines.Node, timeout time.Duration) bool {
 	var meeting sync.WaitGroup
 	defer meeting.Wait()
-	within, cancel := context.WithTimeout(ctx, patience)
+	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	meeting.Go(func() { _ = a.node.Meet(within, n.ID, n.Addrs) }) // one of the two reaches the other; a node of an earlier release does not try
-	for e, err := range a.node.Watch(within) {
+	meeting.Go(func() { _ = a.localNode.Meet(within, n.ID, n.Addrs) }) // one of the two reaches the other; a node of an earlier release does not try
+	for e, err := range a.localNode.Watch(within) {
 		if err != nil {
 			break
 		}
@@ -283,8 +283,8 @@ func (a *adder) meets(ctx context.Context, n machines.Node, patience time.Durati
 	return false
 }
 
-// unreached says which port is closed between this machine and a node that runs and does not join.
-func (a *adder) unreached(ctx context.Context, n machines.Node) error {
+// diagnoseUnreachable says which port is closed between this machine and a node that runs and does not join.
+func (a *hostAdder) diagnoseUnreachable(ctx context.Context, n machines.Node) error {
 	at := control.HostPorts(n.Addrs)
 	if len(at) == 0 {
 		return errors.New("that machine has only public addresses, and a node does not listen on those by default: add listen = [\"ADDRESS:" + cli.DefaultPort + "\"] to its filch.toml, then run \"filch add\" again")
@@ -294,7 +294,7 @@ func (a *adder) unreached(ctx context.Context, n machines.Node) error {
 		if c, err := dialer.DialContext(ctx, "tcp", addr); err == nil {
 			c.Close()
 			here := "its node's port"
-			if own, err := a.node.Node(ctx); err == nil && len(own.Listen) > 0 {
+			if own, err := a.localNode.Node(ctx); err == nil && len(own.Listen) > 0 {
 				here = strings.Join(own.Listen, " or ")
 			}
 			return fmt.Errorf("that machine cannot reach this machine at %s: open that port in this machine's firewall, for UDP and TCP", here)

@@ -17,11 +17,11 @@ import (
 // upgrade" without machines goes through them, and "filch remove --expel" finds the node there of a machine that does not answer any more.
 type addedHost struct {
 	target string // for ssh
-	id     string // of its node
+	nodeID string // of its node
 }
 
-// addedHosts guards the file within this process. Two processes at the same time may lose one of two changes.
-var addedHosts sync.Mutex
+// addedHostsMu guards the file within this process. Two processes at the same time may lose one of two changes.
+var addedHostsMu sync.Mutex
 
 func addedHostsFile() (string, error) {
 	dir, err := os.UserConfigDir()
@@ -49,9 +49,9 @@ func listAddedHosts() (all []addedHost, err error) {
 	return all, nil
 }
 
-// addedAs returns the entry of a machine. A name without a user, as "filch add" prints it, stands for the one entry with that host.
+// findAddedHost returns the entry of a machine. A name without a user, as "filch add" prints it, stands for the one entry with that host.
 // A machine without an entry has no id.
-func addedAs(all []addedHost, target string) addedHost {
+func findAddedHost(all []addedHost, target string) addedHost {
 	if i := slices.IndexFunc(all, func(h addedHost) bool { return h.target == target }); i >= 0 {
 		return all[i]
 	}
@@ -63,19 +63,19 @@ func addedAs(all []addedHost, target string) addedHost {
 }
 
 // rememberHost gives a machine its entry. That replaces an entry with another name for the same node.
-func rememberHost(target, id string) error { return replaceAddedHost(addedHost{target, id}, true) }
+func rememberHost(target, id string) error { return updateAddedHosts(addedHost{target, id}, true) }
 
 // forgetHost deletes the entry with that target or that node.
-func forgetHost(target, id string) error { return replaceAddedHost(addedHost{target, id}, false) }
+func forgetHost(target, id string) error { return updateAddedHosts(addedHost{target, id}, false) }
 
-func replaceAddedHost(host addedHost, keep bool) error {
-	addedHosts.Lock()
-	defer addedHosts.Unlock()
+func updateAddedHosts(host addedHost, keep bool) error {
+	addedHostsMu.Lock()
+	defer addedHostsMu.Unlock()
 	before, err := listAddedHosts()
 	if err != nil || keep && slices.Contains(before, host) {
 		return err
 	}
-	all := slices.DeleteFunc(slices.Clone(before), func(h addedHost) bool { return h.target == host.target || h.id == host.id })
+	all := slices.DeleteFunc(slices.Clone(before), func(h addedHost) bool { return h.target == host.target || h.nodeID == host.nodeID })
 	if keep {
 		all = append(all, host)
 	}
@@ -84,7 +84,7 @@ func replaceAddedHost(host addedHost, keep bool) error {
 	}
 	var text strings.Builder
 	for _, h := range all {
-		fmt.Fprintf(&text, "%s %s\n", h.target, h.id)
+		fmt.Fprintf(&text, "%s %s\n", h.target, h.nodeID)
 	}
 	path, err := addedHostsFile()
 	if err != nil {

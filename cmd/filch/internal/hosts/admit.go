@@ -27,14 +27,14 @@ import (
 // admitPort is where "filch admit" hears requests unless it is told otherwise.
 const admitPort = node.DefaultPort + 1
 
-// admitService is the name under which it is found on the local network.
-const admitService = "_filch-admit._tcp"
+// admitMDNSService is the name under which it is found on the local network.
+const admitMDNSService = "_filch-admit._tcp"
 
 const (
-	maxRequests = 8               // that wait at the same time; a member closes further ones
-	requestFor  = 2 * time.Minute // after which one is forgotten
-	maxWrong    = 3               // lines that are no request's words; each gives an attacker a guess
-	maxGuesses  = 20              // requests that get words; an attacker between two machines could ask until both have the same
+	maxPendingRequests = 8               // that wait at the same time; a member closes further ones
+	joinRequestTimeout = 2 * time.Minute // after which one is forgotten
+	maxWrongEntries    = 3               // lines that are no request's words; each gives an attacker a guess
+	maxTotalRequests   = 20              // requests that get words; an attacker between two machines could ask until both have the same
 )
 
 // NewAdmitCmd returns the command "filch admit".
@@ -75,24 +75,24 @@ filch accepts requests only while this command is running. A request expires aft
 }
 
 // A desk is where requests wait for their words. Its methods are safe for concurrent use.
-type desk struct {
-	out  io.Writer
-	me   admission.Party
-	join string
+type admitServer struct {
+	out        io.Writer
+	self       admission.Party
+	joinString string
 
-	mu      sync.Mutex
-	waiting []*request
-	busy    int // connections
-	guesses int // requests that got words
-	ended   chan string
-	crowded chan struct{} // closed when there were too many
+	mu              sync.Mutex
+	pending         []*joinRequest
+	openConns       int // connections
+	wordsIssued     int // requests that got words
+	joined          chan string
+	tooManyRequests chan struct{} // closed when there were too many
 }
 
 // A request is a machine that has words.
-type request struct {
+type joinRequest struct {
 	*admission.Member
-	lines *lines
-	from  string
+	conn       *lineConn
+	remoteAddr string
 }
 
 // admit hears requests until one machine has joined.
@@ -106,15 +106,15 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 		return err
 	}
 	me := admission.Party{Name: about.Name, Cluster: join.Cluster, Release: ownRelease().String()}
-	d := &desk{out: out, join: join.JoinString, me: me, ended: make(chan string, maxRequests), crowded: make(chan struct{})}
+	d := &admitServer{out: out, joinString: join.JoinString, self: me, joined: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
 	at := []string{listen}
 	if listen == "" {
 		if at, err = node.PrivateListen(admitPort); err != nil {
 			return err
 		}
 	}
-	var hearing sync.WaitGroup
-	defer hearing.Wait()
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var first net.Addr
@@ -124,13 +124,13 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 			return fmt.Errorf("%w: choose another port with --listen", err)
 		}
 		context.AfterFunc(ctx, func() { l.Close() })
-		hearing.Go(func() { d.hear(ctx, l, &hearing) })
+		handlers.Go(func() { d.acceptLoop(ctx, l, &handlers) })
 		if first == nil {
 			first = l.Addr()
 		}
 	}
 	if mdns {
-		s, err := zeroconf.Register(about.Name, admitService, "local.", first.(*net.TCPAddr).Port, nil, nil)
+		s, err := zeroconf.Register(about.Name, admitMDNSService, "local.", first.(*net.TCPAddr).Port, nil, nil)
 		if err == nil {
 			defer s.Shutdown()
 		}
@@ -138,7 +138,7 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 	fmt.Fprintf(out, "waiting for a request to join: on the new machine, run \"filch up --ask\" (or \"filch up --ask %s\" if it does not find this machine)\n", first)
 	typed := make(chan string)
 	go readLines(ctx, in, typed)
-	return d.serve(ctx, typed)
+	return d.promptLoop(ctx, typed)
 }
 
 // readLines passes on what the user types; the channel is closed at the end. A read cannot be interrupted, so it may stay until the process ends.
@@ -153,25 +153,25 @@ func readLines(ctx context.Context, in io.Reader, typed chan<- string) {
 	}
 }
 
-// serve takes the words that the user types.
-func (d *desk) serve(ctx context.Context, typed <-chan string) error {
+// promptLoop takes the words that the user types.
+func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error {
 	for wrong := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case name := <-d.ended:
+		case name := <-d.joined:
 			fmt.Fprintf(d.out, "%s has joined\n", render.Sanitize(name))
 			return nil
-		case <-d.crowded:
-			return fmt.Errorf("admit: received more than %d requests to join: another machine may be trying to impersonate yours; stop the machine that sends the extra requests, or use another network", maxGuesses)
+		case <-d.tooManyRequests:
+			return fmt.Errorf("admit: received more than %d requests to join: another machine may be trying to impersonate yours; stop the machine that sends the extra requests, or use another network", maxTotalRequests)
 		case line, ok := <-typed:
 			if !ok {
 				return errors.New("admit: the input ended before you typed the three words that the new machine shows")
 			}
-			if strings.TrimSpace(line) == "" || d.accept(line) { // an empty line is no guess
+			if strings.TrimSpace(line) == "" || d.matchWords(line) { // an empty line is no guess
 				continue
 			}
-			if wrong++; wrong == maxWrong {
+			if wrong++; wrong == maxWrongEntries {
 				return errors.New("admit: giving up, because the words that you typed repeatedly match no request to join: someone may be intercepting the connection")
 			}
 			fmt.Fprintln(d.out, "these words match no request to join: type the three words exactly as the new machine shows them")
@@ -179,119 +179,121 @@ func (d *desk) serve(ctx context.Context, typed <-chan string) error {
 	}
 }
 
-// accept finds the request that has the words.
-func (d *desk) accept(line string) bool {
+// matchWords finds the request that has the words.
+func (d *admitServer) matchWords(line string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, r := range d.waiting {
-		if says := r.Accept(line); says != nil {
+	for _, r := range d.pending {
+		if reply := r.Accept(line); reply != nil {
 			fmt.Fprintf(d.out, "the words match those of %s; now confirm on that machine that it should join\n", render.Sanitize(r.Other().Name))
-			_ = r.lines.send(says) // a connection that has ended is noticed where it is read
+			_ = r.conn.send(reply) // a connection that has ended is noticed where it is read
 			return true
 		}
 	}
 	return false
 }
 
-// hear takes connections until the listener is closed.
-func (d *desk) hear(ctx context.Context, l net.Listener, hearing *sync.WaitGroup) {
+// acceptLoop takes connections until the listener is closed.
+func (d *admitServer) acceptLoop(ctx context.Context, l net.Listener, handlers *sync.WaitGroup) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
 			return
 		}
 		d.mu.Lock()
-		full := d.busy == maxRequests
+		full := d.openConns == maxPendingRequests
 		if !full {
-			d.busy++
+			d.openConns++
 		}
 		d.mu.Unlock()
 		if full {
 			c.Close()
 			continue
 		}
-		hearing.Go(func() {
+		handlers.Go(func() {
 			defer c.Close()
 			defer context.AfterFunc(ctx, func() { c.Close() })()
-			d.handle(c)
+			d.handleConn(c)
 			d.mu.Lock()
-			d.busy--
+			d.openConns--
 			d.mu.Unlock()
 		})
 	}
 }
 
-// handle leads one request from its first message to the join string.
-func (d *desk) handle(c net.Conn) {
-	_ = c.SetDeadline(time.Now().Add(requestFor))
+// handleConn leads one request from its first message to the join string.
+func (d *admitServer) handleConn(c net.Conn) {
+	_ = c.SetDeadline(time.Now().Add(joinRequestTimeout))
 	var seed [admission.SeedSize]byte
 	rand.Read(seed[:])
-	r := &request{admission.NewMember(seed, d.me), newLines(c), c.RemoteAddr().String()}
-	if r.lines.answer(r.Step) != nil || !d.mayGuess() || r.lines.answer(r.Step) != nil {
+	r := &joinRequest{admission.NewMember(seed, d.self), newLineConn(c), c.RemoteAddr().String()}
+	if r.conn.receiveAndReply(r.Step) != nil || !d.allowRequest() || r.conn.receiveAndReply(r.Step) != nil {
 		return
 	}
-	d.enter(r)
-	defer d.forget(r)
-	confirmed, err := r.lines.receive()
+	d.addRequest(r)
+	defer d.removeRequest(r)
+	confirmed, err := r.conn.receive()
 	if err != nil {
 		fmt.Fprintf(d.out, "%s has withdrawn its request to join\n", render.Sanitize(r.Other().Name))
 		return
 	}
 	d.mu.Lock()
-	last, err := r.Invite(confirmed, d.join)
+	last, err := r.Invite(confirmed, d.joinString)
 	d.mu.Unlock()
-	if err == nil && r.lines.send(last) == nil {
-		d.ended <- r.Other().Name
+	if err == nil && r.conn.send(last) == nil {
+		d.joined <- r.Other().Name
 	}
 }
 
-// mayGuess counts a request that is about to get words.
-func (d *desk) mayGuess() bool {
+// allowRequest counts a request that is about to get words.
+func (d *admitServer) allowRequest() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.guesses++
-	if d.guesses == maxGuesses+1 {
-		close(d.crowded)
+	d.wordsIssued++
+	if d.wordsIssued == maxTotalRequests+1 {
+		close(d.tooManyRequests)
 	}
-	return d.guesses <= maxGuesses
+	return d.wordsIssued <= maxTotalRequests
 }
 
-// enter shows a request to the user.
-func (d *desk) enter(r *request) {
+// addRequest shows a request to the user.
+func (d *admitServer) addRequest(r *joinRequest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.waiting = append(d.waiting, r)
-	host, _, _ := net.SplitHostPort(r.from)
-	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", render.Clip(render.Sanitize(r.Other().Name)), host, someCores(r.Other().Cores))
+	d.pending = append(d.pending, r)
+	host, _, _ := net.SplitHostPort(r.remoteAddr)
+	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", render.Clip(render.Sanitize(r.Other().Name)), host, formatCores(r.Other().Cores))
 }
 
-func (d *desk) forget(r *request) {
+func (d *admitServer) removeRequest(r *joinRequest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for i, other := range d.waiting {
+	for i, other := range d.pending {
 		if other == r {
-			d.waiting = append(d.waiting[:i:i], d.waiting[i+1:]...)
+			d.pending = append(d.pending[:i:i], d.pending[i+1:]...)
 			return
 		}
 	}
 }
 
-// lines is a connection with a message on each line.
-type lines struct {
-	c net.Conn
-	r *bufio.Reader
+// lineConn is a connection with a message on each line.
+type lineConn struct {
+	conn   net.Conn
+	reader *bufio.Reader
 }
 
-func newLines(c net.Conn) *lines { return &lines{c, bufio.NewReaderSize(c, admission.MaxMessage+1)} }
+func newLineConn(c net.Conn) *lineConn {
+	return &lineConn{c, bufio.NewReaderSize(c, admission.MaxMessage+1)}
+}
 
-func (l *lines) send(message []byte) error {
-	_, err := l.c.Write(append(message, '\n'))
+func (l *lineConn) send(message []byte) error {
+	_, err := l.conn.Write(append(message, '\n'))
 	return err
 }
 
 // receive returns the next message, which is good until the next call.
-func (l *lines) receive() ([]byte, error) {
-	b, err := l.r.ReadSlice('\n')
+func (l *lineConn) receive() ([]byte, error) {
+	b, err := l.reader.ReadSlice('\n')
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
 		return nil, errors.New("the other machine sent a message that is too long")
@@ -303,15 +305,15 @@ func (l *lines) receive() ([]byte, error) {
 	return b[:len(b)-1], nil
 }
 
-// answer has a side take in a message, and sends what it answers.
-func (l *lines) answer(step func([]byte) ([]byte, error)) error {
+// receiveAndReply has a side take in a message, and sends what it answers.
+func (l *lineConn) receiveAndReply(step func([]byte) ([]byte, error)) error {
 	message, err := l.receive()
 	if err != nil {
 		return err
 	}
-	says, err := step(message)
-	if err != nil || says == nil {
+	reply, err := step(message)
+	if err != nil || reply == nil {
 		return err
 	}
-	return l.send(says)
+	return l.send(reply)
 }

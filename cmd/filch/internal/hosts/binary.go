@@ -20,9 +20,9 @@ import (
 
 // A staticBinary is a file with filch for a processor.
 type staticBinary struct {
-	path string
-	size int64
-	sum  string // SHA-256, in hexadecimal digits
+	path     string
+	size     int64
+	checksum string // SHA-256, in hexadecimal digits
 }
 
 // ownRelease is the release of this process.
@@ -46,12 +46,12 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 	if runtime.GOOS == "linux" {
 		own = "/proc/self/exe" // also if it was replaced meanwhile
 	}
-	if runsOn(own, arch) == nil {
-		return weigh(own)
+	if checkStaticBinary(own, arch) == nil {
+		return hashBinary(own)
 	}
 	dir := filepath.Dir(self)
 	for _, path := range []string{filepath.Join(dir, arch.File()), filepath.Join(dir, "dist", arch.File())} {
-		if runsOn(path, arch) != nil {
+		if checkStaticBinary(path, arch) != nil {
 			continue
 		}
 		info, err := buildinfo.ReadFile(path)
@@ -61,7 +61,7 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 		if order, known := releaseOf(info).Compare(ownRelease()); known && order != 0 {
 			return staticBinary{}, fmt.Errorf("%s is from a different release than this filch: rebuild it with \"make dist\"", path)
 		}
-		return weigh(path)
+		return hashBinary(path)
 	}
 	return staticBinary{}, fmt.Errorf("found no static filch binary for %s on this machine: build one in a clone of the repository with: %s", arch.GOARCH, arch.Build(filepath.Join(dir, arch.File())))
 }
@@ -72,8 +72,8 @@ var elfMachines = map[string]elf.Machine{
 	"riscv64": elf.EM_RISCV, "ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390, "loong64": elf.EM_LOONGARCH,
 }
 
-// runsOn returns why a file is no static program for a processor; nil: it is.
-func runsOn(path string, arch machines.Arch) error {
+// checkStaticBinary returns why a file is no static program for a processor; nil: it is.
+func checkStaticBinary(path string, arch machines.Arch) error {
 	f, err := elf.Open(path)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func runsOn(path string, arch machines.Arch) error {
 	return nil
 }
 
-func weigh(path string) (b staticBinary, err error) {
+func hashBinary(path string) (b staticBinary, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return b, err

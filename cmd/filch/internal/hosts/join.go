@@ -23,28 +23,28 @@ import (
 
 // AskToJoin asks a member that runs "filch admit" for a join string. Both users have to agree.
 func AskToJoin(ctx context.Context, member, name string, in io.Reader, out io.Writer) (joinString string, err error) {
-	c, err := dialMember(ctx, member, out)
+	c, err := dialAdmitServer(ctx, member, out)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	_ = c.SetDeadline(time.Now().Add(requestFor))
+	_ = c.SetDeadline(time.Now().Add(joinRequestTimeout))
 	var seed [admission.SeedSize]byte
 	rand.Read(seed[:])
 	a, first := admission.NewAsker(seed, admission.Party{Name: name, Release: ownRelease().String(), Cores: cli.UsableCPUs()})
-	l := newLines(c)
+	l := newLineConn(c)
 	if err := l.send(first); err != nil {
 		return "", err
 	}
 	for a.Words() == "" {
-		if err := l.answer(a.Step); err != nil {
+		if err := l.receiveAndReply(a.Step); err != nil {
 			return "", fmt.Errorf("ask: %w", err)
 		}
 	}
 	other := render.Clip(render.Sanitize(a.Other().Name))
 	fmt.Fprintf(out, "asking to join the cluster of %s; type these three words into \"filch admit\" on that machine\nthe words are: %s\n", other, a.Words())
-	if err := l.answer(a.Step); err != nil {
+	if err := l.receiveAndReply(a.Step); err != nil {
 		return "", fmt.Errorf("ask: %s has not accepted the words: %w", other, err)
 	}
 	fmt.Fprintf(out, "%s has accepted the words. Check that \"filch admit\" on that machine says so too. Join its cluster? [y/N] ", other)
@@ -66,12 +66,12 @@ func AskToJoin(ctx context.Context, member, name string, in io.Reader, out io.Wr
 	return a.Invitation(last)
 }
 
-// dialMember connects to "filch admit" at HOST or HOST:PORT, or to the one that runs on the local network.
-func dialMember(ctx context.Context, member string, out io.Writer) (net.Conn, error) {
+// dialAdmitServer connects to "filch admit" at HOST or HOST:PORT, or to the one that runs on the local network.
+func dialAdmitServer(ctx context.Context, member string, out io.Writer) (net.Conn, error) {
 	at := []string{member}
 	if member == cli.AnyMember {
 		var err error
-		if at, err = findMember(ctx, out); err != nil {
+		if at, err = discoverAdmitServer(ctx, out); err != nil {
 			return nil, err
 		}
 	} else if _, _, err := net.SplitHostPort(member); err != nil {
@@ -89,10 +89,10 @@ func dialMember(ctx context.Context, member string, out io.Writer) (net.Conn, er
 	return nil, fmt.Errorf("ask: %w: run \"filch admit\" on that machine, and open the port in its firewall", failed)
 }
 
-// findMember returns the addresses of the one machine nearby that runs "filch admit".
-func findMember(ctx context.Context, out io.Writer) ([]string, error) {
+// discoverAdmitServer returns the addresses of the one machine nearby that runs "filch admit".
+func discoverAdmitServer(ctx context.Context, out io.Writer) ([]string, error) {
 	fmt.Fprintln(out, `looking for a cluster on the local network: run "filch admit" on one of its machines`)
-	ctx, cancel := context.WithTimeout(ctx, requestFor)
+	ctx, cancel := context.WithTimeout(ctx, joinRequestTimeout)
 	defer cancel()
 	found, err := FindAdmitting(ctx, time.Second)
 	if err != nil {
@@ -112,12 +112,12 @@ func findMember(ctx context.Context, out io.Writer) ([]string, error) {
 // FindAdmitting searches the local network for members that run "filch admit", and returns their addresses by name.
 // After the first answer it waits for the duration little to collect more. It returns an error if ctx ends before any
 // member answers.
-func FindAdmitting(ctx context.Context, little time.Duration) (map[string][]string, error) {
+func FindAdmitting(ctx context.Context, gracePeriod time.Duration) (map[string][]string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	entries := make(chan *zeroconf.ServiceEntry)
 	browsed := make(chan error, 1)
 	go func() {
-		browsed <- zeroconf.Browse(ctx, admitService, "local.", entries)
+		browsed <- zeroconf.Browse(ctx, admitMDNSService, "local.", entries)
 		close(browsed)
 	}()
 	defer func() {
@@ -151,7 +151,7 @@ func FindAdmitting(ctx context.Context, little time.Duration) (map[string][]stri
 				found[name] = append(found[name], net.JoinHostPort(ip.String(), strconv.Itoa(e.Port)))
 			}
 			if others == nil && len(found[name]) > 0 {
-				others = time.After(little)
+				others = time.After(gracePeriod)
 			}
 		case <-others:
 			return found, nil

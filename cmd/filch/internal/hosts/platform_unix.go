@@ -4,5 +4,5 @@ package hosts
 
 import "syscall"
 
-// detached has a process go on without this one's terminal.
-func detached() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
+// detachedProcAttr has a process go on without this one's terminal.
+func detachedProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }

@@ -2,5 +2,5 @@ package hosts
 
 import "syscall"
 
-// detached returns nil, because a process on Windows needs no attributes to outlive its terminal.
-func detached() *syscall.SysProcAttr { return nil }
+// detachedProcAttr returns nil, because a process on Windows needs no attributes to outlive its terminal.
+func detachedProcAttr() *syscall.SysProcAttr { return nil }

@@ -12,110 +12,110 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// A hostReport prints a line for each machine when it is done, and on a terminal, what is being done with the others. It is safe for
+// A progressReport prints a line for each machine when it is done, and on a terminal, what is being done with the others. It is safe for
 // concurrent use.
-type hostReport struct {
-	out, errs io.Writer
-	width     int  // of the longest name
-	live      bool // errs is a terminal, and has a line that changes
+type progressReport struct {
+	stdout, stderr io.Writer
+	nameWidth      int  // of the longest name
+	isTerminal     bool // errs is a terminal, and has a line that changes
 
-	mu     sync.Mutex
-	names  []string          // of the machines that are under way, in their order
-	steps  map[string]string // what is being done, by name
-	waited []string          // machines that waiting has printed a line for
-	failed int
+	mu            sync.Mutex
+	activeHosts   []string          // of the machines that are under way, in their order
+	steps         map[string]string // what is being done, by name
+	waitAnnounced []string          // machines that waiting has printed a line for
+	numFailed     int
 }
 
-func newHostReport(out, errs io.Writer, targets []string) *hostReport {
-	r := &hostReport{out: out, errs: errs, steps: make(map[string]string)}
+func newProgressReport(out, errs io.Writer, targets []string) *progressReport {
+	r := &progressReport{stdout: out, stderr: errs, steps: make(map[string]string)}
 	for _, target := range targets {
-		r.width = max(r.width, len(hostName(target)))
+		r.nameWidth = max(r.nameWidth, len(hostName(target)))
 	}
 	f, ok := errs.(*os.File)
-	r.live = ok && render.IsTerminal(f)
+	r.isTerminal = ok && render.IsTerminal(f)
 	return r
 }
 
-// doing says what is being done with a machine.
-func (r *hostReport) doing(name, step string) {
+// setStep says what is being done with a machine.
+func (r *progressReport) setStep(name, step string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !slices.Contains(r.names, name) {
-		r.names = append(r.names, name)
+	if !slices.Contains(r.activeHosts, name) {
+		r.activeHosts = append(r.activeHosts, name)
 	}
 	if r.steps[name] != step {
 		r.steps[name] = step
-		r.draw()
+		r.drawStatusLine()
 	}
 }
 
-// waiting is doing for a step that may take hours. Without a terminal its first call for a machine prints a line.
-func (r *hostReport) waiting(name, step string) {
-	r.doing(name, step)
+// setWaitingStep is doing for a step that may take hours. Without a terminal its first call for a machine prints a line.
+func (r *progressReport) setWaitingStep(name, step string) {
+	r.setStep(name, step)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.live && !slices.Contains(r.waited, name) {
-		r.waited = append(r.waited, name)
-		fmt.Fprintf(r.errs, "filch: %s %s\n", name, step)
+	if !r.isTerminal && !slices.Contains(r.waitAnnounced, name) {
+		r.waitAnnounced = append(r.waitAnnounced, name)
+		fmt.Fprintf(r.stderr, "filch: %s %s\n", name, step)
 	}
 }
 
-// draw replaces the line that changes. The caller has mu.
-func (r *hostReport) draw() {
-	if !r.live {
+// drawStatusLine replaces the line that changes. The caller has mu.
+func (r *progressReport) drawStatusLine() {
+	if !r.isTerminal {
 		return
 	}
 	var all []string
-	for _, name := range r.names {
+	for _, name := range r.activeHosts {
 		all = append(all, name+" "+r.steps[name])
 	}
 	width, _ := render.TerminalSize(os.Stderr)
-	io.WriteString(r.errs, render.ClearLine+render.CutLine(strings.Join(all, "   "), width-1))
+	io.WriteString(r.stderr, render.ClearLine+render.CutLine(strings.Join(all, "   "), width-1))
 }
 
-// ended prints what became of a machine.
-func (r *hostReport) ended(name, text string, err error) {
+// printResult prints what became of a machine.
+func (r *progressReport) printResult(name, text string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.names = slices.DeleteFunc(r.names, func(n string) bool { return n == name })
+	r.activeHosts = slices.DeleteFunc(r.activeHosts, func(n string) bool { return n == name })
 	if err != nil {
-		r.failed++
+		r.numFailed++
 		text = render.Sanitize(err.Error()) // it may quote the machine
 	}
-	if r.live {
-		io.WriteString(r.errs, render.ClearLine)
+	if r.isTerminal {
+		io.WriteString(r.stderr, render.ClearLine)
 	}
-	fmt.Fprintf(r.out, "%-*s  %s\n", r.width, name, text)
-	r.draw()
+	fmt.Fprintf(r.stdout, "%-*s  %s\n", r.nameWidth, name, text)
+	r.drawStatusLine()
 }
 
 // close returns the exit code: 1 if a machine failed.
-func (r *hostReport) close() error {
-	if r.live {
-		io.WriteString(r.errs, render.ClearLine)
+func (r *progressReport) close() error {
+	if r.isTerminal {
+		io.WriteString(r.stderr, render.ClearLine)
 	}
-	if r.failed > 0 {
+	if r.numFailed > 0 {
 		return cli.ExitCode(1)
 	}
 	return nil
 }
 
-// copying returns a reader that reports how much of a copy was read.
-func (r *hostReport) copying(name string, from io.Reader, size int64) io.Reader {
-	return &copied{report: r, name: name, from: from, size: size}
+// trackCopy returns a reader that reports how much of a copy was read.
+func (r *progressReport) trackCopy(name string, from io.Reader, size int64) io.Reader {
+	return &progressReader{report: r, hostName: name, source: from, size: size}
 }
 
-type copied struct {
-	report     *hostReport
-	name       string
-	from       io.Reader
-	read, size int64
+type progressReader struct {
+	report          *progressReport
+	hostName        string
+	source          io.Reader
+	bytesRead, size int64
 }
 
 // Read implements io.Reader.
-func (c *copied) Read(p []byte) (int, error) {
-	n, err := c.from.Read(p)
-	c.read += int64(n)
-	c.report.doing(c.name, fmt.Sprintf("copying %d%%", 100*c.read/max(1, c.size)))
+func (c *progressReader) Read(p []byte) (int, error) {
+	n, err := c.source.Read(p)
+	c.bytesRead += int64(n)
+	c.report.setStep(c.hostName, fmt.Sprintf("copying %d%%", 100*c.bytesRead/max(1, c.size)))
 	return n, err
 }

@@ -16,14 +16,14 @@ import (
 )
 
 // A removal is what "filch remove" was asked for.
-type removal struct {
-	force, expel, yes bool
-	rotation          rotation
+type removeOptions struct {
+	force, expel, skipConfirmation bool
+	rotation                       secretRotation
 }
 
 // NewRemoveCmd returns the command "filch remove".
 func NewRemoveCmd() *cobra.Command {
-	var r removal
+	var r removeOptions
 	c := &cobra.Command{
 		Use:   "remove [flags] host",
 		Short: `Uninstall a node that "filch add" installed`,
@@ -37,7 +37,7 @@ tasks.
 If the machine is lost or no longer trusted, add --expel. The other nodes then switch to a new secret, and all
 earlier join strings become invalid.
 
-` + aboutOperatorKey,
+` + operatorKeyHelp,
 		Example: "  filch remove pc2\n  filch remove --expel lab3",
 		Args:    cli.Arguments(1, 1, "one machine's ssh destination"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -45,7 +45,7 @@ earlier join strings become invalid.
 			if err != nil {
 				return err
 			}
-			host := addedAs(added, args[0])
+			host := findAddedHost(added, args[0])
 			if !r.expel {
 				return r.remove(cli.ContextOf(c), host.target, c.OutOrStdout(), c.ErrOrStderr())
 			}
@@ -57,47 +57,47 @@ earlier join strings become invalid.
 		"remove the node even if jobs or results exist only on that machine; those jobs and results are lost")
 	c.Flags().BoolVar(&r.expel, "expel", false,
 		"also change the cluster's secret, so that a lost or untrusted machine cannot rejoin")
-	c.Flags().BoolVar(&r.yes, "yes", false, "with --expel, do not ask for confirmation")
+	c.Flags().BoolVar(&r.skipConfirmation, "yes", false, "with --expel, do not ask for confirmation")
 	c.Flags().StringVar(&r.rotation.keyFile, "key", "",
 		"with --expel, read the operator key from `FILE`, or from standard input if FILE is -")
 	return c
 }
 
-func (r *removal) remove(ctx context.Context, target string, out, errs io.Writer) error {
-	report := newHostReport(out, errs, []string{target})
+func (r *removeOptions) remove(ctx context.Context, target string, out, errs io.Writer) error {
+	report := newProgressReport(out, errs, []string{target})
 	h, err := logIn(ctx, target)
 	if err == nil {
 		defer h.close()
-		err = r.one(ctx, h, report)
+		err = r.drainAndUninstall(ctx, h, report)
 	}
 	if err == nil {
 		n, _ := h.facts.Node()
 		err = forgetHost(target, n.ID)
 	}
-	report.ended(h.name, "removed", err)
+	report.printResult(h.name, "removed", err)
 	return report.close()
 }
 
-func (r *removal) one(ctx context.Context, h *sshHost, report *hostReport) error {
-	do, err := r.decide(h)
+func (r *removeOptions) drainAndUninstall(ctx context.Context, h *sshHost, report *progressReport) error {
+	plan, err := r.planRemoval(h)
 	if err != nil {
 		return err
 	}
-	if do.Drain && !r.expel {
+	if plan.Drain && !r.expel {
 		if err := drainHost(ctx, h, report); err != nil {
 			return err
 		}
-		if _, err := r.decide(h); err != nil { // a job may have been left there meanwhile
+		if _, err := r.planRemoval(h); err != nil { // a job may have been left there meanwhile
 			return err
 		}
 	}
-	report.doing(h.name, "removing")
-	_, err = h.order("remove")
+	report.setStep(h.name, "removing")
+	_, err = h.sendCommand("remove")
 	return err
 }
 
-func (r *removal) decide(h *sshHost) (machines.Removal, error) {
-	answer, err := h.order("jobs")
+func (r *removeOptions) planRemoval(h *sshHost) (machines.Removal, error) {
+	answer, err := h.sendCommand("jobs")
 	if err != nil {
 		return machines.Removal{}, err
 	}
@@ -105,28 +105,28 @@ func (r *removal) decide(h *sshHost) (machines.Removal, error) {
 }
 
 // expelAndRemove expels the machine's node first, since what is installed there may not obey.
-func (r *removal) expelAndRemove(c *cobra.Command, host addedHost) error {
+func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	target := host.target
-	if !r.yes {
+	if !r.skipConfirmation {
 		fmt.Fprintf(c.ErrOrStderr(), "This changes the cluster's secret to lock out %s. All existing join strings will stop working. Continue? [y/N] ", hostName(target))
 		answer, err := bufio.NewReader(c.InOrStdin()).ReadString('\n')
 		if !strings.HasPrefix(strings.ToLower(answer), "y") {
-			return errors.Join(errors.New("nothing was changed"), ignoreEnd(err))
+			return errors.Join(errors.New("nothing was changed"), ignoreEOF(err))
 		}
 	}
-	r.rotation.without = []string{cmp.Or(host.id, hostName(target))}
+	r.rotation.nodesToExpel = []string{cmp.Or(host.nodeID, hostName(target))}
 	if err := r.rotation.run(c); err != nil {
 		return err
 	}
-	if err := forgetHost(target, host.id); err != nil { // "filch upgrade" would look for a lost machine for ever
+	if err := forgetHost(target, host.nodeID); err != nil { // "filch upgrade" would look for a lost machine for ever
 		return err
 	}
 	r.force = true
 	return r.remove(cli.ContextOf(c), target, c.OutOrStdout(), c.ErrOrStderr())
 }
 
-// ignoreEnd returns nil for the end of a file.
-func ignoreEnd(err error) error {
+// ignoreEOF returns nil for the end of a file.
+func ignoreEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}

@@ -21,14 +21,14 @@ import (
 )
 
 // A rotation is what "filch secret rotate" and "filch expel" do.
-type rotation struct {
-	local   cli.LocalNode
-	keyFile string
-	without []string
-	force   bool
+type secretRotation struct {
+	local        cli.LocalNode
+	keyFile      string
+	nodesToExpel []string
+	force        bool
 }
 
-const aboutOperatorKey = `The first time that you change the cluster's secret, filch creates a key file, the
+const operatorKeyHelp = `The first time that you change the cluster's secret, filch creates a key file, the
 operator key. From then on, you need this key to change the secret or to expel a node. No node needs the key, so
 move it off the machine and keep a backup. To use it on another machine, pass it with --key:
 
@@ -42,20 +42,20 @@ func NewSecretCmd() *cobra.Command {
 		Args:  cli.NoArguments,
 		RunE:  func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
-	var r rotation
+	var r secretRotation
 	rotate := &cobra.Command{
 		Use:   "rotate [flags]",
 		Short: "Replace the cluster's secret without stopping the cluster",
 		Long: `Replace the cluster's secret while the cluster keeps working. All earlier join strings become
 invalid. A node that is offline receives the new secret when it returns.
 
-` + aboutOperatorKey,
+` + operatorKeyHelp,
 		Example: "  filch secret rotate\n  filch secret rotate --without web3",
 		Args:    cli.NoArguments,
 		RunE:    func(c *cobra.Command, _ []string) error { return r.run(c) },
 	}
 	r.register(rotate)
-	rotate.Flags().StringArrayVar(&r.without, "without", nil,
+	rotate.Flags().StringArrayVar(&r.nodesToExpel, "without", nil,
 		"expel `NODE`, given by name or ID, by withholding the new secret from it; may be repeated")
 	cli.CompleteFlag(rotate, "without", r.local.CompleteNodes(0))
 	c.AddCommand(rotate)
@@ -64,7 +64,7 @@ invalid. A node that is offline receives the new secret when it returns.
 
 // NewExpelCmd returns the command "filch expel".
 func NewExpelCmd() *cobra.Command {
-	var r rotation
+	var r secretRotation
 	c := &cobra.Command{
 		Use:   "expel [flags] node",
 		Short: "Permanently lock a node out of the cluster",
@@ -72,11 +72,11 @@ func NewExpelCmd() *cobra.Command {
 new secret from NODE. The other nodes drop their connections to NODE and restart its tasks. To let those tasks
 finish instead, run "filch drain" first.
 
-` + aboutOperatorKey,
+` + operatorKeyHelp,
 		Example: "  filch expel web3",
 		Args:    cli.Arguments(1, 1, "one node"), ValidArgsFunction: r.local.CompleteNodes(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			r.without = args
+			r.nodesToExpel = args
 			return r.run(c)
 		},
 	}
@@ -84,7 +84,7 @@ finish instead, run "filch drain" first.
 	return c
 }
 
-func (r *rotation) register(c *cobra.Command) {
+func (r *secretRotation) register(c *cobra.Command) {
 	r.local.Register(c)
 	c.Flags().StringVar(&r.keyFile, "key", "",
 		"read the operator key from `FILE`, or from standard input if FILE is - (default: filch/operator-key in "+
@@ -94,17 +94,17 @@ func (r *rotation) register(c *cobra.Command) {
 			"disconnected until you upgrade them")
 }
 
-func (r *rotation) run(c *cobra.Command) error {
+func (r *secretRotation) run(c *cobra.Command) error {
 	ctx, errs := cli.ContextOf(c), c.ErrOrStderr()
 	client, err := r.local.Find(ctx)
 	if err != nil {
 		return err
 	}
-	is, err := client.Secret(ctx)
+	status, err := client.Secret(ctx)
 	if err != nil {
 		return err
 	}
-	expelled, err := r.expelled(is)
+	expelled, err := r.resolveExpelled(status)
 	if err != nil {
 		return err
 	}
@@ -115,44 +115,44 @@ func (r *rotation) run(c *cobra.Command) error {
 	if slices.ContainsFunc(expelled, func(id peer.ID) bool { return id.String() == asked.ID }) { // before a key is made for it
 		return fmt.Errorf("%s is this machine's node, and a node cannot expel itself: run this command on another machine of the cluster", render.Sanitize(asked.Name))
 	}
-	if lost := membersOf(is, func(m control.SecretMember) bool {
-		return m.Has == control.CannotRotate && !slices.Contains(expelled, peerOf(m))
+	if lost := matchingMemberNames(status, func(m control.SecretMember) bool {
+		return m.Has == control.CannotRotate && !slices.Contains(expelled, memberPeerID(m))
 	}); len(lost) > 0 && !r.force {
 		return fmt.Errorf("%s: these nodes run an earlier release that cannot receive a new cluster secret, and would be cut off until they are upgraded: upgrade them first, or use --force", render.NameList(lost))
 	}
-	in := make([]identity.Rotation, len(is.Rotations))
-	for i, b := range is.Rotations {
+	in := make([]identity.Rotation, len(status.Rotations))
+	for i, b := range status.Rotations {
 		if in[i], err = identity.ParseRotation(b); err != nil {
 			return err
 		}
 	}
-	key, err := r.key(len(in) == 0, c.InOrStdin(), errs)
+	key, err := r.loadOrCreateKey(len(in) == 0, c.InOrStdin(), errs)
 	if err != nil {
 		return err
 	}
-	after, err := rotate(ctx, client, is, in, key, expelled)
+	after, err := rotateSecret(ctx, client, status, in, key, expelled)
 	if err != nil {
 		return err
 	}
 	for i, m := range after.Members { // the cluster has forgotten their names
-		if k := slices.IndexFunc(is.Members, func(was control.SecretMember) bool { return was.ID == m.ID }); k >= 0 {
-			after.Members[i].Name = is.Members[k].Name
+		if k := slices.IndexFunc(status.Members, func(was control.SecretMember) bool { return was.ID == m.ID }); k >= 0 {
+			after.Members[i].Name = status.Members[k].Name
 		}
 	}
 	after.Members = slices.DeleteFunc(after.Members, func(m control.SecretMember) bool {
-		return m.Has == control.IsExpelled && !slices.Contains(expelled, peerOf(m))
+		return m.Has == control.IsExpelled && !slices.Contains(expelled, memberPeerID(m))
 	})
-	return r.report(c.OutOrStdout(), after)
+	return r.printResult(c.OutOrStdout(), after)
 }
 
-func rotate(ctx context.Context, client *control.Client, is control.Secret, in []identity.Rotation, key identity.Operator, expelled []peer.ID) (after control.Secret, err error) {
-	root, err := identity.ClusterOf(is.Root)
+func rotateSecret(ctx context.Context, client *control.Client, status control.Secret, in []identity.Rotation, key identity.Operator, expelled []peer.ID) (after control.Secret, err error) {
+	root, err := identity.ClusterOf(status.Root)
 	if err != nil {
 		return after, err
 	}
-	members := make([]peer.ID, len(is.Members))
-	for i, m := range is.Members {
-		members[i] = peerOf(m)
+	members := make([]peer.ID, len(status.Members))
+	for i, m := range status.Members {
+		members[i] = memberPeerID(m)
 	}
 	secret := identity.NewSecret()
 	statement, err := identity.RotateOver(key, root, in, secret, members, expelled)
@@ -165,8 +165,8 @@ func rotate(ctx context.Context, client *control.Client, is control.Secret, in [
 	return client.Rotate(ctx, control.Rotation{Rotation: statement.Marshal(), Secret: secret.Encode()})
 }
 
-// peerOf returns a member's ID; "" if the node sent an invalid one, which no rotation lists.
-func peerOf(m control.SecretMember) peer.ID {
+// memberPeerID returns a member's ID; "" if the node sent an invalid one, which no rotation lists.
+func memberPeerID(m control.SecretMember) peer.ID {
 	id, err := peer.Decode(m.ID)
 	if err != nil {
 		return ""
@@ -174,11 +174,11 @@ func peerOf(m control.SecretMember) peer.ID {
 	return id
 }
 
-// expelled returns the IDs of the nodes that are to be expelled.
-func (r *rotation) expelled(is control.Secret) (all []peer.ID, err error) {
-	for _, name := range r.without {
+// resolveExpelled returns the IDs of the nodes that are to be expelled.
+func (r *secretRotation) resolveExpelled(status control.Secret) (all []peer.ID, err error) {
+	for _, name := range r.nodesToExpel {
 		var found []control.SecretMember
-		for _, m := range is.Members {
+		for _, m := range status.Members {
 			if m.ID == name || m.Name == name {
 				found = append(found, m)
 			}
@@ -187,7 +187,7 @@ func (r *rotation) expelled(is control.Secret) (all []peer.ID, err error) {
 		case len(found) > 1:
 			return nil, fmt.Errorf("%s: %d nodes have this name: give a node ID from \"filch nodes\" instead", render.Sanitize(name), len(found))
 		case len(found) == 1:
-			all = append(all, peerOf(found[0]))
+			all = append(all, memberPeerID(found[0]))
 			continue
 		}
 		id, err := peer.Decode(name)
@@ -199,9 +199,9 @@ func (r *rotation) expelled(is control.Secret) (all []peer.ID, err error) {
 	return all, nil
 }
 
-// membersOf returns the names of the members that fit.
-func membersOf(is control.Secret, fits func(control.SecretMember) bool) (all []string) {
-	for _, m := range is.Members {
+// matchingMemberNames returns the names of the members that fit.
+func matchingMemberNames(status control.Secret, fits func(control.SecretMember) bool) (all []string) {
+	for _, m := range status.Members {
 		if fits(m) {
 			all = append(all, render.Sanitize(m.Name))
 		}
@@ -209,9 +209,9 @@ func membersOf(is control.Secret, fits func(control.SecretMember) bool) (all []s
 	return all
 }
 
-func (r *rotation) report(w io.Writer, is control.Secret) error {
+func (r *secretRotation) printResult(w io.Writer, status control.Secret) error {
 	has := func(what string) []string {
-		return membersOf(is, func(m control.SecretMember) bool { return m.Has == what })
+		return matchingMemberNames(status, func(m control.SecretMember) bool { return m.Has == what })
 	}
 	text := fmt.Sprintf("the cluster has a new secret, and %d of its nodes have received it; earlier join strings no longer work\n", len(has(control.HasSecret)))
 	for _, line := range []struct{ what, says string }{
@@ -227,11 +227,11 @@ func (r *rotation) report(w io.Writer, is control.Secret) error {
 	return err
 }
 
-// maxKeyFile bounds what is read of an operator key, in bytes.
-const maxKeyFile = 64 << 10
+// maxKeyFileSize bounds what is read of an operator key, in bytes.
+const maxKeyFileSize = 64 << 10
 
-// key reads the operator key. Where the cluster has none yet, and the file is missing, it makes one, which is on the disk before it is used.
-func (r *rotation) key(first bool, stdin io.Reader, errs io.Writer) (key identity.Operator, err error) {
+// loadOrCreateKey reads the operator key. Where the cluster has none yet, and the file is missing, it makes one, which is on the disk before it is used.
+func (r *secretRotation) loadOrCreateKey(first bool, stdin io.Reader, errs io.Writer) (key identity.Operator, err error) {
 	name := r.keyFile
 	if name == "-" {
 		return parseKey(stdin, "standard input")
@@ -262,7 +262,7 @@ func (r *rotation) key(first bool, stdin io.Reader, errs io.Writer) (key identit
 }
 
 func parseKey(r io.Reader, name string) (key identity.Operator, err error) {
-	text, err := usertext.ReadFrom(r, name, maxKeyFile)
+	text, err := usertext.ReadFrom(r, name, maxKeyFileSize)
 	if err != nil {
 		return key, err
 	}

@@ -21,33 +21,33 @@ type sshHost struct {
 	name   string // for the user: without the login name
 	target string // as the user gave it
 	facts  machines.Facts
-	ssh    *exec.Cmd
-	in     io.WriteCloser
-	out    *bufio.Reader
-	errs   lastLine
+	sshCmd *exec.Cmd
+	stdin  io.WriteCloser
+	stdout *bufio.Reader
+	stderr lastLineWriter
 }
 
 // logIn starts ssh, which may ask the user for passwords, and returns with what the machine says about itself.
 func logIn(ctx context.Context, target string) (*sshHost, error) {
 	command, script := machines.Command()
-	h := &sshHost{name: hostName(target), target: target, ssh: exec.CommandContext(ctx, "ssh", "-T", "--", target, command)} // a terminal would change the binary
-	h.ssh.Stderr = &h.errs
-	h.ssh.WaitDelay = time.Second // a shared connection (ControlPersist) stays behind, and keeps standard error open
+	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.CommandContext(ctx, "ssh", "-T", "--", target, command)} // a terminal would change the binary
+	h.sshCmd.Stderr = &h.stderr
+	h.sshCmd.WaitDelay = time.Second // a shared connection (ControlPersist) stays behind, and keeps standard error open
 	var err error
-	if h.in, err = h.ssh.StdinPipe(); err != nil {
+	if h.stdin, err = h.sshCmd.StdinPipe(); err != nil {
 		return h, err
 	}
-	out, err := h.ssh.StdoutPipe()
+	out, err := h.sshCmd.StdoutPipe()
 	if err != nil {
 		return h, err
 	}
-	h.out = bufio.NewReader(out)
-	if err := h.ssh.Start(); err != nil {
+	h.stdout = bufio.NewReader(out)
+	if err := h.sshCmd.Start(); err != nil {
 		return h, fmt.Errorf("cannot start ssh: %w", err)
 	}
-	_, _ = io.WriteString(h.in, script) // if that fails, the reading finds why
+	_, _ = io.WriteString(h.stdin, script) // if that fails, the reading finds why
 	if err = h.skipBanner(); err == nil {
-		h.facts, err = h.order("probe")
+		h.facts, err = h.sendCommand("probe")
 	}
 	if err != nil {
 		h.close()
@@ -57,25 +57,25 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 
 // skipBanner reads what the login prints before the script starts.
 func (h *sshHost) skipBanner() error {
-	var banner lastLine
+	var banner lastLineWriter
 	for {
-		line, err := h.out.ReadString('\n')
+		line, err := h.stdout.ReadString('\n')
 		if strings.TrimSpace(line) == machines.Ready {
 			return nil
 		}
 		_, _ = io.WriteString(&banner, line)
 		if err != nil {
 			why := "the login did not start a POSIX shell"
-			if said := banner.String(); said != "" {
-				why += ": " + render.Sanitize(said)
+			if message := banner.String(); message != "" {
+				why += ": " + render.Sanitize(message)
 			}
-			return h.ended(why)
+			return h.disconnectError(why)
 		}
 	}
 }
 
-// exitSSH is the exit code of ssh itself, and not of the other machine's shell.
-const exitSSH = 255
+// exitSSHFailed is the exit code of ssh itself, and not of the other machine's shell.
+const exitSSHFailed = 255
 
 // hostName returns the machine of what ssh logs in to.
 func hostName(target string) string {
@@ -83,19 +83,19 @@ func hostName(target string) string {
 	return render.Sanitize(cmp.Or(strings.TrimSuffix(strings.TrimPrefix(name, "ssh://"), "/"), target))
 }
 
-// order has the machine obey one line, with what follows it on standard input, and returns its answer.
-func (h *sshHost) order(line string, more ...io.Reader) (machines.Facts, error) {
-	_, sent := io.WriteString(h.in, line+"\n")
+// sendCommand has the machine obey one line, with what follows it on standard input, and returns its answer.
+func (h *sshHost) sendCommand(line string, more ...io.Reader) (machines.Facts, error) {
+	_, sendErr := io.WriteString(h.stdin, line+"\n")
 	for _, r := range more {
-		if sent == nil {
-			_, sent = io.Copy(h.in, r)
+		if sendErr == nil {
+			_, sendErr = io.Copy(h.stdin, r)
 		}
 	}
 	facts := make(machines.Facts) // also if not all was sent: the machine says why
 	for {
-		line, err := h.out.ReadString('\n')
+		line, err := h.stdout.ReadString('\n')
 		if err != nil {
-			return facts, h.ended("the ssh connection closed unexpectedly: try again")
+			return facts, h.disconnectError("the ssh connection closed unexpectedly: try again")
 		}
 		line = strings.TrimSpace(line)
 		if why, failed := strings.CutPrefix(line, "failed "); failed {
@@ -108,54 +108,54 @@ func (h *sshHost) order(line string, more ...io.Reader) (machines.Facts, error) 
 	}
 }
 
-// ended returns why the connection has ended: the last message of ssh or of the shell, and else the text otherwise.
-func (h *sshHost) ended(otherwise string) error {
+// disconnectError returns why the connection has ended: the last message of ssh or of the shell, and else the text otherwise.
+func (h *sshHost) disconnectError(fallback string) error {
 	h.close()
-	switch said := h.errs.String(); {
-	case said == machines.Ready: // earlier lines are the login's
-	case said != "":
-		return errors.New(render.Sanitize(said))
-	case h.ssh.ProcessState.ExitCode() == exitSSH:
+	switch message := h.stderr.String(); {
+	case message == machines.Ready: // earlier lines are the login's
+	case message != "":
+		return errors.New(render.Sanitize(message))
+	case h.sshCmd.ProcessState.ExitCode() == exitSSHFailed:
 		return fmt.Errorf("cannot log in: run \"ssh %s\" to see why", render.Sanitize(h.target))
 	}
-	return errors.New(otherwise)
+	return errors.New(fallback)
 }
 
 // close ends the login. What was begun on the machine has come to its end then.
 func (h *sshHost) close() {
-	h.in.Close()
-	_, _ = io.Copy(io.Discard, h.out)
-	_ = h.ssh.Wait() // its exit code is that of the last order, which has answered
+	h.stdin.Close()
+	_, _ = io.Copy(io.Discard, h.stdout)
+	_ = h.sshCmd.Wait() // its exit code is that of the last order, which has answered
 }
 
-// A lastLine keeps the last line with text that was written to it. It is safe for concurrent use.
-type lastLine struct {
-	mu   sync.Mutex
-	last string
-	part string // without its end yet
+// A lastLineWriter keeps the last line with text that was written to it. It is safe for concurrent use.
+type lastLineWriter struct {
+	mu      sync.Mutex
+	last    string
+	partial string // without its end yet
 }
 
-// maxSaid bounds what is kept of a line, in bytes.
-const maxSaid = 1 << 10
+// maxLineLength bounds what is kept of a line, in bytes.
+const maxLineLength = 1 << 10
 
 // Write implements io.Writer.
-func (l *lastLine) Write(p []byte) (int, error) {
+func (l *lastLineWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lines := strings.Split(l.part+string(p), "\n")
+	lines := strings.Split(l.partial+string(p), "\n")
 	for _, line := range lines[:len(lines)-1] {
 		if line = strings.TrimSpace(line); line != "" {
-			l.last = line[:min(len(line), maxSaid)]
+			l.last = line[:min(len(line), maxLineLength)]
 		}
 	}
-	l.part = lines[len(lines)-1]
-	l.part = l.part[:min(len(l.part), maxSaid)]
+	l.partial = lines[len(lines)-1]
+	l.partial = l.partial[:min(len(l.partial), maxLineLength)]
 	return len(p), nil
 }
 
 // String returns the line.
-func (l *lastLine) String() string {
+func (l *lastLineWriter) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return cmp.Or(strings.TrimSpace(l.part), l.last)
+	return cmp.Or(strings.TrimSpace(l.partial), l.last)
 }

@@ -45,8 +45,8 @@ func TestWhatALoginPrintsIsNoAnswer(t *testing.T) {
 		if err != nil || h.facts["os"] == "" {
 			t.Fatalf("%s: %v, %v", script, h.facts, err)
 		}
-		h.in.Close()
-		if _, err := h.order("probe"); err == nil || !strings.Contains(err.Error(), "the ssh connection closed") {
+		h.stdin.Close()
+		if _, err := h.sendCommand("probe"); err == nil || !strings.Contains(err.Error(), "the ssh connection closed") {
 			t.Errorf("%s: after the end: %v", script, err)
 		}
 	}
@@ -56,7 +56,7 @@ func TestWhatALoginPrintsIsNoAnswer(t *testing.T) {
 func TestAddedHostsByName(t *testing.T) {
 	useSSH(t, "")
 	for _, h := range []addedHost{{"10.0.0.2", "A"}, {"pi@kitchen", "A"}, {"ann@lab", "B"}, {"bob@lab", "C"}, {"pc", "D"}, {"ann@pc", "E"}, {"gone", "F"}} {
-		if err := rememberHost(h.target, h.id); err != nil {
+		if err := rememberHost(h.target, h.nodeID); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,7 +71,7 @@ func TestAddedHostsByName(t *testing.T) {
 		"kitchen": {"pi@kitchen", "A"}, "root@kitchen": {"root@kitchen", ""}, "10.0.0.2": {"10.0.0.2", ""},
 		"lab": {"lab", ""}, "pc": {"pc", "D"}, "gone": {"gone", ""},
 	} {
-		if got := addedAs(all, name); got != want {
+		if got := findAddedHost(all, name); got != want {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}
 	}
@@ -101,7 +101,7 @@ func TestASharedConnectionDoesNotHoldUp(t *testing.T) {
 	if syscall.Kill(pid, 0) != nil || time.Since(begun) > time.Minute {
 		t.Errorf("it waited %v for the process that ssh has left", time.Since(begun))
 	}
-	if _, err := h.order("probe"); err == nil {
+	if _, err := h.sendCommand("probe"); err == nil {
 		t.Error("an order after the end is obeyed")
 	}
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// nodeLog is the file in the data directory that a node without a terminal logs to.
-const nodeLog = "log"
+// nodeLogFile is the file in the data directory that a node without a terminal logs to.
+const nodeLogFile = "log"
 
-// startPatience is how long a node that was started here may take to answer.
-const startPatience = 30 * time.Second
+// nodeStartTimeout is how long a node that was started here may take to answer.
+const nodeStartTimeout = 30 * time.Second
 
 // findOrStartNode returns a client of this machine's node. If there is none, it starts one that outlives this process and runs no commands of others.
 func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*control.Client, error) {
@@ -40,7 +40,7 @@ func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*co
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	log, err := os.OpenFile(filepath.Join(dir, nodeLog), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	log, err := os.OpenFile(filepath.Join(dir, nodeLogFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return nil, err
 	}
@@ -50,13 +50,13 @@ func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*co
 		return nil, err
 	}
 	up := exec.Command(self, "up", "--data-dir", dir) // prints the join string, which no file is to have
-	up.Stderr, up.SysProcAttr = log, detached()
+	up.Stderr, up.SysProcAttr = log, detachedProcAttr()
 	if err := up.Start(); err != nil {
 		return nil, err
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- up.Wait() }()
-	patience := time.After(startPatience)
+	timeout := time.After(nodeStartTimeout)
 	for {
 		if client, err := l.Find(ctx); err == nil {
 			if _, err := client.Node(ctx); err == nil {
@@ -66,19 +66,19 @@ func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*co
 		}
 		select {
 		case <-ended:
-			return nil, fmt.Errorf("this machine's node failed to start: %s", lastOf(log.Name()))
-		case <-patience:
+			return nil, fmt.Errorf("this machine's node failed to start: %s", lastLogLine(log.Name()))
+		case <-timeout:
 			return nil, fmt.Errorf("this machine's node does not respond: see its log, %s", log.Name())
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(startPatience / 300):
+		case <-time.After(nodeStartTimeout / 300):
 		}
 	}
 }
 
-// lastOf returns the last line of a log.
-func lastOf(path string) string {
-	var last lastLine
+// lastLogLine returns the last line of a log.
+func lastLogLine(path string) string {
+	var last lastLineWriter
 	if f, err := os.Open(path); err == nil {
 		defer f.Close()
 		_, _ = io.Copy(&last, f)

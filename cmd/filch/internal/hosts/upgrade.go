@@ -16,11 +16,11 @@ import (
 )
 
 // An upgrade is what "filch upgrade" was asked for.
-type upgrade struct{ force, back bool }
+type upgradeOptions struct{ force, rollBack bool }
 
 // NewUpgradeCmd returns the command "filch upgrade".
 func NewUpgradeCmd() *cobra.Command {
-	var u upgrade
+	var u upgradeOptions
 	c := &cobra.Command{
 		Use:   "upgrade [flags] [host…]",
 		Short: "Install this release on the machines that you added",
@@ -35,21 +35,21 @@ The upgrade stops at the first machine that fails.`,
 		Example: "  filch upgrade\n  filch upgrade pc2 --back",
 		Args:    cli.Arguments(0, 1<<10, "the machines' ssh destinations"),
 		RunE: func(c *cobra.Command, args []string) error {
-			return u.all(cli.ContextOf(c), args, c.OutOrStdout(), c.ErrOrStderr())
+			return u.upgradeHosts(cli.ContextOf(c), args, c.OutOrStdout(), c.ErrOrStderr())
 		},
 	}
 	c.Flags().BoolVar(&u.force, "force", false, "install this release even on machines that have a newer release")
-	c.Flags().BoolVar(&u.back, "back", false, "roll back to the release that was installed before the last upgrade")
+	c.Flags().BoolVar(&u.rollBack, "back", false, "roll back to the release that was installed before the last upgrade")
 	return c
 }
 
-func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer) error {
+func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out, errs io.Writer) error {
 	added, err := listAddedHosts()
 	if err != nil {
 		return err
 	}
 	for i, target := range targets {
-		targets[i] = addedAs(added, target).target
+		targets[i] = findAddedHost(added, target).target
 	}
 	if len(targets) == 0 {
 		for _, h := range added {
@@ -59,7 +59,7 @@ func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer
 	if len(targets) == 0 {
 		return errors.New("upgrade: no machines were added from this machine: give the ssh destinations of the machines to upgrade")
 	}
-	r := newHostReport(out, errs, targets)
+	r := newProgressReport(out, errs, targets)
 	hosts := logInAll(ctx, targets, r)
 	defer func() {
 		for _, h := range hosts {
@@ -69,24 +69,24 @@ func (u *upgrade) all(ctx context.Context, targets []string, out, errs io.Writer
 	failed := ""
 	for _, h := range hosts {
 		if failed != "" {
-			r.ended(h.name, fmt.Sprintf("was skipped, because %s failed", failed), nil)
+			r.printResult(h.name, fmt.Sprintf("was skipped, because %s failed", failed), nil)
 			continue
 		}
-		text, err := u.one(ctx, h, r)
-		r.ended(h.name, text, err)
+		text, err := u.upgradeHost(ctx, h, r)
+		r.printResult(h.name, text, err)
 		if refused := machines.Refusal(""); err != nil && !errors.As(err, &refused) {
 			failed = h.name
 		}
 	}
 	err = r.close()
-	if !u.back {
-		mentionOwnNode(ctx, errs)
+	if !u.rollBack {
+		warnIfLocalReleaseDiffers(ctx, errs)
 	}
 	return err
 }
 
-// mentionOwnNode prints a line if the node of this machine, which no upgrade restarts, has another release than this program.
-func mentionOwnNode(ctx context.Context, errs io.Writer) {
+// warnIfLocalReleaseDiffers prints a line if the node of this machine, which no upgrade restarts, has another release than this program.
+func warnIfLocalReleaseDiffers(ctx context.Context, errs io.Writer) {
 	client, err := new(cli.LocalNode).Find(ctx)
 	if err != nil {
 		return
@@ -96,26 +96,26 @@ func mentionOwnNode(ctx context.Context, errs io.Writer) {
 	}
 }
 
-// one upgrades a machine, and says what it has now.
-func (u *upgrade) one(ctx context.Context, h *sshHost, r *hostReport) (string, error) {
+// upgradeHost upgrades a machine, and says what it has now.
+func (u *upgradeOptions) upgradeHost(ctx context.Context, h *sshHost, r *progressReport) (string, error) {
 	arch, err := h.facts.Arch()
 	if err != nil {
 		return "", err
 	}
 	own := staticBinary{}
-	if !u.back {
+	if !u.rollBack {
 		if own, err = binaryFor(arch); err != nil {
 			return "", err
 		}
 	}
-	do, err := h.facts.Upgrade(ownRelease(), own.sum, u.force || u.back)
+	plan, err := h.facts.Upgrade(ownRelease(), own.checksum, u.force || u.rollBack)
 	switch {
 	case err != nil:
 		return "", err
-	case do.Current:
+	case plan.Current:
 		return "already has this release", nil
-	case u.back:
-		_, err = h.order("back")
+	case u.rollBack:
+		_, err = h.sendCommand("back")
 	default:
 		err = sendBinary(h, r)
 	}
@@ -125,24 +125,24 @@ func (u *upgrade) one(ctx context.Context, h *sshHost, r *hostReport) (string, e
 	if err := drainHost(ctx, h, r); err != nil {
 		return "", err
 	}
-	r.doing(h.name, "restarting")
-	if _, err := h.order("swap"); err != nil {
+	r.setStep(h.name, "restarting")
+	if _, err := h.sendCommand("swap"); err != nil {
 		return "", err
 	}
-	if u.back {
+	if u.rollBack {
 		return "rolled back to the previous release", nil
 	}
 	return "upgraded", nil
 }
 
-// drainSeconds is how often a drain says what it waits for.
-const drainSeconds = 5
+// drainReportSeconds is how often a drain says what it waits for.
+const drainReportSeconds = 5
 
 // drainHost returns when nothing runs on a machine any more. It starts work again when the login ends.
-func drainHost(ctx context.Context, h *sshHost, r *hostReport) error {
-	r.doing(h.name, "draining")
+func drainHost(ctx context.Context, h *sshHost, r *progressReport) error {
+	r.setStep(h.name, "draining")
 	for {
-		answer, err := h.order(fmt.Sprint("drain ", drainSeconds))
+		answer, err := h.sendCommand(fmt.Sprint("drain ", drainReportSeconds))
 		if err != nil {
 			return err
 		}
@@ -150,7 +150,7 @@ func drainHost(ctx context.Context, h *sshHost, r *hostReport) error {
 		if !waits {
 			return nil
 		}
-		r.waiting(h.name, "is waiting for "+cmp.Or(render.Sanitize(what), "its running tasks"))
+		r.setWaitingStep(h.name, "is waiting for "+cmp.Or(render.Sanitize(what), "its running tasks"))
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -67,9 +67,9 @@ func NodeCell(name string) Cell { return TextCell(ShortNode(name)) }
 // ShortNode returns a node's name unchanged. If the cluster has forgotten the name and the API gives the node's ID
 // instead, ShortNode returns the end of the ID, which --on also accepts.
 func ShortNode(name string) string {
-	const idLength, idStart, kept = 52, "12D3KooW", 8
+	const idLength, idStart, suffixLength = 52, "12D3KooW", 8
 	if len(name) == idLength && strings.HasPrefix(name, idStart) {
-		return name[idLength-kept:]
+		return name[idLength-suffixLength:]
 	}
 	return name
 }
@@ -79,11 +79,11 @@ func BytesCell(n int64) Cell {
 	if n <= 0 {
 		return NoValue
 	}
-	return Cell{inUnits(n), float64(n)}
+	return Cell{formatBytes(n), float64(n)}
 }
 
-// inUnits renders bytes with two or three digits, in powers of 1024: 310M, 7.5G.
-func inUnits(n int64) string {
+// formatBytes renders bytes with two or three digits, in powers of 1024: 310M, 7.5G.
+func formatBytes(n int64) string {
 	v, units := float64(n)/1024, "KMGTPE"
 	for ; v >= 999.5; v /= 1024 {
 		units = units[1:]
@@ -115,8 +115,8 @@ func RoughDuration(seconds float64) string {
 	return two(day, "d", hour, "h")
 }
 
-// roundly renders an estimate in one unit, with at most two digits: 45s, 12m, 1.8h, 7d.
-func roundly(seconds float64) string {
+// formatEstimate renders an estimate in one unit, with at most two digits: 45s, 12m, 1.8h, 7d.
+func formatEstimate(seconds float64) string {
 	switch minutes, hours := seconds/60, seconds/3600; {
 	case seconds < 90:
 		return fmt.Sprintf("%.0fs", max(seconds, 0))
@@ -148,16 +148,16 @@ func Gauge(share float64, width int, t Tint) string {
 
 // Shares of a machine's memory or disk in use from which a figure is yellow, and red.
 const (
-	filling    = 0.8
-	nearlyFull = 0.95
+	yellowThreshold = 0.8
+	redThreshold    = 0.95
 )
 
 // FullnessTint returns green, yellow or red for the share of memory or disk space that is in use.
 func FullnessTint(share float64) Tint {
 	switch {
-	case share >= nearlyFull:
+	case share >= redThreshold:
 		return Red
-	case share >= filling:
+	case share >= yellowThreshold:
 		return Yellow
 	}
 	return Green

@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// shortRun is how much of a run's ID is shown: one in four billion is the same by chance.
-const shortRun = len("run-") + 8
+// shortRunIDLength is how much of a run's ID is shown: one in four billion is the same by chance.
+const shortRunIDLength = len("run-") + 8
 
 var stealColumns = []Column{
-	{Head: "LEVEL"}, {Head: "THIEF", Shorten: CutMiddle}, {Head: "VICTIM", Shorten: CutMiddle}, {Head: "HOME", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle}, runsColumn,
+	{Head: "LEVEL"}, {Head: "THIEF", Shorten: CutMiddle}, {Head: "VICTIM", Shorten: CutMiddle}, {Head: "HOME", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle}, commandColumn,
 	{Head: "TASKS"}, {Head: "FAILED"}, {Head: "TIME"},
 }
 
@@ -23,8 +23,8 @@ func (p Page) StealTable(s control.Steals) string {
 	var order []string
 	for _, x := range s.Steals {
 		rows = append(rows, []Cell{
-			TextCell(x.Level), NodeCell(x.Thief), NodeCell(x.Victim), NodeCell(homeName(x)), TextCell(x.Job), TextCell(Clip(x.Runs)),
-			CountCell(int(x.Tasks)), FailedCell(int(x.Failed)), {Text: duration(x.Seconds)},
+			TextCell(x.Level), NodeCell(x.Thief), NodeCell(x.Victim), NodeCell(stealHomeName(x)), TextCell(x.Job), TextCell(Clip(x.Runs)),
+			CountCell(int(x.Tasks)), FailedCell(int(x.Failed)), {Text: formatSeconds(x.Seconds)},
 		})
 		if _, there := byLevel[x.Level]; !there {
 			order = append(order, x.Level)
@@ -41,20 +41,20 @@ func (p Page) StealTable(s control.Steals) string {
 	return p.Table(stealColumns, rows) + strings.Join(sums, ", ") + "\n"
 }
 
-// homeName names the home of the tasks; for a run at a node that is unknown here, it is the beginning of the run's ID.
-func homeName(x control.Steal) string {
+// stealHomeName names the home of the tasks; for a run at a node that is unknown here, it is the beginning of the run's ID.
+func stealHomeName(x control.Steal) string {
 	if x.Home == x.HomeID && strings.HasPrefix(x.Home, "run-") {
-		return Sanitize(x.Home[:min(len(x.Home), shortRun)])
+		return Sanitize(x.Home[:min(len(x.Home), shortRunIDLength)])
 	}
 	return Sanitize(x.Home)
 }
 
-var wholeJobID = regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
+var fullJobIDPattern = regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
 
 // ExplanationText renders what happened to a task. Jobs have their short names where members make these unambiguous.
 func ExplanationText(e control.Explanation, members []control.Member) string {
 	short := func(text string) string {
-		return wholeJobID.ReplaceAllStringFunc(text, func(id string) string { return QualifiedJobRef(members, id) })
+		return fullJobIDPattern.ReplaceAllStringFunc(text, func(id string) string { return QualifiedJobRef(members, id) })
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n", short(e.Task))
@@ -64,7 +64,7 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 	if r := e.Run; r != nil {
 		state := "running"
 		if r.Ended != nil {
-			state = "ended " + since(*r.Ended) + " ago"
+			state = "ended " + formatTimeSince(*r.Ended) + " ago"
 		}
 		fmt.Fprintf(&b, "run    %s: %s; its tasks are counted from 1\n", DashIfBlank(Sanitize(r.Name)), state)
 	}
@@ -74,11 +74,11 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 	}
 	fmt.Fprintf(&b, "state  %s", e.State)
 	if t := e.Running; t != nil && t.RanSeconds > 0 {
-		fmt.Fprintf(&b, " on %s for %s", NodeCell(t.Host).Text, duration(t.RanSeconds))
+		fmt.Fprintf(&b, " on %s for %s", NodeCell(t.Host).Text, formatSeconds(t.RanSeconds))
 	}
 	b.WriteByte('\n')
 	if t := e.Ended; t != nil && t.Host != "" {
-		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", NodeCell(t.Host).Text, *t.Exit, duration(t.RanSeconds))
+		fmt.Fprintf(&b, "ended  on %s, exit %d, after %s\n", NodeCell(t.Host).Text, *t.Exit, formatSeconds(t.RanSeconds))
 	}
 	if t := e.Ended; t != nil && t.Tries > 1 {
 		fmt.Fprintf(&b, "tries  %d\n", t.Tries)
@@ -94,7 +94,7 @@ func ExplanationText(e control.Explanation, members []control.Member) string {
 	}
 	for _, p := range e.Peers {
 		m := control.Member{Level: p.Level, LevelReason: p.LevelReason, RTTSeconds: p.RTTSeconds, FreeCores: p.FreeCores, AgeSeconds: p.AgeSeconds}
-		fmt.Fprintf(&b, "node   %s: %s, %s, rtt %s, %s cores free as of %s ago\n", Sanitize(p.Name), p.State, levelOf(m), rttOf(m), freeOf(m), ageOf(m))
+		fmt.Fprintf(&b, "node   %s: %s, %s, rtt %s, %s cores free as of %s ago\n", Sanitize(p.Name), p.State, formatLevel(m), formatRTT(m), formatFreeCores(m), formatReportAge(m))
 	}
 	return b.String()
 }

@@ -25,9 +25,9 @@ func (e *ExplainedFailures) Reason(f *control.FailedJob) string {
 		return f.Runs
 	}
 	t := &f.First[0]
-	const most = 200 // letters
+	const maxRunes = 200 // letters
 	why := []rune(cmp.Or(firstLine(t.Reason), e.LastWords[t.ID], t.Runs))
-	return string(why[:min(len(why), most)])
+	return string(why[:min(len(why), maxRunes)])
 }
 
 // OutlivedItsNode reports whether a run outlived its node, which therefore did not count its later tasks.
@@ -47,12 +47,12 @@ func (p Page) FailuresText(e *ExplainedFailures, members []control.Member, now t
 		f := &e.Jobs[i]
 		job := QualifiedJobRef(members, f.ID)
 		if f.Run != "" {
-			job = strings.TrimSuffix(job, ShortJob(f.ID)) + f.Run[:min(len(f.Run), shortRun)]
+			job = strings.TrimSuffix(job, ShortJob(f.ID)) + f.Run[:min(len(f.Run), shortRunIDLength)]
 		}
 		word, exit, host := job, NoValue, NoValue
 		if len(f.First) > 0 {
 			t := &f.First[0]
-			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCell(t), NodeCell(t.Host)
+			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCodeCell(t), NodeCell(t.Host)
 		}
 		if f.Outputs && len(f.First) > 0 && hint == "" {
 			hint = fmt.Sprintf("to see a task's output: filch logs %s\nto see the output of all failed tasks in its job: filch logs --state failed %s\n", word, job)
@@ -121,12 +121,12 @@ func JobsOfLostNode(l *control.LostNode) string {
 
 // SilentNodesText returns a line for each of the first few nodes that did not answer. follows describes the
 // consequence.
-func SilentNodesText(all []control.Silent, follows string) (text string) {
+func SilentNodesText(all []control.Silent, consequence string) (text string) {
 	for i, s := range all {
-		if i == maxNodesNamed {
+		if i == maxNodesListed {
 			return text + fmt.Sprintf("%d more nodes did not answer\n", len(all)-i)
 		}
-		text += fmt.Sprintf("%s: %s: %s\n", NodeCell(s.Node).Text, follows, Sanitize(s.Why))
+		text += fmt.Sprintf("%s: %s: %s\n", NodeCell(s.Node).Text, consequence, Sanitize(s.Why))
 	}
 	return text
 }

@@ -19,11 +19,11 @@ func CurrentGauges(m *control.Member) control.Gauges {
 }
 
 // CPUCell returns the cell for a machine's CPU use, with a gauge of width meter.
-func CPUCell(g *control.Gauges, meter int) Cell {
+func CPUCell(g *control.Gauges, gaugeWidth int) Cell {
 	if g.CPUPercent == nil {
 		return NoValue
 	}
-	return PercentCell(float64(*g.CPUPercent)/100, meter, Cyan)
+	return PercentCell(float64(*g.CPUPercent)/100, gaugeWidth, Cyan)
 }
 
 // MemoryShare returns how much of the machine's memory is in use, from 0 to 1.
@@ -36,9 +36,9 @@ func memoryCell(m *control.Member, g *control.Gauges) Cell {
 	share, known := MemoryShare(g)
 	switch {
 	case known:
-		return Cell{FullnessTint(share).Apply(inUnits(g.MemoryBytes)) + "/" + inUnits(g.MemoryBytes+g.MemoryFreeBytes), share}
+		return Cell{FullnessTint(share).Apply(formatBytes(g.MemoryBytes)) + "/" + formatBytes(g.MemoryBytes+g.MemoryFreeBytes), share}
 	case m.MemoryBytes > 0:
-		return Cell{"-/" + inUnits(m.MemoryBytes), NoValue.Rank}
+		return Cell{"-/" + formatBytes(m.MemoryBytes), NoValue.Rank}
 	}
 	return NoValue
 }
@@ -49,17 +49,17 @@ func DiskCell(g *control.Gauges) Cell {
 	case g.DiskSizeBytes == 0:
 		return NoValue
 	case g.DiskFilling:
-		return Cell{Red.Apply(inUnits(g.DiskFreeBytes) + "!"), 1 / (1 + free)}
+		return Cell{Red.Apply(formatBytes(g.DiskFreeBytes) + "!"), 1 / (1 + free)}
 	default:
-		return Cell{inUnits(g.DiskFreeBytes), -free}
+		return Cell{formatBytes(g.DiskFreeBytes), -free}
 	}
 }
 
 // DiskOutlook describes the free space of a disk, and when the disk is expected to be full.
 func DiskOutlook(g *control.Gauges) string {
-	text := inUnits(g.DiskFreeBytes) + " of " + inUnits(g.DiskSizeBytes) + " free"
+	text := formatBytes(g.DiskFreeBytes) + " of " + formatBytes(g.DiskSizeBytes) + " free"
 	if g.DiskFullSeconds != nil {
-		text += ", full in about " + roundly(*g.DiskFullSeconds)
+		text += ", full in about " + formatEstimate(*g.DiskFullSeconds)
 	}
 	return text
 }
@@ -81,15 +81,15 @@ func LoadCell(m *control.Member) Cell {
 	if m.State == control.StateFailed {
 		return NoValue
 	}
-	c := Cell{Text: strings.TrimSuffix(loadOf(*m), " surplus"), Rank: NoValue.Rank}
+	c := Cell{Text: strings.TrimSuffix(formatLoad(*m), " surplus"), Rank: NoValue.Rank}
 	if m.Load != nil {
 		c.Rank = m.Load.QueuedCoreSeconds
 	}
 	return c
 }
 
-// heldCell counts the devices that are held, and all.
-func heldCell(g *control.Gauges) Cell {
+// devicesInUseCell counts the devices that are held, and all.
+func devicesInUseCell(g *control.Gauges) Cell {
 	if len(g.Devices) == 0 {
 		return NoValue
 	}
@@ -102,8 +102,8 @@ func heldCell(g *control.Gauges) Cell {
 	return Cell{fmt.Sprintf("%d/%d", held, len(g.Devices)), float64(held)}
 }
 
-// holdings returns a node's devices, with those of one kind and one holder as one entry: gpu=0,1.
-func holdings(g *control.Gauges) (all []control.HeldDevice) {
+// groupDevices returns a node's devices, with those of one kind and one holder as one entry: gpu=0,1.
+func groupDevices(g *control.Gauges) (all []control.HeldDevice) {
 next:
 	for _, d := range g.Devices {
 		kind, index, _ := strings.Cut(d.Name, "=")
@@ -118,8 +118,8 @@ next:
 	return all
 }
 
-// holderOf names the job that has a device.
-func holderOf(d control.HeldDevice) string {
+// deviceJobLabel names the job that has a device.
+func deviceJobLabel(d control.HeldDevice) string {
 	if !d.Held {
 		return "free"
 	}
@@ -129,8 +129,8 @@ func holderOf(d control.HeldDevice) string {
 // HoldersCell returns a cell that names the jobs that hold a node's devices, as in "0,1 train (vision); 2 free".
 func HoldersCell(g *control.Gauges) Cell {
 	var parts, free []string
-	for _, d := range holdings(g) {
-		part := strings.TrimPrefix(d.Name, "gpu=") + " " + holderOf(d)
+	for _, d := range groupDevices(g) {
+		part := strings.TrimPrefix(d.Name, "gpu=") + " " + deviceJobLabel(d)
 		if d.For != "" {
 			part += " (" + d.For + ")"
 		}
@@ -140,5 +140,5 @@ func HoldersCell(g *control.Gauges) Cell {
 			free = append(free, part)
 		}
 	}
-	return Cell{TextCell(strings.Join(append(parts, free...), "; ")).Text, heldCell(g).Rank}
+	return Cell{TextCell(strings.Join(append(parts, free...), "; ")).Text, devicesInUseCell(g).Rank}
 }

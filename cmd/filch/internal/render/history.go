@@ -19,26 +19,26 @@ func JobOfSpan(h *control.History, s *control.Span) control.ActiveJob {
 }
 
 // A stint is all that one node ran of one job.
-type stint struct {
+type jobSummary struct {
 	control.ActiveJob
-	from, to    time.Time
-	tasks       map[string]int // by state
-	coreSeconds float64
+	firstStart, lastEnd time.Time
+	tasksByState        map[string]int // by state
+	coreSeconds         float64
 }
 
-// stintsOf sums up the spans of a node by job, in the order of their first starts.
-func stintsOf(h *control.History) (all []*stint) {
-	byJob := make(map[int]*stint)
+// summarizeByJob sums up the spans of a node by job, in the order of their first starts.
+func summarizeByJob(h *control.History) (all []*jobSummary) {
+	byJob := make(map[int]*jobSummary)
 	for _, s := range h.Spans {
 		sum := byJob[s.Job]
 		if sum == nil {
-			sum = &stint{ActiveJob: JobOfSpan(h, &s), from: s.Start, tasks: make(map[string]int)}
+			sum = &jobSummary{ActiveJob: JobOfSpan(h, &s), firstStart: s.Start, tasksByState: make(map[string]int)}
 			byJob[s.Job], all = sum, append(all, sum)
 		}
-		if end := s.Start.Add(time.Duration(s.Seconds * float64(time.Second))); end.After(sum.to) {
-			sum.to = end
+		if end := s.Start.Add(time.Duration(s.Seconds * float64(time.Second))); end.After(sum.lastEnd) {
+			sum.lastEnd = end
 		}
-		sum.tasks[s.State] += int(s.Tasks)
+		sum.tasksByState[s.State] += int(s.Tasks)
 		sum.coreSeconds += s.CoreSeconds
 	}
 	return all
@@ -46,7 +46,7 @@ func stintsOf(h *control.History) (all []*stint) {
 
 var historyColumns = []Column{
 	{Head: "NODE", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle, DropOrder: 1}, nameColumn, {Head: "FROM"}, {Head: "TO"}, {Head: "TASKS"}, {Head: "FAILED"}, {Head: "LOST", OmitIfEmpty: true},
-	{Head: "CORE-TIME", DropOrder: 5}, userColumn, tenantColumn, runsColumn,
+	{Head: "CORE-TIME", DropOrder: 5}, userColumn, tenantColumn, commandColumn,
 }
 
 // HistoryTable draws the table of "filch history".
@@ -54,12 +54,12 @@ func (p Page) HistoryTable(all control.Histories, members []control.Member, now 
 	var rows [][]Cell
 	for i := range all.Nodes {
 		h := &all.Nodes[i]
-		for _, s := range stintsOf(h) {
-			to, sum := ClockTime(s.to, now), 0
-			if s.tasks[control.TaskRunning] > 0 {
+		for _, s := range summarizeByJob(h) {
+			to, sum := ClockTime(s.lastEnd, now), 0
+			if s.tasksByState[control.TaskRunning] > 0 {
 				to = "now"
 			}
-			for _, n := range s.tasks {
+			for _, n := range s.tasksByState {
 				sum += n
 			}
 			job := QualifiedJobRef(members, s.ID)
@@ -67,8 +67,8 @@ func (p Page) HistoryTable(all control.Histories, members []control.Member, now 
 				job = ShortNode(home) + "/" + number
 			}
 			rows = append(rows, []Cell{
-				NodeCell(h.Node), TextCell(job), TextCell(control.NameOrProgram(s.Name, s.Runs)), {Text: ClockTime(s.from, now)}, {Text: to},
-				CountCell(sum), FailedCell(s.tasks[control.TaskFailed]), {Text: number(s.tasks[control.SpanLost])}, {Text: RoughDuration(s.coreSeconds)},
+				NodeCell(h.Node), TextCell(job), TextCell(control.NameOrProgram(s.Name, s.Runs)), {Text: ClockTime(s.firstStart, now)}, {Text: to},
+				CountCell(sum), FailedCell(s.tasksByState[control.TaskFailed]), {Text: dashIfZero(s.tasksByState[control.SpanLost])}, {Text: RoughDuration(s.coreSeconds)},
 				TextCell(s.User), TextCell(s.Tenant), TextCell(Clip(s.Runs)),
 			})
 		}
@@ -93,7 +93,7 @@ func (p Page) UsageTable(all control.Usage, by []string) string {
 	var rows [][]Cell
 	for _, u := range all.Rows {
 		rows = append(rows, []Cell{
-			TextCell(u.Tenant), TextCell(u.User), {Text: hours(u.CoreHours)}, PercentCell(u.CoreHours/cmp.Or(cores, 1), 0, ""), {Text: hours(u.GPUHours)},
+			TextCell(u.Tenant), TextCell(u.User), {Text: formatHours(u.CoreHours)}, PercentCell(u.CoreHours/cmp.Or(cores, 1), 0, ""), {Text: formatHours(u.GPUHours)},
 			CountCell(int(u.Tasks)), FailedCell(int(u.Failed)),
 		})
 	}
@@ -104,12 +104,12 @@ func (p Page) UsageTable(all control.Usage, by []string) string {
 			rows[i] = slices.Delete(rows[i], without, without+1)
 		}
 	}
-	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", Sanitize(all.From), Sanitize(all.To), all.Nodes, all.Nodes+len(all.Silent), hours(cores), hours(gpus))
+	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", Sanitize(all.From), Sanitize(all.To), all.Nodes, all.Nodes+len(all.Silent), formatHours(cores), formatHours(gpus))
 	return p.Table(columns, rows) + total + SilentNodesText(all.Silent, "this node's usage is not included")
 }
 
-// hours renders a sum so that only nothing is 0.
-func hours(h float64) string {
+// formatHours renders a sum so that only nothing is 0.
+func formatHours(h float64) string {
 	switch {
 	case h == 0:
 		return "0"

@@ -31,7 +31,7 @@ func TimeLeftCell(j *control.Job) Cell {
 	case j.Waits != "":
 		return Cell{Yellow.Apply("waits"), math.Inf(1)}
 	case j.LeftRange != nil:
-		least, most := roundly(j.LeftRange[0]), roundly(j.LeftRange[1])
+		least, most := formatEstimate(j.LeftRange[0]), formatEstimate(j.LeftRange[1])
 		if least == most {
 			return Cell{"~" + most, j.LeftRange[1]}
 		}
@@ -42,10 +42,10 @@ func TimeLeftCell(j *control.Job) Cell {
 
 // Columns that several tables have.
 var (
-	nameColumn   = Column{Head: "NAME", Shorten: CutMiddle}
-	userColumn   = Column{Head: "USER", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
-	tenantColumn = Column{Head: "TENANT", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
-	runsColumn   = Column{Head: "RUNS", Shorten: CutEnd, DropOrder: 9}
+	nameColumn    = Column{Head: "NAME", Shorten: CutMiddle}
+	userColumn    = Column{Head: "USER", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
+	tenantColumn  = Column{Head: "TENANT", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
+	commandColumn = Column{Head: "RUNS", Shorten: CutEnd, DropOrder: 9}
 )
 
 // JobTable draws the jobs of one home node, with their short IDs.
@@ -58,12 +58,12 @@ func (p Page) JobTable(jobs []control.Job) string {
 		}
 		rows = append(rows, []Cell{
 			TextCell(ShortJob(j.ID)), TextCell(JobName(&j)), StateCell(j.State), CountCell(j.Tasks), CountCell(j.Done), FailedCell(j.Failed), CountCell(j.Cancelled),
-			AgeCell(j.Submitted, time.Now()), {Text: took(j.Submitted, j.Ended)}, TimeLeftCell(&j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
+			AgeCell(j.Submitted, time.Now()), {Text: formatElapsed(j.Submitted, j.Ended)}, TimeLeftCell(&j), TextCell(j.User), TextCell(j.Tenant), TextCell(runs),
 		})
 	}
 	return p.Table([]Column{
 		{Head: "JOB"}, nameColumn, {Head: "STATE"}, {Head: "TASKS"}, {Head: "DONE"}, {Head: "FAILED"}, {Head: "CANCELLED", DropOrder: 6}, {Head: "AGE", DropOrder: 1}, {Head: "TIME", DropOrder: 5},
-		{Head: "LEFT", DropOrder: 2, OmitIfEmpty: true}, userColumn, tenantColumn, runsColumn,
+		{Head: "LEFT", DropOrder: 2, OmitIfEmpty: true}, userColumn, tenantColumn, commandColumn,
 	}, rows)
 }
 
@@ -94,7 +94,7 @@ func TaskColumns(d *control.JobDetail) []Column {
 func TaskCells(d *control.JobDetail, t *control.Task, job string) []Cell {
 	ran, state, reason := NoValue, t.State, firstLine(t.Reason)
 	if t.Ended != nil && t.Host != "" || t.State == control.TaskRunning && t.RanSeconds > 0 {
-		ran = Cell{duration(t.RanSeconds), t.RanSeconds}
+		ran = Cell{formatSeconds(t.RanSeconds), t.RanSeconds}
 	}
 	if t.FrozenFor != "" {
 		state, reason = "frozen", t.FrozenFor+" is using its core"
@@ -102,14 +102,14 @@ func TaskCells(d *control.JobDetail, t *control.Task, job string) []Cell {
 	if t.Tries > 1 {
 		reason = strings.TrimSuffix(fmt.Sprintf("%d tries; %s", t.Tries, reason), "; ")
 	}
-	row := []Cell{{fmt.Sprintf("%s/%d", Sanitize(job), t.Index), -float64(t.Index)}, StateCell(state), exitCell(t), NodeCell(t.Host), ran}
+	row := []Cell{{fmt.Sprintf("%s/%d", Sanitize(job), t.Index), -float64(t.Index)}, StateCell(state), exitCodeCell(t), NodeCell(t.Host), ran}
 	if d.MemoryBytes > 0 {
-		row = append(row, Cell{usedOf(t.PeakBytes, d.MemoryBytes), float64(t.PeakBytes)})
+		row = append(row, Cell{formatMemoryUse(t.PeakBytes, d.MemoryBytes), float64(t.PeakBytes)})
 	}
 	return append(row, TextCell(Clip(t.Runs)), Cell{Text: Sanitize(Clip(reason))})
 }
 
-func exitCell(t *control.Task) Cell {
+func exitCodeCell(t *control.Task) Cell {
 	if t.Exit == nil || t.State == control.TaskCancelled {
 		return NoValue
 	}
@@ -125,7 +125,7 @@ func (p Page) RunTable(runs []control.Run) string {
 			state = "ended"
 		}
 		rows = append(rows, []Cell{
-			TextCell(r.ID[:min(len(r.ID), shortRun)]), TextCell(r.Name), StateCell(state), AgeCell(r.Started, time.Now()), {Text: took(r.Started, r.Ended)},
+			TextCell(r.ID[:min(len(r.ID), shortRunIDLength)]), TextCell(r.Name), StateCell(state), AgeCell(r.Started, time.Now()), {Text: formatElapsed(r.Started, r.Ended)},
 			TextCell(r.User), TextCell(r.Tenant), TextCell(Clip(r.Runs)),
 		})
 	}
@@ -166,13 +166,13 @@ func (p Page) WorkTable(all control.AllWork) string {
 	var rows [][]Cell
 	for _, j := range OpenJobs(all) {
 		rows = append(rows, []Cell{
-			NodeCell(j.Home), TextCell(cmp.Or(j.Run[:min(len(j.Run), shortRun)], ShortJob(j.ID))), TextCell(JobName(&j.Job)), StateCell(j.State), CountCell(j.Tasks),
+			NodeCell(j.Home), TextCell(cmp.Or(j.Run[:min(len(j.Run), shortRunIDLength)], ShortJob(j.ID))), TextCell(JobName(&j.Job)), StateCell(j.State), CountCell(j.Tasks),
 			CountCell(OpenTasks(&j.Job)), FailedCell(j.Failed), AgeCell(j.Submitted, time.Now()), TimeLeftCell(&j.Job), TextCell(j.User), TextCell(j.Tenant), TextCell(Clip(j.Runs)),
 		})
 	}
 	text := p.Table([]Column{
 		{Head: "NODE", Shorten: CutMiddle}, {Head: "JOB"}, nameColumn, {Head: "STATE"}, {Head: "TASKS"}, {Head: "OPEN"}, {Head: "FAILED"}, {Head: "AGE", DropOrder: 5},
-		{Head: "LEFT", DropOrder: 1, OmitIfEmpty: true}, userColumn, tenantColumn, runsColumn,
+		{Head: "LEFT", DropOrder: 1, OmitIfEmpty: true}, userColumn, tenantColumn, commandColumn,
 	}, rows)
 	for _, n := range all.Nodes {
 		if n.More > 0 {

@@ -33,10 +33,10 @@ func nodeCells(m *control.Member) []Cell {
 	}
 	state.Rank = float64(slices.Index([]string{control.StateAlive, control.StateLeft, control.StateSuspect, control.StateFailed}, m.State))
 	return []Cell{
-		TextCell(m.Name), state, TextCell(levelOf(*m)), measured(rttOf(*m), m.RTTSeconds), {number(m.Cores), float64(m.Cores)}, free, {loadOf(*m), LoadCell(m).Rank},
-		SpeedCell(&g), CPUCell(&g, 0), memoryCell(m, &g), DiskCell(&g), heldCell(&g),
-		TextCell(strings.Join(m.Has, " ")), TextCell(m.Arch), TextCell(strings.Join(m.Kinds, ",")), measured(ageOf(*m), m.AgeSeconds),
-		TextCell(labelsOf(*m)), TextCell(addressOf(*m)), TextCell(m.ID),
+		TextCell(m.Name), state, TextCell(formatLevel(*m)), measured(formatRTT(*m), m.RTTSeconds), {dashIfZero(m.Cores), float64(m.Cores)}, free, {formatLoad(*m), LoadCell(m).Rank},
+		SpeedCell(&g), CPUCell(&g, 0), memoryCell(m, &g), DiskCell(&g), devicesInUseCell(&g),
+		TextCell(strings.Join(m.Has, " ")), TextCell(m.Arch), TextCell(strings.Join(m.Kinds, ",")), measured(formatReportAge(*m), m.AgeSeconds),
+		TextCell(formatLabels(*m)), TextCell(formatAddress(*m)), TextCell(m.ID),
 	}
 }
 
@@ -48,8 +48,8 @@ func (p Page) NodeTable(members []control.Member) string {
 		m := &members[i]
 		rows = append(rows, nodeCells(m))
 		g := CurrentGauges(m)
-		for _, d := range holdings(&g) {
-			devices = append(devices, []Cell{TextCell(d.Name), TextCell(m.Name), TextCell(holderOf(d)), TextCell(d.For)})
+		for _, d := range groupDevices(&g) {
+			devices = append(devices, []Cell{TextCell(d.Name), TextCell(m.Name), TextCell(deviceJobLabel(d)), TextCell(d.For)})
 		}
 		if g.DiskFilling {
 			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", Sanitize(m.Name), DiskOutlook(&g))
@@ -59,7 +59,7 @@ func (p Page) NodeTable(members []control.Member) string {
 	if len(devices) > 0 {
 		text += "\n" + p.Table([]Column{{Head: "DEVICES", Shorten: CutEnd}, {Head: "NODE", Shorten: CutMiddle}, {Head: "JOB", Shorten: CutMiddle}, {Head: "FOR", Shorten: CutMiddle}}, devices) + "\n"
 	}
-	return text + notes + totals(members)
+	return text + notes + formatNodeTotals(members)
 }
 
 // A NodeOrder is the value of the flag --sort, which is the heading of a column in lower case. The empty value sorts
@@ -102,16 +102,16 @@ func (o NodeOrder) Sort(members []control.Member) {
 	slices.SortStableFunc(members, func(a, b control.Member) int { return keys[a.ID].Compare(keys[b.ID]) })
 }
 
-// totals counts what is there.
-func totals(members []control.Member) string {
+// formatNodeTotals counts what is there.
+func formatNodeTotals(members []control.Member) string {
 	states := make(map[string]int)
-	cores, free, confined := 0, 0, 0
+	cores, free, wasmOnly := 0, 0, 0
 	for _, m := range members {
 		states[m.State]++
 		if m.State == control.StateAlive {
 			cores += m.Cores
 			if OnlyWebAssembly(m.Kinds) {
-				confined++
+				wasmOnly++
 			}
 			if m.FreeCores != nil {
 				free += *m.FreeCores
@@ -125,10 +125,10 @@ func totals(members []control.Member) string {
 		}
 	}
 	text := fmt.Sprintf("%s; %d cores, %d known to be free", strings.Join(parts, ", "), cores, free)
-	if confined == 1 {
+	if wasmOnly == 1 {
 		text += "; 1 node accepts only WebAssembly programs"
-	} else if confined > 1 {
-		text += fmt.Sprintf("; %d nodes accept only WebAssembly programs", confined)
+	} else if wasmOnly > 1 {
+		text += fmt.Sprintf("; %d nodes accept only WebAssembly programs", wasmOnly)
 	}
 	return text + "\n"
 }
@@ -138,7 +138,7 @@ func OnlyWebAssembly(kinds []string) bool {
 	return slices.Contains(kinds, node.KindWasm) && !slices.Contains(kinds, node.KindExec)
 }
 
-func levelOf(m control.Member) string {
+func formatLevel(m control.Member) string {
 	switch {
 	case m.Level == "":
 		return "-"
@@ -148,7 +148,7 @@ func levelOf(m control.Member) string {
 	return m.Level + " (" + m.LevelReason + ")"
 }
 
-func rttOf(m control.Member) string {
+func formatRTT(m control.Member) string {
 	if m.RTTSeconds == nil {
 		return "-"
 	}
@@ -162,15 +162,15 @@ func rttOf(m control.Member) string {
 	return d.Round(10 * time.Millisecond).String()
 }
 
-func freeOf(m control.Member) string {
+func formatFreeCores(m control.Member) string {
 	if m.FreeCores == nil {
 		return "-"
 	}
 	return fmt.Sprint(*m.FreeCores)
 }
 
-// loadOf returns how much work waits, in core time.
-func loadOf(m control.Member) string {
+// formatLoad returns how much work waits, in core time.
+func formatLoad(m control.Member) string {
 	switch {
 	case m.Cordoned:
 		return "cordoned"
@@ -191,25 +191,25 @@ func loadOf(m control.Member) string {
 	return text
 }
 
-func ageOf(m control.Member) string {
+func formatReportAge(m control.Member) string {
 	if m.AgeSeconds == nil {
 		return "-"
 	}
 	return time.Duration(*m.AgeSeconds * float64(time.Second)).Round(time.Second).String()
 }
 
-func labelsOf(m control.Member) string {
+func formatLabels(m control.Member) string {
 	var all []string
 	for _, k := range slices.Sorted(maps.Keys(m.Labels)) {
-		if _, kept := m.Labels["!"+k]; !kept {
+		if _, isReserved := m.Labels["!"+k]; !isReserved {
 			all = append(all, Sanitize(k+"="+m.Labels[k]))
 		}
 	}
 	return strings.Join(all, ",")
 }
 
-// addressOf is the first address, as HOST:PORT, and how many more there are.
-func addressOf(m control.Member) string {
+// formatAddress is the first address, as HOST:PORT, and how many more there are.
+func formatAddress(m control.Member) string {
 	hosts := control.HostPorts(m.Addrs)
 	switch len(hosts) {
 	case 0:
@@ -228,7 +228,7 @@ func EventLine(e control.Event) string {
 		m := *e.Node
 		parts := []string{at, DashIfBlank(Sanitize(m.Name)), m.State}
 		if m.State == control.StateAlive || m.State == control.StateSuspect {
-			parts = append(parts, levelOf(m), number(m.Cores)+" cores", freeOf(m)+" free", "load "+loadOf(m))
+			parts = append(parts, formatLevel(m), dashIfZero(m.Cores)+" cores", formatFreeCores(m)+" free", "load "+formatLoad(m))
 		}
 		return strings.Join(append(parts, m.ID), "  ") + "\n"
 	case control.EventGone:

@@ -16,7 +16,7 @@ const RestartNotice = "[filch: the command was restarted; its output starts agai
 
 // TaskOutput converts the output of a task to the output of the row with the number seq, for a parallel.Sequencer.
 func TaskOutput(t *control.Output, seq int) parallel.Output {
-	o := parallel.Output{Seq: uint64(seq), Tag: fmt.Sprint(t.Index), Stdout: kept(t.Stdout), Stderr: kept(t.Stderr)}
+	o := parallel.Output{Seq: uint64(seq), Tag: fmt.Sprint(t.Index), Stdout: memoryStream(t.Stdout), Stderr: memoryStream(t.Stderr)}
 	if t.Reason != "" {
 		o.Note = "filch: " + strings.TrimPrefix(t.Reason, "filch: ")
 	} else if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 { // else the streams contain a line about it
@@ -25,20 +25,20 @@ func TaskOutput(t *control.Output, seq int) parallel.Output {
 	return o
 }
 
-// kept is an output in memory.
-type kept []byte
+// memoryStream is an output in memory.
+type memoryStream []byte
 
 // Len implements parallel.Stream.
-func (k kept) Len() int64 { return int64(len(k)) }
+func (k memoryStream) Len() int64 { return int64(len(k)) }
 
 // WriteTo implements parallel.Stream.
-func (k kept) WriteTo(w io.Writer) (int64, error) {
+func (k memoryStream) WriteTo(w io.Writer) (int64, error) {
 	n, err := w.Write(k)
 	return int64(n), err
 }
 
 // Close implements parallel.Stream.
-func (kept) Close() error { return nil }
+func (memoryStream) Close() error { return nil }
 
 // WrapOutput splits the output of a command into lines of the given width, and removes terminal control sequences. If
 // the command redrew a line, as progress bars do, only the last version remains.

@@ -25,9 +25,9 @@ type Shortening int
 
 // The ways in which a cell can be shortened.
 const (
-	nothing   Shortening = iota // numbers and states
-	CutMiddle                   // names, which often differ at their ends
-	CutEnd                      // commands and reasons
+	noShortening Shortening = iota // numbers and states
+	CutMiddle                      // names, which often differ at their ends
+	CutEnd                         // commands and reasons
 )
 
 // A Cell is the text of a table cell, which may contain colours, and its rank. Sorting puts the highest rank first,
@@ -60,14 +60,14 @@ const (
 
 // ShortenMiddle returns s with the middle left out if it is wider than width.
 func ShortenMiddle(s string, width int) string {
-	is := ansi.StringWidth(s)
-	if is <= width || width < 1 {
+	actual := ansi.StringWidth(s)
+	if actual <= width || width < 1 {
 		return s
 	}
 	if strings.HasSuffix(s, "…") { // a node has cut its end off already
 		return ansi.Truncate(s, width, "…")
 	}
-	end := ansi.TruncateLeft(s, is-(width-1)/3, "") // a wide character at the border stays whole
+	end := ansi.TruncateLeft(s, actual-(width-1)/3, "") // a wide character at the border stays whole
 	return ansi.Truncate(s, width-1-ansi.StringWidth(end), "") + "…" + end
 }
 
@@ -87,17 +87,17 @@ func ColumnWidths(columns []Column, rows [][]Cell, width int) []int {
 	if width <= 0 {
 		return widths
 	}
-	limited := func(i, most int) int {
-		if columns[i].Shorten == nothing {
+	limited := func(i, maxWidth int) int {
+		if columns[i].Shorten == noShortening {
 			return widths[i]
 		}
-		return min(widths[i], max(most, ansi.StringWidth(columns[i].Head)))
+		return min(widths[i], max(maxWidth, ansi.StringWidth(columns[i].Head)))
 	}
-	fits := func(most int) bool {
+	fits := func(maxWidth int) bool {
 		sum := -columnGap
 		for i := range widths {
 			if widths[i] > 0 {
-				sum += limited(i, most) + columnGap
+				sum += limited(i, maxWidth) + columnGap
 			}
 		}
 		return sum <= width
@@ -114,12 +114,12 @@ func ColumnWidths(columns []Column, rows [][]Cell, width int) []int {
 		}
 		widths[next] = 0
 	}
-	most := MinNameWidth
-	for most < width && fits(most+1) {
-		most++
+	maxWidth := MinNameWidth
+	for maxWidth < width && fits(maxWidth+1) {
+		maxWidth++
 	}
 	for i := range widths {
-		widths[i] = limited(i, most)
+		widths[i] = limited(i, maxWidth)
 	}
 	return widths
 }
@@ -161,11 +161,11 @@ type Page struct {
 const WideHelp = "print all columns and full names, even if the terminal is too narrow"
 
 // StdoutPage returns the Page of standard output. If whole is set, even a narrow terminal gets all columns.
-func StdoutPage(whole bool) (p Page) {
+func StdoutPage(wide bool) (p Page) {
 	if !IsTerminal(os.Stdout) {
 		return p
 	}
-	if p.Colour = WantsColour(); !whole {
+	if p.Colour = WantsColour(); !wide {
 		p.Width, _ = TerminalSize(os.Stdout)
 	}
 	return p

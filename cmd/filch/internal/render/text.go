@@ -29,23 +29,23 @@ func Sanitize(s string) string {
 	}, s)
 }
 
-func number(n int) string {
+func dashIfZero(n int) string {
 	if n == 0 {
 		return "-"
 	}
 	return fmt.Sprint(n)
 }
 
-// usedOf is how much memory a command has used, and how much was kept for it: 310M/512M.
-func usedOf(peak, kept int64) string {
+// formatMemoryUse is how much memory a command has used, and how much was kept for it: 310M/512M.
+func formatMemoryUse(peak, reserved int64) string {
 	if peak <= 0 {
-		return "-/" + mebibytes(kept)
+		return "-/" + formatMebibytes(reserved)
 	}
-	return mebibytes(peak) + "/" + mebibytes(kept)
+	return formatMebibytes(peak) + "/" + formatMebibytes(reserved)
 }
 
-// mebibytes renders an amount of memory, rounded up.
-func mebibytes(n int64) string { return fmt.Sprintf("%dM", (n+(1<<20)-1)>>20) }
+// formatMebibytes renders an amount of memory, rounded up.
+func formatMebibytes(n int64) string { return fmt.Sprintf("%dM", (n+(1<<20)-1)>>20) }
 
 // TaskCount formats a number of tasks, as in "1 task" or "2 tasks".
 func TaskCount(n int) string {
@@ -60,9 +60,9 @@ func ShortJob(id string) string { return id[strings.LastIndexByte(id, '/')+1:] }
 
 // Clip shortens a long text so that it does not break a table.
 func Clip(s string) string {
-	const most = 60
-	if r := []rune(s); len(r) > most {
-		return string(r[:most]) + "…"
+	const maxRunes = 60
+	if r := []rune(s); len(r) > maxRunes {
+		return string(r[:maxRunes]) + "…"
 	}
 	return s
 }
@@ -72,16 +72,16 @@ func firstLine(s string) string {
 	return line
 }
 
-func since(t time.Time) string { return time.Since(t).Round(time.Second).String() }
+func formatTimeSince(t time.Time) string { return time.Since(t).Round(time.Second).String() }
 
-func took(from time.Time, to *time.Time) string {
+func formatElapsed(from time.Time, to *time.Time) string {
 	if to == nil {
 		return "-"
 	}
-	return duration(to.Sub(from).Seconds())
+	return formatSeconds(to.Sub(from).Seconds())
 }
 
-func duration(seconds float64) string {
+func formatSeconds(seconds float64) string {
 	d := time.Duration(seconds * float64(time.Second))
 	if d < time.Second {
 		return d.Round(time.Millisecond).String()
@@ -96,13 +96,13 @@ func WriteJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// maxNodesNamed is how many nodes one line names.
-const maxNodesNamed = 20
+// maxNodesListed is how many nodes one line names.
+const maxNodesListed = 20
 
 // NameList joins names for one line of text. If there are many, it lists the first few and counts the rest.
 func NameList(names []string) string {
-	if more := len(names) - maxNodesNamed; more > 0 {
-		names = append(slices.Clone(names[:maxNodesNamed]), fmt.Sprintf("%d more", more))
+	if more := len(names) - maxNodesListed; more > 0 {
+		names = append(slices.Clone(names[:maxNodesListed]), fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(names, ", ")
 }

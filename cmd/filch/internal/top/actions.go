@@ -16,52 +16,52 @@ import (
 
 // A topAction is a change that a key of "filch top" proposes. It happens after a y.
 type topAction struct {
-	verb, name, extent string // the question; a narrow screen shortens the name
-	command            string // that does the same
-	do                 func(context.Context) (said string, err error)
+	verb, target, detail string // the question; a narrow screen shortens the name
+	equivalentCommand    string // that does the same
+	execute              func(context.Context) (message string, err error)
 }
 
-// lines returns the question and the command.
-func (a *topAction) lines(width int) []string {
+// promptLines returns the question and the command.
+func (a *topAction) promptLines(width int) []string {
 	const answers = "   y confirms, any other key aborts"
-	room := width - ansi.StringWidth(a.verb+"  "+a.extent+"?")
-	question := strings.TrimSpace(a.verb+" "+render.ShortenMiddle(render.Sanitize(a.name), max(room, render.MinNameWidth))+" "+a.extent) + "?"
-	return []string{render.Yellow.Apply(question), "= " + render.ShortenMiddle(a.command, max(width-len(answers)-2, 2*render.PreferredNameWidth)) + answers}
+	room := width - ansi.StringWidth(a.verb+"  "+a.detail+"?")
+	question := strings.TrimSpace(a.verb+" "+render.ShortenMiddle(render.Sanitize(a.target), max(room, render.MinNameWidth))+" "+a.detail) + "?"
+	return []string{render.Yellow.Apply(question), "= " + render.ShortenMiddle(a.equivalentCommand, max(width-len(answers)-2, 2*render.PreferredNameWidth)) + answers}
 }
 
-// topDone is the result of an action, for the user.
-type topDone string
+// actionResultMsg is the result of an action, for the user.
+type actionResultMsg string
 
-// topPatience is how long an action may take to be accepted.
-const topPatience = 10 * time.Second
+// requestTimeout is how long an action may take to be accepted.
+const requestTimeout = 10 * time.Second
 
-// answer takes the key that follows a question.
-func (m *topModel) answer(key string) tea.Cmd {
-	asked, ctx := m.asks, m.ctx
-	if m.asks = nil; key != "y" {
-		m.said = "nothing was changed"
+// handleConfirmation takes the key that follows a question.
+func (m *topModel) handleConfirmation(key string) tea.Cmd {
+	asked, ctx := m.pendingAction, m.ctx
+	if m.pendingAction = nil; key != "y" {
+		m.statusMessage = "nothing was changed"
 		return nil
 	}
-	m.said = "sending the request …"
+	m.statusMessage = "sending the request …"
 	return func() tea.Msg {
-		ctx, cancel := context.WithTimeout(ctx, topPatience)
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		said, err := asked.do(ctx)
+		message, err := asked.execute(ctx)
 		if err != nil {
-			said = "the node did not confirm: " + err.Error()
+			message = "the node did not confirm: " + err.Error()
 		}
-		return topDone(said)
+		return actionResultMsg(message)
 	}
 }
 
-// action returns what a key proposes for a row, or why that cannot be done.
-func (m *topModel) action(r *topRow, key string) (_ *topAction, refusal string) {
+// actionForKey returns what a key proposes for a row, or why that cannot be done.
+func (m *topModel) actionForKey(r *panelRow, key string) (_ *topAction, refusal string) {
 	switch {
 	case r.node != nil:
 		return nodeAction(m.client, r.node, key), ""
 	case r.job != nil:
-		return jobAction(m.client, r.job, r.home, key), ""
-	case key == "x" && r.opens != nil && r.opens.run != "":
+		return jobAction(m.client, r.job, r.homeNode, key), ""
+	case key == "x" && r.detailScreen != nil && r.detailScreen.runJobID != "":
 		return nil, `to stop a "filch run", press Ctrl-C in its terminal`
 	}
 	return nil, ""

@@ -63,7 +63,7 @@ func TestTopOpensAFailedJobOfAnotherNode(t *testing.T) {
 	})
 
 	u := &topUser{t, topModel{ctx: t.Context(), client: other, width: 100, height: 30}}
-	for _, feed := range topFeeds(other) {
+	for _, feed := range clusterPollers(other) {
 		u.gets(feed(t.Context()))
 	}
 	u.sees("quiet")

@@ -19,22 +19,22 @@ import (
 type topModel struct {
 	ctx           context.Context // of requests
 	client        *control.Client
-	view          topView
+	cluster       clusterState
 	width, height int // 0: the terminal has not reported its size
 
-	place    topPlace
-	back     []topPlace         // where Esc leads, the nearest last
-	sortings map[string]sorting // by the name of the panel
-	typing   bool               // keys go to the place's filter
-	asks     *topAction         // that waits for a y
-	said     string             // the result of the last action
+	screen          screenState
+	backStack       []screenState        // where Esc leads, the nearest last
+	sortOrders      map[string]sortOrder // by the name of the panel
+	isEditingFilter bool                 // keys go to the place's filter
+	pendingAction   *topAction           // that waits for a y
+	statusMessage   string               // the result of the last action
 }
 
-// topTick is the time, once a second, so that ages grow while the node does not answer.
-type topTick time.Time
+// tickMsg is the time, once a second, so that ages grow while the node does not answer.
+type tickMsg time.Time
 
 func nextTick() tea.Cmd {
-	return tea.Tick(time.Second, func(now time.Time) tea.Msg { return topTick(now) })
+	return tea.Tick(time.Second, func(now time.Time) tea.Msg { return tickMsg(now) })
 }
 
 // Init starts the clock.
@@ -45,34 +45,34 @@ func (m topModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	var next tea.Cmd
 	switch msg := msg.(type) {
 	case tea.KeyPressMsg:
-		next = m.press(msg.String())
+		next = m.handleKey(msg.String())
 	case tea.WindowSizeMsg:
 		m.width, m.height = msg.Width, msg.Height
-	case topTick:
-		m.view.now = time.Time(msg)
-		next = tea.Batch(nextTick(), m.refresh())
-	case topDone:
-		m.said = string(msg)
-	case topNews:
-		msg(&m.view)
-	case topDetail:
-		m.place.take(msg)
-		for i := range m.back {
-			m.back[i].take(msg)
+	case tickMsg:
+		m.cluster.now = time.Time(msg)
+		next = tea.Batch(nextTick(), m.refreshDetail())
+	case actionResultMsg:
+		m.statusMessage = string(msg)
+	case clusterUpdateMsg:
+		msg(&m.cluster)
+	case detailResult:
+		m.screen.storeDetail(msg)
+		for i := range m.backStack {
+			m.backStack[i].storeDetail(msg)
 		}
 	}
 	return m, next
 }
 
-func (m *topModel) press(key string) tea.Cmd {
-	m.said = ""
+func (m *topModel) handleKey(key string) tea.Cmd {
+	m.statusMessage = ""
 	switch {
 	case key == "ctrl+c":
 		return tea.Quit
-	case m.asks != nil:
-		return m.answer(key)
-	case m.typing:
-		m.typeFilter(key)
+	case m.pendingAction != nil:
+		return m.handleConfirmation(key)
+	case m.isEditingFilter:
+		m.handleFilterKey(key)
 		return nil
 	}
 	panels := m.panels()
@@ -80,81 +80,81 @@ func (m *topModel) press(key string) tea.Cmd {
 	case "q":
 		return tea.Quit
 	case "esc", "left", "h", "backspace":
-		m.leave()
+		m.goBack()
 	case "enter", "right", "l":
-		if _, row := m.chosen(panels); row != nil && row.opens != nil {
-			m.back, m.place = append(m.back, m.place), *row.opens
+		if _, row := m.selectedRow(panels); row != nil && row.detailScreen != nil {
+			m.backStack, m.screen = append(m.backStack, m.screen), *row.detailScreen
 		}
 	case "/":
-		m.typing = m.place.kind != placeOutput
+		m.isEditingFilter = m.screen.kind != screenOutput
 	case "s", "r":
-		m.sort(panels, key == "r")
+		m.changeSortOrder(panels, key == "r")
 	case "tab":
-		m.nextPanel(panels)
+		m.selectNextPanel(panels)
 	case "f", "n":
-		m.place.turn(key)
+		m.screen.cycleStateOrPage(key)
 	default:
-		if _, row := m.chosen(panels); !m.move(panels, key) && row != nil {
-			m.asks, m.said = m.action(row, key)
+		if _, row := m.selectedRow(panels); !m.moveSelection(panels, key) && row != nil {
+			m.pendingAction, m.statusMessage = m.actionForKey(row, key)
 		}
 	}
-	return m.refresh()
+	return m.refreshDetail()
 }
 
-// leave drops the filter, or else returns to the place before, or else drops the choice.
-func (m *topModel) leave() {
-	switch last := len(m.back) - 1; {
-	case m.place.filter != "":
-		m.place.filter = ""
+// goBack drops the filter, or else returns to the place before, or else drops the choice.
+func (m *topModel) goBack() {
+	switch last := len(m.backStack) - 1; {
+	case m.screen.filter != "":
+		m.screen.filter = ""
 	case last >= 0:
-		m.place, m.back = m.back[last], m.back[:last]
+		m.screen, m.backStack = m.backStack[last], m.backStack[:last]
 	default:
-		m.place.chosen = ""
+		m.screen.selectedRowID = ""
 	}
 }
 
-// maxFilter bounds a filter, in bytes.
-const maxFilter = 200
+// maxFilterLength bounds a filter, in bytes.
+const maxFilterLength = 200
 
-func (m *topModel) typeFilter(key string) {
-	letters := []rune(m.place.filter)
+func (m *topModel) handleFilterKey(key string) {
+	letters := []rune(m.screen.filter)
 	switch {
 	case key == "esc":
-		m.typing, m.place.filter = false, ""
+		m.isEditingFilter, m.screen.filter = false, ""
 	case key == "enter":
-		m.typing = false
+		m.isEditingFilter = false
 	case key == "backspace":
-		m.place.filter = string(letters[:max(0, len(letters)-1)])
-	case len(m.place.filter) >= maxFilter:
+		m.screen.filter = string(letters[:max(0, len(letters)-1)])
+	case len(m.screen.filter) >= maxFilterLength:
 	case key == "space":
-		m.place.filter += " "
+		m.screen.filter += " "
 	case len([]rune(key)) == 1:
-		m.place.filter += render.Sanitize(key)
+		m.screen.filter += render.Sanitize(key)
 	}
 }
 
 // panels returns the tables of the place, filtered and sorted.
 func (m *topModel) panels() []panel {
 	width, _ := m.size()
-	panels := m.view.panelsOf(&m.place, width)
+	panels := m.cluster.panelsFor(&m.screen, width)
 	for i := range panels {
-		panels[i].arrange(m.place.filter, m.sortings[panels[i].name()])
+		panels[i].filterAndSort(m.screen.filter, m.sortOrders[panels[i].name()])
 	}
 	return panels
 }
 
-// chosen returns the chosen row and the index of its panel; nil: no row is chosen, or it is gone.
-func (m *topModel) chosen(panels []panel) (int, *topRow) {
+// selectedRow returns the chosen row and the index of its panel; nil: no row is chosen, or it is gone.
+func (m *topModel) selectedRow(panels []panel) (int, *panelRow) {
 	for i, p := range panels {
-		if k := slices.IndexFunc(p.rows, func(r topRow) bool { return r.id == m.place.chosen }); k >= 0 {
+		if k := slices.IndexFunc(p.rows, func(r panelRow) bool { return r.id == m.screen.selectedRowID }); k >= 0 {
 			return i, &p.rows[k]
 		}
 	}
 	return -1, nil
 }
 
-// move chooses another row, or scrolls an output. It reports whether the key is for that.
-func (m *topModel) move(panels []panel, key string) bool {
+// moveSelection chooses another row, or scrolls an output. It reports whether the key is for that.
+func (m *topModel) moveSelection(panels []panel, key string) bool {
 	const all = 1 << 30
 	width, height := m.size()
 	step := map[string]int{
@@ -169,49 +169,49 @@ func (m *topModel) move(panels []panel, key string) bool {
 	switch {
 	case step == 0:
 		return false
-	case m.place.kind == placeOutput:
+	case m.screen.kind == screenOutput:
 		room := height - len(m.heading()) - 1
-		m.place.scrolled = max(0, min(m.place.scrolled-step, len(m.place.outputLines(width))-room))
+		m.screen.scrollOffset = max(0, min(m.screen.scrollOffset-step, len(m.screen.outputLines(width))-room))
 	case len(ids) > 0:
-		m.place.chosen = ids[max(0, min(slices.Index(ids, m.place.chosen)+step, len(ids)-1))]
+		m.screen.selectedRowID = ids[max(0, min(slices.Index(ids, m.screen.selectedRowID)+step, len(ids)-1))]
 	}
 	return true
 }
 
-func (m *topModel) nextPanel(panels []panel) {
-	at, _ := m.chosen(panels)
+func (m *topModel) selectNextPanel(panels []panel) {
+	at, _ := m.selectedRow(panels)
 	for step := 1; step <= len(panels); step++ {
 		if p := panels[(at+step)%len(panels)]; len(p.rows) > 0 {
-			m.place.chosen = p.rows[0].id
+			m.screen.selectedRowID = p.rows[0].id
 			return
 		}
 	}
 }
 
-// sort orders the panel of the chosen row by its next column, and after the last one as at first; or it reverses the order.
-func (m *topModel) sort(panels []panel, reverse bool) {
-	at, row := m.chosen(panels)
+// changeSortOrder orders the panel of the chosen row by its next column, and after the last one as at first; or it reverses the order.
+func (m *topModel) changeSortOrder(panels []panel, reverse bool) {
+	at, row := m.selectedRow(panels)
 	if row == nil {
-		m.said = "select a row first, with the arrow keys or Tab"
+		m.statusMessage = "select a row first, with the arrow keys or Tab"
 		return
 	}
 	p := &panels[at]
-	s := m.sortings[p.name()]
+	s := m.sortOrders[p.name()]
 	if reverse {
 		s.reversed = !s.reversed
 	} else {
 		width, _ := m.size()
-		_, widths := p.widths(width, sorting{})
-		from := slices.IndexFunc(p.columns, func(c render.Column) bool { return c.Head == s.by }) + 1
-		s = sorting{}
+		_, widths := p.layoutColumns(width, sortOrder{})
+		from := slices.IndexFunc(p.columns, func(c render.Column) bool { return c.Head == s.column }) + 1
+		s = sortOrder{}
 		if k := slices.IndexFunc(widths[from:], func(w int) bool { return w > 0 }); k >= 0 {
-			s.by = p.columns[from+k].Head
+			s.column = p.columns[from+k].Head
 		}
 	}
-	if m.sortings == nil {
-		m.sortings = make(map[string]sorting)
+	if m.sortOrders == nil {
+		m.sortOrders = make(map[string]sortOrder)
 	}
-	m.sortings[p.name()] = s
+	m.sortOrders[p.name()] = s
 }
 
 func (m *topModel) size() (width, height int) { return cmp.Or(m.width, 80), cmp.Or(m.height, 24) }
@@ -219,21 +219,21 @@ func (m *topModel) size() (width, height int) { return cmp.Or(m.width, 80), cmp.
 // heading returns the lines above the tables.
 func (m *topModel) heading() []string {
 	width, _ := m.size()
-	return append(m.view.headline(), m.place.heading(width)...)
+	return append(m.cluster.headline(), m.screen.heading(width)...)
 }
 
 // footer returns the lines below the tables.
 func (m *topModel) footer(panels []panel) []string {
 	width, _ := m.size()
 	switch {
-	case m.asks != nil:
-		return m.asks.lines(width)
-	case m.typing:
-		return []string{"/" + m.place.filter + render.Inverted.Apply(" ")}
-	case m.said != "":
-		return []string{render.Sanitize(m.said)}
+	case m.pendingAction != nil:
+		return m.pendingAction.promptLines(width)
+	case m.isEditingFilter:
+		return []string{"/" + m.screen.filter + render.Inverted.Apply(" ")}
+	case m.statusMessage != "":
+		return []string{render.Sanitize(m.statusMessage)}
 	}
-	_, row := m.chosen(panels)
+	_, row := m.selectedRow(panels)
 	var keys []string
 	offer := func(when bool, key, does string) {
 		if when {
@@ -241,15 +241,15 @@ func (m *topModel) footer(panels []panel) []string {
 		}
 	}
 	offer(true, "q", "quit")
-	offer(m.place.filter != "", "Esc", fmt.Sprintf("clear /%s", render.ShortenMiddle(m.place.filter, render.PreferredNameWidth)))
-	offer(m.place.filter == "" && len(m.back) > 0, "Esc", "back")
-	offer(m.place.kind == placeOutput, "↑↓", "scroll")
-	offer(m.place.kind != placeOutput && row == nil, "↑↓", "choose")
-	if row != nil && row.opens != nil {
-		offer(true, "Enter", string(row.opens.kind))
+	offer(m.screen.filter != "", "Esc", fmt.Sprintf("clear /%s", render.ShortenMiddle(m.screen.filter, render.PreferredNameWidth)))
+	offer(m.screen.filter == "" && len(m.backStack) > 0, "Esc", "back")
+	offer(m.screen.kind == screenOutput, "↑↓", "scroll")
+	offer(m.screen.kind != screenOutput && row == nil, "↑↓", "choose")
+	if row != nil && row.detailScreen != nil {
+		offer(true, "Enter", string(row.detailScreen.kind))
 	}
-	offer(m.place.kind == placeTasks, "f", "state")
-	offer(m.place.kind == placeTasks && (m.place.detail.job.Next > 0 || m.place.from > 0), "n", "next page")
+	offer(m.screen.kind == screenTasks, "f", "state")
+	offer(m.screen.kind == screenTasks && (m.screen.detail.job.Next > 0 || m.screen.taskIndex > 0), "n", "next page")
 	offer(row != nil && row.job != nil && row.job.Ended == nil, "x", "cancel")
 	offer(row != nil && row.job != nil && row.job.Failed > 0, "R", "retry")
 	offer(row != nil && row.node != nil, "c", "cordon")
@@ -257,22 +257,22 @@ func (m *topModel) footer(panels []panel) []string {
 	offer(row != nil, "s", "sort")
 	offer(row != nil, "r", "reverse")
 	offer(len(panels) > 1, "Tab", "table")
-	offer(m.place.kind != placeOutput, "/", "find")
+	offer(m.screen.kind != screenOutput, "/", "find")
 	return []string{strings.Join(keys, "  ")}
 }
 
-// lines draws the screen.
-func (m *topModel) lines() []string {
+// screenLines draws the screen.
+func (m *topModel) screenLines() []string {
 	width, height := m.size()
 	panels := m.panels()
 	lines, footer := m.heading(), m.footer(panels)
 	room := max(0, height-len(lines)-1) // a question covers a line, so that no row moves
-	if m.place.kind == placeOutput {
-		all := m.place.outputLines(width)
-		end := max(min(room, len(all)), len(all)-m.place.scrolled)
+	if m.screen.kind == screenOutput {
+		all := m.screen.outputLines(width)
+		end := max(min(room, len(all)), len(all)-m.screen.scrollOffset)
 		lines = append(lines, all[max(0, end-room):end]...)
 	} else {
-		lines = append(lines, drawPanels(panels, width, room, m.place.chosen, m.sortings)...)
+		lines = append(lines, drawPanels(panels, width, room, m.screen.selectedRowID, m.sortOrders)...)
 	}
 	above := max(0, height-len(footer))
 	lines = append(append(lines, make([]string, above)...)[:above], footer...)
@@ -286,7 +286,7 @@ func (m *topModel) lines() []string {
 
 // View draws the screen.
 func (m topModel) View() tea.View {
-	v := tea.NewView(strings.Join(m.lines(), "\n"))
+	v := tea.NewView(strings.Join(m.screenLines(), "\n"))
 	v.AltScreen = true
 	return v
 }

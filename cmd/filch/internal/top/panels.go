@@ -15,44 +15,44 @@ import (
 
 // This file makes the tables of "filch top" from a view.
 
-// panelsOf returns the tables of a place, for a screen of that width; 0: there is no screen.
-func (v *topView) panelsOf(p *topPlace, width int) []panel {
+// panelsFor returns the tables of a place, for a screen of that width; 0: there is no screen.
+func (v *clusterState) panelsFor(p *screenState, width int) []panel {
 	switch p.kind {
-	case placeTasks:
+	case screenTasks:
 		return []panel{p.taskPanel()}
-	case placeCommands:
+	case screenCommands:
 		return []panel{v.commandPanel(p)}
-	case placeOutput:
+	case screenOutput:
 		return nil
 	}
-	meter := min(max(cmp.Or(width, 150)/15, 5), 12)
-	return []panel{v.troublePanel(), v.jobPanel(meter), v.nodePanel(meter), v.commandPanel(p)}
+	gaugeWidth := min(max(cmp.Or(width, 150)/15, 5), 12)
+	return []panel{v.troublePanel(), v.jobPanel(gaugeWidth), v.nodePanel(gaugeWidth), v.commandPanel(p)}
 }
 
-// tasksOfJob is the place with a job's tasks in a state.
-func tasksOfJob(j *control.Job, state string) *topPlace {
-	return &topPlace{topQuery: topQuery{kind: placeTasks, job: j.ID, state: state}, title: render.JobName(j)}
+// newTasksScreen is the place with a job's tasks in a state.
+func newTasksScreen(j *control.Job, state string) *screenState {
+	return &screenState{detailQuery: detailQuery{kind: screenTasks, jobID: j.ID, taskState: state}, title: render.JobName(j)}
 }
 
 var troubleColumns = []render.Column{{Head: "TROUBLE", Shorten: render.CutMiddle}, {Head: "AGO"}, {Head: "WHAT"}, {Head: "WHY", Shorten: render.CutEnd}}
 
 // troublePanel lists nodes that need care, and then the failures of the last day, the latest first.
-func (v *topView) troublePanel() panel {
+func (v *clusterState) troublePanel() panel {
 	p := panel{columns: troubleColumns}
 	ofNode := func(id, name string, at *time.Time, what, why string) {
 		ago := render.NoValue
 		if at != nil {
 			ago = render.AgeCell(*at, v.now)
 		}
-		p.rows = append(p.rows, topRow{id: fmt.Sprint("trouble ", id, what, at), cells: []render.Cell{render.NodeCell(name), ago, {Text: what}, render.TextCell(why)}})
+		p.rows = append(p.rows, panelRow{id: fmt.Sprint("trouble ", id, what, at), cells: []render.Cell{render.NodeCell(name), ago, {Text: what}, render.TextCell(why)}})
 	}
-	failures := &v.failures.is
+	failures := &v.failures.value
 	for _, l := range failures.Lost {
 		if l.Back == nil {
 			ofNode(l.NodeID, l.Node, &l.At, render.Red.Apply("node lost"), render.JobsOfLostNode(&l))
 		}
 	}
-	for _, m := range v.members.is {
+	for _, m := range v.members.value {
 		name, g := cmp.Or(m.Name, m.ID), m.Gauges
 		switch {
 		case m.State == control.StateFailed && !slices.ContainsFunc(failures.Lost, func(l control.LostNode) bool { return l.NodeID == m.ID && l.Back == nil }):
@@ -69,13 +69,13 @@ func (v *topView) troublePanel() panel {
 		}
 	}
 	named := make(map[string]bool)
-	for _, s := range slices.Concat(v.work.is.Silent, failures.Silent) {
+	for _, s := range slices.Concat(v.work.value.Silent, failures.Silent) {
 		if !named[s.Node] {
 			named[s.Node] = true
 			ofNode(s.Node, s.Node, nil, render.Yellow.Apply("jobs unknown"), s.Why)
 		}
 	}
-	if n := max(v.work.is.Unasked, failures.Unasked); n > 0 {
+	if n := max(v.work.value.Unasked, failures.Unasked); n > 0 {
 		ofNode("", fmt.Sprint(n, " nodes"), nil, render.Yellow.Apply("jobs unknown"), "too many nodes have jobs to query them all")
 	}
 	if err := v.failures.err; err != nil && v.members.err == nil {
@@ -92,8 +92,8 @@ func (v *topView) troublePanel() panel {
 	return p
 }
 
-func (v *topView) failureRow(f *control.FailedJob) topRow {
-	why := v.failures.is.Reason(f)
+func (v *clusterState) failureRow(f *control.FailedJob) panelRow {
+	why := v.failures.value.Reason(f)
 	if len(f.First) > 0 && f.First[0].Exit != nil {
 		why = strings.TrimSuffix(fmt.Sprintf("exit %d on %s: %s", *f.First[0].Exit, cmp.Or(render.ShortNode(f.First[0].Host), "no node"), why), ": ")
 	}
@@ -101,17 +101,17 @@ func (v *topView) failureRow(f *control.FailedJob) topRow {
 		why = "the run continued without its node, later tasks not counted; " + why
 	}
 	what := render.Cell{Text: render.Red.Apply(fmt.Sprintf("%d/%d failed", f.Failed, f.Tasks)), Rank: float64(f.Failed)}
-	r := topRow{id: "failure " + f.ID, cells: []render.Cell{render.TextCell(render.JobName(&f.Job)), render.AgeCell(f.Last, v.now), what, render.TextCell(why)}}
+	r := panelRow{id: "failure " + f.ID, cells: []render.Cell{render.TextCell(render.JobName(&f.Job)), render.AgeCell(f.Last, v.now), what, render.TextCell(why)}}
 	if f.Outputs {
-		r.opens, r.job, r.home = tasksOfJob(&f.Job, control.TaskFailed), &f.Job, f.Home
+		r.detailScreen, r.job, r.homeNode = newTasksScreen(&f.Job, control.TaskFailed), &f.Job, f.Home
 	}
 	return r
 }
 
-// jobs returns the jobs and runs that are under way, and those that lost homes had.
-func (v *topView) jobs() []render.OpenJob {
-	all := render.OpenJobs(v.work.is)
-	for _, l := range v.failures.is.Lost {
+// unfinishedJobs returns the jobs and runs that are under way, and those that lost homes had.
+func (v *clusterState) unfinishedJobs() []render.OpenJob {
+	all := render.OpenJobs(v.work.value)
+	for _, l := range v.failures.value.Lost {
 		for _, j := range l.Jobs {
 			if j.State == control.JobRunning && !slices.ContainsFunc(all, func(o render.OpenJob) bool { return o.ID == j.ID }) {
 				all = append(all, render.OpenJob{Job: j, Home: l.Node, HomeLost: true})
@@ -127,23 +127,23 @@ var topJobColumns = []render.Column{
 	{Head: "WHY", Shorten: render.CutEnd, DropOrder: 4, OmitIfEmpty: true}, {Head: "CORES/FAIR", DropOrder: 3, OmitIfEmpty: true},
 }
 
-func (v *topView) jobPanel(meter int) panel {
+func (v *clusterState) jobPanel(gaugeWidth int) panel {
 	p := panel{columns: topJobColumns}
-	for _, j := range v.jobs() {
+	for _, j := range v.unfinishedJobs() {
 		ended := j.Tasks - render.OpenTasks(&j.Job)
 		share := float64(ended) / float64(max(1, j.Tasks))
-		r := topRow{id: "job " + cmp.Or(j.ID, j.Run), cells: []render.Cell{
+		r := panelRow{id: "job " + cmp.Or(j.ID, j.Run), cells: []render.Cell{
 			render.TextCell(render.JobName(&j.Job)), render.NodeCell(j.Home), render.TextCell(j.User), render.TextCell(j.Tenant), {Text: fmt.Sprintf("%d/%d", ended, j.Tasks), Rank: float64(ended)},
-			render.CountCell(j.Running), render.FailedCell(j.Failed), {Text: render.Gauge(share, 2*meter, render.Green), Rank: share}, render.TimeLeftCell(&j.Job),
-			render.TextCell(cmp.Or(j.Paused, j.Waits, j.Share.Waits())), shareCell(j.Share),
+			render.CountCell(j.Running), render.FailedCell(j.Failed), {Text: render.Gauge(share, 2*gaugeWidth, render.Green), Rank: share}, render.TimeLeftCell(&j.Job),
+			render.TextCell(cmp.Or(j.Paused, j.Waits, j.Share.Waits())), fairShareCell(j.Share),
 		}}
 		switch {
 		case j.HomeLost:
 			r.cells[5], r.cells[8], r.cells[10] = render.NoValue, render.Cell{Text: render.Red.Apply("home lost"), Rank: math.Inf(1)}, render.NoValue
 		case j.Run != "":
-			r.opens = &topPlace{topQuery: topQuery{kind: placeCommands}, title: render.JobName(&j.Job), run: cmp.Or(j.ID, j.Run)}
+			r.detailScreen = &screenState{detailQuery: detailQuery{kind: screenCommands}, title: render.JobName(&j.Job), runJobID: cmp.Or(j.ID, j.Run)}
 		default:
-			r.opens, r.job, r.home = tasksOfJob(&j.Job, ""), &j.Job, j.Home
+			r.detailScreen, r.job, r.homeNode = newTasksScreen(&j.Job, ""), &j.Job, j.Home
 		}
 		p.rows = append(p.rows, r)
 	}
@@ -155,42 +155,42 @@ var topNodeColumns = []render.Column{
 	{Head: "QUEUED", DropOrder: 6}, {Head: "GPUS", Shorten: render.CutEnd, DropOrder: 4, OmitIfEmpty: true}, {Head: "NOW", Shorten: render.CutEnd, DropOrder: 5},
 }
 
-func (v *topView) nodePanel(meter int) panel {
+func (v *clusterState) nodePanel(gaugeWidth int) panel {
 	p := panel{columns: topNodeColumns}
-	for i := range v.members.is {
-		m := &v.members.is[i]
+	for i := range v.members.value {
+		m := &v.members.value[i]
 		name, g := cmp.Or(m.Name, m.ID), render.CurrentGauges(m)
-		if u := v.activity.is[m.ID].Use; u != nil && u.CPUPercent != nil && m.State == control.StateAlive { // newer than what the node has announced
+		if u := v.activity.value[m.ID].Use; u != nil && u.CPUPercent != nil && m.State == control.StateAlive { // newer than what the node has announced
 			percent := int(*u.CPUPercent)
 			g.CPUPercent, g.MemoryBytes, g.MemoryFreeBytes = &percent, u.MemoryBytes, u.MemoryFreeBytes
 		}
 		memory := render.NoValue
 		if share, known := render.MemoryShare(&g); known {
-			memory = render.PercentCell(share, meter, render.FullnessTint(share))
+			memory = render.PercentCell(share, gaugeWidth, render.FullnessTint(share))
 		}
-		p.rows = append(p.rows, topRow{id: "node " + m.ID, node: m, opens: &topPlace{topQuery: topQuery{kind: placeCommands}, title: name, node: m.ID}, cells: []render.Cell{
-			render.NodeCell(name), v.coresOfNode(m, 3*meter), render.CPUCell(&g, meter), memory, render.DiskCell(&g), render.SpeedCell(&g), render.LoadCell(m), render.HoldersCell(&g), render.TextCell(v.runsNow(m)),
+		p.rows = append(p.rows, panelRow{id: "node " + m.ID, node: m, detailScreen: &screenState{detailQuery: detailQuery{kind: screenCommands}, title: name, nodeID: m.ID}, cells: []render.Cell{
+			render.NodeCell(name), v.coresCell(m, 3*gaugeWidth), render.CPUCell(&g, gaugeWidth), memory, render.DiskCell(&g), render.SpeedCell(&g), render.LoadCell(m), render.HoldersCell(&g), render.TextCell(v.describeRunningJobs(m)),
 		}})
 	}
 	return p
 }
 
-// coreLetters are for tasks, by how far away their home is.
-var coreLetters = map[string]byte{"self": 'o', "host": 'r', "rack": 'r', "zone": 'z'}
+// coreLetterByLevel are for tasks, by how far away their home is.
+var coreLetterByLevel = map[string]byte{"self": 'o', "host": 'r', "rack": 'r', "zone": 'z'}
 
-// coresOfNode draws a letter for each core. The letters of a node with more than most cores are counted.
-func (v *topView) coresOfNode(m *control.Member, most int) render.Cell {
+// coresCell draws a letter for each core. The letters of a node with more than most cores are counted.
+func (v *clusterState) coresCell(m *control.Member, maxLetters int) render.Cell {
 	if m.State == control.StateFailed {
 		return render.Cell{Text: render.Red.Apply("lost"), Rank: -1}
 	}
-	letters := make([]byte, 0, min(m.Cores, most))
+	letters := make([]byte, 0, min(m.Cores, maxLetters))
 	add := func(letter byte, n int) {
 		letters = append(letters, bytes.Repeat([]byte{letter}, max(0, min(n, m.Cores-len(letters))))...)
 	}
 	silent := m.State != control.StateAlive || m.FreeCores == nil || m.Load == nil
-	if a, told := v.activity.is[m.ID]; told && !silent && a.More == 0 {
+	if a, hasActivity := v.activity.value[m.ID]; hasActivity && !silent && a.More == 0 {
 		for _, r := range a.Running {
-			letter := cmp.Or(coreLetters[jobOfTask(&a, &r).Level], 'f')
+			letter := cmp.Or(coreLetterByLevel[jobOfTask(&a, &r).Level], 'f')
 			for _, cores := range r.Cores {
 				if r.FrozenFor == "" { // else another task has them
 					add(letter, cores[1])
@@ -211,7 +211,7 @@ func (v *topView) coresOfNode(m *control.Member, most int) render.Cell {
 		colour = render.Yellow
 	}
 	add('.', m.Cores)
-	if m.Cores <= most {
+	if m.Cores <= maxLetters {
 		return render.Cell{Text: colour.Apply(render.DashIfBlank(string(letters))), Rank: busy}
 	}
 	var parts []string
@@ -230,9 +230,9 @@ func jobOfTask(a *control.Activity, t *control.ActiveTask) control.ActiveJob {
 	return a.Jobs[t.Job]
 }
 
-// runsNow names the jobs that a node works at, with how many tasks of each run.
-func (v *topView) runsNow(m *control.Member) string {
-	a := v.activity.is[m.ID]
+// describeRunningJobs names the jobs that a node works at, with how many tasks of each run.
+func (v *clusterState) describeRunningJobs(m *control.Member) string {
+	a := v.activity.value[m.ID]
 	var order []string
 	counts := make(map[string]int) // by the name, and whether the tasks are frozen
 	for _, r := range a.Running {
@@ -259,38 +259,38 @@ var commandColumns = []render.Column{
 }
 
 // commandPanel lists what runs now, at the place's node or of its run if it has one, the most memory first.
-func (v *topView) commandPanel(at *topPlace) panel {
-	p := panel{columns: commandColumns, most: 2}
-	for _, m := range v.members.is {
-		a := v.activity.is[m.ID]
+func (v *clusterState) commandPanel(at *screenState) panel {
+	p := panel{columns: commandColumns, preferredRows: 2}
+	for _, m := range v.members.value {
+		a := v.activity.value[m.ID]
 		for k, t := range a.Running {
 			j := jobOfTask(&a, &t)
-			if at.node != "" && at.node != m.ID || at.run != "" && at.run != j.ID {
+			if at.nodeID != "" && at.nodeID != m.ID || at.runJobID != "" && at.runJobID != j.ID {
 				continue
 			}
 			name := control.NameOrProgram(j.Name, j.Runs)
-			r := topRow{id: fmt.Sprint("command ", m.ID, " ", j.ID, "/", t.Task), cells: []render.Cell{
+			r := panelRow{id: fmt.Sprint("command ", m.ID, " ", j.ID, "/", t.Task), cells: []render.Cell{
 				render.TextCell(t.Runs), render.BytesCell(t.MemoryBytes), render.NodeCell(a.Node), render.TextCell(name), {Text: fmt.Sprint(t.Task), Rank: -float64(t.Task)}, render.TextCell(j.User), render.TextCell(j.Tenant),
 				{Text: render.RoughDuration(t.RanSeconds), Rank: t.RanSeconds}, render.TextCell(strings.Join(t.Devices, " ")),
 			}}
 			if t.Runs == control.Private {
 				r.id, r.cells[4] = fmt.Sprint(r.id, " ", k), render.NoValue
-			} else if slices.ContainsFunc(v.work.is.Nodes, func(w control.Work) bool {
+			} else if slices.ContainsFunc(v.work.value.Nodes, func(w control.Work) bool {
 				return slices.ContainsFunc(w.Runs, func(r control.Run) bool { return r.Job == j.ID })
 			}) {
 				r.cells[4].Text = fmt.Sprint(t.Task + 1) // as a run counts; its output goes to its terminal
 			} else if j.ID != "" {
-				r.opens = &topPlace{topQuery: topQuery{kind: placeOutput, job: j.ID, from: int(t.Task)}, title: name}
+				r.detailScreen = &screenState{detailQuery: detailQuery{kind: screenOutput, jobID: j.ID, taskIndex: int(t.Task)}, title: name}
 			}
 			p.rows = append(p.rows, r)
 		}
 	}
-	p.arrange("", sorting{by: "MEMORY"})
+	p.filterAndSort("", sortOrder{column: "MEMORY"})
 	return p
 }
 
-// shareCell shows the cores that a job holds beside its fair share, such as "7.6/8". It sorts by their ratio.
-func shareCell(s *control.Share) render.Cell {
+// fairShareCell shows the cores that a job holds beside its fair share, such as "7.6/8". It sorts by their ratio.
+func fairShareCell(s *control.Share) render.Cell {
 	if s == nil {
 		return render.NoValue
 	}

@@ -15,15 +15,15 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// refreshPeriod is how often a screen is drawn anew.
-const refreshPeriod = 2 * time.Second
+// refreshInterval is how often a screen is drawn anew.
+const refreshInterval = 2 * time.Second
 
-// A screenFeed asks the node, and returns the answer or the error as a message for a model.
-type screenFeed func(context.Context) tea.Msg
+// A pollFunc asks the node, and returns the answer or the error as a message for a model.
+type pollFunc func(context.Context) tea.Msg
 
 // RunScreen shows a model on the terminal until the model quits. It calls each feed repeatedly and sends the results
 // to the model. A slow feed does not delay the others.
-func RunScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...screenFeed) error {
+func RunScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...pollFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	options := []tea.ProgramOption{tea.WithContext(ctx), tea.WithOutput(terminal)}
@@ -34,7 +34,7 @@ func RunScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...scr
 	var feeding sync.WaitGroup
 	for _, feed := range feeds {
 		feeding.Go(func() {
-			for again := time.NewTicker(refreshPeriod); ctx.Err() == nil; {
+			for again := time.NewTicker(refreshInterval); ctx.Err() == nil; {
 				p.Send(feed(ctx))
 				select {
 				case <-ctx.Done():

@@ -77,61 +77,61 @@ In the CORES column, each character stands for one core:
 			}
 			client.Slow = nil // the screen shows the age of its figures
 			now := time.Now()
-			return RunScreen(ctx, topModel{ctx: ctx, client: client, view: topView{began: now, now: now}}, os.Stdout, topFeeds(client)...)
+			return RunScreen(ctx, topModel{ctx: ctx, client: client, cluster: clusterState{startedAt: now, now: now}}, os.Stdout, clusterPollers(client)...)
 		},
 	}
 	local.Register(c)
 	return c
 }
 
-// topView is what is known of the cluster. Each part is read by itself, so that a frozen member holds up only what that member has to answer.
-type topView struct {
-	members  reading[[]control.Member] // by name, without those that left
-	work     reading[control.AllWork]
-	activity reading[map[string]control.Activity] // by node ID, of at most mostActive nodes
-	failures reading[render.ExplainedFailures]
+// clusterState is what is known of the cluster. Each part is read by itself, so that a frozen member holds up only what that member has to answer.
+type clusterState struct {
+	members  pollResult[[]control.Member] // by name, without those that left
+	work     pollResult[control.AllWork]
+	activity pollResult[map[string]control.Activity] // by node ID, of at most maxActivityNodes nodes
+	failures pollResult[render.ExplainedFailures]
 
-	began, now time.Time
+	startedAt, now time.Time
 }
 
 // A reading is the last answer to a request that is repeated.
-type reading[T any] struct {
-	is  T
-	at  time.Time // zero: there was none
-	err error     // of a later request
+type pollResult[T any] struct {
+	value      T
+	receivedAt time.Time // zero: there was none
+	err        error     // of a later request
 }
 
-// topNews stores an answer in a view.
-type topNews func(*topView)
+// clusterUpdateMsg stores an answer in a view.
+type clusterUpdateMsg func(*clusterState)
 
-// feedOf returns a feed that sends the result of read to one part of a view.
-func feedOf[T any](part func(*topView) *reading[T], read func(context.Context) (T, error)) screenFeed {
+// newPoller returns a feed that sends the result of read to one part of a view.
+func newPoller[T any](part func(*clusterState) *pollResult[T], read func(context.Context) (T, error)) pollFunc {
 	return func(ctx context.Context) tea.Msg {
 		is, err := read(ctx)
 		at := time.Now()
-		return topNews(func(v *topView) {
+		return clusterUpdateMsg(func(v *clusterState) {
 			r := part(v)
 			if r.err = err; err == nil {
-				r.is, r.at = is, at
+				r.value, r.receivedAt = is, at
 			}
 			v.now = at
 		})
 	}
 }
 
-// topFeeds returns a feed for each part of a view. None of them may be called concurrently with itself.
-func topFeeds(c *control.Client) []screenFeed {
+// clusterPollers returns a feed for each part of a view. None of them may be called concurrently with itself.
+func clusterPollers(c *control.Client) []pollFunc {
 	var last render.ExplainedFailures
-	return []screenFeed{
-		feedOf(func(v *topView) *reading[[]control.Member] { return &v.members }, func(ctx context.Context) ([]control.Member, error) {
+	return []pollFunc{
+		newPoller(func(v *clusterState) *pollResult[[]control.Member] { return &v.members }, func(ctx context.Context) ([]control.Member, error) {
 			all, err := c.Members(ctx)
 			return slices.DeleteFunc(all, func(m control.Member) bool { return m.State == control.StateLeft }), err
 		}),
-		feedOf(func(v *topView) *reading[control.AllWork] { return &v.work }, c.AllWork),
-		feedOf(func(v *topView) *reading[map[string]control.Activity] { return &v.activity }, func(ctx context.Context) (map[string]control.Activity, error) {
+		newPoller(func(v *clusterState) *pollResult[control.AllWork] { return &v.work }, c.AllWork),
+		newPoller(func(v *clusterState) *pollResult[map[string]control.Activity] { return &v.activity }, func(ctx context.Context) (map[string]control.Activity, error) {
 			return readActivities(ctx, c)
 		}),
-		feedOf(func(v *topView) *reading[render.ExplainedFailures] { return &v.failures }, func(ctx context.Context) (render.ExplainedFailures, error) {
+		newPoller(func(v *clusterState) *pollResult[render.ExplainedFailures] { return &v.failures }, func(ctx context.Context) (render.ExplainedFailures, error) {
 			all, err := cli.ReadFailures(ctx, c, time.Time{})
 			if err == nil {
 				last = cli.ExplainFailures(ctx, c, all, last.LastWords)
@@ -141,8 +141,8 @@ func topFeeds(c *control.Client) []screenFeed {
 	}
 }
 
-// mostActive is how many nodes are asked what they run.
-const mostActive = 32
+// maxActivityNodes is how many nodes are asked what they run.
+const maxActivityNodes = 32
 
 // readActivities asks the nodes that use most memory what they run. Nodes without a busy core come last.
 func readActivities(ctx context.Context, c *control.Client) (map[string]control.Activity, error) {
@@ -162,7 +162,7 @@ func readActivities(ctx context.Context, c *control.Client) (map[string]control.
 	}
 	slices.SortStableFunc(members, func(a, b control.Member) int { return cmp.Compare(used(&b), used(&a)) })
 	var ids []string
-	for _, m := range members[:min(len(members), mostActive)] {
+	for _, m := range members[:min(len(members), maxActivityNodes)] {
 		ids = append(ids, m.ID)
 	}
 	all, err := c.Activities(ctx, ids...)
@@ -180,33 +180,33 @@ func busyCores(m *control.Member) int {
 	return m.Cores - min(*m.FreeCores, m.Cores)
 }
 
-// mostPrinted is how many commands are listed where there is no screen.
-const mostPrinted = 10
+// maxPrintedCommands is how many commands are listed where there is no screen.
+const maxPrintedCommands = 10
 
 // printTop prints the cluster once.
 func printTop(ctx context.Context, c *control.Client, p render.Page, w io.Writer) error {
-	feeds := topFeeds(c)
-	news := make([]tea.Msg, len(feeds))
+	feeds := clusterPollers(c)
+	updates := make([]tea.Msg, len(feeds))
 	var all sync.WaitGroup
 	for i, feed := range feeds {
-		all.Go(func() { news[i] = feed(ctx) })
+		all.Go(func() { updates[i] = feed(ctx) })
 	}
 	all.Wait()
-	var v topView
-	for _, one := range news {
-		one.(topNews)(&v)
+	var v clusterState
+	for _, one := range updates {
+		one.(clusterUpdateMsg)(&v)
 	}
 	if err := cmp.Or(v.members.err, v.work.err); err != nil {
 		return err
 	}
-	text := v.counts() + "\n"
+	text := v.summaryLine() + "\n"
 	if !p.Colour {
 		text = ansi.Strip(text)
 	}
-	for _, one := range v.panelsOf(&topPlace{}, p.Width) {
+	for _, one := range v.panelsFor(&screenState{}, p.Width) {
 		var rows [][]render.Cell
 		for _, r := range one.rows {
-			if one.name() != commandColumns[0].Head || len(rows) < mostPrinted {
+			if one.name() != commandColumns[0].Head || len(rows) < maxPrintedCommands {
 				rows = append(rows, r.cells)
 			}
 		}
@@ -221,61 +221,61 @@ func printTop(ctx context.Context, c *control.Client, p render.Page, w io.Writer
 // Ages from which the screen says how old its figures are. The asked node answers for the members at once; for jobs it may wait five seconds for another member.
 const (
 	StaleMembersAge = 4 * time.Second
-	oldWork         = 10 * time.Second
+	staleWorkAge    = 10 * time.Second
 )
 
 // headline returns the first line, and one more if the figures are old.
-func (v *topView) headline() []string {
+func (v *clusterState) headline() []string {
 	alarm := func(text string, err error) string {
 		if err != nil {
 			text += ": " + render.Sanitize(err.Error())
 		}
 		return (render.Red + ";" + render.Inverted).Apply(text)
 	}
-	age := func(at time.Time) string { return render.RoughDuration(v.now.Sub(cmp.Or(at, v.began)).Seconds()) }
+	age := func(at time.Time) string { return render.RoughDuration(v.now.Sub(cmp.Or(at, v.startedAt)).Seconds()) }
 	switch members, work := &v.members, &v.work; {
-	case members.at.IsZero() && (members.err != nil || v.now.Sub(v.began) >= StaleMembersAge):
-		return []string{alarm("NO ANSWER for "+age(members.at), members.err)}
-	case members.at.IsZero():
+	case members.receivedAt.IsZero() && (members.err != nil || v.now.Sub(v.startedAt) >= StaleMembersAge):
+		return []string{alarm("NO ANSWER for "+age(members.receivedAt), members.err)}
+	case members.receivedAt.IsZero():
 		return []string{"loading …"}
-	case members.err != nil || v.now.Sub(members.at) >= StaleMembersAge:
-		return []string{render.Faint.Apply(ansi.Strip(v.counts())), alarm("NO ANSWER from the node; this data is "+age(members.at)+" old", members.err)}
-	case work.err != nil || v.now.Sub(cmp.Or(work.at, v.began)) >= oldWork:
-		return []string{v.counts(), alarm("NO ANSWER about jobs for "+age(work.at), work.err)}
+	case members.err != nil || v.now.Sub(members.receivedAt) >= StaleMembersAge:
+		return []string{render.Faint.Apply(ansi.Strip(v.summaryLine())), alarm("NO ANSWER from the node; this data is "+age(members.receivedAt)+" old", members.err)}
+	case work.err != nil || v.now.Sub(cmp.Or(work.receivedAt, v.startedAt)) >= staleWorkAge:
+		return []string{v.summaryLine(), alarm("NO ANSWER about jobs for "+age(work.receivedAt), work.err)}
 	}
-	return []string{v.counts()}
+	return []string{v.summaryLine()}
 }
 
-// counts sums up nodes, cores and tasks. The cores of lost nodes are among all cores.
-func (v *topView) counts() string {
+// summaryLine sums up nodes, cores and tasks. The cores of lost nodes are among all cores.
+func (v *clusterState) summaryLine() string {
 	var alive, cores, busy, open, failed int
-	for i := range v.members.is {
-		m := &v.members.is[i]
+	for i := range v.members.value {
+		m := &v.members.value[i]
 		if cores, busy = cores+m.Cores, busy+busyCores(m); m.State == control.StateAlive {
 			alive++
 		}
 	}
 	failedOf := make(map[string]int) // by job
-	for _, f := range v.failures.is.Jobs {
+	for _, f := range v.failures.value.Jobs {
 		failedOf[f.ID] = f.Failed
 	}
-	for _, l := range v.failures.is.Lost {
+	for _, l := range v.failures.value.Lost {
 		for _, j := range l.Jobs {
 			failedOf[j.ID] = max(failedOf[j.ID], j.Failed)
 		}
 	}
-	for _, j := range v.jobs() {
+	for _, j := range v.unfinishedJobs() {
 		open, failedOf[j.ID] = open+render.OpenTasks(&j.Job), max(failedOf[j.ID], j.Failed)
 	}
 	for _, n := range failedOf {
 		failed += n
 	}
 	nodes := render.Green
-	if alive < len(v.members.is) {
+	if alive < len(v.members.value) {
 		nodes = render.Red
 	}
-	text := fmt.Sprintf("%s, %d of %d cores busy, ", nodes.Apply(fmt.Sprintf("%d of %d nodes up", alive, len(v.members.is))), busy, cores)
-	if v.work.at.IsZero() {
+	text := fmt.Sprintf("%s, %d of %d cores busy, ", nodes.Apply(fmt.Sprintf("%d of %d nodes up", alive, len(v.members.value))), busy, cores)
+	if v.work.receivedAt.IsZero() {
 		return text + "loading jobs …"
 	}
 	return text + fmt.Sprintf("%s unfinished, %s failed in 24h", render.TaskCount(open), render.FailedCell(failed).Text)

@@ -19,10 +19,10 @@ import (
 )
 
 // busyCluster is more than small screens hold.
-func busyCluster() topView {
+func busyCluster() clusterState {
 	began := time.Unix(1_000_000, 0)
-	v := topView{now: began.Add(10 * time.Minute)}
-	v.members.at, v.work.at = v.now, v.now
+	v := clusterState{now: began.Add(10 * time.Minute)}
+	v.members.receivedAt, v.work.receivedAt = v.now, v.now
 	for i := range 12 {
 		m := control.Member{Name: fmt.Sprintf("web%d", i), State: control.StateAlive, Cores: 4, FreeCores: new(i % 5), Load: &control.Load{QueuedCoreSeconds: float64(i), Surplus: i == 2}}
 		m.Gauges = &control.Gauges{CPUPercent: new(i * 9), MemoryBytes: int64(1+i*7%12) << 30, MemoryFreeBytes: 4 << 30, DiskFreeBytes: int64(90+i) << 30, DiskSizeBytes: 1 << 40, Speed: new(1.0)}
@@ -43,9 +43,9 @@ func busyCluster() topView {
 			m.Gauges.DiskFreeBytes, m.Gauges.DiskFilling, m.Gauges.DiskFullSeconds = 200<<30, true, new(7200.0)
 		}
 		m.ID = m.Name
-		v.members.is = append(v.members.is, m)
+		v.members.value = append(v.members.value, m)
 	}
-	v.activity.is = map[string]control.Activity{"web0": {
+	v.activity.value = map[string]control.Activity{"web0": {
 		Node: "web0",
 		Jobs: []control.ActiveJob{{ID: "x/1.4", Name: "sky-stack", Level: "self"}, {ID: "x/1.8", Runs: "thumb", Level: "zone"}, {ID: "x/1.9", Name: "far", Level: "remote"}},
 		Running: []control.ActiveTask{
@@ -53,7 +53,7 @@ func busyCluster() topView {
 			{Job: 0, Task: 8, Runs: "stack 8", Cores: [][2]int{{2, 1}}}, {Job: 2, Runs: "far", Cores: [][2]int{{2, 1}}, FrozenFor: "lab"},
 		},
 	}}
-	v.work.is.Nodes = []control.Work{
+	v.work.value.Nodes = []control.Work{
 		{Node: "web0", Jobs: []control.Job{
 			{ID: "x/1.4", Name: "sky-\x1b[2Jstack", State: control.JobRunning, Tasks: 4800, Done: 3124, Failed: 3, LeftRange: &[2]float64{240, 420}, User: "ann", Tenant: "lab"},
 			{ID: "x/1.3", Runs: "gzip", State: control.JobPaused, Tasks: 16, Paused: "its node ended three times"},
@@ -62,7 +62,7 @@ func busyCluster() topView {
 		{Node: "laptop", Runs: []control.Run{{ID: "run-0123456789abcdef", Name: "run", Runs: "convert {} {.}.jpg", Tasks: 40, Done: 10, Running: 2,
 			Share: &control.Share{Cores: 2.04, FairCores: 7.96, Behind: "the jobs of web0"}}}},
 	}
-	v.failures.is = render.ExplainedFailures{Failures: control.Failures{
+	v.failures.value = render.ExplainedFailures{Failures: control.Failures{
 		Jobs: []control.FailedJob{{
 			Job: control.Job{ID: "web0/1.1", Name: "nightly", State: control.JobFailed, Tasks: 20, Failed: 2, Ended: &began}, Home: "web0", Last: began, Outputs: true,
 			First: []control.Task{{ID: "web0/1.1/5", Index: 5, Exit: new(3), Host: "web2"}},
@@ -79,7 +79,7 @@ type topUser struct {
 }
 
 func watching(t *testing.T, width, height int) *topUser {
-	return &topUser{t, topModel{ctx: t.Context(), view: busyCluster(), width: width, height: height}}
+	return &topUser{t, topModel{ctx: t.Context(), cluster: busyCluster(), width: width, height: height}}
 }
 
 func (u *topUser) gets(msg tea.Msg) {
@@ -89,7 +89,7 @@ func (u *topUser) gets(msg tea.Msg) {
 
 func (u *topUser) presses(keys string) {
 	for _, key := range strings.Fields(keys) {
-		if asks := u.m.press(key); asks != nil {
+		if asks := u.m.handleKey(key); asks != nil {
 			u.gets(asks())
 		}
 	}
@@ -127,10 +127,10 @@ func TestTopShowsTheChosenRow(t *testing.T) {
 		u := watching(t, size[0], size[1])
 		for range 30 {
 			u.presses("down")
-			lines := u.m.lines()
+			lines := u.m.screenLines()
 			chosen := slices.ContainsFunc(lines, func(l string) bool { return strings.HasPrefix(l, "> ") })
 			if len(lines) != size[1] || size[1] > 1 && !chosen || slices.ContainsFunc(lines, func(l string) bool { return ansi.StringWidth(l) > size[0] }) {
-				t.Fatalf("%v, row %q:\n%s", size, u.m.place.chosen, u.screen())
+				t.Fatalf("%v, row %q:\n%s", size, u.m.screen.selectedRowID, u.screen())
 			}
 		}
 	}
@@ -153,7 +153,7 @@ func TestTopActsAfterAY(t *testing.T) {
 	u.sees("= filch drain web0 ")
 	u.presses("q down c")
 	u.sees("= filch uncordon web1 ")
-	if u.m.press("y") == nil {
+	if u.m.handleKey("y") == nil {
 		t.Error("y does nothing")
 	}
 }
@@ -162,14 +162,14 @@ func TestTopActsAfterAY(t *testing.T) {
 func TestTopKeepsWhatIsChosen(t *testing.T) {
 	u := watching(t, 120, 40)
 	u.presses("tab tab")
-	u.gets(topNews(func(v *topView) {
-		v.work.is.Nodes[0].Jobs = slices.Insert(v.work.is.Nodes[0].Jobs, 0, control.Job{ID: "x/1.5", Tasks: 1})
+	u.gets(clusterUpdateMsg(func(v *clusterState) {
+		v.work.value.Nodes[0].Jobs = slices.Insert(v.work.value.Nodes[0].Jobs, 0, control.Job{ID: "x/1.5", Tasks: 1})
 	}))
 	u.presses("x")
 	u.sees("= filch cancel web0/1.4 ")
-	u.gets(topNews(func(v *topView) { v.work.is.Nodes[0].Jobs = v.work.is.Nodes[0].Jobs[:1] }))
+	u.gets(clusterUpdateMsg(func(v *clusterState) { v.work.value.Nodes[0].Jobs = v.work.value.Nodes[0].Jobs[:1] }))
 	u.sees("= filch cancel web0/1.4 ")
-	if u.presses("n x"); u.m.asks != nil {
+	if u.presses("n x"); u.m.pendingAction != nil {
 		t.Errorf("x is for another job:\n%s", u.screen())
 	}
 }
@@ -191,16 +191,16 @@ func TestTopSortsAndFinds(t *testing.T) {
 // TestTopSaysHowOldItsFiguresAre within five seconds, also if the node is frozen and no request fails.
 func TestTopSaysHowOldItsFiguresAre(t *testing.T) {
 	u := watching(t, 80, 24)
-	read := u.m.view.now
-	if u.gets(topTick(read.Add(3 * time.Second))); strings.Contains(u.screen(), "NO ANSWER") {
+	read := u.m.cluster.now
+	if u.gets(tickMsg(read.Add(3 * time.Second))); strings.Contains(u.screen(), "NO ANSWER") {
 		t.Errorf("fresh figures count as old:\n%s", u.screen())
 	}
-	u.gets(topTick(read.Add(4 * time.Second)))
+	u.gets(tickMsg(read.Add(4 * time.Second)))
 	u.sees("cores busy", "\nNO ANSWER from the node; this data is 4s old\n")
-	u.gets(topTick(read.Add(75 * time.Second)))
-	u.gets(topNews(func(v *topView) { v.members.err = errors.New("gone") }))
+	u.gets(tickMsg(read.Add(75 * time.Second)))
+	u.gets(clusterUpdateMsg(func(v *clusterState) { v.members.err = errors.New("gone") }))
 	u.sees("this data is 1m15s old: gone\n")
-	u.gets(topNews(func(v *topView) { v.members.at, v.members.err = v.now, nil }))
+	u.gets(clusterUpdateMsg(func(v *clusterState) { v.members.receivedAt, v.members.err = v.now, nil }))
 	u.sees("NO ANSWER about jobs for 1m15s")
 }
 
@@ -209,12 +209,12 @@ var update = flag.Bool("update", false, "rewrite the drawings in testdata")
 // TestNodesInTroubleSortFirst, and nodes without the figure last. A terminal of 80 columns has the figures, and the holder of each GPU.
 func TestNodesInTroubleSortFirst(t *testing.T) {
 	for order, first := range map[render.NodeOrder]string{"speed": "web6", "cpu": "web11", "memory": "web5", "disk": "web7", "gpus": "web0"} {
-		members := busyCluster().members.is
+		members := busyCluster().members.value
 		if order.Sort(members); members[0].Name != first || order != "gpus" && members[10].Name+members[11].Name != "web3web4" {
 			t.Errorf("--sort %s:\n%s", order, render.Page{}.NodeTable(members))
 		}
 	}
-	table := render.Page{Width: 80}.NodeTable(busyCluster().members.is)
+	table := render.Page{Width: 80}.NodeTable(busyCluster().members.value)
 	for _, want := range []string{
 		`web6 +alive +4 +1 +6s +0\.40! +54% +7\.0G/11G +96G +-`, `gpu=0,2 +web0 +sky +lab`, `gpu=1 +web0 +free +-`, `the disk of web7 is filling up: 200G of 1\.0T free, full in about 2\.0h`,
 	} {
