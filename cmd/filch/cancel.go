@@ -15,10 +15,10 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// defaultCancelTimeout is how long a cancel waits for all nodes to confirm that they have stopped.
+// defaultCancelTimeout is how long "filch cancel" waits for all nodes to confirm that the tasks have stopped.
 const defaultCancelTimeout = 15 * time.Second
 
-// newCancelCmd is `filch cancel`.
+// newCancelCmd returns the command "filch cancel".
 func newCancelCmd() *cobra.Command {
 	var (
 		local   cli.LocalNode
@@ -107,7 +107,8 @@ filch reports the progress of each job with these words:
 	return c
 }
 
-// cancelBatch cancels several jobs at once. The jobs that are missing from the result must be cancelled one by one.
+// cancelBatch cancels several jobs in one call and returns the results by job ID. The caller must cancel the jobs that
+// are missing from the result one by one.
 func cancelBatch(ctx context.Context, client *control.Client, links []*jobClient, confirmTimeout time.Duration) map[string]control.Cancelled {
 	if len(links) == 1 {
 		return nil
@@ -119,6 +120,8 @@ func cancelBatch(ctx context.Context, client *control.Client, links []*jobClient
 	return client.CancelJobs(ctx, ids, confirmTimeout)
 }
 
+// writeCancelResult prints how far the cancellation of a job has progressed. If several is set, each line of text
+// begins with the job's ID.
 func writeCancelResult(w io.Writer, id string, a control.Cancelled, format cli.OutputFormat, several bool) (err error) {
 	if format == cli.OutputJSON {
 		return render.WriteJSON(w, struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newCordonCmd is `filch cordon`.
+// newCordonCmd returns the command "filch cordon".
 func newCordonCmd() *cobra.Command {
 	return configureCordonCmd(&cobra.Command{
 		Use:   "cordon [node]",
@@ -27,7 +27,7 @@ To also wait for the running tasks to finish, use "filch drain".`,
 	}, true, "%s is cordoned and starts no new tasks: undo this with \"filch uncordon\"")
 }
 
-// newUncordonCmd is `filch uncordon`.
+// newUncordonCmd returns the command "filch uncordon".
 func newUncordonCmd() *cobra.Command {
 	return configureCordonCmd(&cobra.Command{
 		Use:   "uncordon [node]",
@@ -37,6 +37,8 @@ machine's node.`,
 	}, false, "%s can start tasks again")
 }
 
+// configureCordonCmd makes c cordon a node if on is set, and uncordon it otherwise. successFormat is the message to
+// print afterwards, with %s for the node's name.
 func configureCordonCmd(c *cobra.Command, on bool, successFormat string) *cobra.Command {
 	var local cli.LocalNode
 	c.Args, c.ValidArgsFunction = cli.Arguments(0, 1, "one node"), local.CompleteNodes(1)

@@ -16,7 +16,7 @@ import (
 	"github.com/filchsched/filch/node/doctor"
 )
 
-// newDoctorCmd is `filch doctor`.
+// newDoctorCmd returns the command "filch doctor".
 func newDoctorCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -78,7 +78,7 @@ The exit code is 1 if a check finds a problem. Warnings only suggest improvement
 	return cmd
 }
 
-// findingsText is a table of what was found.
+// findingsText formats the results of the checks as a table, with the suggested fix below each problem.
 func findingsText(findings []doctor.Finding) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)

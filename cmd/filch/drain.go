@@ -18,7 +18,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newDrainCmd is `filch drain`.
+// newDrainCmd returns the command "filch drain".
 func newDrainCmd() *cobra.Command {
 	var (
 		local       cli.LocalNode
@@ -72,10 +72,11 @@ one node at a time.`,
 
 var errNodeNotEmpty = errors.New("the node is not empty yet and remains cordoned, so it starts no new tasks: run \"filch drain\" again to keep waiting, or add --force to stop its commands")
 
-// drainReportInterval is how often a drain names what it waits for.
+// drainReportInterval is how often "filch drain" checks for changes in the work that it is waiting for.
 const drainReportInterval = 10 * time.Second
 
-// drain waits for patience at most. The node is asked once in any case, so that it is cordoned when errNodeNotEmpty says so.
+// drain cordons a node and waits until it is empty or the timeout expires. It always sends at least one request, so
+// that the node is cordoned even if the timeout is zero, as errNodeNotEmpty promises.
 func drain(ctx context.Context, c *cobra.Command, client *control.Client, node string, force bool, timeout time.Duration) error {
 	on, lastReport, began := true, "", time.Now()
 	what := control.Cordoning{On: &on, Evict: force}
@@ -92,7 +93,8 @@ func drain(ctx context.Context, c *cobra.Command, client *control.Client, node s
 			return err
 		}
 		what = control.Cordoning{}
-		members, _ := client.Members(ctx) // without them jobs have the IDs of their homes
+		// If this request fails, jobs are shown with their full IDs.
+		members, _ := client.Members(ctx)
 		if now := describeDrainBlockers(status, members); now != lastReport {
 			fmt.Fprintf(c.ErrOrStderr(), "filch: drain: %s: waiting for %s\n", render.Sanitize(status.Node), now)
 			lastReport = now
@@ -103,10 +105,11 @@ func drain(ctx context.Context, c *cobra.Command, client *control.Client, node s
 	}
 }
 
-// maxBlockersListed is how much of what holds a node up is named.
+// maxBlockersListed is the number of jobs that describeDrainBlockers lists by name.
 const maxBlockersListed = 5
 
-// describeDrainBlockers says what keeps a node from being empty: the tasks of each job, the oldest first.
+// describeDrainBlockers describes the work that prevents a node from being empty: its running tasks by job, oldest
+// first, or else the results that it still has to deliver.
 func describeDrainBlockers(status control.Cordon, members []control.Member) string {
 	names := describeRunningTasks(status, members)
 	if len(names) == 0 {
@@ -118,7 +121,7 @@ func describeDrainBlockers(status control.Cordon, members []control.Member) stri
 	return strings.Join(names, "; ")
 }
 
-// describeRunningTasks names the tasks that run on a node, by job, the oldest first.
+// describeRunningTasks returns one description for each job that has running tasks on a node, oldest first.
 func describeRunningTasks(status control.Cordon, members []control.Member) (names []string) {
 	running := make(map[string]int)
 	for _, b := range status.Busy {
@@ -126,7 +129,7 @@ func describeRunningTasks(status control.Cordon, members []control.Member) (name
 	}
 	for _, b := range status.Busy {
 		if running[b.Job] == 0 {
-			continue // it was named
+			continue // this job is already in the list
 		}
 		ran := time.Duration(b.RanSeconds * float64(time.Second)).Round(time.Second)
 		names = append(names, fmt.Sprintf("%s of job %s (%s), running for %v", render.TaskCount(running[b.Job]), render.JobRef(members, b.Job), render.Sanitize(b.Runs), ran))
@@ -135,7 +138,8 @@ func describeRunningTasks(status control.Cordon, members []control.Member) (name
 	return names
 }
 
-// printDrainDryRun prints what becomes of the work at a node that is drained and restarted. The error is the exit code if that is more than a restart.
+// printDrainDryRun prints how draining and restarting a node would affect the work on it. It returns exit code 1 if any
+// work would be affected.
 func printDrainDryRun(ctx context.Context, out io.Writer, client *control.Client, node string) error {
 	status, err := client.Cordon(ctx, node, control.Cordoning{}, 0)
 	if err != nil {
@@ -174,7 +178,8 @@ func printDrainDryRun(ctx context.Context, out io.Writer, client *control.Client
 	}
 	for _, nodeWork := range work.Nodes {
 		for _, r := range nodeWork.Runs {
-			if nodeWork.Node == status.Node && (nodeWork.NodeID == status.NodeID || nodeWork.NodeID == "" || status.NodeID == "") { // earlier releases give only the name, which two nodes may have
+			// Earlier releases report only the node's name, which may not be unique, and leave its ID empty.
+			if nodeWork.Node == status.Node && (nodeWork.NodeID == status.NodeID || nodeWork.NodeID == "" || status.NodeID == "") {
 				lines = append(lines, fmt.Sprintf("may stop       the run %s (%s): it stops if the machine is switched off, and otherwise continues without the node", render.Sanitize(cmp.Or(r.Name, r.ID)), render.Sanitize(r.Runs)))
 			}
 		}

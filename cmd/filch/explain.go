@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newExplainCmd is `filch explain`.
+// newExplainCmd returns the command "filch explain".
 func newExplainCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -50,9 +50,10 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				return err
 			}
 			e, err := client.Explain(ctx, args[0])
-			if err != nil { // no run has that name: a job may, as "filch logs" knows it
+			if err != nil {
+				// No run has that name, so try it as a job selector, as "filch logs" would.
 				job, resolveErr := resolveOneJob(ctx, client, args[0])
-				refusal := new(control.Error) // of a node that shows others no jobs
+				refusal := new(control.Error) // a node may refuse to show its jobs to other users
 				switch s := parseSelector(args[0]); {
 				case resolveErr != nil && (cli.IsNodeAway(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.hasTaskSuffix && s.singleJobRef() == ""):
 					return resolveErr
@@ -66,7 +67,8 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				return err
 			}
 			return output.Write(c.OutOrStdout(), e, func() string {
-				members, _ := client.Members(ctx) // without them jobs keep their whole IDs
+				// If this request fails, jobs are shown with their full IDs.
+				members, _ := client.Members(ctx)
 				return render.ExplanationText(e, members)
 			})
 		},
@@ -76,7 +78,7 @@ If several jobs or runs have the same name, filch uses the newest.`,
 	return c
 }
 
-// explainSingleTask explains the only task of a job.
+// explainSingleTask returns the explanation of a job's only task. It fails unless the job has exactly one task.
 func explainSingleTask(ctx context.Context, client *control.Client, job selectedJob) (e control.Explanation, err error) {
 	d, err := client.Job(ctx, job.id, 0, 0)
 	if err != nil {
@@ -88,7 +90,7 @@ func explainSingleTask(ctx context.Context, client *control.Client, job selected
 	return client.Explain(ctx, d.ID+"/0")
 }
 
-// newStealsCmd is `filch steals`.
+// newStealsCmd returns the command "filch steals".
 func newStealsCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode

@@ -18,37 +18,42 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// discoveryTimeout is how long a node on a terminal waits for other members before it says that it is alone.
+// discoveryTimeout is how long "filch up" looks for peers, and then for other clusters, before it prints its greeting
+// on a terminal.
 const discoveryTimeout = 2 * time.Second
 
-// waitForPeers returns the members, as soon as there are others and their names have arrived.
+// waitForPeers returns the members of the cluster as soon as the node has peers and knows their names, or after
+// discoveryTimeout.
 func waitForPeers(ctx context.Context, n *node.Node) (all []control.Member) {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	_ = again.Until(ctx, discoveryTimeout/20, discoveryTimeout/20, func() (bool, error) { // a node may be alone
+	// A timeout is not an error, because the node may be the only member.
+	_ = again.Until(ctx, discoveryTimeout/20, discoveryTimeout/20, func() (bool, error) {
 		all = n.Members()
 		return len(all) > 1 && !slices.ContainsFunc(all, isAwaitingName), nil
 	})
 	return all
 }
 
-// isAwaitingName reports whether a member is alive and its name has not arrived yet.
+// isAwaitingName reports whether a member is alive but has not announced its name yet.
 func isAwaitingName(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
 
-// discoverNearbyClusters says which other cluster is on the local network, while a node that is alone waits for its own; "": none. One that admits machines now comes first.
+// discoverNearbyClusters searches the local network for other clusters and describes them for the greeting of a node
+// without peers. It returns "" if it finds none. A cluster that is running "filch admit" takes precedence.
 func discoverNearbyClusters(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	var machines []netip.Addr
 	var asking sync.WaitGroup
 	asking.Go(func() { machines = host.Neighbours(ctx) })
-	found, _ := hosts.FindAdmitting(ctx, 0) // without a local network there are none
+	found, _ := hosts.FindAdmitting(ctx, 0) // an error only means that none was found
 	cancel()
 	asking.Wait()
 	return describeNearbyClusters(slices.Sorted(maps.Keys(found)), machines)
 }
 
-// describeNearbyClusters is nearby for the names of members that admit machines, and a machine of each cluster.
+// describeNearbyClusters formats the result of discoverNearbyClusters. admit holds the names of the members that are
+// running "filch admit", and machines holds one address for each cluster.
 func describeNearbyClusters(admit []string, machines []netip.Addr) string {
 	var all []string
 	for _, m := range machines {
@@ -65,7 +70,8 @@ func describeNearbyClusters(admit []string, machines []netip.Addr) string {
 	return ""
 }
 
-// greetingText says in three lines whether a node is alone, and how other machines join it.
+// greetingText returns the three lines that "filch up" prints on a terminal. They name the node's peers and explain how
+// to add machines.
 func greetingText(members []control.Member, nearby string) string {
 	var self control.Member
 	var others []string

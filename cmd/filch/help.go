@@ -9,13 +9,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// A listing is a part of a command's help: verbs or flags below a heading.
+// A helpSection is a list of verbs or flags under one heading in a command's help.
 type helpSection struct {
 	title string
-	names []string // the most used first
+	names []string // the most frequently used come first
 }
 
-// rootVerbSections are the verbs as "filch help" shows them.
+// rootVerbSections groups the verbs for "filch help".
 var rootVerbSections = []helpSection{
 	{"Run commands", []string{"run", "exec", "submit", "jobs", "logs"}},
 	{"Set up a cluster", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
@@ -25,7 +25,7 @@ var rootVerbSections = []helpSection{
 	{"Other commands", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
 }
 
-// runFlagSections are the flags of run as its help shows them.
+// runFlagSections groups the flags for "filch help run".
 var runFlagSections = []helpSection{
 	{"Common flags", []string{"jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries"}},
 	{"Inputs", []string{"arg-file", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
@@ -44,7 +44,8 @@ var runFlagSections = []helpSection{
 	}},
 }
 
-// groupIntoSections divides names among parts. Names that no part has come last, below heading; parts without any are left out.
+// groupIntoSections distributes names among the sections in parts and omits empty sections. Names that belong to no
+// section go into a final section with the given heading.
 func groupIntoSections(parts []helpSection, heading string, names []string) (arranged []helpSection) {
 	rest := slices.Clone(names)
 	for _, part := range parts {
@@ -60,7 +61,7 @@ func groupIntoSections(parts []helpSection, heading string, names []string) (arr
 	return arranged
 }
 
-// verbSections lists the commands below c that help shows, by heading.
+// verbSections returns the visible subcommands of c, grouped for its help.
 func verbSections(c *cobra.Command) []helpSection {
 	var names []string
 	for _, sub := range c.Commands() {
@@ -74,7 +75,7 @@ func verbSections(c *cobra.Command) []helpSection {
 	return groupIntoSections(rootVerbSections, "Other commands", names)
 }
 
-// flagSections lists the flags of c that help shows, by heading.
+// flagSections returns the visible flags of c, grouped for its help.
 func flagSections(c *cobra.Command) []helpSection {
 	var names []string
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -88,7 +89,7 @@ func flagSections(c *cobra.Command) []helpSection {
 	return groupIntoSections(nil, "Flags", names)
 }
 
-// newHelpCmd is the verb help: it shows a command's help, or writes all of it as manual pages.
+// newHelpCmd returns the command "filch help", which shows the help of a command or writes all help as man pages.
 func newHelpCmd() *cobra.Command {
 	var man string
 	c := &cobra.Command{
@@ -113,12 +114,12 @@ With --man, write the help for all commands as man pages, named filch.1, filch-r
 	c.Flags().StringVar(&man, "man", "",
 		"write man pages for all commands to the directory `DIR`, creating it if necessary")
 	if err := c.MarkFlagDirname("man"); err != nil {
-		panic(err) // a bug: there is no such flag
+		panic(err) // fails only if the flag is not defined, which is a bug
 	}
 	return c
 }
 
-// completeVerbs completes the commands below those that are given.
+// completeVerbs returns the shell completions for "filch help": the subcommands of the command that args names.
 func completeVerbs(c *cobra.Command, args []string, word string) (found []string, _ cobra.ShellCompDirective) {
 	if of, _, err := c.Root().Find(args); err == nil {
 		for _, sub := range of.Commands() {

@@ -11,13 +11,14 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// These sizes are in columns.
+// These constants control the layout of the help. They are measured in terminal columns. A term is the flag or verb
+// that stands to the left of a description.
 const (
-	defaultHelpWidth    = 80  // for pipes and files; it suits a pager on any usual terminal
+	defaultHelpWidth    = 80  // used for pipes and files; suits a pager on any common terminal
 	maxHelpWidth        = 120 // longer lines are hard to read
 	maxTermWidth        = 26  // a longer flag gets a line of its own, so that it does not narrow all descriptions
-	minDescriptionWidth = 36  // if less room remains beside the terms, the descriptions go below them
-	stackedIndent       = 10  // the indentation of descriptions that are below their terms
+	minDescriptionWidth = 36  // with less room beside the terms, descriptions go below them
+	stackedIndent       = 10  // indentation of a description that is below its term
 )
 
 // helpWidth returns the width to which the help is wrapped.
@@ -108,7 +109,8 @@ type helpPage struct {
 	width int // in columns
 }
 
-// writeParagraphs writes text, in which blank lines separate the paragraphs. An indented paragraph is written unchanged.
+// writeParagraphs writes text, in which blank lines separate the paragraphs. An indented paragraph is written
+// unchanged.
 func (p *helpPage) writeParagraphs(text string) {
 	for i, paragraph := range strings.Split(strings.Trim(text, "\n"), "\n\n") {
 		if i > 0 {
@@ -156,8 +158,8 @@ func (p *helpPage) writeDefinitions(parts []helpSection, define func(name string
 	}
 }
 
-// writeWrapped writes prefix and then the words of text, and indents continuation lines by indent columns. It breaks lines only
-// between words, so a flag or a path is never split, even if it is too long for a line.
+// writeWrapped writes prefix and then the words of text, and indents continuation lines by indent columns. It breaks
+// lines only between words, so a flag or a path is never split, even if it is too long for a line.
 func (p *helpPage) writeWrapped(prefix, text string, indent int) {
 	line := prefix
 	for i, word := range strings.Fields(text) {

@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newHistoryCmd is `filch history`.
+// newHistoryCmd returns the command "filch history".
 func newHistoryCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -81,7 +81,8 @@ see the same data as a timeline, use "filch trace --node".`,
 	return c
 }
 
-// readHistory asks some nodes what they ran, or all nodes if none is named. It fails if none of them answers.
+// readHistory returns the task histories of the named nodes, or of all nodes if nodes is empty. It fails if none of
+// them answers.
 func readHistory(ctx context.Context, client *control.Client, nodes []string, job string, when *periodFlags) (all control.Histories, err error) {
 	q := control.HistoryQuery{Nodes: nodes, All: len(nodes) == 0}
 	if q.From, q.To, err = when.bounds(); err != nil {
@@ -96,9 +97,11 @@ func readHistory(ctx context.Context, client *control.Client, nodes []string, jo
 	return all, cli.ExplainOldNode(err, "keep a history")
 }
 
-// resolveHistoryJob returns the whole ID of the job that a word names, or the word if it is a name. NODE/START.NUMBER needs no answer of the job's home.
+// resolveHistoryJob converts the value of --job to a full job ID. Job names are returned unchanged. The form
+// NODE/START.NUMBER is resolved from the member list, so it works even if the job's home node is down.
 func resolveHistoryJob(ctx context.Context, client *control.Client, word string) (string, error) {
-	if _, run, _ := strings.Cut(word, "/"); strings.HasPrefix(run, "run-") { // as the table of failures calls it
+	// The table of failures shows runs as NODE/RUN/NUMBER, so accept that form too.
+	if _, run, _ := strings.Cut(word, "/"); strings.HasPrefix(run, "run-") {
 		run, _, _ = strings.Cut(run, "/")
 		failures, err := client.Failures(ctx, time.Time{})
 		if i := slices.IndexFunc(failures.Jobs, func(j control.FailedJob) bool { return strings.HasPrefix(j.Run, run) }); err == nil && i >= 0 {
@@ -122,7 +125,7 @@ func resolveHistoryJob(ctx context.Context, client *control.Client, word string)
 	return word, err
 }
 
-// describeHistoryGaps says what a history lacks of the period that was asked for.
+// describeHistoryGaps returns notes about the data that is missing from the histories for the requested period.
 func describeHistoryGaps(all control.Histories, when *periodFlags) (text string) {
 	from, _, _ := when.bounds()
 	var short []string

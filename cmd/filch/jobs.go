@@ -40,7 +40,7 @@ then names the first failed task, which you can pass to "filch logs" or "filch e
 A node deletes its oldest finished jobs when it reaches its limit on stored jobs, or after the time set with "filch
 up --remember".`
 
-// newJobsCmd is `filch jobs`.
+// newJobsCmd returns the command "filch jobs".
 func newJobsCmd() *cobra.Command {
 	var (
 		local cli.LocalNode
@@ -92,7 +92,8 @@ func newJobsCmd() *cobra.Command {
 	return c
 }
 
-// A jobsOptions is the flags of "filch jobs". The zero value lists all jobs of the asked node, as for a pipe.
+// jobsOptions holds the flags of "filch jobs". The zero value lists all jobs of the local node, without colours or a
+// width limit.
 type jobsOptions struct {
 	format    cli.OutputFormat
 	page      render.Page
@@ -105,7 +106,7 @@ type jobsOptions struct {
 	allNodes, showRuns, resume bool
 }
 
-// validate refuses flags that do not go together.
+// validate returns an error for flags and arguments that cannot be combined. oneTask reports whether --task is set.
 func (l *jobsOptions) validate(args []string, oneTask bool) error {
 	switch {
 	case l.showRuns && (len(args) > 0 || oneTask):
@@ -159,14 +160,14 @@ func (l *jobsOptions) run(c *cobra.Command, client *control.Client, args []strin
 	return l.listTasks(ctx, client, jobs, w)
 }
 
-// excludesJob reports whether the flags leave a job out.
+// excludesJob reports whether the filter flags exclude a job from the list.
 func (l *jobsOptions) excludesJob(j control.Job) bool {
 	return !l.states.matches(j.State) || !l.submitter.matches(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
 }
 
 func (l *jobsOptions) excludesRun(r control.Run) bool { return l.excludesJob(render.RunAsJob(&r)) }
 
-// listJobs lists those of one node.
+// listJobs prints the jobs of one node. For the local node, the text format adds notes about work on other nodes.
 func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writer) error {
 	jobs, err := c.JobsAt(ctx, l.homeNode)
 	if err != nil {
@@ -187,10 +188,10 @@ func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writ
 	return err
 }
 
-// remoteWorkTimeout is how long a list of one node's jobs waits for a word on the others.
+// remoteWorkTimeout is how long "filch jobs" waits for other nodes to report their unfinished work.
 const remoteWorkTimeout = time.Second
 
-// summarizeRemoteWork says how much is under way at other nodes.
+// summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes, or "" if there are none.
 func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, remoteWorkTimeout)
 	defer cancel()
@@ -198,7 +199,7 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
 	if ctx.Err() != nil {
 		return "a node is slow to respond, so the cluster may have more jobs: list them with \"filch jobs --all\"\n"
 	}
-	if err != nil || len(all.Nodes) == 0 { // a node of an earlier release does not know
+	if err != nil || len(all.Nodes) == 0 { // nodes of earlier releases cannot list the cluster's work
 		return ""
 	}
 	n := 0
@@ -211,7 +212,8 @@ func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
 	return fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
 }
 
-// jobStatusNotes says why jobs of a node are paused, or wait; "" is the local one.
+// jobStatusNotes returns lines that explain why jobs are delayed, paused or waiting, and which jobs have results to
+// fetch. node is the name of the jobs' home node, or "" for the local node.
 func jobStatusNotes(jobs []control.Job, node string) (text string) {
 	at := jobSelector{node: node}
 	for _, j := range jobs {
@@ -233,10 +235,11 @@ func jobStatusNotes(jobs []control.Job, node string) (text string) {
 	return text
 }
 
-// listTasks lists tasks of jobs: an object for one job in JSON, else a list.
+// listTasks prints the tasks of the given jobs. The JSON format is an object for a single job and an array otherwise.
 func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []selectedJob, w io.Writer) error {
 	var all []control.JobDetail
-	members, _ := c.Members(ctx) // without them jobs have the IDs of their homes
+	// If this request fails, jobs are shown with their full IDs.
+	members, _ := c.Members(ctx)
 	for _, j := range jobs {
 		d, err := readTasks(ctx, c, j, l.states)
 		if err != nil {
@@ -245,7 +248,7 @@ func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []s
 		if all = append(all, d); l.format != cli.OutputJSON {
 			word := render.JobRef(members, d.ID)
 			home := parseSelector(word).node
-			if word == d.ID { // which would fill each row
+			if word == d.ID { // the full ID is too long to repeat in every row
 				word = render.ShortJob(d.ID)
 			}
 			text := l.page.TaskTable(&d, word) + jobStatusNotes([]control.Job{d.Job}, home)
@@ -263,7 +266,7 @@ func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []s
 	return render.WriteJSON(w, all)
 }
 
-// readTasks asks for the tasks of a job that are picked and in one of some states.
+// readTasks returns a job with those of its selected tasks that match states. It fetches the tasks page by page.
 func readTasks(ctx context.Context, c *control.Client, job selectedJob, states stateFilter) (all control.JobDetail, err error) {
 	wanted, err := job.parseTasks("jobs")
 	if err != nil {
@@ -285,7 +288,7 @@ func readTasks(ctx context.Context, c *control.Client, job selectedJob, states s
 	}
 }
 
-// printTaskOutput prints a task's output.
+// printTaskOutput prints the output of one task, for "filch jobs --task".
 func printTaskOutput(c *cobra.Command, client *control.Client, job selectedJob, task int, format cli.OutputFormat) error {
 	if format != cli.OutputJSON {
 		job.tasks, job.hasTaskSuffix = fmt.Sprint(task), true
@@ -299,7 +302,8 @@ func printTaskOutput(c *cobra.Command, client *control.Client, job selectedJob, 
 	return render.WriteJSON(c.OutOrStdout(), o)
 }
 
-// describeRemoteCarriedJobs lists the jobs that this machine has left with other nodes, and whose results are not here yet.
+// describeRemoteCarriedJobs returns a line for each job that this machine submitted to another home node together with
+// its files, and for which the results have not been fetched yet.
 func describeRemoteCarriedJobs(ctx context.Context, c *control.Client) (text string, err error) {
 	left, err := c.Left(ctx)
 	if err != nil || len(left) == 0 {
@@ -308,7 +312,8 @@ func describeRemoteCarriedJobs(ctx context.Context, c *control.Client) (text str
 	members, err := c.Members(ctx)
 	for _, j := range left {
 		text += fmt.Sprintf("%s, submitted with its files: %s", render.JobRef(members, j.ID), render.Sanitize(j.State))
-		if j.Tasks > 0 { // else its home has not answered since this node has started
+		// Tasks is 0 if the job's home node has not answered since the local node started.
+		if j.Tasks > 0 {
 			text += ", " + render.JobProgress(j)
 		}
 		if j.Results > 0 {

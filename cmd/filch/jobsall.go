@@ -13,21 +13,23 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file is "filch jobs --all": what is under way in the cluster, and what has failed there.
+// This file implements "filch jobs --all", which lists the unfinished jobs and the recent failures of the whole
+// cluster.
 
-// clusterJobs is its JSON. A part that was not asked for is left out.
+// clusterJobs is the JSON output of "filch jobs --all". A part that the flags do not request is omitted.
 type clusterJobs struct {
 	*control.AllWork
 	Failures *control.Failures `json:"failures,omitempty"`
 }
 
-// failureRetention is for how long nodes remember failures.
+// failureRetention is how long nodes remember failures.
 const failureRetention = 24 * time.Hour
 
-// unfinishedStates are those of jobs that are under way.
+// unfinishedStates lists the states of jobs that have not finished.
 var unfinishedStates = []string{control.JobRunning, control.JobPaused, control.JobCutOff, control.JobStuck}
 
-// listClusterJobs lists the jobs of all nodes: those under way unless --state has only failed, and failures if it has that or --since stands alone.
+// listClusterJobs prints the jobs of all nodes. It lists unfinished jobs unless --state is just "failed". It lists
+// failures if --state includes "failed", or if --since is given without --state.
 func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w, notices io.Writer) error {
 	for _, state := range l.states {
 		if state != control.JobFailed && !slices.Contains(unfinishedStates, state) {
@@ -71,7 +73,8 @@ func (l *jobsOptions) listClusterJobs(ctx context.Context, c *control.Client, w,
 	return l.format.Write(w, all, func() string { return text })
 }
 
-// describeUnresponsiveNodes names the nodes that are gone without a word: what they had under way may go on.
+// describeUnresponsiveNodes returns a note that names the suspect and failed nodes that are missing from the list of
+// work, because their jobs may still be running. It returns "" if there are none.
 func describeUnresponsiveNodes(members []control.Member, in control.AllWork) string {
 	var gone []string
 	for _, m := range members {

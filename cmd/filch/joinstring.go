@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/node/usertext"
 )
 
-// newJoinStringCmd is `filch join-string`.
+// newJoinStringCmd returns the command "filch join-string".
 func newJoinStringCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode

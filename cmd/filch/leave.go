@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newLeaveCmd is `filch leave`.
+// newLeaveCmd returns the command "filch leave".
 func newLeaveCmd() *cobra.Command {
 	var (
 		local       cli.LocalNode
@@ -62,10 +62,11 @@ the node has jobs that are not saved on disk, those jobs are lost, and filch lis
 	return cmd
 }
 
-// maxUnfinishedListed is how many jobs are named.
+// maxUnfinishedListed is the number of unfinished jobs that "filch leave" lists by name.
 const maxUnfinishedListed = 10
 
-// printUnfinishedJobs names the jobs that ended with their node, or wait for its next start, and says what can be done.
+// printUnfinishedJobs lists the jobs that were unfinished when the node shut down, and states whether each job is lost
+// or will resume.
 func printUnfinishedJobs(w io.Writer, jobs []control.Job) {
 	lost := false
 	for k, j := range jobs {

@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newLogsCmd is `filch logs`.
+// newLogsCmd returns the command "filch logs".
 func newLogsCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -70,10 +70,11 @@ The exit code is 0 if the output was printed, even if tasks failed, and 255 othe
 	return c
 }
 
-// runRefPattern matches [NODE/]RUN[/NUMBER], with the ID of a run as tables show it.
+// runRefPattern matches a reference to a run or to one of its tasks, [NODE/]RUN[/NUMBER], as tables show it.
 var runRefPattern = regexp.MustCompile(`^((?:[^/]+/)?run-[0-9a-f]{8,32})(/[0-9]+)?$`)
 
-// explainRunIsNotJob replaces the error of a verb that prints outputs, if one of its words names a run and no job.
+// explainRunIsNotJob replaces err with a clearer error if one of the arguments in words names a run. Nodes store only
+// the output of submitted jobs, so "filch logs" and "filch attach" cannot show a run.
 func explainRunIsNotJob(verb string, words []string, err error) error {
 	if err == nil || errors.As(err, new(cli.ExitCode)) {
 		return err
@@ -86,7 +87,7 @@ func explainRunIsNotJob(verb string, words []string, err error) error {
 	return err
 }
 
-// newAttachCmd is `filch attach`.
+// newAttachCmd returns the command "filch attach".
 func newAttachCmd() *cobra.Command {
 	var (
 		local cli.LocalNode
@@ -141,10 +142,10 @@ fails.`,
 	return c
 }
 
-// outputOptions are the flags that say how outputs appear.
+// outputOptions holds the flags of "filch logs" and "filch attach" that control how output is printed.
 type outputOptions struct {
 	keepOrder, tag      bool
-	lineBuffer, ungroup bool // while commands run
+	lineBuffer, ungroup bool // both print output while the commands run
 	states              stateFilter
 }
 
@@ -153,7 +154,8 @@ func (o *outputOptions) register(c *cobra.Command) {
 	c.Flags().BoolVar(&o.tag, "tag", false, "prefix each line of output with the task number and a tab")
 }
 
-// parseTasks returns the tasks of a picked job.
+// parseTasks parses the task numbers that follow the job. An empty result selects all tasks. verb is the prefix for
+// error messages.
 func (p *selectedJob) parseTasks(verb string) (tasks control.Tasks, err error) {
 	if tasks, err = control.ParseTasks(p.tasks); err == nil && p.hasTaskSuffix && p.tasks == "" {
 		err = errEmptyTaskList
@@ -164,7 +166,8 @@ func (p *selectedJob) parseTasks(verb string) (tasks control.Tasks, err error) {
 	return tasks, nil
 }
 
-// print prints the outputs of a job's tasks: those that are there, or with follow all. It returns how many of the tasks were not done.
+// print prints the output that a job's tasks have written so far. If follow is set, it continues until the tasks have
+// finished. It returns the number of tasks that did not succeed.
 func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb string, job selectedJob, follow bool) (failed int64, err error) {
 	tasks, err := job.parseTasks(verb)
 	if err != nil {

@@ -1,15 +1,15 @@
-// Command filch runs many commands at once, on one machine or on several.
+// Command filch runs many commands in parallel, on one machine or across a cluster.
 //
-// This package assembles the command line (root.go) and holds the verbs that only start a node or query one, each in a
-// file of its own. Larger features are in the packages under internal: run has "filch run", "exec" and "submit", hosts
-// adds and removes machines, and top is the live view. They share the packages cli and render.
+// This package assembles the command line (root.go) and implements the verbs that start or query a node, each in its
+// own file. Larger features are in the packages under internal: run implements "filch run", "exec" and "submit", hosts
+// adds and removes machines, and top is the live view. They all use the packages cli and render.
 package main
 
 import (
 	"os"
 
 	"github.com/filchsched/filch/exec/proc"
-	_ "github.com/filchsched/filch/exec/wasm" // WebAssembly programs run as commands
+	_ "github.com/filchsched/filch/exec/wasm" // lets WebAssembly programs run as commands
 )
 
 func main() {

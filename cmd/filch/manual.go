@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// writeManual writes a manual page for c and for each command below it into dir, as filch.1, filch-run.1 and so on. The pages
-// follow from the help texts alone, so equal binaries write equal files.
+// writeManual writes man pages for c and all its subcommands into dir, named filch.1, filch-run.1 and so on. The pages
+// depend only on the help texts, so the output is reproducible.
 func writeManual(c *cobra.Command, dir string) error {
 	if dir == "" {
 		return fmt.Errorf("--man: give the directory to write the manual pages to")
@@ -32,10 +32,10 @@ func writeManual(c *cobra.Command, dir string) error {
 	return nil
 }
 
-// manPageName is what man calls the page of c: filch-run.
+// manPageName returns the name of the man page for c, such as filch-run.
 func manPageName(c *cobra.Command) string { return strings.ReplaceAll(c.CommandPath(), " ", "-") }
 
-// manualPage is the help of c in the macros of man(7).
+// manualPage returns the help of c formatted with the man(7) macros.
 func manualPage(c *cobra.Command) string {
 	c.InitDefaultHelpFlag()
 	var b strings.Builder
@@ -75,7 +75,7 @@ func manualPage(c *cobra.Command) string {
 	return b.String()
 }
 
-// roffOption is one flag with its description.
+// roffOption formats a flag and its description as an entry of a man page.
 func roffOption(f *pflag.Flag) string {
 	value, text := describeFlag(f)
 	name := `\fB` + roffEscape("--"+f.Name) + `\fR`
@@ -88,7 +88,7 @@ func roffOption(f *pflag.Flag) string {
 	return ".TP\n" + name + "\n" + roffEscape(text) + "\n"
 }
 
-// roffParagraphs sets paragraphs; those that are indented stay as they are.
+// roffParagraphs formats text as roff paragraphs. Indented paragraphs keep their line breaks and spacing.
 func roffParagraphs(text string) string {
 	var b strings.Builder
 	for _, p := range strings.Split(strings.Trim(text, "\n"), "\n\n") {
@@ -105,7 +105,7 @@ func roffParagraphs(text string) string {
 	return b.String()
 }
 
-// roffEscape protects a line from being read as a request, and hyphens from becoming dashes.
+// roffEscape escapes a line so that roff neither interprets it as a request nor turns its hyphens into dashes.
 func roffEscape(line string) string {
 	line = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(line)
 	if strings.HasPrefix(line, ".") || strings.HasPrefix(line, "'") {

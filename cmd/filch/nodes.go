@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newNodesCmd is `filch nodes`.
+// newNodesCmd returns the command "filch nodes".
 func newNodesCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -91,12 +91,13 @@ line for each change instead. With --watch --output json, it prints one control 
 	return cmd
 }
 
-// writeNodes prints the members for people or for programs.
+// writeNodes prints the members as a table or as JSON.
 func writeNodes(w io.Writer, members []control.Member, format cli.OutputFormat) error {
 	return format.Write(w, members, func() string { return render.StdoutPage(false).NodeTable(members) })
 }
 
-// watchNodes shows what changes until it is interrupted or the node ends.
+// watchNodes implements "filch nodes --watch". It shows a live table on a terminal, and otherwise prints membership
+// events until it is interrupted or the node stops.
 func watchNodes(ctx context.Context, c *control.Client, format cli.OutputFormat, order render.NodeOrder, w io.Writer) error {
 	if format != cli.OutputJSON && render.IsTerminal(os.Stdout) && render.IsTerminal(os.Stdin) {
 		width, _ := render.TerminalSize(os.Stdout)
@@ -116,7 +117,7 @@ func watchNodes(ctx context.Context, c *control.Client, format cli.OutputFormat,
 	for e, err := range c.Watch(ctx) {
 		switch {
 		case errors.Is(err, context.Canceled):
-			return nil // interrupted, as one ends a watch
+			return nil // an interrupt is the normal way to end a watch
 		case err != nil:
 			return err
 		case e.Kind == control.EventLost:
@@ -129,8 +130,7 @@ func watchNodes(ctx context.Context, c *control.Client, format cli.OutputFormat,
 	return nil
 }
 
-// writeEvent prints one event: all of it for programs, a line for people if there is
-// something to tell.
+// writeEvent prints a membership event as JSON or as a line of text. The text format skips uninteresting events.
 func writeEvent(w io.Writer, e control.Event, format cli.OutputFormat) error {
 	if format == cli.OutputJSON {
 		return json.NewEncoder(w).Encode(e)
@@ -139,18 +139,18 @@ func writeEvent(w io.Writer, e control.Event, format cli.OutputFormat) error {
 	return err
 }
 
-// nodesModel is what is on the screen.
+// nodesModel is the Bubble Tea model for the live table of "filch nodes --watch".
 type nodesModel struct {
-	members       []control.Member // by name
-	err           error            // why there is nothing new; nil if there is
+	members       []control.Member // in the order that --sort selects
+	err           error            // the error of the latest poll, or nil
 	width, height int
-	scrollOffset  int // first line shown
+	scrollOffset  int // index of the first visible row
 }
 
-// Init begins with nothing to do.
+// Init implements tea.Model.
 func (m nodesModel) Init() tea.Cmd { return nil }
 
-// Update takes keys, sizes and news.
+// Update implements tea.Model. It handles keys, changes of the window size, and the results of polls.
 func (m nodesModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	switch msg := msg.(type) {
 	case tea.KeyPressMsg:
@@ -181,7 +181,7 @@ func (m nodesModel) lines() []string {
 	return strings.Split(strings.TrimSuffix(render.Page{Width: m.width, Colour: true}.NodeTable(m.members), "\n"), "\n")
 }
 
-// View draws the table, cut to the screen.
+// View implements tea.Model. It draws the part of the table that fits on the terminal.
 func (m nodesModel) View() tea.View {
 	lines := m.lines()
 	last := lines[len(lines)-1] + "   q quit"

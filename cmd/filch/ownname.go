@@ -16,11 +16,13 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// nodeNameFile is in the data directory if the node's name is neither the machine's nor chosen by the user.
+// nodeNameFile is the file in the data directory that stores a generated node name, such as pi-2. It is written only if
+// the node's default name was already taken.
 const nodeNameFile = "name"
 
-// startWithUniqueName starts a node. A node without a name is called as the machine. If it joins a cluster with a member of this name, it gets a number, as
-// pi-2, and keeps it.
+// startWithUniqueName starts a node. By default a node is named after its machine. If it joins a cluster in which that
+// name is taken, startWithUniqueName restarts it with a numbered name, such as pi-2, and stores this name for later
+// starts.
 func startWithUniqueName(ctx context.Context, config node.Config, errs io.Writer) (*node.Node, error) {
 	file := filepath.Join(config.DataDir, nodeNameFile)
 	if config.Name == "" && config.DataDir != "" {
@@ -38,7 +40,7 @@ func startWithUniqueName(ctx context.Context, config node.Config, errs io.Writer
 		return n, nil
 	}
 	if err := os.WriteFile(file, []byte(name+"\n"), 0o600); err != nil {
-		return n, nil // the other name would not last
+		return n, nil // keep the duplicate name, since a new one would not survive a restart
 	}
 	if err := n.Drain(ctx); err != nil {
 		return nil, err
@@ -48,15 +50,16 @@ func startWithUniqueName(ctx context.Context, config node.Config, errs io.Writer
 	return node.Start(ctx, config)
 }
 
-// memberNamesTimeout is how long a new node waits for the names of the others.
+// memberNamesTimeout is how long a joining node waits to learn the names of its peers.
 const memberNamesTimeout = 2 * time.Second
 
-// waitForMemberNames returns the names of a node that joins, and of the other members.
+// waitForMemberNames returns the name of a joining node and the names of its peers.
 func waitForMemberNames(ctx context.Context, n *node.Node) (own string, taken []string) {
 	ctx, cancel := context.WithTimeout(ctx, memberNamesTimeout)
 	defer cancel()
 	_ = n.WaitJoined(ctx)
-	_ = again.Until(ctx, memberNamesTimeout/100, memberNamesTimeout/100, func() (bool, error) { // those that are known by then count
+	// After a timeout, use the names that have arrived so far.
+	_ = again.Until(ctx, memberNamesTimeout/100, memberNamesTimeout/100, func() (bool, error) {
 		all := n.Members()
 		own, taken = "", nil
 		for _, m := range all {

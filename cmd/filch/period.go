@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A pastTime is the value of a flag that names a moment before now. The zero value: the flag is not given.
+// A pastTime is the value of a flag that names a time in the past. The zero value means that the flag is not set.
 type pastTime struct{ time.Time }
 
 // String implements pflag.Value.
@@ -31,7 +31,8 @@ func (t *pastTime) Set(text string) (err error) {
 // Type implements pflag.Value.
 func (*pastTime) Type() string { return "time" }
 
-// parsePastTime reads how long ago (90m), the last time that the clock showed a time (03:15), or a date with or without a time, in the zone of now.
+// parsePastTime parses a duration before now (90m), a time of day (03:15), or a date with an optional time. A time of
+// day means its most recent occurrence. Times without a zone are in the time zone of now.
 func parsePastTime(text string, now time.Time) (time.Time, error) {
 	if ago, err := parallel.ParseDuration(text); err == nil {
 		return now.Add(-ago).Round(0), nil
@@ -58,10 +59,10 @@ func parsePastTime(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, errors.New(`give a duration before now, such as 90m or 24h, or a time such as 03:15 or "2026-12-24 03:15"`)
 }
 
-// A period is the flags that choose a part of the last day.
+// periodFlags holds the flags --at, --since and --until, which select a period of the last day.
 type periodFlags struct{ at, since, until pastTime }
 
-// atFlagMargin is how far --at reaches to either side: "an hour ago" is not meant to the second.
+// atFlagMargin is how far the period of --at extends in each direction, since "an hour ago" is only approximate.
 const atFlagMargin = 5 * time.Minute
 
 func (p *periodFlags) register(c *cobra.Command) {
@@ -76,7 +77,7 @@ func (p *periodFlags) register(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{"at": nil, "since": nil, "until": nil})
 }
 
-// bounds returns the first and the last moment; zero: no bound.
+// bounds returns the start and end of the selected period. A zero time means that there is no bound on that side.
 func (p *periodFlags) bounds() (from, to time.Time, err error) {
 	if !p.at.IsZero() {
 		return p.at.Add(-atFlagMargin), p.at.Add(atFlagMargin), nil

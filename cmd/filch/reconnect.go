@@ -13,29 +13,33 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// A jobClient asks a node about one of its jobs. If the node ends and the job survives that, the link waits for the node's next start and asks
-// again. Its questions must not change anything when they are asked twice.
+// A jobClient sends requests about one job to a node. If the node stops and the job is durable, the client waits for
+// the node to restart and retries. Its requests must therefore be idempotent.
 type jobClient struct {
-	node           *control.Client
-	verb           string        // the user's, for notices
-	name           string        // of the job, as the user wrote it
-	job            control.Job   // as it was last seen; its ID is the whole one, which means the same job to any later start of the node
-	restartTimeout time.Duration // how long the node may be away
+	node *control.Client
+	verb string // the verb that the user ran, for notices
+	name string // the job as the user named it, for notices
+	// job is the last known state of the job. It has the full ID, which stays valid across restarts of the node.
+	job            control.Job
+	restartTimeout time.Duration // how long to wait for the node to come back
 	notices        io.Writer
 }
 
 const (
-	// nodeRestartTimeout is how long a verb that follows a job waits for the job's node: an upgrade by hand takes minutes.
+	// nodeRestartTimeout is how long a verb that follows a job waits for the job's node to come back. It allows for a
+	// manual upgrade, which can take minutes.
 	nodeRestartTimeout = 5 * time.Minute
-	// reconnectInterval is the pause between two attempts to reach the node.
+	// reconnectInterval is the delay between attempts to reach the node.
 	reconnectInterval = 200 * time.Millisecond
 )
 
-// newJobClient finds a job at a node for a verb. It waits for a job that its node does not have yet after a restart.
+// newJobClient looks up a job and returns a client for it. If the node has just restarted and cannot serve the job yet,
+// newJobClient waits.
 func newJobClient(ctx context.Context, node *control.Client, verb string, job selectedJob, notices io.Writer) (*jobClient, error) {
 	l := &jobClient{node: node, verb: verb, name: job.name, restartTimeout: nodeRestartTimeout, notices: notices}
 	if j := job.listEntry; j != nil && j.State != control.JobMoved && j.State != control.JobLost && j.State != control.JobCutOff {
-		l.job = *j // asking again would take a request for each of thousands of jobs
+		// Reuse the list entry, to avoid one request for each of possibly thousands of jobs.
+		l.job = *j
 		return l, nil
 	}
 	l.job.ID = job.id
@@ -55,13 +59,14 @@ func newJobClient(ctx context.Context, node *control.Client, verb string, job se
 	}
 }
 
-// printNotice prints a notice about the job.
+// printNotice prints a line about the job, prefixed with the verb and the job's name.
 func (l *jobClient) printNotice(format string, args ...any) {
 	fmt.Fprintf(l.notices, "filch: %s: %s: %s\n", l.verb, l.name, fmt.Sprintf(format, args...))
 }
 
-// callWithReconnect calls question until the node has answered it. The error is that of question, or says that the node did not come back or does not know the job any
-// more. Each time the node is away, the user gets one notice.
+// callWithReconnect calls request, and calls it again whenever the node has come back from an outage. It prints one
+// notice for each outage. It returns the error of request, or an error that explains that the node did not come back or
+// lost the job.
 func (l *jobClient) callWithReconnect(ctx context.Context, request func(context.Context) error) error {
 	for restarted := false; ; restarted = true {
 		err := request(ctx)
@@ -80,7 +85,7 @@ func (l *jobClient) callWithReconnect(ctx context.Context, request func(context.
 	}
 }
 
-// waitForNode returns when the job's node answers again and is not about to end.
+// waitForNode polls until the job's node answers and is not shutting down. It gives up after l.restartTimeout.
 func (l *jobClient) waitForNode(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, l.restartTimeout)
 	defer cancel()
@@ -90,13 +95,14 @@ func (l *jobClient) waitForNode(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			if refusal := new(control.Error); errors.As(last, &refusal) { // a node answers, and cannot ask the job's
+			// The local node may be answering, but unable to reach the job's home node.
+			if refusal := new(control.Error); errors.As(last, &refusal) {
 				return fmt.Errorf("gave up after %v: %w", l.restartTimeout, refusal)
 			}
 			return fmt.Errorf("the node did not come back within %v: start it with \"filch up\" to resume the job", l.restartTimeout)
 		case <-time.After(reconnectInterval):
 		}
-		const pastLastTask = math.MaxInt32 // no task ends after so many
+		const pastLastTask = math.MaxInt32 // a cursor that matches no output, so the probe returns no data
 		if _, err := l.node.Outputs(waiting, l.job.ID, nil, pastLastTask, "", 0); !cli.IsNodeAway(err) {
 			return nil
 		} else if waiting.Err() == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newRetryCmd is `filch retry`.
+// newRetryCmd returns the command "filch retry".
 func newRetryCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -42,7 +42,7 @@ again. The old job keeps its outcomes and output.
 			if err != nil {
 				return err
 			}
-			var noTasksErr error // why a job of a list has no task to retry
+			var noTasksErr error // set if one of several selected jobs has no tasks to retry
 			retried := false
 			for _, old := range jobs {
 				tasks, err := old.parseTasks("retry")

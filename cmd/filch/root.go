@@ -14,7 +14,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/top"
 )
 
-// execute runs one command line and returns the exit code.
+// runCommandLine runs filch with the given arguments and returns the exit code.
 func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (code int) {
 	if len(args) == 1 && args[0] == attendant.Name {
 		return run.ServeAttendant(stdin)
@@ -39,7 +39,8 @@ func runCommandLine(args []string, stdin *os.File, stdout, stderr *os.File) (cod
 	return cli.Report(err, stderr)
 }
 
-// commandForProgram returns the command line of the binary as it is called.
+// commandForProgram returns the root command and its arguments. The command depends on the name under which the binary
+// was invoked, because filch can also stand in for GNU parallel.
 func commandForProgram(program string, args []string) (*cobra.Command, []string, error) {
 	if c, args, ok, err := run.GNUCommandLine(program, args); ok {
 		if c != nil {
@@ -53,7 +54,7 @@ func commandForProgram(program string, args []string) (*cobra.Command, []string,
 	return newRootCmd(args...), args, nil
 }
 
-// errorTrackingWriter remembers that a write failed: cobra prints help and does not look.
+// An errorTrackingWriter records the first write error, because cobra ignores such errors when it prints help.
 type errorTrackingWriter struct {
 	w   io.Writer
 	err error
@@ -80,8 +81,8 @@ To use several machines, run "filch add HOST", which starts a node on each machi
 shares work with the other nodes of its cluster. A task is one command, and a job is a set of tasks that you submit
 together.`
 
-// newRootCmd returns the command line with all verbs. If args begin with run or exec it has that verb alone: to describe
-// the flags of all others would take a tenth of a short run.
+// newRootCmd returns the root command with all verbs. If args begins with "run" or "exec", it adds only that verb,
+// because defining the flags of all other verbs would take a tenth of the time of a short run.
 func newRootCmd(args ...string) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "filch",
@@ -103,7 +104,7 @@ func newRootCmd(args ...string) *cobra.Command {
 			return root
 		}
 	}
-	// This flag exists for the help and for completion. commandForProgram turns it into the verb version.
+	// This flag exists only for the help and for completion. commandForProgram rewrites it to the verb "version".
 	root.Flags().Bool("version", false, "print filch's version")
 	root.AddCommand(run.NewRunCmd(), run.NewExecCmd(), newTopologyCmd(), newVersionCmd())
 	root.AddCommand(run.NewSubmitCmd(), newJobsCmd(), newLogsCmd(), newAttachCmd(), newWaitCmd(), newCancelCmd(), newRetryCmd(), newTakeCmd(), run.NewFetchCmd(), top.NewTopCmd(), newWebCmd(), newExplainCmd(), newStealsCmd(), run.NewDecideCmd(), newTraceCmd(), newHistoryCmd(), newUsageCmd())

@@ -16,21 +16,23 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file reads how users name jobs: [NODE/]JOBS[/TASKS]. JOBS is START.NUMBER as "filch jobs" shows it, NUMBER alone where that is clear, a range of
-// either, "last", "all", or the name that a job was given.
+// This file parses the job selectors that users type, which have the form [NODE/]JOBS[/TASKS]. JOBS is a short ID as
+// shown by "filch jobs" (START.NUMBER, where START counts the starts of the node), a NUMBER alone if it is unambiguous,
+// a range of either, "last", "all", or a job's name.
 
 const selectorHelp = `JOB is an ID as shown by "filch jobs" (3.7), a job number (7), a range of numbers (7-9),
 "last", "all", or a name, which selects the newest job with that name.`
 
-// A selector is one word that names jobs.
+// A jobSelector is a parsed command-line argument that selects one or more jobs.
 type jobSelector struct {
-	text          string // all of it
-	node          string // "": the one that is asked
+	text          string // the whole argument
+	node          string // the NODE part; "" means the local node
 	jobSpec       string
-	tasks         string // as control.ParseTasks reads them
-	hasTaskSuffix bool   // something follows the job, so that there should be tasks
+	tasks         string // the TASKS part, in the syntax of control.ParseTasks
+	hasTaskSuffix bool   // a slash follows the job, even if tasks is empty
 }
 
+// parseSelector splits an argument into the parts NODE, JOBS and TASKS. It does not validate them.
 func parseSelector(word string) jobSelector {
 	s := jobSelector{text: word, jobSpec: word}
 	parts := strings.Split(word, "/")
@@ -42,15 +44,16 @@ func parseSelector(word string) jobSelector {
 	return s
 }
 
-// looksLikeTaskRange reports whether a word that names jobs could name tasks as well.
+// looksLikeTaskRange reports whether word has only digits and dashes, so that it could select tasks as well as jobs.
 func looksLikeTaskRange(word string) bool { return strings.Trim(word, "0123456789-") == "" }
 
+// isJobSpec reports whether word selects jobs by ID, by number, or as "last" or "all", rather than by name.
 func isJobSpec(word string) bool {
 	_, _, _, ok := parseJobRange(word)
 	return ok || word == "last" || word == "all"
 }
 
-// parseJobRange reads START.NUMBER, NUMBER, or a range of either. start is "" if any will do.
+// parseJobRange parses START.NUMBER, NUMBER, or a range such as 3.7-9 or 7-9. start is "" if word has no START.
 func parseJobRange(word string) (start string, first, last uint64, ok bool) {
 	start, numbers, dot := strings.Cut(word, ".")
 	if !dot {
@@ -66,7 +69,8 @@ func parseJobRange(word string) (start string, first, last uint64, ok bool) {
 	return start, first, last, err1 == nil && err2 == nil && (err3 == nil || !dot)
 }
 
-// singleJobRef is the name of the one job that a selector has, as a node takes it; "": only a list of jobs tells.
+// singleJobRef returns the selected job in a form that the control API accepts. It returns "" if the selector can be
+// resolved only against a list of jobs.
 func (s *jobSelector) singleJobRef() string {
 	if start, first, last, ok := parseJobRange(s.jobSpec); s.jobSpec == "all" || s.jobSpec == "last" || ok && (start == "" || first != last || strings.Contains(s.jobSpec, "-")) {
 		return ""
@@ -74,7 +78,7 @@ func (s *jobSelector) singleJobRef() string {
 	return s.qualify(s.jobSpec)
 }
 
-// qualify puts the node of the selector before a job.
+// qualify prefixes job with the selector's node, if it has one.
 func (s *jobSelector) qualify(job string) string {
 	if s.node == "" {
 		return job
@@ -82,7 +86,7 @@ func (s *jobSelector) qualify(job string) string {
 	return s.node + "/" + job
 }
 
-// filterJobs returns the jobs of a node that a selector names, the oldest first.
+// filterJobs returns those of a node's jobs that the selector matches, oldest first.
 func (s *jobSelector) filterJobs(all []control.Job) (found []control.Job, err error) {
 	start, first, last, ok := parseJobRange(s.jobSpec)
 	switch {
@@ -112,18 +116,19 @@ func (s *jobSelector) filterJobs(all []control.Job) (found []control.Job, err er
 	return found, nil
 }
 
-// A picked job is one that the words of a command line name.
+// A selectedJob is a job that a command-line argument has selected.
 type selectedJob struct {
-	id            string // as a node takes it
-	name          string // for messages
-	tasks         string // "": all
+	id            string // in a form that the control API accepts
+	name          string // the form to show in messages
+	tasks         string // the selected task numbers; "" means all tasks
 	hasTaskSuffix bool
-	isOneOfMany   bool // in a list: it was not named alone
+	isOneOfMany   bool // the selector matched several jobs
 
-	listEntry *control.Job // the job as that list has shown it; nil unless found
+	listEntry *control.Job // the job's entry in the node's list; nil unless isOneOfMany is set
 }
 
-// resolveJobs returns the jobs that words name and that are in one of some states, if any are given. It asks for lists of jobs only where it has to.
+// resolveJobs returns the jobs that the selectors in words match, restricted to the given states. It requests lists of
+// jobs from the node only when necessary.
 func resolveJobs(ctx context.Context, client *control.Client, words []string, states stateFilter) (all []selectedJob, err error) {
 	for _, word := range words {
 		s := parseSelector(word)
@@ -161,8 +166,9 @@ func resolveJobs(ctx context.Context, client *control.Client, words []string, st
 	return all, nil
 }
 
-// findByName returns the last job with a name, and this name: tasks may stand behind it. NAME/7 is such a task only if no node has the name. The error says
-// why there is no such name, if the word can mean nothing else.
+// findByName interprets the selector as a job's name, optionally followed by tasks. It returns the newest job with that
+// name and the part of the selector that names it, or an empty name if there is none. NAME/7 means task 7 only if no
+// node is called NAME. If the selector can only be a name and the lookup fails, findByName returns an error.
 func (s *jobSelector) findByName(ctx context.Context, client *control.Client) (j control.Job, name string, err error) {
 	if isJobSpec(s.jobSpec) && (s.node == "" || s.hasTaskSuffix || !looksLikeTaskRange(s.jobSpec)) {
 		return j, "", nil
@@ -191,14 +197,15 @@ func (s *jobSelector) findByName(ctx context.Context, client *control.Client) (j
 	refusal := new(control.Error)
 	switch {
 	case noTasks == nil && errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound:
-		return j, "", nil // it may be a job and its tasks
+		return j, "", nil // no such node, so the selector may still be JOB/TASKS
 	case noTasks != nil && err == nil:
 		err = fmt.Errorf("%s: %s has no job of that name: list its jobs with \"filch jobs --home %[2]s\"", s.text, node)
 	}
 	return j, "", err
 }
 
-// newestJobNamed returns the job with a name that was submitted last. Without any it is the last job that tables call so, after its program.
+// newestJobNamed returns the most recently submitted job with the given name. If no job has that name, it matches
+// unnamed jobs by their program, as tables show them.
 func newestJobNamed(jobs []control.Job, name string) (newest control.Job, ok bool) {
 	given := slices.ContainsFunc(jobs, func(j control.Job) bool { return j.Name == name })
 	for _, j := range jobs {
@@ -209,7 +216,7 @@ func newestJobNamed(jobs []control.Job, name string) (newest control.Job, ok boo
 	return newest, ok
 }
 
-// fetchJobs returns the jobs that a selector names.
+// fetchJobs asks the node for the jobs that the selector matches.
 func (s *jobSelector) fetchJobs(ctx context.Context, client *control.Client) ([]control.Job, error) {
 	if job := s.singleJobRef(); job != "" {
 		d, err := client.Job(ctx, job, 0, 0)
@@ -222,7 +229,7 @@ func (s *jobSelector) fetchJobs(ctx context.Context, client *control.Client) ([]
 	return s.filterJobs(jobs)
 }
 
-// resolveOneJob is resolveJobs for a verb that takes one.
+// resolveOneJob is like resolveJobs, but returns an error if the selector matches more than one job.
 func resolveOneJob(ctx context.Context, client *control.Client, word string) (selectedJob, error) {
 	all, err := resolveJobs(ctx, client, []string{word}, nil)
 	if err != nil {
@@ -234,10 +241,10 @@ func resolveOneJob(ctx context.Context, client *control.Client, word string) (se
 	return all[0], nil
 }
 
-// A stateFilter is the value of --state: states of jobs or tasks; none: any.
+// A stateFilter is the value of --state, a list of job or task states. An empty filter matches every state.
 type stateFilter []string
 
-// jobStates and taskStates are those that there are.
+// taskStates and jobStates list the valid values of --state.
 var (
 	taskStates = []string{control.TaskWaiting, control.TaskRunning, control.TaskDone, control.TaskFailed, control.TaskCancelled}
 	jobStates  = []string{control.JobRunning, control.JobPaused, control.JobDone, control.JobFailed, control.JobCancelled, control.JobCutOff, control.JobStuck, control.JobMoved, control.JobLost}
@@ -248,10 +255,10 @@ func (l *stateFilter) register(c *cobra.Command, usage string) {
 	cli.CompleteWords(c, map[string][]string{"state": append(slices.Clone(taskStates), control.JobPaused, control.JobStuck)})
 }
 
-// String, Set and Type make it a flag's value.
+// String implements pflag.Value.
 func (l *stateFilter) String() string { return strings.Join(*l, ",") }
 
-// Set adds states, with commas between them.
+// Set implements pflag.Value. It adds comma-separated states to the filter.
 func (l *stateFilter) Set(text string) error {
 	for _, one := range strings.Split(text, ",") {
 		one = strings.TrimSpace(one)
@@ -263,12 +270,13 @@ func (l *stateFilter) Set(text string) error {
 	return nil
 }
 
-// Type is shown in the help.
+// Type implements pflag.Value.
 func (l *stateFilter) Type() string { return "states" }
 
 func (l stateFilter) matches(state string) bool { return len(l) == 0 || slices.Contains(l, state) }
 
-// reportNoMatchingJobs says that the words of a verb name no job for it, which is no failure.
+// reportNoMatchingJobs tells the user that the selectors in words match no unfinished job. This is not a failure, so it
+// returns an error only if the write fails.
 func reportNoMatchingJobs(w io.Writer, verb string, words []string) error {
 	_, err := fmt.Fprintf(w, "filch: %s: %s: no matching job is in progress\n", verb, strings.Join(words, " "))
 	return err

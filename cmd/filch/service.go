@@ -10,10 +10,10 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// A service is the service manager's side of a node: systemd, or none.
+// A serviceManager reports a node's state to systemd. If systemd did not start the process, it does nothing.
 type serviceManager struct {
-	wantsNotify   bool // the service manager wants reports of the node's state
-	logsToJournal bool // what is printed is kept in a log
+	wantsNotify   bool // systemd expects sd_notify messages
+	logsToJournal bool // the output of the process goes to the systemd journal
 }
 
 func detectServiceManager(getenv func(string) string) serviceManager {
@@ -23,19 +23,19 @@ func detectServiceManager(getenv func(string) string) serviceManager {
 // isPresent reports whether a service manager started this process.
 func (s serviceManager) isPresent() bool { return s.wantsNotify || s.logsToJournal }
 
-// sendState sends a state to the service manager. That it cannot be reached is no reason to
-// end a node.
+// sendState sends an sd_notify message. It ignores errors, because an unreachable service manager is no reason to stop
+// the node.
 func (s serviceManager) sendState(state string) {
 	if s.wantsNotify {
 		_, _ = daemon.SdNotify(false, state)
 	}
 }
 
-// stopTimeoutExtension is how much more time a node that ends asks the service manager for, again and again. Without that a
-// drain longer than TimeoutStopSec ends with SIGKILL, and the node's tasks with it.
+// stopTimeoutExtension is the extra time that a node repeatedly requests from systemd while it shuts down. Without it,
+// a drain that outlasts TimeoutStopSec would end with SIGKILL for the node and its tasks.
 const stopTimeoutExtension = 30 * time.Second
 
-// notifyReady reports that the node is up, and starts the reports that follow.
+// notifyReady reports that the node has started, and runs keepAlive in the background.
 func (s serviceManager) notifyReady(ctx context.Context, n *node.Node) {
 	s.sendState(fmt.Sprintf("%s\nSTATUS=node %s", daemon.SdNotifyReady, n.ID()))
 	if s.wantsNotify {
@@ -43,11 +43,10 @@ func (s serviceManager) notifyReady(ctx context.Context, n *node.Node) {
 	}
 }
 
-// keepAlive notifies the service manager that the node lives, as often as that asks for, and while the node
-// ends, that this takes time. The sign of life comes from the node, not from a timer
-// alone: a node that does not answer is restarted.
+// keepAlive sends watchdog pings to systemd until the node has stopped, and extends the stop timeout during the
+// shutdown. It sends a ping only if the node answers a query, so that systemd restarts a node that hangs.
 func (s serviceManager) keepAlive(ctx context.Context, n *node.Node) {
-	var watchdog <-chan time.Time // never, if the service manager does not want to hear it
+	var watchdog <-chan time.Time // stays nil if the watchdog is disabled
 	if period, err := daemon.SdWatchdogEnabled(false); err == nil && period > 0 {
 		tick := time.NewTicker(period / 2)
 		defer tick.Stop()
@@ -76,5 +75,5 @@ func (s serviceManager) keepAlive(ctx context.Context, n *node.Node) {
 	}
 }
 
-// notifyStopping notifies the service manager that the node ends.
+// notifyStopping reports that the node is shutting down.
 func (s serviceManager) notifyStopping() { s.sendState(daemon.SdNotifyStopping) }

@@ -1,5 +1,5 @@
 package main
 
-// filch starts itself once more, to be the supervisor of the commands. That it was
-// started for this must be known before anything else happens, in a test binary too.
+// filch runs a second copy of itself as the supervisor of its commands. Package firstinit detects that role before the
+// node's packages are initialised, which is also necessary in test binaries.
 import _ "github.com/filchsched/filch/cmd/filch/firstinit"

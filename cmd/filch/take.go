@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// newTakeCmd is `filch take`.
+// newTakeCmd returns the command "filch take".
 func newTakeCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode

@@ -11,16 +11,18 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// outputPrinter prints what tasks of a job have printed.
+// An outputPrinter fetches the output of a job's tasks from the node and prints it, for "filch logs" and "filch
+// attach".
 type outputPrinter struct {
 	link        *jobClient
 	tasks       control.Tasks
-	states      stateFilter // of tasks whose outputs are printed
+	states      stateFilter // only tasks in these states are printed
 	sequencer   *parallel.Sequencer
-	liveByIndex map[int]*liveOutput // by index: tasks of which something was printed while they ran
+	liveByIndex map[int]*liveOutput // tasks with output that was printed while they ran, by task index
 }
 
-// fetchPage returns what follows an earlier answer.
+// fetchPage returns the next page of output. after and seen are the cursors from the previous page; see
+// control.Client.Outputs.
 func (o *outputPrinter) fetchPage(ctx context.Context, after int, seen string, pollTimeout time.Duration) (page control.Outputs, err error) {
 	err = o.link.callWithReconnect(ctx, func(ctx context.Context) (err error) {
 		page, err = o.link.node.Outputs(ctx, o.link.job.ID, o.tasks, after, seen, pollTimeout)
@@ -29,7 +31,8 @@ func (o *outputPrinter) fetchPage(ctx context.Context, after int, seen string, p
 	return page, err
 }
 
-// printAvailable prints the outputs that there are: of tasks that ended, in that order, and then of those that run. It returns how many of the tasks were not done.
+// printAvailable prints the output that exists now, without waiting for more. Finished tasks come first, in the order
+// in which they finished, followed by running tasks. It returns the number of tasks that failed or were cancelled.
 func (o *outputPrinter) printAvailable(ctx context.Context) (failed int64, err error) {
 	for after, seen, fresh := 0, control.SeenNothing, true; fresh; {
 		page, err := o.fetchPage(ctx, after, seen, 0)
@@ -40,7 +43,8 @@ func (o *outputPrinter) printAvailable(ctx context.Context) (failed int64, err e
 		failed += more
 		fresh = len(page.Outputs) > 0 && !page.Over
 		for i := range page.Running {
-			if t := &page.Running[i]; err == nil && o.liveByIndex[t.Index] == nil && o.states.matches(control.TaskRunning) { // else it is what was printed in the meantime
+			// Print each running task only once. Later pages contain just the output that it has written since.
+			if t := &page.Running[i]; err == nil && o.liveByIndex[t.Index] == nil && o.states.matches(control.TaskRunning) {
 				fresh, o.liveByIndex[t.Index] = true, new(liveOutput)
 				err = o.sequencer.Put(o.toSequencerOutput(t))
 			}
@@ -53,15 +57,15 @@ func (o *outputPrinter) printAvailable(ctx context.Context) (failed int64, err e
 	return failed, nil
 }
 
-// follow prints outputs until all tasks have ended: each as a whole then, or live, while its command runs. It returns how many of the tasks were
-// not done.
+// follow prints output until all selected tasks have finished. If live is set, it prints output while the commands run;
+// otherwise it prints each task's output when the task finishes. It returns the number of tasks that did not succeed.
 func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, err error) {
 	defer o.link.watchIdleNodes(ctx, func(error) {})()
 	seen := ""
 	if live {
 		seen = control.SeenNothing
 	}
-	const pollTimeout = time.Minute // the node has a bound of its own
+	const pollTimeout = time.Minute // the node applies a shorter limit of its own
 	remaining := o.tasks.Rank(o.link.job.Tasks)
 	for after := 0; remaining > 0; {
 		page, err := o.fetchPage(ctx, after, seen, pollTimeout)
@@ -81,7 +85,8 @@ func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, er
 		if remaining -= len(page.Outputs); page.Over {
 			break
 		}
-		if after = page.After; live && page.Seen != "" { // a node of an earlier release has none
+		// Nodes of earlier releases return no Seen cursor.
+		if after = page.After; live && page.Seen != "" {
 			seen = page.Seen
 		}
 	}
@@ -95,7 +100,8 @@ func (o *outputPrinter) follow(ctx context.Context, live bool) (failed int64, er
 	return failed + int64(remaining), nil
 }
 
-// printFinished prints the outputs of tasks that have ended, or what is left of them, and returns how many tasks were not done.
+// printFinished prints the output of finished tasks, except for any part that was printed while they ran. It returns
+// the number of these tasks that failed or were cancelled.
 func (o *outputPrinter) printFinished(all []control.Output) (failed int64, err error) {
 	for i := range all {
 		t := &all[i]
@@ -104,11 +110,12 @@ func (o *outputPrinter) printFinished(all []control.Output) (failed int64, err e
 		}
 		out, r := o.toSequencerOutput(t), o.liveByIndex[t.Index]
 		if !o.states.matches(t.State) {
-			out = parallel.Output{Seq: out.Seq} // --keep-order waits for each
+			// Send an empty output, because with --keep-order the sequencer waits for every task.
+			out = parallel.Output{Seq: out.Seq}
 		}
 		if r != nil {
 			if r.flush == nil {
-				continue // what it had printed so far is there
+				continue // printAvailable already printed this task's output so far
 			}
 			if err := r.write(t); err != nil {
 				return failed, err
@@ -126,10 +133,12 @@ func (o *outputPrinter) printFinished(all []control.Output) (failed int64, err e
 	return failed, nil
 }
 
+// toSequencerOutput converts a task's output, and numbers it by the task's position among the selected tasks.
 func (o *outputPrinter) toSequencerOutput(t *control.Output) parallel.Output {
 	return render.TaskOutput(t, o.tasks.Rank(t.Index)+1)
 }
 
+// liveOutputFor returns the liveOutput of a running task, and creates it on first use.
 func (o *outputPrinter) liveOutputFor(t *control.Output) *liveOutput {
 	r := o.liveByIndex[t.Index]
 	if r == nil {
@@ -140,17 +149,19 @@ func (o *outputPrinter) liveOutputFor(t *control.Output) *liveOutput {
 	return r
 }
 
-// A liveOutput is what a task prints while it runs.
+// A liveOutput prints the standard output and standard error of one task while the task runs.
 type liveOutput struct {
 	streams [2]struct {
 		w          io.Writer
 		hasWritten bool
-		isMidLine  bool // what was written last did not end its line
+		isMidLine  bool // the last write did not end with a newline
 	}
-	flush func() error // prints a last line without an end; nil: the output is printed as a whole
+	// flush prints a final line that lacks a newline. It is nil if the output was printed in one piece instead of live.
+	flush func() error
 }
 
-// write prints what follows. What filch says in between has a line of its own.
+// write prints the next part of the task's output. Notices from filch about a restart or missing output start on a new
+// line.
 func (r *liveOutput) write(t *control.Output) error {
 	for i, text := range []string{string(t.Stdout), string(t.Stderr)} {
 		s := &r.streams[i]

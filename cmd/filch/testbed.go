@@ -30,7 +30,7 @@ the racks.
 All files of a testbed are in one directory, where you can also run Compose commands. Its subdirectory "files" is
 shared by all nodes, which see it as ` + compose.Shared + `.`
 
-// newTestbedCmd is `filch testbed`.
+// newTestbedCmd returns the command "filch testbed".
 func newTestbedCmd() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "testbed",
@@ -46,14 +46,14 @@ func newTestbedCmd() *cobra.Command {
 			}
 			return nil
 		},
-		// Without it cobra shows help whatever was said, and a script takes that for success.
+		// Without RunE, cobra would answer an unknown subcommand with the help and exit code 0.
 		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	c.AddCommand(newTestbedUpCmd(), newTestbedPlanCmd(), newTestbedStatusCmd(), newTestbedDownCmd())
 	return c
 }
 
-// A testbed is the flags of the verbs of testbed.
+// testbedOptions holds the flags of the subcommands of "filch testbed".
 type testbedOptions struct {
 	dir        string
 	plan       compose.Plan
@@ -63,15 +63,15 @@ type testbedOptions struct {
 	timeout    time.Duration
 }
 
-// registerDirFlag adds the flags that all verbs have.
+// registerDirFlag adds the flag --dir, which every subcommand has.
 func (t *testbedOptions) registerDirFlag(c *cobra.Command) {
 	c.Flags().StringVar(&t.dir, "dir", "filch-testbed", "keep the testbed's files in the directory `DIR`")
 	if err := c.MarkFlagDirname("dir"); err != nil {
-		panic(err) // a bug: there is no such flag
+		panic(err) // fails only if the flag is not defined, which is a bug
 	}
 }
 
-// registerPlanFlags adds the flags that say what a testbed consists of.
+// registerPlanFlags adds --dir and the flags that describe the testbed's nodes, networks and image.
 func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.SortFlags = false
@@ -96,7 +96,8 @@ func (t *testbedOptions) registerPlanFlags(c *cobra.Command) {
 	t.registerDirFlag(c)
 }
 
-// applyDefaults fills in what the flags left open, for an engine's architecture or "", and checks it.
+// applyDefaults fills in the settings that the flags omit and validates the plan. arch is the architecture of the
+// Docker engine, or "" if it is unknown.
 func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error) {
 	t.plan.Fuse = compose.HasFuse()
 	if t.plan.Subnet, err = netip.ParsePrefix(t.subnet); err != nil {
@@ -121,12 +122,12 @@ func (t *testbedOptions) applyDefaults(arch string, stderr io.Writer) (err error
 	return nil
 }
 
-// signalContext is a context that ends with the first signal to end.
+// signalContext returns a context that is cancelled by SIGINT or SIGTERM.
 func signalContext(c *cobra.Command) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(cli.ContextOf(c), syscall.SIGINT, syscall.SIGTERM)
 }
 
-// newTestbedUpCmd is `filch testbed up`.
+// newTestbedUpCmd returns the command "filch testbed up".
 func newTestbedUpCmd() *cobra.Command {
 	var t testbedOptions
 	c := &cobra.Command{
@@ -148,7 +149,7 @@ func newTestbedUpCmd() *cobra.Command {
 	return c
 }
 
-// up starts the testbed. Where it fails half-way what is there stays, so that one can look at it.
+// up builds and starts the testbed. It does not clean up after a failure, so that the user can inspect the containers.
 func (t *testbedOptions) up(ctx context.Context, out, stderr io.Writer) error {
 	engine, err := compose.Find(ctx)
 	if err != nil {
@@ -173,7 +174,7 @@ func (t *testbedOptions) up(ctx context.Context, out, stderr io.Writer) error {
 	return t.waitForCluster(ctx, engine, out)
 }
 
-// waitForCluster waits for the cluster and shows it.
+// waitForCluster waits until the nodes have found each other, and then prints them with some commands to try.
 func (t *testbedOptions) waitForCluster(ctx context.Context, engine *compose.Engine, out io.Writer) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, t.timeout, errors.New("gave up after "+t.timeout.String()))
 	defer cancel()
@@ -201,13 +202,13 @@ end       %[6]s
 	return err
 }
 
-// downCommand is the command line that removes the testbed. This program need not be in the path.
+// downCommand returns the shell command that removes the testbed. It uses os.Args[0], since filch may not be in $PATH.
 func (t *testbedOptions) downCommand() []byte {
 	line := append(parallel.AppendQuoted(nil, os.Args[0]), " testbed down --dir "...)
 	return parallel.AppendQuoted(line, t.dir)
 }
 
-// newTestbedStatusCmd is `filch testbed status`.
+// newTestbedStatusCmd returns the command "filch testbed status".
 func newTestbedStatusCmd() *cobra.Command {
 	var t testbedOptions
 	c := &cobra.Command{
@@ -248,7 +249,7 @@ func (t *testbedOptions) printStatus(ctx context.Context, out io.Writer) error {
 	return last
 }
 
-// findEngine is the engine, and an error if there is no testbed in the directory.
+// findEngine returns the Docker engine. It fails if the directory contains no testbed.
 func (t *testbedOptions) findEngine(ctx context.Context) (*compose.Engine, error) {
 	if _, err := compose.ProjectIn(t.dir); err != nil {
 		return nil, fmt.Errorf("there is no testbed in %s: %w; give its directory with --dir", strings.TrimSuffix(t.dir, "/"), err)
@@ -256,7 +257,7 @@ func (t *testbedOptions) findEngine(ctx context.Context) (*compose.Engine, error
 	return compose.Find(ctx)
 }
 
-// newTestbedDownCmd is `filch testbed down`.
+// newTestbedDownCmd returns the command "filch testbed down".
 func newTestbedDownCmd() *cobra.Command {
 	var t testbedOptions
 	c := &cobra.Command{
@@ -282,7 +283,7 @@ is kept, including the shared subdirectory "files".`,
 	return c
 }
 
-// newTestbedPlanCmd is `filch testbed plan`.
+// newTestbedPlanCmd returns the command "filch testbed plan".
 func newTestbedPlanCmd() *cobra.Command {
 	var t testbedOptions
 	c := &cobra.Command{

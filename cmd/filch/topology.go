@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// newTopologyCmd is `filch topology`.
+// newTopologyCmd returns the command "filch topology".
 func newTopologyCmd() *cobra.Command {
 	var (
 		root   string
@@ -46,8 +46,8 @@ DIR, or an archive named DIR.tar, DIR.tar.gz or DIR.tar.bz2.`,
 	return cmd
 }
 
-// readTopology reads this machine, or the one copied to root. Of this machine
-// it always returns something, beside an error that says what is missing.
+// readTopology reads the topology of this machine, or of the machine whose /sys and /proc were copied to root. For this
+// machine it always returns a topology, possibly with an error that describes what is missing.
 func readTopology(root string) (*topology.Topology, error) {
 	if root == "" {
 		return topology.Read()
@@ -55,7 +55,7 @@ func readTopology(root string) (*topology.Topology, error) {
 	return topology.ReadRoot(root)
 }
 
-// writeTopology prints t for people or for programs.
+// writeTopology prints t as a drawing or as JSON.
 func writeTopology(w io.Writer, t *topology.Topology, format cli.OutputFormat) error {
 	if format != cli.OutputJSON {
 		return t.Draw(w, 0)

@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newTraceCmd is `filch trace`.
+// newTraceCmd returns the command "filch trace".
 func newTraceCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -76,6 +76,7 @@ consecutive short tasks into one bar, and begins when the first task started.`,
 	return c
 }
 
+// traceJob prints the trace of the job that word selects.
 func traceJob(c *cobra.Command, client *control.Client, word string, newest int) error {
 	one, err := resolveOneJob(cli.ContextOf(c), client, word)
 	if err != nil {
@@ -91,6 +92,7 @@ func traceJob(c *cobra.Command, client *control.Client, word string, newest int)
 	return writeTrace(c.OutOrStdout(), map[string]any{"job": job.ID, "name": job.Name, "submitted": job.Submitted}, spans)
 }
 
+// traceNodes prints a trace that is built from the histories of nodes.
 func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job string, when *periodFlags) error {
 	all, err := readHistory(cli.ContextOf(c), client, nodes, job, when)
 	if err != nil {
@@ -107,7 +109,7 @@ func traceNodes(c *cobra.Command, client *control.Client, nodes []string, job st
 	return writeTrace(c.OutOrStdout(), map[string]any{"zero": zero}, spans)
 }
 
-// spansFromHistory returns what nodes ran, with the first start.
+// spansFromHistory converts the histories of nodes to spans. zero is the earliest start, where the trace begins.
 func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
 	for _, h := range all.Nodes {
 		if len(h.Spans) > 0 && (zero.IsZero() || h.Spans[0].Start.Before(zero)) {
@@ -120,7 +122,7 @@ func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
 			s := span{start: ran.Start.Sub(zero), task: control.Task{Index: int(ran.Task), Runs: control.NameOrProgram(j.Name, j.Runs), State: ran.State, Host: h.Node}}
 			s.end = s.start + time.Duration(ran.Seconds*float64(time.Second))
 			s.args = map[string]any{"job": j.ID, "tasks": ran.Tasks, "core_seconds": ran.CoreSeconds, "user": j.User, "tenant": j.Tenant}
-			if ran.Exit != 0 { // a private job has none
+			if ran.Exit != 0 { // nodes do not report the exit codes of private jobs
 				s.task.Exit = &ran.Exit
 			}
 			spans = append(spans, s)
@@ -129,15 +131,16 @@ func spansFromHistory(all control.Histories) (zero time.Time, spans []span) {
 	return zero, spans
 }
 
-// A span is the time that a task ran.
+// A span is one bar of the trace: the period during which a task ran.
 type span struct {
-	start, end time.Duration // since the zero of the trace
+	start, end time.Duration // measured from the beginning of the trace
 	task       control.Task
-	args       map[string]any // for the viewer, beside what the task has
+	args       map[string]any // extra details for the trace viewer to show
 	lane       int
 }
 
-// readSpans asks for the tasks that run or ran: at most newest of them, if that is not 0, in memory for twice as many.
+// readSpans returns a job and the spans of its running and finished tasks. If newest is not 0, it returns only that
+// many spans with the latest ends, and keeps about twice that many in memory.
 func readSpans(ctx context.Context, client *control.Client, id string, newest int) (control.Job, []span, error) {
 	var spans []span
 	lastEnded := func(a, b span) int { return cmp.Compare(b.end, a.end) }
@@ -163,9 +166,11 @@ func readSpans(ctx context.Context, client *control.Client, id string, newest in
 	}
 }
 
+// spanFromTask returns the span of a task, measured from the submission of its job. ran is false if the task has not
+// run.
 func spanFromTask(t control.Task, submitted, now time.Time) (s span, ran bool) {
 	switch {
-	case t.Host == "": // it never ran
+	case t.Host == "": // the task never ran
 		return s, false
 	case t.Ended != nil:
 		now = *t.Ended
@@ -173,23 +178,25 @@ func spanFromTask(t control.Task, submitted, now time.Time) (s span, ran bool) {
 		return s, false
 	}
 	s = span{end: now.Sub(submitted), task: t, args: map[string]any{"attempt": t.Attempt}}
-	if t.Tries > 0 { // Attempt is counted across the job
+	if t.Tries > 0 { // prefer Tries, because Attempt is numbered across the whole job
 		s.args["attempt"] = t.Tries
 	}
 	s.start = s.end - time.Duration(t.RanSeconds*float64(time.Second))
 	return s, true
 }
 
-// maxStartShift is how late an end may be told, beside a start.
+// maxStartShift is how far assignLanes may delay the start of a span. The end of a task is recorded slightly late, so
+// consecutive tasks on one core can appear to overlap.
 const maxStartShift = 5 * time.Millisecond
 
-// assignLanes gives each span the first lane of its node that is free, and returns the nodes by name. Two spans of a lane never overlap: a start is moved for
-// that by up to maxStartShift, and by no more than half of the time that the task ran.
+// assignLanes sorts the spans, puts each into the first free lane (a row in the viewer) of its node, and returns the
+// sorted node names. Spans in one lane never overlap. To fit a span into a lane, assignLanes may delay its start by up
+// to maxStartShift, but by no more than half of its duration.
 func assignLanes(spans []span) (hosts []string) {
 	slices.SortFunc(spans, func(a, b span) int {
 		return cmp.Or(cmp.Compare(a.task.Host, b.task.Host), cmp.Compare(a.start, b.start), cmp.Compare(a.task.Index, b.task.Index))
 	})
-	var free []time.Duration // when each lane of the node is free
+	var free []time.Duration // the time at which each lane of the current node becomes free
 	for i := range spans {
 		s := &spans[i]
 		if i == 0 || s.task.Host != spans[i-1].task.Host {
@@ -205,10 +212,10 @@ func assignLanes(spans []span) (hosts []string) {
 	return hosts
 }
 
-// A traceEvent is one of the Trace Event Format. Times are in microseconds.
+// A traceEvent is an event in the Trace Event Format. Times are in microseconds.
 type traceEvent struct {
 	Name  string         `json:"name"`
-	Kind  string         `json:"ph"` // X: something that took time; M: a name
+	Kind  string         `json:"ph"` // "X" for an event with a duration, "M" for metadata
 	Start float64        `json:"ts"`
 	Took  *float64       `json:"dur,omitempty"`
 	Node  int            `json:"pid"`
@@ -217,7 +224,8 @@ type traceEvent struct {
 	Args  map[string]any `json:"args,omitempty"`
 }
 
-// writeTrace writes one event per line, and what the trace is of.
+// writeTrace writes the spans in the Trace Event Format, one event per line. metadata describes the subject of the
+// trace.
 func writeTrace(w io.Writer, metadata map[string]any, spans []span) error {
 	hosts := assignLanes(spans)
 	out := bufio.NewWriterSize(w, 64<<10)
@@ -230,7 +238,7 @@ func writeTrace(w io.Writer, metadata map[string]any, spans []span) error {
 	put := func(e traceEvent) error {
 		line, err := json.Marshal(e)
 		if err == nil {
-			_, err = fmt.Fprintf(out, "%s%s", between, line) // a failed write fails all later ones, too
+			_, err = fmt.Fprintf(out, "%s%s", between, line) // after a failed write, all later writes fail too
 		}
 		between = ",\n"
 		return err
@@ -267,7 +275,7 @@ func (s span) toTraceEvent(node int) traceEvent {
 		e.Args["reason"] = s.task.Reason
 	}
 	if s.task.State == control.TaskFailed {
-		e.Color = "terrible" // one of the names that the format has
+		e.Color = "terrible" // a colour name that the format predefines
 	}
 	return e
 }

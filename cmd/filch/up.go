@@ -23,7 +23,7 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// newUpCmd is `filch up`.
+// newUpCmd returns the command "filch up".
 func newUpCmd() *cobra.Command {
 	var o upOptions
 	cmd := &cobra.Command{
@@ -54,7 +54,7 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if o.askAddress == cli.AnyMember && len(args) == 1 { // --ask HOST
+			if o.askAddress == cli.AnyMember && len(args) == 1 { // accept "--ask HOST" as well as "--ask=HOST"
 				o.askAddress = args[0]
 				return nil
 			}
@@ -68,7 +68,7 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
 	return cmd
 }
 
-// runNode runs a node until a signal or "filch leave" ends it.
+// runNode starts a node and runs it until a signal or "filch leave" shuts it down.
 func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	out, errs := cmd.OutOrStdout(), cmd.ErrOrStderr()
 	config, notices, err := o.buildConfig(os.LookupEnv, cmd.InOrStdin())
@@ -79,7 +79,9 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 		fmt.Fprintf(errs, "filch: %s\n", n)
 	}
 	if o.askAddress != "" {
-		end, err := node.ChangeOver(config.DataDir) // before users have exchanged words in vain
+		// Lock the data directory first, so that the users do not exchange the three words for a node that cannot
+		// start.
+		end, err := node.ChangeOver(config.DataDir)
 		if err != nil {
 			return err
 		}
@@ -94,7 +96,8 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	ctx, stop := cli.UntilSignal(ctx)
 	defer stop()
 	service := detectServiceManager(os.Getenv)
-	config.ShareCores = true // all are for tasks: reserveNetworkThread sees to the network
+	// Tasks may use all cores, because reserveNetworkThread adds a thread for the network.
+	config.ShareCores = true
 	if config.Labels[cli.LabelBattery] == "" && hasBattery(powerSupplyDir) {
 		config.Labels = withLabel(config.Labels, cli.LabelBattery, "yes")
 	}
@@ -128,11 +131,12 @@ func withLabel(labels map[string]string, key, value string) map[string]string {
 	return all
 }
 
-// exitDuplicateIdentity is the exit code of a node that would end again after each start, because it runs with the identity of an older one.
-// docs/filch.service names it, so that systemd does not start the node again.
-const exitDuplicateIdentity = 78 // sysexits' EX_CONFIG, which systemctl status shows as CONFIG
+// exitDuplicateIdentity is the exit code of a node that stopped because an older node has the same identity. A restart
+// would fail again, so docs/filch.service tells systemd not to restart the node after this code.
+const exitDuplicateIdentity = 78 // EX_CONFIG of sysexits.h; systemctl status shows it as CONFIG
 
-// nodeExitError gives the end of a node that a restart does not help an exit code of its own.
+// nodeExitError returns the error to report for a node that stopped with err. If the node has a duplicate identity, it
+// prints err and returns exitDuplicateIdentity.
 func nodeExitError(err error, errs io.Writer) error {
 	if !errors.Is(err, node.ErrCopied) {
 		return err
@@ -141,16 +145,16 @@ func nodeExitError(err error, errs io.Writer) error {
 	return cli.ExitCode(exitDuplicateIdentity)
 }
 
-// reserveNetworkThread lets Go run one thread more than there are workers: beside busy ones the network
-// would starve, and others would take the node for dead. GOMAXPROCS in the environment takes precedence.
+// reserveNetworkThread sets GOMAXPROCS to one more than the number of workers. Otherwise busy workers would starve the
+// network goroutines, and peers would declare the node failed. GOMAXPROCS in the environment takes precedence.
 func reserveNetworkThread(workers int, getenv func(string) string) {
 	if getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(workers + 1)
 	}
 }
 
-// printNodeInfo prints the node's name, its addresses, and how to join it. Under a service
-// manager it leaves out the join string, since the output is kept in logs.
+// printNodeInfo prints the node's name, its addresses and its join string. Under a service manager it omits the join
+// string, because the output is stored in logs.
 func printNodeInfo(ctx context.Context, w io.Writer, n *node.Node, managed bool) error {
 	about, err := n.About(ctx)
 	if err != nil {
@@ -176,7 +180,7 @@ func printNodeInfo(ctx context.Context, w io.Writer, n *node.Node, managed bool)
 	}
 	join, err := n.JoinString(ctx)
 	switch {
-	case err != nil: // on its own
+	case err != nil: // a standalone node has no join string
 	case managed:
 		b.WriteString("join     run \"filch join-string\" to get the string that other machines join with\n")
 	default:
@@ -186,10 +190,11 @@ func printNodeInfo(ctx context.Context, w io.Writer, n *node.Node, managed bool)
 	return err
 }
 
-// powerSupplyDir is where Linux lists them: Documentation/ABI/testing/sysfs-class-power.
+// powerSupplyDir is the directory in which Linux lists power supplies. See Documentation/ABI/testing/sysfs-class-power.
 const powerSupplyDir = "/sys/class/power_supply"
 
-// hasBattery reports whether a machine runs on a battery at times, by the power supplies in dir. Those of its mouse and the like do not count.
+// hasBattery reports whether the power supplies in dir include a battery that can power the machine. Batteries of
+// peripherals, such as a mouse, do not count.
 func hasBattery(dir string) bool {
 	all, _ := filepath.Glob(filepath.Join(dir, "*", "type"))
 	return slices.ContainsFunc(all, func(path string) bool {

@@ -17,16 +17,16 @@ import (
 	"github.com/filchsched/filch/node/doctor"
 )
 
-// upOptions are the flags of up. What they say is kept as text and read together with
-// what the environment and the file say, so that all three are judged alike.
+// upOptions holds the flags of "filch up". Node settings stay unparsed until they are merged with the environment and
+// the configuration file, so that all three sources are validated in the same way.
 type upOptions struct {
 	configFile string
-	askAddress string // the member that is asked for a join string; "": none
+	askAddress string // the value of --ask: the member to ask for a join string, or ""
 	level      logLevel
 	flags      *pflag.FlagSet
 }
 
-// nodeSettingFlags are those flags of up that are settings of a node, with what the help says.
+// nodeSettingFlags lists the flags of "filch up" that are node settings, with their help texts.
 var nodeSettingFlags = [...]struct{ name, help string }{
 	{"join",
 		"join a cluster using the join `STRING`, or read the string from standard input if STRING is -; other " +
@@ -122,7 +122,7 @@ func completeUpFlags(c *cobra.Command) {
 	}
 }
 
-// flagSettings is what the flags say.
+// flagSettings returns the node settings that were given on the command line.
 func (o *upOptions) flagSettings() (s node.Settings) {
 	o.flags.Visit(func(f *pflag.Flag) {
 		if f.Name == "config" || f.Name == "log" || f.Name == "ask" {
@@ -137,8 +137,8 @@ func (o *upOptions) flagSettings() (s node.Settings) {
 	return s
 }
 
-// buildConfig puts together what flags, environment and file say, and what is usual where
-// they say nothing. The notices are for the user.
+// buildConfig builds the node's configuration from the flags, the environment, the configuration file and the defaults,
+// in that order of precedence. The caller should print the returned notices.
 func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Reader) (c node.Config, notices []string, err error) {
 	getenv := func(name string) string { v, _ := lookup(name); return v }
 	file, err := cli.ReadConfigFile(o.configFile, getenv)
@@ -162,7 +162,8 @@ func (o *upOptions) buildConfig(lookup func(string) (string, bool), stdin io.Rea
 	return o.applyDefaults(c, all, getenv, notices)
 }
 
-// applyDefaults fills in the defaults.
+// applyDefaults fills in the default data directory, control socket and listen addresses. It appends any warnings to
+// notices.
 func (o *upOptions) applyDefaults(c node.Config, s node.Settings, getenv func(string) string, notices []string) (node.Config, []string, error) {
 	var err error
 	if c.DataDir == "" {
@@ -204,10 +205,10 @@ func (o *upOptions) applyDefaults(c node.Config, s node.Settings, getenv func(st
 // A logLevel is the value of --log.
 type logLevel struct{ level slog.Level }
 
-// String, Set and Type make it a flag's value.
+// String implements pflag.Value.
 func (l *logLevel) String() string { return strings.ToLower(l.level.String()) }
 
-// Set accepts slog's names.
+// Set implements pflag.Value. It accepts the level names of package slog.
 func (l *logLevel) Set(s string) error {
 	if err := l.level.UnmarshalText([]byte(s)); err != nil {
 		return errors.New("the level must be debug, info, warn or error")
@@ -215,5 +216,5 @@ func (l *logLevel) Set(s string) error {
 	return nil
 }
 
-// Type is shown in the help.
+// Type implements pflag.Value.
 func (l *logLevel) Type() string { return "level" }

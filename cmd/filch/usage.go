@@ -16,7 +16,7 @@ import (
 	"github.com/filchsched/filch/node/history"
 )
 
-// newUsageCmd is `filch usage`.
+// newUsageCmd returns the command "filch usage".
 func newUsageCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -70,7 +70,8 @@ prints the node's name.`,
 	return c
 }
 
-// monthBounds returns the first day of a month in UTC, and its last one or today. Of "" both are zero.
+// monthBounds returns the first and last day of a month such as "2026-11", in UTC. The current month ends today. If
+// month is "", both times are zero.
 func monthBounds(month string, now time.Time) (first, last time.Time, err error) {
 	if month == "" {
 		return first, last, nil
@@ -87,7 +88,8 @@ func monthBounds(month string, now time.Time) (first, last time.Time, err error)
 	return first, last, nil
 }
 
-// aggregateUsage adds up the rows that have the same tenant, user, or both, and sorts them by core-hours. Private work keeps its own row.
+// aggregateUsage sums the rows by tenant, user or both, as by selects, and sorts the sums by descending core-hours.
+// Private jobs always have a separate row.
 func aggregateUsage(rows []control.Used, by []string) []control.Used {
 	sums, index := []control.Used{}, make(map[[2]string]int)
 	for _, u := range rows {
@@ -112,7 +114,7 @@ func aggregateUsage(rows []control.Used, by []string) []control.Used {
 	return sums
 }
 
-// An submitterFilter is the flags --user and --tenant. The zero value lets all pass.
+// A submitterFilter holds the flags --user and --tenant. The zero value matches all work.
 type submitterFilter struct{ user, tenant cli.NonEmptyString }
 
 func (f *submitterFilter) register(c *cobra.Command) {
@@ -122,7 +124,8 @@ func (f *submitterFilter) register(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{"user": nil, "tenant": nil})
 }
 
-// matches reports whether work of a user and a tenant passes. lab/vision is below lab.
+// matches reports whether the filter accepts work of the given user and tenant. A tenant includes its subtenants, so
+// lab matches lab/vision.
 func (f *submitterFilter) matches(user, tenant string) bool {
 	return (f.user == "" || user == string(f.user)) && (f.tenant == "" || strings.HasPrefix(tenant+"/", strings.TrimSuffix(string(f.tenant), "/")+"/"))
 }

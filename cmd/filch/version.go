@@ -8,6 +8,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/cli"
 )
 
+// newVersionCmd returns the command "filch version".
 func newVersionCmd() *cobra.Command {
 	var output cli.OutputFormat
 	c := &cobra.Command{

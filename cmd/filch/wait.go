@@ -16,7 +16,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newWaitCmd is `filch wait`.
+// newWaitCmd returns the command "filch wait".
 func newWaitCmd() *cobra.Command {
 	var (
 		local   cli.LocalNode
@@ -94,11 +94,12 @@ The exit code is 0 if all tasks succeeded, 1 if a task failed or was cancelled, 
 	return c
 }
 
-// finalStatusTimeout is how long it may take to learn how a job stands when the time for it is up.
+// finalStatusTimeout limits the request for a job's progress that "filch wait" sends after --timeout has expired.
 const finalStatusTimeout = time.Second
 
-// wait returns when the job has ended, or timed is over: late says that it had not ended then. timed comes from ctx. The
-// user gets a notice of what keeps idle nodes from the job's tasks; if no node can run them, that is the error.
+// wait blocks until the job has finished or timeoutCtx, which must be derived from ctx, expires. timedOut reports that
+// the job was still unfinished at that point. While it waits, it tells the user why idle nodes do not take the job's
+// tasks. It returns an error if no node can run them.
 func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedOut bool, err error) {
 	waiting, abort := context.WithCancelCause(timeoutCtx)
 	defer abort(nil)
@@ -119,7 +120,8 @@ func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedO
 	return d.Job, d.Ended == nil, err
 }
 
-// watchIdleNodes gives the user a notice of what keeps idle nodes from the job's tasks, until the caller calls end. It calls hopeless if no node can run them.
+// watchIdleNodes starts a goroutine that tells the user why idle nodes do not take the job's tasks, and that calls
+// abort if no node can run them. The caller must call end to stop the goroutine.
 func (l *jobClient) watchIdleNodes(ctx context.Context, abort context.CancelCauseFunc) (end func()) {
 	return cli.InBackground(ctx, func(ctx context.Context) {
 		last := func() (string, bool) {

@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newWebCmd is `filch web`.
+// newWebCmd returns the command "filch web".
 func newWebCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -66,7 +66,7 @@ read-only. It uses plain HTTP, so put a TLS proxy in front of it.`,
 	return c
 }
 
-// dashboardURL has the token in its fragment, which browsers do not send.
+// dashboardURL returns the URL of the dashboard. The token is in the fragment, which browsers do not send to servers.
 func dashboardURL(at net.Addr, token string) string {
 	host := at.String()
 	if a, err := netip.ParseAddrPort(host); err == nil && a.Addr().IsUnspecified() {
@@ -77,13 +77,13 @@ func dashboardURL(at net.Addr, token string) string {
 	return "http://" + host + "/#token=" + token
 }
 
-// isLoopback reports whether no other machine can reach an address.
+// isLoopback reports whether at is a loopback address, which other machines cannot reach.
 func isLoopback(at net.Addr) bool {
 	own, err := netip.ParseAddrPort(at.String())
 	return err == nil && own.Addr().Unmap().IsLoopback()
 }
 
-// serveDashboard serves the page until ctx ends. Beyond loopback it only shows.
+// serveDashboard serves the dashboard until ctx is done. The dashboard is read-only unless l listens on loopback.
 func serveDashboard(ctx context.Context, l net.Listener, token string, node http.RoundTripper) error {
 	allowControl := isLoopback(l.Addr())
 	var names []string

@@ -10,11 +10,11 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// completionTimeout limits how long a completion waits for the node.
+// completionTimeout limits how long a shell completion waits for the node.
 const completionTimeout = time.Second
 
-// completeFromNode completes the first arguments with what the local node answers, at most so many; 0 is any number. Without an
-// answer there is nothing to offer.
+// completeFromNode returns a function that completes up to maxArgs arguments with the words that ask fetches from the
+// local node. If maxArgs is 0, there is no limit. If the node does not answer, there are no completions.
 func (l *LocalNode) completeFromNode(maxArgs int, ask func(context.Context, *control.Client) []string) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) (words []string, _ cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(ContextOf(c), completionTimeout)
@@ -28,8 +28,8 @@ func (l *LocalNode) completeFromNode(maxArgs int, ask func(context.Context, *con
 	}
 }
 
-// CompleteJobs returns a function that completes up to most arguments with the IDs of the node's jobs. If most is 0,
-// there is no limit.
+// CompleteJobs returns a function that completes up to maxArgs arguments with the IDs of the node's jobs. If maxArgs is
+// 0, there is no limit.
 func (l *LocalNode) CompleteJobs(maxArgs int) cobra.CompletionFunc {
 	return l.completeFromNode(maxArgs, func(ctx context.Context, client *control.Client) (words []string) {
 		jobs, _ := client.Jobs(ctx)
@@ -40,8 +40,8 @@ func (l *LocalNode) CompleteJobs(maxArgs int) cobra.CompletionFunc {
 	})
 }
 
-// CompleteNodes returns a function that completes up to most arguments with the names of nodes. If most is 0, there is
-// no limit.
+// CompleteNodes returns a function that completes up to maxArgs arguments with the names of nodes. If maxArgs is 0,
+// there is no limit.
 func (l *LocalNode) CompleteNodes(maxArgs int) cobra.CompletionFunc {
 	return l.completeFromNode(maxArgs, func(ctx context.Context, client *control.Client) (words []string) {
 		members, _ := client.Members(ctx)
@@ -65,6 +65,6 @@ func CompleteFlag(c *cobra.Command, name string, propose cobra.CompletionFunc) {
 		return
 	}
 	if err := c.RegisterFlagCompletionFunc(name, propose); err != nil {
-		panic(err) // a bug: it is registered twice
+		panic(err) // fails only if the flag already has a completion, which is a bug
 	}
 }

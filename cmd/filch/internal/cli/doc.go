@@ -1,5 +1,5 @@
-// Package cli holds what several commands of filch have in common: the flags that select a node and an output format,
-// shell completion, messages about invalid flags, exit codes, the handling of signals, and a few queries to the local node.
+// Package cli holds the code that several verbs of filch share: the flags that select a node and an output format,
+// shell completion, messages about invalid flags, exit codes, signal handling, and a few queries to the local node.
 //
 // Code that only one package needs belongs in that package.
 //

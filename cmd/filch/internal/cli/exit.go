@@ -37,7 +37,8 @@ func Report(err error, stderr io.Writer) int {
 	case errors.As(err, &code):
 		return int(code)
 	}
-	text := strings.Replace(err.Error(), ": filch: ", ": ", 1) // package proc's errors are whole lines
+	// Errors from package proc already begin with "filch: ", which should be printed only once.
+	text := strings.Replace(err.Error(), ": filch: ", ": ", 1)
 	fmt.Fprintf(stderr, "filch: %s\n", strings.TrimPrefix(text, "filch: "))
 	if errors.As(err, new(SetupError)) {
 		return proc.ExitFilchFailed

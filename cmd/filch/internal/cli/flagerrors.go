@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// closestName returns the name that word most likely was meant to be, or "" if none
-// is near: one that it begins, else one at a distance of at most a third of
-// its letters. Of equals the first wins.
+// closestName returns the name that the user most likely meant by word, or "" if no name is close. It prefers a name
+// that begins with word, and otherwise allows an edit distance of up to a third of the length of word. Ties go to the
+// first name.
 func closestName(word string, names []string) string {
 	best, at := "", len(word)/3+1
 	for _, name := range names {
@@ -27,7 +27,7 @@ func closestName(word string, names []string) string {
 	return best
 }
 
-// editDistance is the Levenshtein distance in bytes.
+// editDistance returns the Levenshtein distance between a and b, counted in bytes.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
@@ -94,7 +94,7 @@ func FlagAsTyped(e *pflag.NotExistError) string {
 	return "--" + e.GetSpecifiedName()
 }
 
-// visibleFlagNames lists the flags that one may have meant.
+// visibleFlagNames returns the names of the flags that are not hidden.
 func visibleFlagNames(f *pflag.FlagSet) []string {
 	var names []string
 	f.VisitAll(func(f *pflag.Flag) {

@@ -17,8 +17,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// Arguments returns a check that a command has between least and most arguments and that none is empty. what describes
-// the arguments in error messages.
+// Arguments returns a check that a command has between minArgs and maxArgs arguments and that none is empty. The
+// parameter what describes the arguments in error messages.
 func Arguments(minArgs, maxArgs int, what string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		help := "(see " + c.CommandPath() + " --help)"
@@ -52,10 +52,10 @@ func (f *OutputFormat) Register(c *cobra.Command) {
 	c.Flags().VarP(f, "output", "o", "print the result in this `FORMAT`: text or json")
 }
 
-// String, Set and Type make it a flag's value.
+// String implements pflag.Value.
 func (f *OutputFormat) String() string { return string(*f) }
 
-// Set accepts the formats there are.
+// Set implements pflag.Value.
 func (f *OutputFormat) Set(s string) error {
 	switch v := OutputFormat(s); v {
 	case OutputText, OutputJSON:
@@ -65,7 +65,7 @@ func (f *OutputFormat) Set(s string) error {
 	return errors.New("the format must be text or json")
 }
 
-// Type is shown in the help.
+// Type implements pflag.Value.
 func (f *OutputFormat) Type() string { return "format" }
 
 // Write prints v as JSON, or prints the result of text, depending on the format.
@@ -86,7 +86,7 @@ func (l *LocalNode) Register(c *cobra.Command) {
 		"connect to the local node through the control socket at `PATH` (default: $FILCH_SOCKET, or found "+
 			"automatically)")
 	if err := c.MarkFlagFilename("socket", "sock"); err != nil {
-		panic(err) // a bug: there is no such flag
+		panic(err) // fails only if the flag is not defined, which is a bug
 	}
 	c.Flags().StringVar(&l.DataDir, "data-dir", "", "connect to the local node that uses the data directory `DIR`")
 	if err := c.MarkFlagDirname("data-dir"); err != nil {

@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	// IdleCheckDelay is how long commands wait before the run asks what keeps idle nodes from them. Most runs end sooner.
+	// IdleCheckDelay is how long an IdleWatch waits before it first asks why idle nodes do not take the waiting tasks.
+	// Most runs finish sooner.
 	IdleCheckDelay = 2 * time.Second
-	// maxIdleCheckInterval is the longest pause between two questions; each pause is twice the one before.
+	// maxIdleCheckInterval caps the interval between checks, which doubles after each check.
 	maxIdleCheckInterval = time.Minute
 )
 
@@ -22,7 +23,8 @@ type IdleWatch struct {
 	Node interface {
 		Explain(ctx context.Context, task string) (control.Explanation, error)
 	}
-	Task func() (name string, ok bool) // one that waits, if any does: the one that would start last
+	// Task returns the name of the waiting task that would start last. ok is false if no task is waiting.
+	Task func() (name string, ok bool)
 	Say  func(text string)
 }
 
@@ -47,7 +49,7 @@ func (w *IdleWatch) Watch(ctx context.Context) error {
 		}
 		e, err := w.Node.Explain(ctx, task)
 		if err != nil || ctx.Err() != nil {
-			continue // a notice may be left out
+			continue // the notices are optional, so just try again later
 		}
 		if e.Hopeless != "" {
 			return &NoEligibleNodeError{e.Hopeless}

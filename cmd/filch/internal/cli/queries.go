@@ -22,8 +22,8 @@ func ReadFailures(ctx context.Context, c *control.Client, since time.Time) (cont
 	return all, ExplainOldNode(err, "record failures")
 }
 
-// ExplainOldNode turns the refusal of a node that lacks an API route into advice to upgrade. lacks says what the node
-// cannot do. Other errors are returned unchanged.
+// ExplainOldNode turns the error from a node that lacks an API route into advice to upgrade. The parameter lacks
+// describes what the node cannot do, such as "record failures". Other errors are returned unchanged.
 func ExplainOldNode(err error, lacks string) error {
 	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound && strings.Contains(refusal.Message, "/"+control.Version+"/") {
 		return fmt.Errorf("the node runs an earlier release of filch, which does not %s: upgrade it, or run this command on another machine", lacks)
@@ -31,14 +31,15 @@ func ExplainOldNode(err error, lacks string) error {
 	return err
 }
 
-// Limits of ExplainFailures: each output has up to 128 KiB, and a frozen home holds no list up.
+// These constants limit ExplainFailures. It fetches few outputs because each can have 128 KiB, and it gives up quickly
+// so that an unresponsive home node does not delay the list.
 const (
 	maxExplainedFailures   = 20
 	explainFailuresTimeout = time.Second
 )
 
-// ExplainFailures asks the home nodes of the latest failures for the last line that each failed task printed. It skips
-// the tasks that known already lists by ID.
+// ExplainFailures asks the home nodes of the latest failures for the last line that each job's first failed task
+// printed. known caches the lines from an earlier call by task ID, and may be nil.
 func ExplainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
 	ctx, cancel := context.WithTimeout(ctx, explainFailuresTimeout)
 	defer cancel()
@@ -61,7 +62,7 @@ func ExplainFailures(ctx context.Context, c *control.Client, all control.Failure
 	return e
 }
 
-// lastOutputLine returns the last line of an output that is not blank.
+// lastOutputLine returns the last non-blank line of output, without terminal control sequences.
 func lastOutputLine(output []byte) string {
 	text := strings.TrimSpace(string(output))
 	const whole = 0

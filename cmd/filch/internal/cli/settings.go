@@ -48,8 +48,8 @@ func ExplainStartError(err error) error {
 // DefaultPort is node.DefaultPort as text, for help messages.
 var DefaultPort = strconv.Itoa(node.DefaultPort)
 
-// ReadConfigFile returns the settings in the named file. If the name is empty, it reads $FILCH_CONFIG or else the first of the
-// usual files that exists.
+// ReadConfigFile returns the settings in the named file. If the name is empty, it reads $FILCH_CONFIG, or else the
+// first file of defaultConfigPaths that exists.
 func ReadConfigFile(named string, getenv func(string) string) (node.Settings, error) {
 	path, where := named, "--config"
 	if path == "" {
@@ -71,7 +71,7 @@ func ReadConfigFile(named string, getenv func(string) string) (node.Settings, er
 	return node.Settings{}, nil
 }
 
-// defaultConfigPaths returns the paths where a configuration file is looked for without --config.
+// defaultConfigPaths returns the paths that are searched for a configuration file if the user names none.
 func defaultConfigPaths(getenv func(string) string) (paths []string) {
 	if dir := getenv("XDG_CONFIG_HOME"); filepath.IsAbs(dir) {
 		paths = append(paths, filepath.Join(dir, "filch", "filch.toml"))
@@ -81,17 +81,18 @@ func defaultConfigPaths(getenv func(string) string) (paths []string) {
 	return append(paths, "/etc/filch/filch.toml")
 }
 
-// maxJoinFileSize bounds what is read of join strings, in bytes.
+// maxJoinFileSize is the maximum size of a file of join strings, in bytes.
 const maxJoinFileSize = 1 << 20
 
-// ReadJoinFile adds the join strings in the file of the setting join-file to the setting join, and replaces the value
-// "-" by the join strings on stdin.
+// ReadJoinFile expands the setting "join" of s. It replaces the value "-" with the join strings on stdin, and appends
+// the join strings from the file that the setting "join-file" names.
 func ReadJoinFile(s *node.Settings, stdin io.Reader) error {
 	join, where, _ := s.Said("join")
 	var texts []string
 	for _, j := range join {
 		if j != "-" {
-			if found := usertext.JoinStrings(j); len(found) > 0 { // a variable may have kept its quotes
+			// Extract the join strings, because the value of an environment variable may still include quotes.
+			if found := usertext.JoinStrings(j); len(found) > 0 {
 				texts = append(texts, found...)
 			} else {
 				texts = append(texts, j)
@@ -126,7 +127,7 @@ func ReadJoinFile(s *node.Settings, stdin io.Reader) error {
 	return nil
 }
 
-// readJoinStrings reads the join strings of a file; see usertext.JoinStrings.
+// readJoinStrings returns the join strings in r, or an error if there are none. name identifies r in errors.
 func readJoinStrings(r io.Reader, name string) ([]string, error) {
 	text, err := usertext.ReadFrom(r, name, maxJoinFileSize)
 	if err != nil {

@@ -14,28 +14,28 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A SignalError is the cause with which a signal ends a run.
+// A SignalError is the cancellation cause of a run that was stopped by a signal.
 type SignalError struct {
 	signal   syscall.Signal
-	exitCode int // code of filch; 0: 128 and the signal
+	exitCode int // filch's exit code; 0 means 128 plus the signal's number
 }
 
 func (s SignalError) Error() string { return "stopped by signal: " + s.signal.String() }
 
-// A Stopper ends a run before its inputs are exhausted. There are three degrees. Finish starts no more commands and
-// lets the running ones complete, Stop also terminates the running commands, and abandoning the run, which only a
-// signal does, also drops output that has not been written. The first cause given for each degree counts. A Stopper
-// is safe for concurrent use.
+// A Stopper ends a run before its inputs are exhausted, in one of three stages. Finish starts no more commands and lets
+// the running ones complete. Stop also terminates the running commands. Abandoning the run, which only a signal does,
+// also drops output that has not been written yet. Each stage records the first cause that it is given. A Stopper is
+// safe for concurrent use.
 type Stopper struct {
-	Writing context.Context // ends when the run is abandoned
-	Running context.Context // ends with Stop, or when the run is abandoned
-	Feeding context.Context // ends with any of the three degrees
+	Writing context.Context // cancelled when the run is abandoned
+	Running context.Context // cancelled by Stop, or when the run is abandoned
+	Feeding context.Context // cancelled at any of the three stages
 
 	abandon context.CancelCauseFunc
 	Stop    context.CancelCauseFunc
 	Finish  context.CancelCauseFunc
 
-	Impatient chan struct{} // has a value after a signal that came when the run was already abandoned
+	Impatient chan struct{} // receives a value if another signal arrives after the run was abandoned
 }
 
 // NewStopper returns a Stopper that derives its contexts from parent, which may be nil.
@@ -50,18 +50,16 @@ func NewStopper(parent context.Context) *Stopper {
 	return s
 }
 
-// HandleSignals ends the run when the user or the system wants us to: an interrupt
-// finishes it, and a second one abandons it, as any other signal does at once. What is to
-// be said of that goes to notices.
+// HandleSignals makes signals stop the run. The first interrupt calls Finish. A second interrupt abandons the run, and
+// so does the first SIGTERM, SIGHUP or SIGQUIT. Messages for the user go to notices.
 //
-// A signal that we were started to ignore (nohup, a background job) stays ignored.
-// SIGPIPE is caught, because the Go runtime dies of one otherwise, and with
-// it the chance to end our commands; the write that caused it fails and
-// tells. To ignore it instead would pass the ignoring on to the commands.
+// A signal that was ignored when the process started (under nohup or in a background job) stays ignored. SIGPIPE is
+// caught, because the Go runtime would otherwise exit before filch could stop its commands; the failed write reports
+// the error instead. Ignoring SIGPIPE is not an option, because the commands would inherit that setting.
 //
-// With gnu, the rules of GNU parallel apply: SIGHUP finishes the run and leaves the exit code to the commands, and an
-// interrupt ends the commands at once.
-// With single, an interrupt also ends the one command of filch exec at once.
+// If gnu is set, the rules of GNU parallel apply: SIGHUP calls Finish and lets the commands determine the exit code,
+// and an interrupt stops the commands immediately. If single is set, as it is for "filch exec", an interrupt also stops
+// the command immediately.
 func (s *Stopper) HandleSignals(gnu, single bool, notices io.Writer) {
 	wanted := make(chan os.Signal, 2)
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
@@ -83,7 +81,7 @@ func (s *Stopper) HandleSignals(gnu, single bool, notices io.Writer) {
 			}
 			if sig == syscall.SIGINT && s.Feeding.Err() == nil && !gnu && !single {
 				s.Finish(cause)
-				// Not here: a terminal that is stopped must not keep the next signal from us.
+				// Print in a goroutine, so that a blocked terminal cannot delay the handling of the next signal.
 				go fmt.Fprintln(notices, "filch: interrupted: starting no more commands and waiting for the running ones to finish; interrupt again to stop them")
 				continue
 			}
@@ -113,21 +111,20 @@ func (s *Stopper) Outcome(err error) error {
 	}
 	var w *parallel.WriteError
 	if errors.As(cause, &w) && errors.Is(w, syscall.EPIPE) {
-		return ExitCode(128 + int(syscall.SIGPIPE)) // quietly: the reader has closed the pipe
+		return ExitCode(128 + int(syscall.SIGPIPE)) // the reader closed the pipe, so exit without a message
 	}
 	return cause
 }
 
-// A stallable writes to a pipe or terminal that may stop being read, and gives up
-// when the run is abandoned, so that a run can always be ended. What
-// remains is a goroutine in the kernel, until the process ends or the reader goes on.
-// It is safe for concurrent use.
+// A cancelableWriter writes to a pipe or terminal that may block indefinitely. Write returns as soon as ctx is
+// cancelled, so that a run can always be abandoned. The goroutine that does the actual write then stays blocked until
+// the reader continues or the process exits. A cancelableWriter is safe for concurrent use.
 type cancelableWriter struct {
 	ctx context.Context
 	w   io.Writer
 
 	mu       sync.Mutex // held during a write
-	buf      []byte     // of the caller's bytes, since the caller may reuse them after we gave up
+	buf      []byte     // a copy of the data, which the caller may reuse after a cancelled Write
 	requests chan []byte
 	results  chan writeResult
 }
@@ -137,8 +134,8 @@ type writeResult struct {
 	err error
 }
 
-// UntilAbandoned returns a writer to w, which goes to file, that gives up when the run is abandoned. A
-// file on a disk does not stall.
+// UntilAbandoned wraps w, which must write to file, so that blocked writes return when the run is abandoned. It returns
+// w unchanged if file is a regular file, because writes to a disk do not block indefinitely.
 func (s *Stopper) UntilAbandoned(w io.Writer, file *os.File) io.Writer {
 	if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
 		return w
@@ -153,12 +150,13 @@ func (s *cancelableWriter) Write(p []byte) (int, error) {
 		return 0, context.Cause(s.ctx)
 	}
 	if s.requests == nil {
-		s.requests = make(chan []byte, 1) // for a goroutine that has just ended
+		s.requests = make(chan []byte, 1) // buffered, because writeLoop may have just exited
 		s.results = make(chan writeResult, 1)
 		go s.writeLoop()
 	}
 	s.buf = append(s.buf[:0], p...)
-	s.requests <- s.buf // the goroutine is idle: after giving up once, Write does not come here
+	// This send cannot block: the previous write has completed, since Write returns early once ctx is cancelled.
+	s.requests <- s.buf
 	select {
 	case r := <-s.results:
 		return r.n, r.err

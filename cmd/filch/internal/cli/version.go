@@ -6,12 +6,12 @@ import (
 	"runtime/debug"
 )
 
-// buildVersion is what the binary knows about itself.
+// A buildVersion describes how the binary was built.
 type buildVersion struct {
-	Version  string `json:"version"`            // of the module; "(devel)" when built from a checkout without a tag
-	Revision string `json:"revision,omitempty"` // of version control
-	Time     string `json:"time,omitempty"`     // of the revision, RFC 3339
-	Modified bool   `json:"modified"`           // the checkout had changes
+	Version  string `json:"version"`            // module version; "(devel)" for an untagged checkout
+	Revision string `json:"revision,omitempty"` // commit from which the binary was built
+	Time     string `json:"time,omitempty"`     // time of that commit, in RFC 3339 format
+	Modified bool   `json:"modified"`           // the checkout had uncommitted changes
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
 }

@@ -68,17 +68,17 @@ secrets.`,
 	return c
 }
 
-// An adder makes machines members of the cluster of one node.
+// A hostAdder adds machines to the cluster of the local node.
 type hostAdder struct {
 	localNode  *control.Client
 	joinString string
-	clusterID  string // of the cluster
+	clusterID  string
 
 	mu            sync.Mutex
-	reservedNames []string // that nodes of this command get
+	reservedNames []string // node names that this command has already assigned; guarded by mu
 }
 
-// reserveName returns what a new node is to be called where another member has the name of its machine; "" where none has.
+// reserveName picks a unique name for the node on h. It returns "" if the default, the machine's host name, is free.
 func (a *hostAdder) reserveName(h *sshHost, members []control.Member) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -96,7 +96,8 @@ func (a *hostAdder) reserveName(h *sshHost, members []control.Member) string {
 	return name
 }
 
-// addHosts logs in to one machine after another, since ssh may ask questions, and then works on all at once.
+// addHosts implements "filch add". It logs in to the machines one at a time, because ssh may prompt the user, and then
+// installs filch on all of them concurrently.
 func addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, errs io.Writer) error {
 	node, err := findOrStartNode(ctx, local, errs)
 	if err != nil {
@@ -115,7 +116,8 @@ func addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, 
 		working.Go(func() {
 			defer h.close()
 			text, err := a.add(ctx, h, r)
-			if n, ok := h.facts.Node(); ok && h.facts["added"] != "" && !errors.As(err, new(machines.Refusal)) { // also behind a closed port
+			// Remember an installed node even if it failed to join, for example because of a closed port.
+			if n, ok := h.facts.Node(); ok && h.facts["added"] != "" && !errors.As(err, new(machines.Refusal)) {
 				err = cmp.Or(err, rememberHost(h.target, n.ID))
 			}
 			r.printResult(h.name, text, err)
@@ -125,7 +127,8 @@ func addHosts(ctx context.Context, local *cli.LocalNode, targets []string, out, 
 	return r.close()
 }
 
-// logInAll returns the machines that answer, each once, whatever names it was given.
+// logInAll logs in to each target and returns the successful logins. It reports failures to r, and skips a target that
+// is another name for an earlier machine.
 func logInAll(ctx context.Context, targets []string, r *progressReport) (all []*sshHost) {
 	for _, target := range targets {
 		h, err := logIn(ctx, target)
@@ -144,7 +147,7 @@ func logInAll(ctx context.Context, targets []string, r *progressReport) (all []*
 	return all
 }
 
-// add makes one machine a member, and says what it is now.
+// add installs and starts a node on h as far as necessary, and waits for it to join. It returns the result to print.
 func (a *hostAdder) add(ctx context.Context, h *sshHost, r *progressReport) (string, error) {
 	members, err := a.localNode.Members(ctx)
 	if err != nil {
@@ -182,13 +185,14 @@ func (a *hostAdder) add(ctx context.Context, h *sshHost, r *progressReport) (str
 		return "", cmp.Or(ctx.Err(), a.diagnoseUnreachable(ctx, n))
 	}
 	if n.Name != h.name {
-		joined += " as " + render.Sanitize(n.Name) // what "filch nodes" shows, and --on takes
+		joined += " as " + render.Sanitize(n.Name) // the name that "filch nodes" shows and --on accepts
 	}
 	return joined + describeAddedNode(n, how), nil
 }
 
-// planAddition returns what a machine needs. A node of this cluster that the one here has not seen yet, as after a reboot here, is not restarted
-// if the two can meet; one that "filch add" has not started never is.
+// planAddition decides which steps are needed to add h. The machine may already run a node of this cluster that the
+// local node has not seen yet, for example after this machine rebooted. Such a node is restarted only if "filch add"
+// installed it and the two nodes cannot connect.
 func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []control.Member) (machines.Addition, error) {
 	plan, err := h.facts.Addition(ownRelease(), func(id string) bool {
 		return slices.ContainsFunc(members, func(m control.Member) bool { return m.ID == id && m.State == control.StateAlive })
@@ -200,12 +204,12 @@ func (a *hostAdder) planAddition(ctx context.Context, h *sshHost, members []cont
 		return plan, err
 	}
 	if n, _ := h.facts.Node(); h.facts["added"] != "" && !a.waitForMember(ctx, n, rejoinTimeout) {
-		return plan, nil // it starts again, with the addresses in the join string
+		return plan, nil // restart the node, so that it learns the addresses in the join string
 	}
 	return h.facts.Addition(ownRelease(), func(string) bool { return true })
 }
 
-// checkSameCluster returns an error if the node of a machine belongs to another cluster.
+// checkSameCluster returns an error if the node on h belongs to another cluster.
 func (a *hostAdder) checkSameCluster(h *sshHost) error {
 	answer, err := h.sendCommand("cluster")
 	if err != nil {
@@ -218,7 +222,8 @@ func (a *hostAdder) checkSameCluster(h *sshHost) error {
 	return nil
 }
 
-// describeAddedNode says what a machine brings.
+// describeAddedNode returns the details that follow "joined" in the result: the node's cores, its architecture if it
+// differs from this machine's, and a warning if it will not start after a reboot.
 func describeAddedNode(n machines.Node, how string) string {
 	text := ", " + formatCores(n.Cores)
 	if n.Arch != "" && n.Arch != runtime.GOARCH {
@@ -237,7 +242,7 @@ func formatCores(n int) string {
 	return fmt.Sprintf("%d cores", n)
 }
 
-// sendBinary copies filch for the machine's processor there.
+// sendBinary copies a filch binary for the architecture of h to that machine.
 func sendBinary(h *sshHost, r *progressReport) error {
 	arch, err := h.facts.Arch()
 	if err != nil {
@@ -259,19 +264,21 @@ func sendBinary(h *sshHost, r *progressReport) error {
 	return err
 }
 
-// How long the node here may take to see another one.
+// These timeouts limit how long the local node may take to see the node on another machine.
 const (
-	joinTimeout   = 20 * time.Second // a node that has just started
-	rejoinTimeout = 10 * time.Second // a node that was running, before it is restarted
+	joinTimeout   = 20 * time.Second // for a node that has just started
+	rejoinTimeout = 10 * time.Second // for a node that was already running, before it is restarted
 )
 
-// waitForMember reports whether the node here sees another one within some time.
+// waitForMember reports whether the local node sees n as an alive member within the timeout.
 func (a *hostAdder) waitForMember(ctx context.Context, n machines.Node, timeout time.Duration) bool {
 	var meeting sync.WaitGroup
 	defer meeting.Wait()
 	within, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	meeting.Go(func() { _ = a.localNode.Meet(within, n.ID, n.Addrs) }) // one of the two reaches the other; a node of an earlier release does not try
+	// Also dial from this side, since a connection in either direction is enough. A local node of an earlier release
+	// does not support this, so the error is ignored.
+	meeting.Go(func() { _ = a.localNode.Meet(within, n.ID, n.Addrs) })
 	for e, err := range a.localNode.Watch(within) {
 		if err != nil {
 			break
@@ -283,7 +290,7 @@ func (a *hostAdder) waitForMember(ctx context.Context, n machines.Node, timeout 
 	return false
 }
 
-// diagnoseUnreachable says which port is closed between this machine and a node that runs and does not join.
+// diagnoseUnreachable returns an error that explains why a running node has not joined, and which port to open.
 func (a *hostAdder) diagnoseUnreachable(ctx context.Context, n machines.Node) error {
 	at := control.HostPorts(n.Addrs)
 	if len(at) == 0 {

@@ -13,14 +13,16 @@ import (
 	"github.com/filchsched/filch/exec/durable"
 )
 
-// An addedHost is a machine that this user has added: a line "TARGET ID" of the file machines in the user's configuration directory. "filch
-// upgrade" without machines goes through them, and "filch remove --expel" finds the node there of a machine that does not answer any more.
+// An addedHost is a machine that the user added with "filch add". It is stored as a line "TARGET ID" in the file
+// filch/machines in the user's configuration directory. "filch upgrade" without arguments upgrades these machines, and
+// "filch remove --expel" looks up the node ID of a machine that no longer answers.
 type addedHost struct {
-	target string // for ssh
-	nodeID string // of its node
+	target string // the ssh destination
+	nodeID string // the ID of the machine's node
 }
 
-// addedHostsMu guards the file within this process. Two processes at the same time may lose one of two changes.
+// addedHostsMu serialises updates of the file within this process. Concurrent processes may overwrite each other's
+// changes.
 var addedHostsMu sync.Mutex
 
 func addedHostsFile() (string, error) {
@@ -49,8 +51,8 @@ func listAddedHosts() (all []addedHost, err error) {
 	return all, nil
 }
 
-// findAddedHost returns the entry of a machine. A name without a user, as "filch add" prints it, stands for the one entry with that host.
-// A machine without an entry has no id.
+// findAddedHost returns the entry for target. A host name without a user, as "filch add" prints it, matches if exactly
+// one entry has that host. If there is no entry, the result has an empty nodeID.
 func findAddedHost(all []addedHost, target string) addedHost {
 	if i := slices.IndexFunc(all, func(h addedHost) bool { return h.target == target }); i >= 0 {
 		return all[i]
@@ -62,12 +64,13 @@ func findAddedHost(all []addedHost, target string) addedHost {
 	return addedHost{target: target}
 }
 
-// rememberHost gives a machine its entry. That replaces an entry with another name for the same node.
+// rememberHost records an added machine. It replaces any entry with the same target or node ID.
 func rememberHost(target, id string) error { return updateAddedHosts(addedHost{target, id}, true) }
 
-// forgetHost deletes the entry with that target or that node.
+// forgetHost deletes the entries with the given target or node ID.
 func forgetHost(target, id string) error { return updateAddedHosts(addedHost{target, id}, false) }
 
+// updateAddedHosts deletes the entries with the target or node ID of host, and then appends host if keep is set.
 func updateAddedHosts(host addedHost, keep bool) error {
 	addedHostsMu.Lock()
 	defer addedHostsMu.Unlock()

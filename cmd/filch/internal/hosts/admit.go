@@ -24,17 +24,23 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// admitPort is where "filch admit" hears requests unless it is told otherwise.
+// admitPort is the default port on which "filch admit" listens for requests to join.
 const admitPort = node.DefaultPort + 1
 
-// admitMDNSService is the name under which it is found on the local network.
+// admitMDNSService is the mDNS service name under which "filch admit" announces itself on the local network.
 const admitMDNSService = "_filch-admit._tcp"
 
 const (
-	maxPendingRequests = 8               // that wait at the same time; a member closes further ones
-	joinRequestTimeout = 2 * time.Minute // after which one is forgotten
-	maxWrongEntries    = 3               // lines that are no request's words; each gives an attacker a guess
-	maxTotalRequests   = 20              // requests that get words; an attacker between two machines could ask until both have the same
+	// maxPendingRequests limits concurrent connections. Further connections are closed immediately.
+	maxPendingRequests = 8
+	// joinRequestTimeout is the time after which a request to join expires.
+	joinRequestTimeout = 2 * time.Minute
+	// maxWrongEntries limits how often the user may type words that match no request, because each entry gives an
+	// attacker a guess.
+	maxWrongEntries = 3
+	// maxTotalRequests limits how many requests get verification words. Otherwise a man in the middle could keep
+	// sending requests until both machines show the same words.
+	maxTotalRequests = 20
 )
 
 // NewAdmitCmd returns the command "filch admit".
@@ -74,7 +80,8 @@ filch accepts requests only while this command is running. A request expires aft
 	return c
 }
 
-// A desk is where requests wait for their words. Its methods are safe for concurrent use.
+// An admitServer accepts requests to join and keeps them pending until the user types their three verification words.
+// Its methods are safe for concurrent use.
 type admitServer struct {
 	out        io.Writer
 	self       admission.Party
@@ -82,20 +89,20 @@ type admitServer struct {
 
 	mu              sync.Mutex
 	pending         []*joinRequest
-	openConns       int // connections
-	wordsIssued     int // requests that got words
+	openConns       int
+	wordsIssued     int // the number of requests that have reached the stage of verification words
 	joined          chan string
-	tooManyRequests chan struct{} // closed when there were too many
+	tooManyRequests chan struct{} // closed when wordsIssued exceeds maxTotalRequests
 }
 
-// A request is a machine that has words.
+// A joinRequest is the server's side of the exchange with one machine that asks to join.
 type joinRequest struct {
 	*admission.Member
 	conn       *lineConn
 	remoteAddr string
 }
 
-// admit hears requests until one machine has joined.
+// admit implements "filch admit". It accepts requests until one machine has joined or ctx is done.
 func admit(ctx context.Context, client *control.Client, listen string, mdns bool, in io.Reader, out io.Writer) error {
 	about, err := client.Node(ctx)
 	if err != nil {
@@ -141,7 +148,8 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 	return d.promptLoop(ctx, typed)
 }
 
-// readLines passes on what the user types; the channel is closed at the end. A read cannot be interrupted, so it may stay until the process ends.
+// readLines sends the lines of in to typed, and closes the channel when it returns. A read cannot be interrupted, so
+// readLines may block until the process exits.
 func readLines(ctx context.Context, in io.Reader, typed chan<- string) {
 	defer close(typed)
 	for s := bufio.NewScanner(in); s.Scan(); {
@@ -153,7 +161,8 @@ func readLines(ctx context.Context, in io.Reader, typed chan<- string) {
 	}
 }
 
-// promptLoop takes the words that the user types.
+// promptLoop checks the words that the user types against the pending requests. It returns when a machine has joined, a
+// limit is exceeded, the input ends or ctx is done.
 func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error {
 	for wrong := 0; ; {
 		select {
@@ -168,7 +177,7 @@ func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error
 			if !ok {
 				return errors.New("admit: the input ended before you typed the three words that the new machine shows")
 			}
-			if strings.TrimSpace(line) == "" || d.matchWords(line) { // an empty line is no guess
+			if strings.TrimSpace(line) == "" || d.matchWords(line) { // an empty line does not count as a wrong entry
 				continue
 			}
 			if wrong++; wrong == maxWrongEntries {
@@ -179,21 +188,22 @@ func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error
 	}
 }
 
-// matchWords finds the request that has the words.
+// matchWords reports whether line contains the verification words of a pending request. If so, it tells that machine
+// that the words were accepted.
 func (d *admitServer) matchWords(line string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.pending {
 		if reply := r.Accept(line); reply != nil {
 			fmt.Fprintf(d.out, "the words match those of %s; now confirm on that machine that it should join\n", render.Sanitize(r.Other().Name))
-			_ = r.conn.send(reply) // a connection that has ended is noticed where it is read
+			_ = r.conn.send(reply) // handleConn notices a closed connection when it reads
 			return true
 		}
 	}
 	return false
 }
 
-// acceptLoop takes connections until the listener is closed.
+// acceptLoop accepts connections until l is closed, and handles each in a goroutine that it adds to handlers.
 func (d *admitServer) acceptLoop(ctx context.Context, l net.Listener, handlers *sync.WaitGroup) {
 	for {
 		c, err := l.Accept()
@@ -221,7 +231,7 @@ func (d *admitServer) acceptLoop(ctx context.Context, l net.Listener, handlers *
 	}
 }
 
-// handleConn leads one request from its first message to the join string.
+// handleConn runs the admission protocol on one connection, from the first message to sending the join string.
 func (d *admitServer) handleConn(c net.Conn) {
 	_ = c.SetDeadline(time.Now().Add(joinRequestTimeout))
 	var seed [admission.SeedSize]byte
@@ -245,7 +255,8 @@ func (d *admitServer) handleConn(c net.Conn) {
 	}
 }
 
-// allowRequest counts a request that is about to get words.
+// allowRequest counts a request that is about to get verification words, and reports whether it is within
+// maxTotalRequests.
 func (d *admitServer) allowRequest() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -256,7 +267,7 @@ func (d *admitServer) allowRequest() bool {
 	return d.wordsIssued <= maxTotalRequests
 }
 
-// addRequest shows a request to the user.
+// addRequest adds r to the pending requests and prompts the user for its words.
 func (d *admitServer) addRequest(r *joinRequest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -276,7 +287,7 @@ func (d *admitServer) removeRequest(r *joinRequest) {
 	}
 }
 
-// lineConn is a connection with a message on each line.
+// A lineConn exchanges newline-terminated messages over a connection.
 type lineConn struct {
 	conn   net.Conn
 	reader *bufio.Reader
@@ -291,7 +302,7 @@ func (l *lineConn) send(message []byte) error {
 	return err
 }
 
-// receive returns the next message, which is good until the next call.
+// receive returns the next message. The returned slice is valid only until the next call.
 func (l *lineConn) receive() ([]byte, error) {
 	b, err := l.reader.ReadSlice('\n')
 	switch {
@@ -305,7 +316,7 @@ func (l *lineConn) receive() ([]byte, error) {
 	return b[:len(b)-1], nil
 }
 
-// receiveAndReply has a side take in a message, and sends what it answers.
+// receiveAndReply passes the next message to step, and sends the reply if step returns one.
 func (l *lineConn) receiveAndReply(step func([]byte) ([]byte, error)) error {
 	message, err := l.receive()
 	if err != nil {

@@ -18,14 +18,14 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
-// A staticBinary is a file with filch for a processor.
+// A staticBinary is a statically linked filch executable that can be copied to another machine.
 type staticBinary struct {
 	path     string
 	size     int64
-	checksum string // SHA-256, in hexadecimal digits
+	checksum string // SHA-256, in hexadecimal
 }
 
-// ownRelease is the release of this process.
+// ownRelease returns the release of the running binary.
 func ownRelease() machines.Release {
 	info, _ := debug.ReadBuildInfo()
 	return releaseOf(info)
@@ -36,7 +36,8 @@ func releaseOf(info *debug.BuildInfo) machines.Release {
 	return machines.Release{Version: v.Version, Revision: v.Revision, Time: v.Time}
 }
 
-// binaryFor returns this release for another machine: its own file, or the one that "make dist" has put beside it.
+// binaryFor returns a static binary of this release for arch. It uses the running executable if that is suitable, and
+// otherwise looks for a binary from "make dist" in the same directory or its subdirectory dist.
 func binaryFor(arch machines.Arch) (staticBinary, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -44,7 +45,7 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 	}
 	own := self
 	if runtime.GOOS == "linux" {
-		own = "/proc/self/exe" // also if it was replaced meanwhile
+		own = "/proc/self/exe" // works even if the file has been replaced since the process started
 	}
 	if checkStaticBinary(own, arch) == nil {
 		return hashBinary(own)
@@ -66,13 +67,13 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 	return staticBinary{}, fmt.Errorf("found no static filch binary for %s on this machine: build one in a clone of the repository with: %s", arch.GOARCH, arch.Build(filepath.Join(dir, arch.File())))
 }
 
-// elfMachines are the processors that a file can be for, by Go's names.
+// elfMachines maps values of GOARCH to ELF machine types.
 var elfMachines = map[string]elf.Machine{
 	"amd64": elf.EM_X86_64, "386": elf.EM_386, "arm64": elf.EM_AARCH64, "arm": elf.EM_ARM,
 	"riscv64": elf.EM_RISCV, "ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390, "loong64": elf.EM_LOONGARCH,
 }
 
-// checkStaticBinary returns why a file is no static program for a processor; nil: it is.
+// checkStaticBinary returns an error unless the file at path is a statically linked Go program that runs on arch.
 func checkStaticBinary(path string, arch machines.Arch) error {
 	f, err := elf.Open(path)
 	if err != nil {
@@ -99,6 +100,7 @@ func checkStaticBinary(path string, arch machines.Arch) error {
 	return nil
 }
 
+// hashBinary reads the file at path and returns it with its size and checksum.
 func hashBinary(path string) (b staticBinary, err error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// AskToJoin asks a member that runs "filch admit" for a join string. Both users have to agree.
+// AskToJoin asks a member that runs "filch admit" for a join string. The users on both machines have to confirm.
 func AskToJoin(ctx context.Context, member, name string, in io.Reader, out io.Writer) (joinString string, err error) {
 	c, err := dialAdmitServer(ctx, member, out)
 	if err != nil {
@@ -48,7 +48,7 @@ func AskToJoin(ctx context.Context, member, name string, in io.Reader, out io.Wr
 		return "", fmt.Errorf("ask: %s has not accepted the words: %w", other, err)
 	}
 	fmt.Fprintf(out, "%s has accepted the words. Check that \"filch admit\" on that machine says so too. Join its cluster? [y/N] ", other)
-	answer, _ := bufio.NewReader(in).ReadString('\n') // the end of the input is a no
+	answer, _ := bufio.NewReader(in).ReadString('\n') // end of input counts as "no"
 	if !strings.HasPrefix(strings.ToLower(strings.TrimSpace(answer)), "y") {
 		return "", errors.New("ask: you did not confirm, so this machine has not joined")
 	}
@@ -66,7 +66,8 @@ func AskToJoin(ctx context.Context, member, name string, in io.Reader, out io.Wr
 	return a.Invitation(last)
 }
 
-// dialAdmitServer connects to "filch admit" at HOST or HOST:PORT, or to the one that runs on the local network.
+// dialAdmitServer connects to "filch admit" at member, which is HOST or HOST:PORT. If member is cli.AnyMember, it
+// searches the local network.
 func dialAdmitServer(ctx context.Context, member string, out io.Writer) (net.Conn, error) {
 	at := []string{member}
 	if member == cli.AnyMember {
@@ -89,7 +90,8 @@ func dialAdmitServer(ctx context.Context, member string, out io.Writer) (net.Con
 	return nil, fmt.Errorf("ask: %w: run \"filch admit\" on that machine, and open the port in its firewall", failed)
 }
 
-// discoverAdmitServer returns the addresses of the one machine nearby that runs "filch admit".
+// discoverAdmitServer returns the addresses of the machine on the local network that runs "filch admit". It fails
+// unless there is exactly one.
 func discoverAdmitServer(ctx context.Context, out io.Writer) ([]string, error) {
 	fmt.Fprintln(out, `looking for a cluster on the local network: run "filch admit" on one of its machines`)
 	ctx, cancel := context.WithTimeout(ctx, joinRequestTimeout)
@@ -110,8 +112,7 @@ func discoverAdmitServer(ctx context.Context, out io.Writer) ([]string, error) {
 }
 
 // FindAdmitting searches the local network for members that run "filch admit", and returns their addresses by name.
-// After the first answer it waits for the duration little to collect more. It returns an error if ctx ends before any
-// member answers.
+// After the first answer it waits for gracePeriod to collect more. It returns an error if ctx is done before then.
 func FindAdmitting(ctx context.Context, gracePeriod time.Duration) (map[string][]string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	entries := make(chan *zeroconf.ServiceEntry)
@@ -122,7 +123,8 @@ func FindAdmitting(ctx context.Context, gracePeriod time.Duration) (map[string][
 	}()
 	defer func() {
 		cancel()
-		for open := true; open; { // it blocks on what is not received
+		// Drain entries until Browse returns, because Browse blocks while it sends an entry.
+		for open := true; open; {
 			select {
 			case _, more := <-entries:
 				if !more {

@@ -4,5 +4,5 @@ package hosts
 
 import "syscall"
 
-// detachedProcAttr has a process go on without this one's terminal.
+// detachedProcAttr returns attributes that start a process in a new session, so that it outlives the terminal.
 func detachedProcAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }

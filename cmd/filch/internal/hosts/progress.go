@@ -12,17 +12,17 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// A progressReport prints a line for each machine when it is done, and on a terminal, what is being done with the others. It is safe for
-// concurrent use.
+// A progressReport prints one result line for each machine. On a terminal, it also maintains a status line with the
+// current step of each unfinished machine. It is safe for concurrent use.
 type progressReport struct {
 	stdout, stderr io.Writer
-	nameWidth      int  // of the longest name
-	isTerminal     bool // errs is a terminal, and has a line that changes
+	nameWidth      int  // length of the longest host name
+	isTerminal     bool // stderr is a terminal, so the status line is shown
 
 	mu            sync.Mutex
-	activeHosts   []string          // of the machines that are under way, in their order
-	steps         map[string]string // what is being done, by name
-	waitAnnounced []string          // machines that waiting has printed a line for
+	activeHosts   []string          // unfinished machines, in the order in which they began
+	steps         map[string]string // the current step, by host name
+	waitAnnounced []string          // machines for which setWaitingStep has printed a line
 	numFailed     int
 }
 
@@ -36,7 +36,7 @@ func newProgressReport(out, errs io.Writer, targets []string) *progressReport {
 	return r
 }
 
-// setStep says what is being done with a machine.
+// setStep sets the step that the status line shows for a machine.
 func (r *progressReport) setStep(name, step string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -49,7 +49,8 @@ func (r *progressReport) setStep(name, step string) {
 	}
 }
 
-// setWaitingStep is doing for a step that may take hours. Without a terminal its first call for a machine prints a line.
+// setWaitingStep is like setStep, for a step that may take hours. If there is no status line, it prints the step once
+// for each machine.
 func (r *progressReport) setWaitingStep(name, step string) {
 	r.setStep(name, step)
 	r.mu.Lock()
@@ -60,7 +61,7 @@ func (r *progressReport) setWaitingStep(name, step string) {
 	}
 }
 
-// drawStatusLine replaces the line that changes. The caller has mu.
+// drawStatusLine redraws the status line. The caller must hold r.mu.
 func (r *progressReport) drawStatusLine() {
 	if !r.isTerminal {
 		return
@@ -73,14 +74,15 @@ func (r *progressReport) drawStatusLine() {
 	io.WriteString(r.stderr, render.ClearLine+render.CutLine(strings.Join(all, "   "), width-1))
 }
 
-// printResult prints what became of a machine.
+// printResult prints the result line of a machine, which is text, or err if that is not nil. It also removes the
+// machine from the status line.
 func (r *progressReport) printResult(name, text string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.activeHosts = slices.DeleteFunc(r.activeHosts, func(n string) bool { return n == name })
 	if err != nil {
 		r.numFailed++
-		text = render.Sanitize(err.Error()) // it may quote the machine
+		text = render.Sanitize(err.Error()) // the error may contain text from the remote machine
 	}
 	if r.isTerminal {
 		io.WriteString(r.stderr, render.ClearLine)
@@ -89,7 +91,7 @@ func (r *progressReport) printResult(name, text string, err error) {
 	r.drawStatusLine()
 }
 
-// close returns the exit code: 1 if a machine failed.
+// close clears the status line. It returns exit code 1 if any machine failed.
 func (r *progressReport) close() error {
 	if r.isTerminal {
 		io.WriteString(r.stderr, render.ClearLine)
@@ -100,7 +102,7 @@ func (r *progressReport) close() error {
 	return nil
 }
 
-// trackCopy returns a reader that reports how much of a copy was read.
+// trackCopy wraps from, which has size bytes, in a reader that shows the progress of copying on the status line.
 func (r *progressReport) trackCopy(name string, from io.Reader, size int64) io.Reader {
 	return &progressReader{report: r, hostName: name, source: from, size: size}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
-// A removal is what "filch remove" was asked for.
+// removeOptions holds the flags of "filch remove".
 type removeOptions struct {
 	force, expel, skipConfirmation bool
 	rotation                       secretRotation
@@ -87,7 +87,7 @@ func (r *removeOptions) drainAndUninstall(ctx context.Context, h *sshHost, repor
 		if err := drainHost(ctx, h, report); err != nil {
 			return err
 		}
-		if _, err := r.planRemoval(h); err != nil { // a job may have been left there meanwhile
+		if _, err := r.planRemoval(h); err != nil { // check again, since a job may have been submitted during the drain
 			return err
 		}
 	}
@@ -96,6 +96,7 @@ func (r *removeOptions) drainAndUninstall(ctx context.Context, h *sshHost, repor
 	return err
 }
 
+// planRemoval asks h for its jobs and decides whether its node may be removed, and whether to drain it first.
 func (r *removeOptions) planRemoval(h *sshHost) (machines.Removal, error) {
 	answer, err := h.sendCommand("jobs")
 	if err != nil {
@@ -104,7 +105,8 @@ func (r *removeOptions) planRemoval(h *sshHost) (machines.Removal, error) {
 	return h.facts.Removal(answer["jobs"], r.force)
 }
 
-// expelAndRemove expels the machine's node first, since what is installed there may not obey.
+// expelAndRemove expels the machine's node from the cluster and then uninstalls it. It expels first, because an
+// untrusted machine may ignore the request to uninstall.
 func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	target := host.target
 	if !r.skipConfirmation {
@@ -118,14 +120,15 @@ func (r *removeOptions) expelAndRemove(c *cobra.Command, host addedHost) error {
 	if err := r.rotation.run(c); err != nil {
 		return err
 	}
-	if err := forgetHost(target, host.nodeID); err != nil { // "filch upgrade" would look for a lost machine for ever
+	// Forget the machine now. If it is lost, the removal fails, and every "filch upgrade" would try to reach it.
+	if err := forgetHost(target, host.nodeID); err != nil {
 		return err
 	}
 	r.force = true
 	return r.remove(cli.ContextOf(c), target, c.OutOrStdout(), c.ErrOrStderr())
 }
 
-// ignoreEOF returns nil for the end of a file.
+// ignoreEOF returns nil if err is io.EOF, and err otherwise.
 func ignoreEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil

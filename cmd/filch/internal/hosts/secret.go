@@ -20,7 +20,7 @@ import (
 	"github.com/filchsched/filch/node/usertext"
 )
 
-// A rotation is what "filch secret rotate" and "filch expel" do.
+// A secretRotation replaces the cluster's secret. It holds the flags of "filch secret rotate" and "filch expel".
 type secretRotation struct {
 	local        cli.LocalNode
 	keyFile      string
@@ -112,7 +112,8 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(expelled, func(id peer.ID) bool { return id.String() == asked.ID }) { // before a key is made for it
+	// Check this before an operator key is created for a rotation that cannot succeed.
+	if slices.ContainsFunc(expelled, func(id peer.ID) bool { return id.String() == asked.ID }) {
 		return fmt.Errorf("%s is this machine's node, and a node cannot expel itself: run this command on another machine of the cluster", render.Sanitize(asked.Name))
 	}
 	if lost := matchingMemberNames(status, func(m control.SecretMember) bool {
@@ -134,7 +135,8 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	for i, m := range after.Members { // the cluster has forgotten their names
+	// Restore the names from before the rotation, because the cluster forgets the names of expelled nodes.
+	for i, m := range after.Members {
 		if k := slices.IndexFunc(status.Members, func(was control.SecretMember) bool { return was.ID == m.ID }); k >= 0 {
 			after.Members[i].Name = status.Members[k].Name
 		}
@@ -145,6 +147,8 @@ func (r *secretRotation) run(c *cobra.Command) error {
 	return r.printResult(c.OutOrStdout(), after)
 }
 
+// rotateSecret generates a new secret, authorises it with the operator key, and sends it to the local node. in holds
+// the cluster's earlier rotations.
 func rotateSecret(ctx context.Context, client *control.Client, status control.Secret, in []identity.Rotation, key identity.Operator, expelled []peer.ID) (after control.Secret, err error) {
 	root, err := identity.ClusterOf(status.Root)
 	if err != nil {
@@ -165,7 +169,7 @@ func rotateSecret(ctx context.Context, client *control.Client, status control.Se
 	return client.Rotate(ctx, control.Rotation{Rotation: statement.Marshal(), Secret: secret.Encode()})
 }
 
-// memberPeerID returns a member's ID; "" if the node sent an invalid one, which no rotation lists.
+// memberPeerID returns a member's peer ID. If the node sent an invalid ID, it returns "", which matches no member.
 func memberPeerID(m control.SecretMember) peer.ID {
 	id, err := peer.Decode(m.ID)
 	if err != nil {
@@ -174,7 +178,7 @@ func memberPeerID(m control.SecretMember) peer.ID {
 	return id
 }
 
-// resolveExpelled returns the IDs of the nodes that are to be expelled.
+// resolveExpelled converts the names and IDs in r.nodesToExpel to peer IDs.
 func (r *secretRotation) resolveExpelled(status control.Secret) (all []peer.ID, err error) {
 	for _, name := range r.nodesToExpel {
 		var found []control.SecretMember
@@ -199,7 +203,7 @@ func (r *secretRotation) resolveExpelled(status control.Secret) (all []peer.ID, 
 	return all, nil
 }
 
-// matchingMemberNames returns the names of the members that fit.
+// matchingMemberNames returns the names of the members for which fits returns true.
 func matchingMemberNames(status control.Secret, fits func(control.SecretMember) bool) (all []string) {
 	for _, m := range status.Members {
 		if fits(m) {
@@ -227,10 +231,11 @@ func (r *secretRotation) printResult(w io.Writer, status control.Secret) error {
 	return err
 }
 
-// maxKeyFileSize bounds what is read of an operator key, in bytes.
+// maxKeyFileSize is the maximum size of an operator key file, in bytes.
 const maxKeyFileSize = 64 << 10
 
-// loadOrCreateKey reads the operator key. Where the cluster has none yet, and the file is missing, it makes one, which is on the disk before it is used.
+// loadOrCreateKey reads the operator key. If this is the cluster's first rotation and the key file does not exist, it
+// creates a key and syncs it to disk before it returns.
 func (r *secretRotation) loadOrCreateKey(first bool, stdin io.Reader, errs io.Writer) (key identity.Operator, err error) {
 	name := r.keyFile
 	if name == "-" {
@@ -272,7 +277,7 @@ func parseKey(r io.Reader, name string) (key identity.Operator, err error) {
 	return key, nil
 }
 
-// storeKey writes a new file, and returns when it is on the disk.
+// storeKey writes key to a new file and syncs it to disk. It fails if the file exists.
 func storeKey(name string, key identity.Operator) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err

@@ -16,10 +16,11 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
-// An sshHost is a login on another machine with the user's ssh, where the script of package machines obeys orders. One goroutine uses it.
+// An sshHost is an ssh session on another machine, in which the shell script of package machines executes filch's
+// commands. It is not safe for concurrent use.
 type sshHost struct {
-	name   string // for the user: without the login name
-	target string // as the user gave it
+	name   string // the host name without the user, for messages
+	target string // the ssh destination as the user gave it
 	facts  machines.Facts
 	sshCmd *exec.Cmd
 	stdin  io.WriteCloser
@@ -27,12 +28,15 @@ type sshHost struct {
 	stderr lastLineWriter
 }
 
-// logIn starts ssh, which may ask the user for passwords, and returns with what the machine says about itself.
+// logIn starts ssh, which may prompt the user for a password, and collects the facts about the machine. The returned
+// sshHost is never nil, so that the caller can use its name in an error message.
 func logIn(ctx context.Context, target string) (*sshHost, error) {
 	command, script := machines.Command()
-	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.CommandContext(ctx, "ssh", "-T", "--", target, command)} // a terminal would change the binary
+	// -T disables the remote terminal, which would corrupt the binary that is copied over standard input.
+	h := &sshHost{name: hostName(target), target: target, sshCmd: exec.CommandContext(ctx, "ssh", "-T", "--", target, command)}
 	h.sshCmd.Stderr = &h.stderr
-	h.sshCmd.WaitDelay = time.Second // a shared connection (ControlPersist) stays behind, and keeps standard error open
+	// A shared connection (ControlPersist) can outlive ssh and keep its standard error open.
+	h.sshCmd.WaitDelay = time.Second
 	var err error
 	if h.stdin, err = h.sshCmd.StdinPipe(); err != nil {
 		return h, err
@@ -45,7 +49,7 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 	if err := h.sshCmd.Start(); err != nil {
 		return h, fmt.Errorf("cannot start ssh: %w", err)
 	}
-	_, _ = io.WriteString(h.stdin, script) // if that fails, the reading finds why
+	_, _ = io.WriteString(h.stdin, script) // if the write fails, the following read reports why
 	if err = h.skipBanner(); err == nil {
 		h.facts, err = h.sendCommand("probe")
 	}
@@ -55,7 +59,7 @@ func logIn(ctx context.Context, target string) (*sshHost, error) {
 	return h, err
 }
 
-// skipBanner reads what the login prints before the script starts.
+// skipBanner discards the output of the login, up to the line with which the script reports that it is ready.
 func (h *sshHost) skipBanner() error {
 	var banner lastLineWriter
 	for {
@@ -74,16 +78,17 @@ func (h *sshHost) skipBanner() error {
 	}
 }
 
-// exitSSHFailed is the exit code of ssh itself, and not of the other machine's shell.
+// exitSSHFailed is the exit code with which ssh reports an error of its own, rather than one of the remote command.
 const exitSSHFailed = 255
 
-// hostName returns the machine of what ssh logs in to.
+// hostName returns the host part of an ssh destination, such as kitchen for pi@kitchen.
 func hostName(target string) string {
 	name := target[strings.LastIndex(target, "@")+1:]
 	return render.Sanitize(cmp.Or(strings.TrimSuffix(strings.TrimPrefix(name, "ssh://"), "/"), target))
 }
 
-// sendCommand has the machine obey one line, with what follows it on standard input, and returns its answer.
+// sendCommand sends a one-line command to the remote script, followed by the contents of more, and returns the facts in
+// the script's reply.
 func (h *sshHost) sendCommand(line string, more ...io.Reader) (machines.Facts, error) {
 	_, sendErr := io.WriteString(h.stdin, line+"\n")
 	for _, r := range more {
@@ -91,7 +96,8 @@ func (h *sshHost) sendCommand(line string, more ...io.Reader) (machines.Facts, e
 			_, sendErr = io.Copy(h.stdin, r)
 		}
 	}
-	facts := make(machines.Facts) // also if not all was sent: the machine says why
+	// Read the reply even if sending failed, because it explains the failure.
+	facts := make(machines.Facts)
 	for {
 		line, err := h.stdout.ReadString('\n')
 		if err != nil {
@@ -108,11 +114,12 @@ func (h *sshHost) sendCommand(line string, more ...io.Reader) (machines.Facts, e
 	}
 }
 
-// disconnectError returns why the connection has ended: the last message of ssh or of the shell, and else the text otherwise.
+// disconnectError closes a session that has ended unexpectedly and returns the reason. That is the last error message
+// from ssh or the remote shell, or else fallback.
 func (h *sshHost) disconnectError(fallback string) error {
 	h.close()
 	switch message := h.stderr.String(); {
-	case message == machines.Ready: // earlier lines are the login's
+	case message == machines.Ready: // the script printed no error, and earlier lines came from the login
 	case message != "":
 		return errors.New(render.Sanitize(message))
 	case h.sshCmd.ProcessState.ExitCode() == exitSSHFailed:
@@ -121,21 +128,21 @@ func (h *sshHost) disconnectError(fallback string) error {
 	return errors.New(fallback)
 }
 
-// close ends the login. What was begun on the machine has come to its end then.
+// close ends the session and waits until the remote script has finished.
 func (h *sshHost) close() {
 	h.stdin.Close()
 	_, _ = io.Copy(io.Discard, h.stdout)
-	_ = h.sshCmd.Wait() // its exit code is that of the last order, which has answered
+	_ = h.sshCmd.Wait() // the exit code is that of the last command, which has already replied
 }
 
-// A lastLineWriter keeps the last line with text that was written to it. It is safe for concurrent use.
+// A lastLineWriter remembers the last non-blank line that was written to it. It is safe for concurrent use.
 type lastLineWriter struct {
 	mu      sync.Mutex
 	last    string
-	partial string // without its end yet
+	partial string // the text after the last newline
 }
 
-// maxLineLength bounds what is kept of a line, in bytes.
+// maxLineLength is the number of bytes of a line that a lastLineWriter retains.
 const maxLineLength = 1 << 10
 
 // Write implements io.Writer.
@@ -153,7 +160,7 @@ func (l *lastLineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// String returns the line.
+// String returns the last non-blank line, even if it has no newline yet.
 func (l *lastLineWriter) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,13 +15,14 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// nodeLogFile is the file in the data directory that a node without a terminal logs to.
+// nodeLogFile is the file in the data directory to which a node that findOrStartNode started writes its log.
 const nodeLogFile = "log"
 
-// nodeStartTimeout is how long a node that was started here may take to answer.
+// nodeStartTimeout is how long findOrStartNode waits for a newly started node to answer.
 const nodeStartTimeout = 30 * time.Second
 
-// findOrStartNode returns a client of this machine's node. If there is none, it starts one that outlives this process and runs no commands of others.
+// findOrStartNode returns a client for this machine's node. If no node is running, it starts one that outlives this
+// process and does not accept commands from other nodes.
 func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*control.Client, error) {
 	client, err := l.Find(ctx)
 	absent := (*control.NotRunningError)(nil)
@@ -49,7 +50,8 @@ func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*co
 	if err != nil {
 		return nil, err
 	}
-	up := exec.Command(self, "up", "--data-dir", dir) // prints the join string, which no file is to have
+	// Standard output is discarded, because it contains the join string, which must not end up in the log.
+	up := exec.Command(self, "up", "--data-dir", dir)
 	up.Stderr, up.SysProcAttr = log, detachedProcAttr()
 	if err := up.Start(); err != nil {
 		return nil, err
@@ -76,7 +78,7 @@ func findOrStartNode(ctx context.Context, l *cli.LocalNode, errs io.Writer) (*co
 	}
 }
 
-// lastLogLine returns the last line of a log.
+// lastLogLine returns the last non-blank line of the file at path, or "" if the file cannot be read.
 func lastLogLine(path string) string {
 	var last lastLineWriter
 	if f, err := os.Open(path); err == nil {

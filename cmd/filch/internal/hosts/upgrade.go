@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
-// An upgrade is what "filch upgrade" was asked for.
+// upgradeOptions holds the flags of "filch upgrade".
 type upgradeOptions struct{ force, rollBack bool }
 
 // NewUpgradeCmd returns the command "filch upgrade".
@@ -85,18 +85,20 @@ func (u *upgradeOptions) upgradeHosts(ctx context.Context, targets []string, out
 	return err
 }
 
-// warnIfLocalReleaseDiffers prints a line if the node of this machine, which no upgrade restarts, has another release than this program.
+// warnIfLocalReleaseDiffers prints a notice if this machine's node runs a different release than this program, because
+// "filch upgrade" does not restart the local node.
 func warnIfLocalReleaseDiffers(ctx context.Context, errs io.Writer) {
 	client, err := new(cli.LocalNode).Find(ctx)
 	if err != nil {
 		return
 	}
-	if n, err := client.Node(ctx); err == nil && !strings.HasPrefix(ownRelease().Version, n.Version) { // a node cuts a long version
+	// Compare by prefix, because a node truncates a long version string.
+	if n, err := client.Node(ctx); err == nil && !strings.HasPrefix(ownRelease().Version, n.Version) {
 		fmt.Fprintf(errs, "filch: this machine's node is still running release %s: restart it, for example with \"filch leave\" and \"filch up\"\n", render.Sanitize(n.Version))
 	}
 }
 
-// upgradeHost upgrades a machine, and says what it has now.
+// upgradeHost upgrades or rolls back one machine, and returns the result to print.
 func (u *upgradeOptions) upgradeHost(ctx context.Context, h *sshHost, r *progressReport) (string, error) {
 	arch, err := h.facts.Arch()
 	if err != nil {
@@ -135,10 +137,11 @@ func (u *upgradeOptions) upgradeHost(ctx context.Context, h *sshHost, r *progres
 	return "upgraded", nil
 }
 
-// drainReportSeconds is how often a drain says what it waits for.
+// drainReportSeconds is how often drainHost updates its report of the work that it is waiting for, in seconds.
 const drainReportSeconds = 5
 
-// drainHost returns when nothing runs on a machine any more. It starts work again when the login ends.
+// drainHost cordons the node on h and waits until it has no running tasks. The remote script uncordons the node when
+// the ssh session ends.
 func drainHost(ctx context.Context, h *sshHost, r *progressReport) error {
 	r.setStep(h.name, "draining")
 	for {

@@ -10,9 +10,11 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file renders single values for tables. A colour only repeats what the text says, so that a table without colours lacks nothing.
+// This file formats single values for tables. Colours only emphasise what the text already says, so a table without
+// colours loses no information.
 
-// A Tint is the parameter of a terminal's "select graphic rendition". The eight basic colours follow the terminal's theme.
+// A Tint is a colour or text style, given as the parameter of the ANSI escape sequence SGR (select graphic rendition).
+// The eight basic colours follow the terminal's theme.
 type Tint string
 
 // The tints that tables use.
@@ -37,7 +39,7 @@ func (t Tint) Apply(text string) string {
 // WantsColour reports whether the environment allows colours on a terminal. See https://no-color.org.
 func WantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
-// stateTints are for the states of jobs, tasks and nodes.
+// stateTints maps the states of jobs, tasks and nodes to their colours.
 var stateTints = map[string]Tint{
 	control.JobFailed: Red, control.JobLost: Red, control.JobStuck: Red, control.JobCutOff: Red,
 	control.JobPaused: Yellow, control.JobCancelled: Yellow, control.StateSuspect: Yellow,
@@ -82,7 +84,7 @@ func BytesCell(n int64) Cell {
 	return Cell{formatBytes(n), float64(n)}
 }
 
-// formatBytes renders bytes with two or three digits, in powers of 1024: 310M, 7.5G.
+// formatBytes formats a size with two or three digits, in powers of 1024, as in 310M or 7.5G.
 func formatBytes(n int64) string {
 	v, units := float64(n)/1024, "KMGTPE"
 	for ; v >= 999.5; v /= 1024 {
@@ -115,7 +117,7 @@ func RoughDuration(seconds float64) string {
 	return two(day, "d", hour, "h")
 }
 
-// formatEstimate renders an estimate in one unit, with at most two digits: 45s, 12m, 1.8h, 7d.
+// formatEstimate formats an estimated duration in a single unit, as in 45s, 12m, 1.8h or 7d.
 func formatEstimate(seconds float64) string {
 	switch minutes, hours := seconds/60, seconds/3600; {
 	case seconds < 90:
@@ -146,7 +148,7 @@ func Gauge(share float64, width int, t Tint) string {
 	return t.Apply(strings.Repeat("█", filled)) + Faint.Apply(strings.Repeat("░", width-filled))
 }
 
-// Shares of a machine's memory or disk in use from which a figure is yellow, and red.
+// These thresholds are the fractions of memory or disk space in use at which a figure turns yellow and red.
 const (
 	yellowThreshold = 0.8
 	redThreshold    = 0.95

@@ -8,7 +8,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// shortRunIDLength is how much of a run's ID is shown: one in four billion is the same by chance.
+// shortRunIDLength is the number of characters of a run's ID that tables show. Two IDs share such a prefix with a
+// probability of one in four billion.
 const shortRunIDLength = len("run-") + 8
 
 var stealColumns = []Column{
@@ -16,7 +17,8 @@ var stealColumns = []Column{
 	{Head: "TASKS"}, {Head: "FAILED"}, {Head: "TIME"},
 }
 
-// StealTable draws a line for each thief and victim, and sums by level. JOB and RUNS are those of a "filch run".
+// StealTable draws the table of "filch steals", with a row for each thief and victim, followed by totals for each
+// level. The columns JOB and RUNS show the name and command of a "filch run".
 func (p Page) StealTable(s control.Steals) string {
 	var rows [][]Cell
 	byLevel := map[string]uint64{}
@@ -41,7 +43,8 @@ func (p Page) StealTable(s control.Steals) string {
 	return p.Table(stealColumns, rows) + strings.Join(sums, ", ") + "\n"
 }
 
-// stealHomeName names the home of the tasks; for a run at a node that is unknown here, it is the beginning of the run's ID.
+// stealHomeName returns the name of the home node of stolen tasks. If the tasks belong to a run and its node is
+// unknown, it returns the run's short ID.
 func stealHomeName(x control.Steal) string {
 	if x.Home == x.HomeID && strings.HasPrefix(x.Home, "run-") {
 		return Sanitize(x.Home[:min(len(x.Home), shortRunIDLength)])
@@ -51,7 +54,8 @@ func stealHomeName(x control.Steal) string {
 
 var fullJobIDPattern = regexp.MustCompile(`\b\w{46,}/\d+\.\d+`)
 
-// ExplanationText renders what happened to a task. Jobs have their short names where members make these unambiguous.
+// ExplanationText formats the output of "filch explain". It uses members to shorten job IDs where the short form is
+// unambiguous.
 func ExplanationText(e control.Explanation, members []control.Member) string {
 	short := func(text string) string {
 		return fullJobIDPattern.ReplaceAllStringFunc(text, func(id string) string { return QualifiedJobRef(members, id) })

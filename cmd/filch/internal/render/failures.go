@@ -15,17 +15,19 @@ import (
 // ExplainedFailures are failures with the last line that the first failed task of each job has printed.
 type ExplainedFailures struct {
 	control.Failures
-	LastWords map[string]string // by the task's ID; "": it printed nothing, or its output is refused
+	// LastWords maps the ID of a task to its last line of output. The line is "" if the task printed nothing, or if the
+	// node refused to return the output.
+	LastWords map[string]string
 }
 
-// Reason returns why the first task of a job failed. That is the reason that filch recorded, or else the task's last
-// line of output, or else its command.
+// Reason returns why the first failed task of a job failed. That is the reason that filch recorded, or else the task's
+// last line of output, or else its command.
 func (e *ExplainedFailures) Reason(f *control.FailedJob) string {
 	if len(f.First) == 0 {
 		return f.Runs
 	}
 	t := &f.First[0]
-	const maxRunes = 200 // letters
+	const maxRunes = 200
 	why := []rune(cmp.Or(firstLine(t.Reason), e.LastWords[t.ID], t.Runs))
 	return string(why[:min(len(why), maxRunes)])
 }
@@ -119,8 +121,8 @@ func JobsOfLostNode(l *control.LostNode) string {
 	return "home node of " + strings.Join(jobs, ", ")
 }
 
-// SilentNodesText returns a line for each of the first few nodes that did not answer. follows describes the
-// consequence.
+// SilentNodesText returns a line for each of the first few nodes that did not answer. Each line includes consequence,
+// which tells the user what information is missing.
 func SilentNodesText(all []control.Silent, consequence string) (text string) {
 	for i, s := range all {
 		if i == maxNodesListed {

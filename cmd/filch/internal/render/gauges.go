@@ -8,7 +8,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file renders what members announce of their machines, for "filch nodes" and "filch top". The rank of each cell puts the node in most trouble first.
+// This file formats the measurements that members announce about their machines, for "filch nodes" and "filch top". The
+// cells are ranked so that sorting puts the busiest, fullest or slowest node first.
 
 // CurrentGauges returns a copy of a member's gauges, or the zero value if the member is gone.
 func CurrentGauges(m *control.Member) control.Gauges {
@@ -18,7 +19,7 @@ func CurrentGauges(m *control.Member) control.Gauges {
 	return *m.Gauges
 }
 
-// CPUCell returns the cell for a machine's CPU use, with a gauge of width meter.
+// CPUCell returns the cell for a machine's CPU use. If gaugeWidth is 0, the cell has no gauge.
 func CPUCell(g *control.Gauges, gaugeWidth int) Cell {
 	if g.CPUPercent == nil {
 		return NoValue
@@ -31,7 +32,8 @@ func MemoryShare(g *control.Gauges) (share float64, known bool) {
 	return float64(g.MemoryBytes) / float64(max(1, g.MemoryBytes+g.MemoryFreeBytes)), g.MemoryBytes > 0
 }
 
-// memoryCell is for the machine's memory in use and all of it, or else what the member offers to tasks.
+// memoryCell returns the cell for a machine's used and total memory. If these are unknown, it shows the amount of
+// memory that the member offers to tasks.
 func memoryCell(m *control.Member, g *control.Gauges) Cell {
 	share, known := MemoryShare(g)
 	switch {
@@ -88,7 +90,7 @@ func LoadCell(m *control.Member) Cell {
 	return c
 }
 
-// devicesInUseCell counts the devices that are held, and all.
+// devicesInUseCell returns the cell for the number of a node's devices that are in use and their total, as in 1/4.
 func devicesInUseCell(g *control.Gauges) Cell {
 	if len(g.Devices) == 0 {
 		return NoValue
@@ -102,7 +104,8 @@ func devicesInUseCell(g *control.Gauges) Cell {
 	return Cell{fmt.Sprintf("%d/%d", held, len(g.Devices)), float64(held)}
 }
 
-// groupDevices returns a node's devices, with those of one kind and one holder as one entry: gpu=0,1.
+// groupDevices returns a node's devices, and merges devices of the same kind that the same job uses into one entry,
+// such as gpu=0,1.
 func groupDevices(g *control.Gauges) (all []control.HeldDevice) {
 next:
 	for _, d := range g.Devices {
@@ -118,7 +121,7 @@ next:
 	return all
 }
 
-// deviceJobLabel names the job that has a device.
+// deviceJobLabel returns the name of the job that uses a device, "held" if that name is unknown, or "free".
 func deviceJobLabel(d control.HeldDevice) string {
 	if !d.Held {
 		return "free"
@@ -126,7 +129,7 @@ func deviceJobLabel(d control.HeldDevice) string {
 	return cmp.Or(d.Job, "held")
 }
 
-// HoldersCell returns a cell that names the jobs that hold a node's devices, as in "0,1 train (vision); 2 free".
+// HoldersCell returns a cell that names the jobs that use a node's devices, as in "0,1 train (vision); 2 free".
 func HoldersCell(g *control.Gauges) Cell {
 	var parts, free []string
 	for _, d := range groupDevices(g) {

@@ -18,15 +18,15 @@ func JobOfSpan(h *control.History, s *control.Span) control.ActiveJob {
 	return h.Jobs[s.Job]
 }
 
-// A stint is all that one node ran of one job.
+// A jobSummary sums up the tasks of one job that one node ran.
 type jobSummary struct {
 	control.ActiveJob
 	firstStart, lastEnd time.Time
-	tasksByState        map[string]int // by state
+	tasksByState        map[string]int
 	coreSeconds         float64
 }
 
-// summarizeByJob sums up the spans of a node by job, in the order of their first starts.
+// summarizeByJob sums up the spans of a node's history by job. The jobs are in the order in which they first started.
 func summarizeByJob(h *control.History) (all []*jobSummary) {
 	byJob := make(map[int]*jobSummary)
 	for _, s := range h.Spans {
@@ -108,7 +108,7 @@ func (p Page) UsageTable(all control.Usage, by []string) string {
 	return p.Table(columns, rows) + total + SilentNodesText(all.Silent, "this node's usage is not included")
 }
 
-// formatHours renders a sum so that only nothing is 0.
+// formatHours formats a number of hours with two decimals. It never rounds a positive number to 0.
 func formatHours(h float64) string {
 	switch {
 	case h == 0:

@@ -40,7 +40,7 @@ func TimeLeftCell(j *control.Job) Cell {
 	return NoValue
 }
 
-// Columns that several tables have.
+// These columns appear in several tables.
 var (
 	nameColumn    = Column{Head: "NAME", Shorten: CutMiddle}
 	userColumn    = Column{Head: "USER", Shorten: CutMiddle, DropOrder: 4, OmitIfEmpty: true}
@@ -67,7 +67,7 @@ func (p Page) JobTable(jobs []control.Job) string {
 	}, rows)
 }
 
-// TaskTable draws the tasks of a job, under a line about the job. job is the word that names the job at the asked node.
+// TaskTable draws the tasks of a job below a summary line. job is the job's short reference, as JobRef returns it.
 func (p Page) TaskTable(d *control.JobDetail, job string) string {
 	rows := make([][]Cell, len(d.Page))
 	for i := range d.Page {
@@ -90,7 +90,7 @@ func TaskColumns(d *control.JobDetail) []Column {
 	return append(all, Column{Head: "COMMAND", Shorten: CutEnd}, Column{Head: "REASON", Shorten: CutEnd, OmitIfEmpty: true})
 }
 
-// TaskCells returns the row of one task. job is the word by which users name the task's job.
+// TaskCells returns the row of one task. job is the reference to the task's job that the row shows.
 func TaskCells(d *control.JobDetail, t *control.Task, job string) []Cell {
 	ran, state, reason := NoValue, t.State, firstLine(t.Reason)
 	if t.Ended != nil && t.Host != "" || t.State == control.TaskRunning && t.RanSeconds > 0 {
@@ -132,12 +132,12 @@ func (p Page) RunTable(runs []control.Run) string {
 	return p.Table([]Column{{Head: "RUN"}, nameColumn, {Head: "STATE"}, {Head: "AGE"}, {Head: "TIME"}, userColumn, tenantColumn, {Head: "RUNS", Shorten: CutEnd}}, rows)
 }
 
-// An OpenJob is a job or a run that is under way.
+// An OpenJob is an unfinished job or run.
 type OpenJob struct {
 	control.Job
 	Home     string
-	Run      string // its ID; "": it is a job
-	HomeLost bool   // the counts are the last ones that the home has announced
+	Run      string // the run's ID, or "" for a submitted job
+	HomeLost bool   // the home node is lost, so the counts are the last that it announced
 }
 
 // RunAsJob converts a run to a job, keeping the fields that both have.
@@ -186,8 +186,9 @@ func (p Page) WorkTable(all control.AllWork) string {
 	return text
 }
 
-// JobRef returns the word by which users name a job at the node that listed members: START.NUMBER for that node's own
-// jobs, and NODE/START.NUMBER for others.
+// JobRef returns the shortest reference to a job that a user can type on the node that listed members: START.NUMBER for
+// that node's own jobs, and NODE/START.NUMBER for other jobs. It returns id unchanged if the home node is unknown or
+// its name is ambiguous.
 func JobRef(members []control.Member, id string) string {
 	home, job, _ := strings.Cut(id, "/")
 	k := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == home })

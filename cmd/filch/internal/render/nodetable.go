@@ -18,7 +18,7 @@ var nodeColumns = []Column{
 	{Head: "LABELS", Shorten: CutEnd, DropOrder: 4, OmitIfEmpty: true}, {Head: "ADDRESS", DropOrder: 7}, {Head: "ID", DropOrder: 11},
 }
 
-// nodeCells are those of nodeColumns.
+// nodeCells returns a member's row, with one cell for each of nodeColumns.
 func nodeCells(m *control.Member) []Cell {
 	g := CurrentGauges(m)
 	measured := func(text string, value *float64) Cell {
@@ -40,7 +40,8 @@ func nodeCells(m *control.Member) []Cell {
 	}
 }
 
-// NodeTable draws members: a row for each, their devices with the holders, disks that fill up, and a line of totals.
+// NodeTable draws the output of "filch nodes": a row for each member, a table of devices and the jobs that use them,
+// warnings about disks that are filling up, and a line of totals.
 func (p Page) NodeTable(members []control.Member) string {
 	var rows, devices [][]Cell
 	notes := ""
@@ -102,7 +103,7 @@ func (o NodeOrder) Sort(members []control.Member) {
 	slices.SortStableFunc(members, func(a, b control.Member) int { return keys[a.ID].Compare(keys[b.ID]) })
 }
 
-// formatNodeTotals counts what is there.
+// formatNodeTotals returns the summary line of the node table, which counts the nodes by state and their cores.
 func formatNodeTotals(members []control.Member) string {
 	states := make(map[string]int)
 	cores, free, wasmOnly := 0, 0, 0
@@ -133,7 +134,8 @@ func formatNodeTotals(members []control.Member) string {
 	return text + "\n"
 }
 
-// OnlyWebAssembly reports whether a node with these kinds of tasks takes WebAssembly programs and no other commands.
+// OnlyWebAssembly reports whether a node that accepts these kinds of tasks runs WebAssembly programs but no other
+// commands.
 func OnlyWebAssembly(kinds []string) bool {
 	return slices.Contains(kinds, node.KindWasm) && !slices.Contains(kinds, node.KindExec)
 }
@@ -169,7 +171,7 @@ func formatFreeCores(m control.Member) string {
 	return fmt.Sprint(*m.FreeCores)
 }
 
-// formatLoad returns how much work waits, in core time.
+// formatLoad formats the amount of work that is queued on a member, in core time, or returns "cordoned".
 func formatLoad(m control.Member) string {
 	switch {
 	case m.Cordoned:
@@ -208,7 +210,7 @@ func formatLabels(m control.Member) string {
 	return strings.Join(all, ",")
 }
 
-// formatAddress is the first address, as HOST:PORT, and how many more there are.
+// formatAddress returns a member's first address as HOST:PORT, followed by the number of further addresses.
 func formatAddress(m control.Member) string {
 	hosts := control.HostPorts(m.Addrs)
 	switch len(hosts) {

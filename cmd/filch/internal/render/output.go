@@ -14,18 +14,19 @@ import (
 // RestartNotice separates the outputs of two attempts of a command.
 const RestartNotice = "[filch: the command was restarted; its output starts again below]\n"
 
-// TaskOutput converts the output of a task to the output of the row with the number seq, for a parallel.Sequencer.
+// TaskOutput converts the output of a task for a parallel.Sequencer. seq is its position in the order of printing.
 func TaskOutput(t *control.Output, seq int) parallel.Output {
 	o := parallel.Output{Seq: uint64(seq), Tag: fmt.Sprint(t.Index), Stdout: memoryStream(t.Stdout), Stderr: memoryStream(t.Stderr)}
 	if t.Reason != "" {
 		o.Note = "filch: " + strings.TrimPrefix(t.Reason, "filch: ")
-	} else if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 { // else the streams contain a line about it
+	} else if t.Dropped && t.StdoutMissing+t.StderrMissing == 0 {
+		// If the Missing counts are set, the streams already contain a notice, so this note is not needed.
 		o.Note = fmt.Sprintf("filch: the output of task %d is no longer stored: it had %d bytes on standard output and %d on standard error", t.Index, t.StdoutBytes, t.StderrBytes)
 	}
 	return o
 }
 
-// memoryStream is an output in memory.
+// A memoryStream is a parallel.Stream that is stored in memory.
 type memoryStream []byte
 
 // Len implements parallel.Stream.

@@ -10,24 +10,25 @@ import (
 	"github.com/charmbracelet/x/ansi"
 )
 
-// This file fits tables to a terminal. Numbers stay whole: spare columns go first, then names lose their middles and texts their ends.
+// This file fits tables to the width of a terminal. Optional columns are dropped first. Then names are shortened in the
+// middle and other texts at the end. Numbers are never shortened.
 
 // A Column describes one column of a table.
 type Column struct {
 	Head        string
 	Shorten     Shortening
-	DropOrder   int  // above 0: a narrow terminal leaves the column out, the highest first
-	OmitIfEmpty bool // a terminal leaves the column out if all its cells are "-" or empty
+	DropOrder   int  // if positive, a narrow terminal may drop the column; the highest goes first
+	OmitIfEmpty bool // on a terminal, drop the column if all its cells are "-" or empty
 }
 
-// A Shortening is what a cell loses in a narrow column.
+// A Shortening selects how the cells of a column are shortened if the column is too narrow.
 type Shortening int
 
 // The ways in which a cell can be shortened.
 const (
-	noShortening Shortening = iota // numbers and states
-	CutMiddle                      // names, which often differ at their ends
-	CutEnd                         // commands and reasons
+	noShortening Shortening = iota // for numbers and states
+	CutMiddle                      // for names, which often differ only at the end
+	CutEnd                         // for commands and reasons
 )
 
 // A Cell is the text of a table cell, which may contain colours, and its rank. Sorting puts the highest rank first,
@@ -51,23 +52,23 @@ func (a Cell) Compare(b Cell) int {
 	return cmp.Compare(ansi.Strip(a.Text), ansi.Strip(b.Text))
 }
 
-// Widths in the terminal's columns.
+// These widths are measured in terminal columns.
 const (
 	columnGap          = 2
-	PreferredNameWidth = 14 // spare columns go before a name becomes shorter
-	MinNameWidth       = 4  // a table that needs shorter names loses the ends of its lines
+	PreferredNameWidth = 14 // optional columns are dropped before names are cut below this width
+	MinNameWidth       = 4  // if a table still does not fit at this width, its lines are truncated
 )
 
-// ShortenMiddle returns s with the middle left out if it is wider than width.
+// ShortenMiddle replaces the middle of s with an ellipsis if s is wider than width.
 func ShortenMiddle(s string, width int) string {
 	actual := ansi.StringWidth(s)
 	if actual <= width || width < 1 {
 		return s
 	}
-	if strings.HasSuffix(s, "…") { // a node has cut its end off already
+	if strings.HasSuffix(s, "…") { // the node has already truncated the text
 		return ansi.Truncate(s, width, "…")
 	}
-	end := ansi.TruncateLeft(s, actual-(width-1)/3, "") // a wide character at the border stays whole
+	end := ansi.TruncateLeft(s, actual-(width-1)/3, "") // never splits a wide character
 	return ansi.Truncate(s, width-1-ansi.StringWidth(end), "") + "…" + end
 }
 
@@ -124,7 +125,7 @@ func ColumnWidths(columns []Column, rows [][]Cell, width int) []int {
 	return widths
 }
 
-// HeadCells returns the heads of columns as a row.
+// HeadCells returns the header row for columns.
 func HeadCells(columns []Column) []Cell {
 	heads := make([]Cell, len(columns))
 	for i, c := range columns {
@@ -153,14 +154,14 @@ func RowLine(columns []Column, widths []int, row []Cell) string {
 
 // A Page describes the terminal on which a command prints its tables. The zero Page stands for a pipe or a file.
 type Page struct {
-	Width  int // of the terminal; 0: all columns are printed whole
+	Width  int // the terminal's width; 0 means that no column is dropped or shortened
 	Colour bool
 }
 
 // WideHelp is the help text of the flag --wide.
 const WideHelp = "print all columns and full names, even if the terminal is too narrow"
 
-// StdoutPage returns the Page of standard output. If whole is set, even a narrow terminal gets all columns.
+// StdoutPage returns the Page for standard output. If wide is set, even a narrow terminal gets all columns.
 func StdoutPage(wide bool) (p Page) {
 	if !IsTerminal(os.Stdout) {
 		return p
@@ -171,7 +172,7 @@ func StdoutPage(wide bool) (p Page) {
 	return p
 }
 
-// Table draws rows under the heads of their columns.
+// Table draws a header and the rows, fitted to the width of the page.
 func (p Page) Table(columns []Column, rows [][]Cell) string {
 	widths := ColumnWidths(columns, rows, p.Width)
 	var b strings.Builder

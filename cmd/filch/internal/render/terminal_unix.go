@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// defaultWidth and defaultHeight are those of a terminal which does not tell.
+// defaultWidth and defaultHeight are used if a terminal does not report its size.
 const defaultWidth, defaultHeight = 80, 24
 
 // TerminalSize returns the number of columns and lines of the terminal f.

@@ -36,7 +36,7 @@ func dashIfZero(n int) string {
 	return fmt.Sprint(n)
 }
 
-// formatMemoryUse is how much memory a command has used, and how much was kept for it: 310M/512M.
+// formatMemoryUse formats a command's peak memory use and the memory that was reserved for it, as in 310M/512M.
 func formatMemoryUse(peak, reserved int64) string {
 	if peak <= 0 {
 		return "-/" + formatMebibytes(reserved)
@@ -44,7 +44,7 @@ func formatMemoryUse(peak, reserved int64) string {
 	return formatMebibytes(peak) + "/" + formatMebibytes(reserved)
 }
 
-// formatMebibytes renders an amount of memory, rounded up.
+// formatMebibytes formats a number of bytes in mebibytes, rounded up.
 func formatMebibytes(n int64) string { return fmt.Sprintf("%dM", (n+(1<<20)-1)>>20) }
 
 // TaskCount formats a number of tasks, as in "1 task" or "2 tasks".
@@ -96,7 +96,7 @@ func WriteJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// maxNodesListed is how many nodes one line names.
+// maxNodesListed is the number of nodes that a message lists by name before it just counts the rest.
 const maxNodesListed = 20
 
 // NameList joins names for one line of text. If there are many, it lists the first few and counts the rest.

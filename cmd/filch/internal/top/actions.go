@@ -14,14 +14,14 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// A topAction is a change that a key of "filch top" proposes. It happens after a y.
+// A topAction is a change to the cluster that the user has requested with a key. It runs once the user confirms it.
 type topAction struct {
-	verb, target, detail string // the question; a narrow screen shortens the name
-	equivalentCommand    string // that does the same
+	verb, target, detail string // parts of the prompt; a narrow terminal shortens the target
+	equivalentCommand    string // the filch command that has the same effect
 	execute              func(context.Context) (message string, err error)
 }
 
-// promptLines returns the question and the command.
+// promptLines returns two lines: the confirmation prompt and the equivalent command.
 func (a *topAction) promptLines(width int) []string {
 	const answers = "   y confirms, any other key aborts"
 	room := width - ansi.StringWidth(a.verb+"  "+a.detail+"?")
@@ -29,13 +29,14 @@ func (a *topAction) promptLines(width int) []string {
 	return []string{render.Yellow.Apply(question), "= " + render.ShortenMiddle(a.equivalentCommand, max(width-len(answers)-2, 2*render.PreferredNameWidth)) + answers}
 }
 
-// actionResultMsg is the result of an action, for the user.
+// An actionResultMsg carries the message to show after an action has completed or failed.
 type actionResultMsg string
 
-// requestTimeout is how long an action may take to be accepted.
+// requestTimeout limits the request of an action, and each request for a job's tasks or a task's output.
 const requestTimeout = 10 * time.Second
 
-// handleConfirmation takes the key that follows a question.
+// handleConfirmation handles the key that answers a confirmation prompt. "y" runs the pending action, and any other key
+// discards it.
 func (m *topModel) handleConfirmation(key string) tea.Cmd {
 	asked, ctx := m.pendingAction, m.ctx
 	if m.pendingAction = nil; key != "y" {
@@ -54,7 +55,8 @@ func (m *topModel) handleConfirmation(key string) tea.Cmd {
 	}
 }
 
-// actionForKey returns what a key proposes for a row, or why that cannot be done.
+// actionForKey returns the action that a key requests for a row, or nil if there is none. In that case, refusal may
+// hold an explanation for the user.
 func (m *topModel) actionForKey(r *panelRow, key string) (_ *topAction, refusal string) {
 	switch {
 	case r.node != nil:

@@ -16,9 +16,11 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file has the places that Enter leads to in "filch top": the tasks of a job, the output of a task, the commands of a node or a run.
+// This file implements the screens that Enter opens in "filch top": the tasks of a job, the output of a task, and the
+// running commands of a node or a run.
 
-// A screenKind is what a place shows, as the line of keys names it. "" is the whole cluster.
+// A screenKind identifies what a screen shows. Its value is also the label of the Enter key in the footer. The empty
+// value stands for the overview of the cluster.
 type screenKind string
 
 const (
@@ -27,29 +29,29 @@ const (
 	screenCommands screenKind = "commands"
 )
 
-// A detailQuery is what a place asks the home of a job for.
+// A detailQuery describes the data that a screen requests from a job's home node.
 type detailQuery struct {
 	kind      screenKind
-	jobID     string // ID
-	taskState string // of the tasks; "": any
-	taskIndex int    // index of the first task, or of the one with the output
+	jobID     string // "" if the screen needs no request
+	taskState string // list only tasks in this state; "" means all
+	taskIndex int    // the first task to list, or the task to show the output of
 }
 
-// A screenState is one screen.
+// A screenState is the state of one screen of "filch top", such as the overview or the task list of a job.
 type screenState struct {
 	detailQuery
 	title            string
-	nodeID, runJobID string // of the commands: a member's ID, or Run.Job
+	nodeID, runJobID string // if set, list only the commands of this member or this run (control.Run.Job)
 
-	selectedRowID string // ID of a row
+	selectedRowID string // "" if no row is selected
 	filter        string
-	scrollOffset  int // lines from the end of an output
+	scrollOffset  int // how many lines the output is scrolled up from its end
 
-	detail    detailResult // the last answer
-	isLoading bool         // a request is under way
+	detail    detailResult // the latest response to the query
+	isLoading bool         // a request is in flight
 }
 
-// A detailResult is the answer to a detailQuery.
+// A detailResult is the response to a detailQuery.
 type detailResult struct {
 	query      detailQuery
 	receivedAt time.Time
@@ -58,7 +60,7 @@ type detailResult struct {
 	err        error
 }
 
-// refreshDetail asks for what the place shows, if that is due; nil: it is not.
+// refreshDetail returns a command that fetches the data of the current screen, or nil if no refresh is due.
 func (m *topModel) refreshDetail() tea.Cmd {
 	p, ctx, client := &m.screen, m.ctx, m.client
 	q, ended := p.detailQuery, p.detail.job.Ended != nil || p.detail.output.Ended != nil
@@ -80,7 +82,7 @@ func (m *topModel) refreshDetail() tea.Cmd {
 	}
 }
 
-// readTaskPage returns at most TasksPerPage tasks, and at least one if the job has any in that state.
+// readTaskPage returns the next page of up to cli.TasksPerPage tasks in the requested state. It skips empty pages.
 func readTaskPage(ctx context.Context, client *control.Client, q detailQuery) (d control.JobDetail, err error) {
 	for from := q.taskIndex; ; from = d.Next {
 		if d, err = client.TasksIn(ctx, q.jobID, from, cli.TasksPerPage, strings.Fields(q.taskState)); err != nil || len(d.Page) > 0 || d.Next == 0 {
@@ -89,7 +91,7 @@ func readTaskPage(ctx context.Context, client *control.Client, q detailQuery) (d
 	}
 }
 
-// readOutput returns what a task has printed, or has printed so far.
+// readOutput returns a job and the output that one of its tasks has printed so far.
 func readOutput(ctx context.Context, client *control.Client, q detailQuery) (d control.JobDetail, o control.Output, err error) {
 	if d, err = client.Job(ctx, q.jobID, q.taskIndex, 1); err != nil || len(d.Page) == 0 {
 		return d, o, err
@@ -108,7 +110,7 @@ func readOutput(ctx context.Context, client *control.Client, q detailQuery) (d c
 	return d, o, err
 }
 
-// storeDetail stores an answer to the place's query. After an error the answer before stays on the screen.
+// storeDetail stores d if it answers the screen's current query. After an error, the previous data stays visible.
 func (p *screenState) storeDetail(d detailResult) {
 	switch {
 	case d.query != p.detailQuery:
@@ -126,10 +128,11 @@ func (p *screenState) storeDetail(d detailResult) {
 
 func taskRowID(index int) string { return fmt.Sprint("task ", index) }
 
-// stateFilterCycle are those that f shows, one after the other.
+// stateFilterCycle lists the task states through which the key f cycles. "" shows all tasks.
 var stateFilterCycle = []string{"", control.TaskFailed, control.TaskRunning, control.TaskWaiting, control.TaskDone, control.TaskCancelled}
 
-// cycleStateOrPage shows the tasks in the next state (f), or the next page (n), and after the last page the first.
+// cycleStateOrPage handles the keys f and n in a task list. f switches to the next state filter, and n to the next
+// page, wrapping around after the last.
 func (p *screenState) cycleStateOrPage(key string) {
 	if p.kind != screenTasks {
 		return
@@ -142,7 +145,7 @@ func (p *screenState) cycleStateOrPage(key string) {
 	p.detail, p.isLoading, p.selectedRowID = detailResult{}, false, ""
 }
 
-// heading returns the lines that say what the place shows.
+// heading returns the title lines of the screen, followed by the error of its latest request, if any.
 func (p *screenState) heading(width int) (lines []string) {
 	titled := func(rest string) string {
 		return render.Bold.Apply(render.ShortenMiddle(render.Sanitize(p.title), max(width-ansi.StringWidth(rest), render.PreferredNameWidth))) + rest
@@ -177,7 +180,7 @@ func (p *screenState) heading(width int) (lines []string) {
 	return lines
 }
 
-// outputLines returns standard output, standard error and the reason of a failure, wrapped.
+// outputLines returns the task's standard output, standard error and failure reason, wrapped to width.
 func (p *screenState) outputLines(width int) (lines []string) {
 	o := &p.detail.output
 	for _, part := range []struct{ name, text string }{{"standard output", string(o.Stdout)}, {"standard error", string(o.Stderr)}, {"filch", render.TaskOutput(o, 0).Note}} {
@@ -191,7 +194,7 @@ func (p *screenState) outputLines(width int) (lines []string) {
 	return lines
 }
 
-// taskPanel lists the tasks of the place's job.
+// taskPanel returns the panel that lists the tasks of the screen's job.
 func (p *screenState) taskPanel() panel {
 	d := &p.detail.job
 	all := panel{columns: render.TaskColumns(d)}

@@ -11,34 +11,36 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file lays the tables of "filch top" out on a screen. It has no clock and asks no node.
+// This file arranges the tables of "filch top" on the terminal. It neither reads the clock nor talks to a node.
 
 // A panel is one table on the screen.
 type panel struct {
-	columns       []render.Column // the head of the first one names the panel
-	rows          []panelRow
-	preferredRows int // rows that it shows while other panels lack room; 0: an equal share
+	columns []render.Column // the header of the first column is also the panel's name
+	rows    []panelRow
+	// preferredRows limits the panel's rows as long as other panels need more room. If it is 0, the panel gets an equal
+	// share.
+	preferredRows int
 }
 
 func (p *panel) name() string { return p.columns[0].Head }
 
-// A panelRow is a row of a panel, with what keys need to know of it.
+// A panelRow is a row of a panel, together with the objects on which keys act while the row is selected.
 type panelRow struct {
-	id           string // the same from reading to reading, and unique on the screen
+	id           string // unique on the screen, and stable across refreshes
 	cells        []render.Cell
-	detailScreen *screenState    // with Enter; nil: nothing
-	job          *control.Job    // for x and R
-	homeNode     string          // of job
-	node         *control.Member // for c and d
+	detailScreen *screenState    // the screen that Enter opens, or nil
+	job          *control.Job    // the job that x cancels and R retries, or nil
+	homeNode     string          // the name of the job's home node
+	node         *control.Member // the node that c cordons and d drains, or nil
 }
 
-// A sorting is the order of a panel's rows.
+// A sortOrder is the order of a panel's rows.
 type sortOrder struct {
-	column   string // the head of a column; "": the panel's own order
+	column   string // the header of the column to sort by; "" keeps the default order
 	reversed bool
 }
 
-// filterAndSort keeps the rows that contain a text, and sorts them.
+// filterAndSort removes the rows that do not contain filter, ignoring case, and sorts the remaining rows.
 func (p *panel) filterAndSort(filter string, s sortOrder) {
 	filter = strings.ToLower(filter)
 	p.rows = slices.DeleteFunc(p.rows, func(r panelRow) bool {
@@ -52,10 +54,11 @@ func (p *panel) filterAndSort(filter string, s sortOrder) {
 	}
 }
 
-// leftMargin is the width left of the rows, for the mark of the chosen one.
+// leftMargin is the number of columns that are reserved for the marker of the selected row.
 const leftMargin = 2
 
-// layoutColumns returns those of the panel's columns on a screen. The sorted column has room for its arrow.
+// layoutColumns returns the panel's columns and their widths on a terminal of the given width. The sort column gets an
+// arrow in its header and is never dropped for lack of room.
 func (p *panel) layoutColumns(width int, s sortOrder) (columns []render.Column, widths []int) {
 	columns = slices.Clone(p.columns)
 	for i := range columns {
@@ -72,7 +75,8 @@ func (p *panel) layoutColumns(width int, s sortOrder) (columns []render.Column, 
 	return columns, render.ColumnWidths(columns, rows, max(1, width-leftMargin))
 }
 
-// draw returns the heads and so many rows, the chosen one among them. A last line counts the rows that are left out, in place of the blank one between panels.
+// draw returns the header and the given number of rows, scrolled so that the selected row is visible. The last line is
+// a blank separator, or shows the range of visible rows if some are hidden.
 func (p *panel) draw(width, rows int, selectedID string, s sortOrder) (lines []string) {
 	columns, widths := p.layoutColumns(width, s)
 	lines = []string{strings.Repeat(" ", leftMargin) + render.Bold.Apply(render.RowLine(columns, widths, render.HeadCells(columns)))}
@@ -92,11 +96,11 @@ func (p *panel) draw(width, rows int, selectedID string, s sortOrder) (lines []s
 	return append(lines, "")
 }
 
-// panelFrameLines is how many lines a panel has beside its rows.
+// panelFrameLines is the number of lines that a panel needs besides its rows: the header and the separator.
 const panelFrameLines = 2
 
-// allocateRows returns how many rows each panel gets of a screen's lines; 0: it is left out. A screen without room for a row of each keeps the panel with the
-// chosen row, and then the first ones.
+// allocateRows divides the available lines among the panels and returns the number of rows for each. A panel with 0
+// rows is hidden. If not all panels fit, the panel with the selected row has priority, followed by the others in order.
 func allocateRows(panels []panel, lines int, selectedID string) []int {
 	rows := make([]int, len(panels))
 	focus := max(0, slices.IndexFunc(panels, func(p panel) bool {
@@ -124,7 +128,7 @@ func allocateRows(panels []panel, lines int, selectedID string) []int {
 	return rows
 }
 
-// drawPanels returns at most so many lines.
+// drawPanels draws the panels one below the other, using at most the given number of lines.
 func drawPanels(panels []panel, width, lines int, selectedID string, orders map[string]sortOrder) (all []string) {
 	for i, rows := range allocateRows(panels, lines, selectedID) {
 		if rows > 0 {

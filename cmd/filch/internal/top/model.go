@@ -15,32 +15,32 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// topModel is the state of "filch top" on a terminal.
+// topModel is the Bubble Tea model that holds the state of "filch top".
 type topModel struct {
-	ctx           context.Context // of requests
+	ctx           context.Context // the parent context of all requests
 	client        *control.Client
 	cluster       clusterState
-	width, height int // 0: the terminal has not reported its size
+	width, height int // 0 until the terminal has reported its size
 
 	screen          screenState
-	backStack       []screenState        // where Esc leads, the nearest last
-	sortOrders      map[string]sortOrder // by the name of the panel
-	isEditingFilter bool                 // keys go to the place's filter
-	pendingAction   *topAction           // that waits for a y
-	statusMessage   string               // the result of the last action
+	backStack       []screenState        // the screens to which Esc returns, most recent last
+	sortOrders      map[string]sortOrder // by panel name
+	isEditingFilter bool                 // keys edit the filter of the current screen
+	pendingAction   *topAction           // the action that awaits confirmation, or nil
+	statusMessage   string               // shown in the footer until the next key
 }
 
-// tickMsg is the time, once a second, so that ages grow while the node does not answer.
+// A tickMsg delivers the current time once a second, so that displayed ages advance even if the node does not answer.
 type tickMsg time.Time
 
 func nextTick() tea.Cmd {
 	return tea.Tick(time.Second, func(now time.Time) tea.Msg { return tickMsg(now) })
 }
 
-// Init starts the clock.
+// Init implements tea.Model. It starts the ticks.
 func (m topModel) Init() tea.Cmd { return nextTick() }
 
-// Update takes keys, sizes, the time and answers.
+// Update implements tea.Model. It handles keys, changes of the window size, ticks and responses from the node.
 func (m topModel) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 	var next tea.Cmd
 	switch msg := msg.(type) {
@@ -101,7 +101,8 @@ func (m *topModel) handleKey(key string) tea.Cmd {
 	return m.refreshDetail()
 }
 
-// goBack drops the filter, or else returns to the place before, or else drops the choice.
+// goBack handles Esc. It clears the filter if there is one, or else returns to the previous screen, or else clears the
+// selection.
 func (m *topModel) goBack() {
 	switch last := len(m.backStack) - 1; {
 	case m.screen.filter != "":
@@ -113,7 +114,7 @@ func (m *topModel) goBack() {
 	}
 }
 
-// maxFilterLength bounds a filter, in bytes.
+// maxFilterLength is the maximum length of a filter, in bytes.
 const maxFilterLength = 200
 
 func (m *topModel) handleFilterKey(key string) {
@@ -133,7 +134,7 @@ func (m *topModel) handleFilterKey(key string) {
 	}
 }
 
-// panels returns the tables of the place, filtered and sorted.
+// panels returns the panels of the current screen, filtered and sorted.
 func (m *topModel) panels() []panel {
 	width, _ := m.size()
 	panels := m.cluster.panelsFor(&m.screen, width)
@@ -143,7 +144,8 @@ func (m *topModel) panels() []panel {
 	return panels
 }
 
-// selectedRow returns the chosen row and the index of its panel; nil: no row is chosen, or it is gone.
+// selectedRow returns the index of the panel with the selected row, and that row. It returns -1 and nil if no row is
+// selected or the row has disappeared.
 func (m *topModel) selectedRow(panels []panel) (int, *panelRow) {
 	for i, p := range panels {
 		if k := slices.IndexFunc(p.rows, func(r panelRow) bool { return r.id == m.screen.selectedRowID }); k >= 0 {
@@ -153,7 +155,7 @@ func (m *topModel) selectedRow(panels []panel) (int, *panelRow) {
 	return -1, nil
 }
 
-// moveSelection chooses another row, or scrolls an output. It reports whether the key is for that.
+// moveSelection moves the selection or scrolls a task's output. It reports whether key is a navigation key.
 func (m *topModel) moveSelection(panels []panel, key string) bool {
 	const all = 1 << 30
 	width, height := m.size()
@@ -188,7 +190,8 @@ func (m *topModel) selectNextPanel(panels []panel) {
 	}
 }
 
-// changeSortOrder orders the panel of the chosen row by its next column, and after the last one as at first; or it reverses the order.
+// changeSortOrder sorts the panel with the selected row by its next visible column, and restores the default order
+// after the last column. If reverse is set, it reverses the current order instead.
 func (m *topModel) changeSortOrder(panels []panel, reverse bool) {
 	at, row := m.selectedRow(panels)
 	if row == nil {
@@ -222,7 +225,8 @@ func (m *topModel) heading() []string {
 	return append(m.cluster.headline(), m.screen.heading(width)...)
 }
 
-// footer returns the lines below the tables.
+// footer returns the lines below the tables: a confirmation prompt, the filter being typed, a status message, or the
+// available keys.
 func (m *topModel) footer(panels []panel) []string {
 	width, _ := m.size()
 	switch {
@@ -261,12 +265,13 @@ func (m *topModel) footer(panels []panel) []string {
 	return []string{strings.Join(keys, "  ")}
 }
 
-// screenLines draws the screen.
+// screenLines returns all lines to display, fitted to the size of the terminal.
 func (m *topModel) screenLines() []string {
 	width, height := m.size()
 	panels := m.panels()
 	lines, footer := m.heading(), m.footer(panels)
-	room := max(0, height-len(lines)-1) // a question covers a line, so that no row moves
+	// Reserve only one line for the footer. A two-line prompt covers the line above it, so that the rows do not move.
+	room := max(0, height-len(lines)-1)
 	if m.screen.kind == screenOutput {
 		all := m.screen.outputLines(width)
 		end := max(min(room, len(all)), len(all)-m.screen.scrollOffset)
@@ -284,7 +289,7 @@ func (m *topModel) screenLines() []string {
 	return lines
 }
 
-// View draws the screen.
+// View implements tea.Model.
 func (m topModel) View() tea.View {
 	v := tea.NewView(strings.Join(m.screenLines(), "\n"))
 	v.AltScreen = true

@@ -13,9 +13,9 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file makes the tables of "filch top" from a view.
+// This file builds the panels of "filch top" from a clusterState.
 
-// panelsFor returns the tables of a place, for a screen of that width; 0: there is no screen.
+// panelsFor returns the panels of a screen for a terminal of the given width. width is 0 if there is no terminal.
 func (v *clusterState) panelsFor(p *screenState, width int) []panel {
 	switch p.kind {
 	case screenTasks:
@@ -29,14 +29,14 @@ func (v *clusterState) panelsFor(p *screenState, width int) []panel {
 	return []panel{v.troublePanel(), v.jobPanel(gaugeWidth), v.nodePanel(gaugeWidth), v.commandPanel(p)}
 }
 
-// newTasksScreen is the place with a job's tasks in a state.
+// newTasksScreen returns a screen that lists a job's tasks in the given state, or all its tasks if state is "".
 func newTasksScreen(j *control.Job, state string) *screenState {
 	return &screenState{detailQuery: detailQuery{kind: screenTasks, jobID: j.ID, taskState: state}, title: render.JobName(j)}
 }
 
 var troubleColumns = []render.Column{{Head: "TROUBLE", Shorten: render.CutMiddle}, {Head: "AGO"}, {Head: "WHAT"}, {Head: "WHY", Shorten: render.CutEnd}}
 
-// troublePanel lists nodes that need care, and then the failures of the last day, the latest first.
+// troublePanel lists the nodes that need attention, followed by the failures of the last day, latest first.
 func (v *clusterState) troublePanel() panel {
 	p := panel{columns: troubleColumns}
 	ofNode := func(id, name string, at *time.Time, what, why string) {
@@ -108,7 +108,8 @@ func (v *clusterState) failureRow(f *control.FailedJob) panelRow {
 	return r
 }
 
-// unfinishedJobs returns the jobs and runs that are under way, and those that lost homes had.
+// unfinishedJobs returns the cluster's unfinished jobs and runs, including the jobs that were running when their home
+// node was lost.
 func (v *clusterState) unfinishedJobs() []render.OpenJob {
 	all := render.OpenJobs(v.work.value)
 	for _, l := range v.failures.value.Lost {
@@ -160,7 +161,8 @@ func (v *clusterState) nodePanel(gaugeWidth int) panel {
 	for i := range v.members.value {
 		m := &v.members.value[i]
 		name, g := cmp.Or(m.Name, m.ID), render.CurrentGauges(m)
-		if u := v.activity.value[m.ID].Use; u != nil && u.CPUPercent != nil && m.State == control.StateAlive { // newer than what the node has announced
+		// Prefer the figures from the activity poll, which are newer than the node's gossip.
+		if u := v.activity.value[m.ID].Use; u != nil && u.CPUPercent != nil && m.State == control.StateAlive {
 			percent := int(*u.CPUPercent)
 			g.CPUPercent, g.MemoryBytes, g.MemoryFreeBytes = &percent, u.MemoryBytes, u.MemoryFreeBytes
 		}
@@ -175,10 +177,11 @@ func (v *clusterState) nodePanel(gaugeWidth int) panel {
 	return p
 }
 
-// coreLetterByLevel are for tasks, by how far away their home is.
+// coreLetterByLevel maps the distance to a task's home node to the letter that marks the task's cores.
 var coreLetterByLevel = map[string]byte{"self": 'o', "host": 'r', "rack": 'r', "zone": 'z'}
 
-// coresCell draws a letter for each core. The letters of a node with more than most cores are counted.
+// coresCell returns a cell with one letter for each core of a node. If the node has more than maxLetters cores, the
+// cell shows a count for each letter instead, as in "12o 4.".
 func (v *clusterState) coresCell(m *control.Member, maxLetters int) render.Cell {
 	if m.State == control.StateFailed {
 		return render.Cell{Text: render.Red.Apply("lost"), Rank: -1}
@@ -192,7 +195,7 @@ func (v *clusterState) coresCell(m *control.Member, maxLetters int) render.Cell 
 		for _, r := range a.Running {
 			letter := cmp.Or(coreLetterByLevel[jobOfTask(&a, &r).Level], 'f')
 			for _, cores := range r.Cores {
-				if r.FrozenFor == "" { // else another task has them
+				if r.FrozenFor == "" { // the cores of a frozen task are in use by another task
 					add(letter, cores[1])
 				}
 			}
@@ -222,7 +225,7 @@ func (v *clusterState) coresCell(m *control.Member, maxLetters int) render.Cell 
 	return render.Cell{Text: colour.Apply(strings.Join(parts, " ")), Rank: busy}
 }
 
-// jobOfTask returns the job of a task that runs; the zero job if the node has not named it.
+// jobOfTask returns the job of a running task, or the zero value if the node did not report the job.
 func jobOfTask(a *control.Activity, t *control.ActiveTask) control.ActiveJob {
 	if t.Job < 0 || t.Job >= len(a.Jobs) {
 		return control.ActiveJob{}
@@ -230,11 +233,11 @@ func jobOfTask(a *control.Activity, t *control.ActiveTask) control.ActiveJob {
 	return a.Jobs[t.Job]
 }
 
-// describeRunningJobs names the jobs that a node works at, with how many tasks of each run.
+// describeRunningJobs lists the jobs that have tasks on a node, each with its number of running tasks.
 func (v *clusterState) describeRunningJobs(m *control.Member) string {
 	a := v.activity.value[m.ID]
 	var order []string
-	counts := make(map[string]int) // by the name, and whether the tasks are frozen
+	counts := make(map[string]int) // by job name; frozen tasks are counted separately
 	for _, r := range a.Running {
 		j := jobOfTask(&a, &r)
 		name := render.ShortenMiddle(control.NameOrProgram(j.Name, j.Runs), 2*render.PreferredNameWidth)
@@ -258,7 +261,8 @@ var commandColumns = []render.Column{
 	{Head: "GPUS", Shorten: render.CutEnd, DropOrder: 2, OmitIfEmpty: true},
 }
 
-// commandPanel lists what runs now, at the place's node or of its run if it has one, the most memory first.
+// commandPanel lists the running commands by descending memory use. If the screen belongs to a node or a run, the panel
+// has only the commands of that node or run.
 func (v *clusterState) commandPanel(at *screenState) panel {
 	p := panel{columns: commandColumns, preferredRows: 2}
 	for _, m := range v.members.value {
@@ -278,7 +282,9 @@ func (v *clusterState) commandPanel(at *screenState) panel {
 			} else if slices.ContainsFunc(v.work.value.Nodes, func(w control.Work) bool {
 				return slices.ContainsFunc(w.Runs, func(r control.Run) bool { return r.Job == j.ID })
 			}) {
-				r.cells[4].Text = fmt.Sprint(t.Task + 1) // as a run counts; its output goes to its terminal
+				// A run numbers its tasks from 1. Its output goes to its own terminal, so the row has no screen to
+				// open.
+				r.cells[4].Text = fmt.Sprint(t.Task + 1)
 			} else if j.ID != "" {
 				r.detailScreen = &screenState{detailQuery: detailQuery{kind: screenOutput, jobID: j.ID, taskIndex: int(t.Task)}, title: name}
 			}
@@ -289,7 +295,8 @@ func (v *clusterState) commandPanel(at *screenState) panel {
 	return p
 }
 
-// fairShareCell shows the cores that a job holds beside its fair share, such as "7.6/8". It sorts by their ratio.
+// fairShareCell shows the number of cores that a job is using and its fair share, as in "7.6/8". The cell sorts by
+// their ratio.
 func fairShareCell(s *control.Share) render.Cell {
 	if s == nil {
 		return render.NoValue

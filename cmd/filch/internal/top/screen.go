@@ -15,14 +15,14 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// refreshInterval is how often a screen is drawn anew.
+// refreshInterval is how often RunScreen polls the node.
 const refreshInterval = 2 * time.Second
 
-// A pollFunc asks the node, and returns the answer or the error as a message for a model.
+// A pollFunc queries the node and returns the response or the error as a message for a model.
 type pollFunc func(context.Context) tea.Msg
 
-// RunScreen shows a model on the terminal until the model quits. It calls each feed repeatedly and sends the results
-// to the model. A slow feed does not delay the others.
+// RunScreen shows a model on the terminal until the model quits. It calls each of feeds every refreshInterval and sends
+// the results to the model. A slow feed does not delay the others.
 func RunScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...pollFunc) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -43,7 +43,8 @@ func RunScreen(ctx context.Context, m tea.Model, terminal *os.File, feeds ...pol
 			}
 		})
 	}
-	hungUp, stop := signal.NotifyContext(ctx, syscall.SIGHUP) // which would leave the terminal as it is now
+	// Quit cleanly on SIGHUP, which would otherwise kill the process without restoring the terminal.
+	hungUp, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
 	context.AfterFunc(hungUp, p.Quit)
 	_, err := p.Run()

@@ -75,7 +75,7 @@ In the CORES column, each character stands for one core:
 			if !render.IsTerminal(os.Stdout) || !render.IsTerminal(os.Stdin) {
 				return printTop(ctx, client, render.StdoutPage(false), c.OutOrStdout())
 			}
-			client.Slow = nil // the screen shows the age of its figures
+			client.Slow = nil // no notices are needed, because the screen shows the age of its data
 			now := time.Now()
 			return RunScreen(ctx, topModel{ctx: ctx, client: client, cluster: clusterState{startedAt: now, now: now}}, os.Stdout, clusterPollers(client)...)
 		},
@@ -84,27 +84,29 @@ In the CORES column, each character stands for one core:
 	return c
 }
 
-// clusterState is what is known of the cluster. Each part is read by itself, so that a frozen member holds up only what that member has to answer.
+// A clusterState holds the latest data about the cluster. Each part is polled separately, so that an unresponsive
+// member delays only the parts that depend on it.
 type clusterState struct {
-	members  pollResult[[]control.Member] // by name, without those that left
+	members  pollResult[[]control.Member] // sorted by name, without departed members
 	work     pollResult[control.AllWork]
-	activity pollResult[map[string]control.Activity] // by node ID, of at most maxActivityNodes nodes
+	activity pollResult[map[string]control.Activity] // by node ID, for up to maxActivityNodes nodes
 	failures pollResult[render.ExplainedFailures]
 
 	startedAt, now time.Time
 }
 
-// A reading is the last answer to a request that is repeated.
+// A pollResult holds the latest successful response to a repeated request.
 type pollResult[T any] struct {
 	value      T
-	receivedAt time.Time // zero: there was none
-	err        error     // of a later request
+	receivedAt time.Time // zero until a request has succeeded
+	err        error     // the error of the latest request, or nil
 }
 
-// clusterUpdateMsg stores an answer in a view.
+// A clusterUpdateMsg is a message that stores the result of a poll in a clusterState.
 type clusterUpdateMsg func(*clusterState)
 
-// newPoller returns a feed that sends the result of read to one part of a view.
+// newPoller returns a pollFunc that calls read. Its message stores the result in the field of the clusterState that
+// part selects.
 func newPoller[T any](part func(*clusterState) *pollResult[T], read func(context.Context) (T, error)) pollFunc {
 	return func(ctx context.Context) tea.Msg {
 		is, err := read(ctx)
@@ -119,7 +121,8 @@ func newPoller[T any](part func(*clusterState) *pollResult[T], read func(context
 	}
 }
 
-// clusterPollers returns a feed for each part of a view. None of them may be called concurrently with itself.
+// clusterPollers returns a pollFunc for each part of a clusterState. None of them may be called concurrently with
+// itself.
 func clusterPollers(c *control.Client) []pollFunc {
 	var last render.ExplainedFailures
 	return []pollFunc{
@@ -141,10 +144,11 @@ func clusterPollers(c *control.Client) []pollFunc {
 	}
 }
 
-// maxActivityNodes is how many nodes are asked what they run.
+// maxActivityNodes is the maximum number of nodes that are asked for their running tasks.
 const maxActivityNodes = 32
 
-// readActivities asks the nodes that use most memory what they run. Nodes without a busy core come last.
+// readActivities returns the running tasks of up to maxActivityNodes nodes, by node ID. It prefers busy nodes, and
+// among these the nodes that use the most memory.
 func readActivities(ctx context.Context, c *control.Client) (map[string]control.Activity, error) {
 	members, err := c.Members(ctx)
 	if err != nil {
@@ -180,10 +184,10 @@ func busyCores(m *control.Member) int {
 	return m.Cores - min(*m.FreeCores, m.Cores)
 }
 
-// maxPrintedCommands is how many commands are listed where there is no screen.
+// maxPrintedCommands is the number of running commands that printTop lists.
 const maxPrintedCommands = 10
 
-// printTop prints the cluster once.
+// printTop prints the overview of the cluster once. It is used if standard input or output is not a terminal.
 func printTop(ctx context.Context, c *control.Client, p render.Page, w io.Writer) error {
 	feeds := clusterPollers(c)
 	updates := make([]tea.Msg, len(feeds))
@@ -218,13 +222,14 @@ func printTop(ctx context.Context, c *control.Client, p render.Page, w io.Writer
 	return err
 }
 
-// Ages from which the screen says how old its figures are. The asked node answers for the members at once; for jobs it may wait five seconds for another member.
+// These are the ages at which the screen warns that its data is stale. The local node lists the members immediately,
+// but it may wait five seconds for a peer when it lists the jobs.
 const (
 	StaleMembersAge = 4 * time.Second
 	staleWorkAge    = 10 * time.Second
 )
 
-// headline returns the first line, and one more if the figures are old.
+// headline returns the summary line, followed by a warning if the data is stale.
 func (v *clusterState) headline() []string {
 	alarm := func(text string, err error) string {
 		if err != nil {
@@ -246,7 +251,7 @@ func (v *clusterState) headline() []string {
 	return []string{v.summaryLine()}
 }
 
-// summaryLine sums up nodes, cores and tasks. The cores of lost nodes are among all cores.
+// summaryLine returns a line that counts nodes, cores and tasks. The total number of cores includes lost nodes.
 func (v *clusterState) summaryLine() string {
 	var alive, cores, busy, open, failed int
 	for i := range v.members.value {
@@ -255,7 +260,7 @@ func (v *clusterState) summaryLine() string {
 			alive++
 		}
 	}
-	failedOf := make(map[string]int) // by job
+	failedOf := make(map[string]int) // failed tasks by job ID
 	for _, f := range v.failures.value.Jobs {
 		failedOf[f.ID] = f.Failed
 	}
