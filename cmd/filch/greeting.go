@@ -18,38 +18,43 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// greetingPatience is how long a node on a terminal waits for other members before it says that it is alone.
-const greetingPatience = 2 * time.Second
+// discoveryTimeout is how long "filch up" looks for peers, and then for other clusters, before it prints its greeting
+// on a terminal.
+const discoveryTimeout = 2 * time.Second
 
-// neighbours returns the members, as soon as there are others and their names have arrived.
-func neighbours(ctx context.Context, n *node.Node) (all []control.Member) {
-	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
+// waitForPeers returns the members of the cluster as soon as the node has peers and knows their names, or after
+// discoveryTimeout.
+func waitForPeers(ctx context.Context, n *node.Node) (all []control.Member) {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	_ = again.Until(ctx, greetingPatience/20, greetingPatience/20, func() (bool, error) { // a node may be alone
+	// A timeout is not an error, because the node may be the only member.
+	_ = again.Until(ctx, discoveryTimeout/20, discoveryTimeout/20, func() (bool, error) {
 		all = n.Members()
-		return len(all) > 1 && !slices.ContainsFunc(all, unnamed), nil
+		return len(all) > 1 && !slices.ContainsFunc(all, isAwaitingName), nil
 	})
 	return all
 }
 
-// unnamed reports whether a member is alive and its name has not arrived yet.
-func unnamed(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
+// isAwaitingName reports whether a member is alive but has not announced its name yet.
+func isAwaitingName(m control.Member) bool { return m.State == control.StateAlive && m.Name == "" }
 
-// nearby says which other cluster is on the local network, while a node that is alone waits for its own; "": none. One that admits machines now comes first.
-func nearby(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, greetingPatience)
+// discoverNearbyClusters searches the local network for other clusters and describes them for the greeting of a node
+// without peers. It returns "" if it finds none. A cluster that is running "filch admit" takes precedence.
+func discoverNearbyClusters(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	var machines []netip.Addr
 	var asking sync.WaitGroup
 	asking.Go(func() { machines = host.Neighbours(ctx) })
-	found, _ := hosts.FindAdmitting(ctx, 0) // without a local network there are none
+	found, _ := hosts.FindAdmitting(ctx, 0) // an error only means that none was found
 	cancel()
 	asking.Wait()
-	return sayNearby(slices.Sorted(maps.Keys(found)), machines)
+	return describeNearbyClusters(slices.Sorted(maps.Keys(found)), machines)
 }
 
-// sayNearby is nearby for the names of members that admit machines, and a machine of each cluster.
-func sayNearby(admit []string, machines []netip.Addr) string {
+// describeNearbyClusters formats the result of discoverNearbyClusters. admit holds the names of the members that are
+// running "filch admit", and machines holds one address for each cluster.
+func describeNearbyClusters(admit []string, machines []netip.Addr) string {
 	var all []string
 	for _, m := range machines {
 		all = append(all, m.String())
@@ -65,8 +70,9 @@ func sayNearby(admit []string, machines []netip.Addr) string {
 	return ""
 }
 
-// greeting says in three lines whether a node is alone, and how other machines join it.
-func greeting(members []control.Member, nearby string) string {
+// greetingText returns the three lines that "filch up" prints on a terminal. They name the node's peers and explain how
+// to add machines.
+func greetingText(members []control.Member, nearby string) string {
 	var self control.Member
 	var others []string
 	for _, m := range members {
@@ -74,13 +80,13 @@ func greeting(members []control.Member, nearby string) string {
 			self = m
 		}
 	}
-	twice := false
+	hasDuplicateName := false
 	for _, m := range members {
 		switch {
 		case m.Self:
 		case m.State == control.StateAlive:
 			others = append(others, render.Sanitize(cmp.Or(m.Name, m.ID)))
-			twice = twice || m.Name == self.Name
+			hasDuplicateName = hasDuplicateName || m.Name == self.Name
 		}
 	}
 	text := fmt.Sprintf("node %s is running, and is the only node in its cluster", render.Sanitize(self.Name))
@@ -95,7 +101,7 @@ func greeting(members []control.Member, nearby string) string {
 	} else if !slices.Contains(self.Kinds, "exec") {
 		text += "; it does not run commands for other nodes unless you start it with --accept exec"
 	}
-	if twice {
+	if hasDuplicateName {
 		text += "; another node has the same name: rename this node with --name"
 	}
 	return text + `

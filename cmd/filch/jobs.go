@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-const jobsLong = `List the jobs of this machine's node, oldest first. With JOB, list that job's tasks with their
+const jobsHelp = `List the jobs of this machine's node, oldest first. With JOB, list that job's tasks with their
 state, exit code and node.
 
 ` + selectorHelp + ` A job without a name is listed under the name of its program.
@@ -40,17 +40,17 @@ then names the first failed task, which you can pass to "filch logs" or "filch e
 A node deletes its oldest finished jobs when it reaches its limit on stored jobs, or after the time set with "filch
 up --remember".`
 
-// newJobsCmd is `filch jobs`.
+// newJobsCmd returns the command "filch jobs".
 func newJobsCmd() *cobra.Command {
 	var (
 		local cli.LocalNode
-		l     jobListing
-		whole bool
+		l     jobsOptions
+		wide  bool
 	)
 	c := &cobra.Command{
 		Use:   "jobs [job[/tasks]…]",
 		Short: "List jobs, or the tasks of a job",
-		Long:  jobsLong,
+		Long:  jobsHelp,
 		Example: `  filch jobs
   filch jobs 3.7
   filch jobs last --state failed,running
@@ -64,87 +64,88 @@ func newJobsCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := l.check(args, c.Flags().Changed("task")); err != nil {
+			if err := l.validate(args, c.Flags().Changed("task")); err != nil {
 				return err
 			}
-			l.paper = render.StdoutPage(whole)
+			l.page = render.StdoutPage(wide)
 			return l.run(c, client, args)
 		},
 	}
 	local.Register(c)
 	l.format.Register(c)
-	l.owner.register(c)
-	c.Flags().IntVar(&l.task, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
-	c.Flags().StringVar(&l.home, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
+	l.submitter.register(c)
+	c.Flags().IntVar(&l.taskIndex, "task", 0, "print the output of the job's task number `INDEX`, counted from 0")
+	c.Flags().StringVar(&l.homeNode, "home", "", "list the jobs that are stored on `NODE`, given by name or ID")
 	l.states.register(c, "list only jobs or tasks in these comma-separated `STATES`, such as failed,running")
 	c.Flags().Var(&l.since, "since",
 		"omit jobs that finished before `TIME`, such as 24h (ago), 03:15 or 2026-12-24; with --all, also list the "+
 			"failures since that time")
-	c.Flags().BoolVar(&l.goOn, "continue", false,
+	c.Flags().BoolVar(&l.resume, "continue", false,
 		"resume a paused job, or immediately start a job that was delayed with --at")
-	c.Flags().BoolVar(&l.all, "all", false,
+	c.Flags().BoolVar(&l.allNodes, "all", false,
 		"list the unfinished jobs and runs of the whole cluster; with --state failed, list the cluster's recent "+
 			"failures instead")
-	c.Flags().BoolVar(&l.runs, "runs", false,
+	c.Flags().BoolVar(&l.showRuns, "runs", false,
 		"list recent invocations of \"filch run\" on this machine instead of jobs")
-	c.Flags().BoolVar(&whole, "wide", false, render.WideHelp)
+	c.Flags().BoolVar(&wide, "wide", false, render.WideHelp)
 	cli.CompleteWords(c, map[string][]string{"since": nil})
 	return c
 }
 
-// A jobListing is the flags of "filch jobs". The zero value lists all jobs of the asked node, as for a pipe.
-type jobListing struct {
-	format cli.OutputFormat
-	paper  render.Page
-	states stateList
-	since  pastTime
-	owner  ownerFilter
+// jobsOptions holds the flags of "filch jobs". The zero value lists all jobs of the local node, without colours or a
+// width limit.
+type jobsOptions struct {
+	format    cli.OutputFormat
+	page      render.Page
+	states    stateFilter
+	since     pastTime
+	submitter submitterFilter
 
-	home            string
-	task            int
-	all, runs, goOn bool
+	homeNode                   string
+	taskIndex                  int
+	allNodes, showRuns, resume bool
 }
 
-// check refuses flags that do not go together.
-func (l *jobListing) check(args []string, oneTask bool) error {
+// validate returns an error for flags and arguments that cannot be combined. oneTask reports whether --task is set.
+func (l *jobsOptions) validate(args []string, oneTask bool) error {
 	switch {
-	case l.runs && (len(args) > 0 || oneTask):
+	case l.showRuns && (len(args) > 0 || oneTask):
 		return errors.New("--runs cannot be used with a job or --task: to inspect a task of a run, use \"filch explain RUN/NUMBER\"")
-	case (l.runs || l.goOn) && len(l.states) > 0:
+	case (l.showRuns || l.resume) && len(l.states) > 0:
 		return errors.New("--state cannot be used with --runs or --continue")
-	case l.all && (len(args) > 0 || l.runs || l.home != "" || oneTask):
+	case l.allNodes && (len(args) > 0 || l.showRuns || l.homeNode != "" || oneTask):
 		return errors.New("--all lists the jobs of all nodes, so it cannot be used with a job, --home, --runs or --task")
-	case len(args) > 0 && (!l.since.IsZero() || l.owner != ownerFilter{}):
+	case len(args) > 0 && (!l.since.IsZero() || l.submitter != submitterFilter{}):
 		return errors.New("--since, --user and --tenant filter the list of jobs, so they cannot be used with a job argument")
 	case len(args) == 0 && oneTask:
-		return fmt.Errorf("--task requires a job: filch jobs JOB --task %d", l.task)
-	case len(args) == 0 && l.goOn:
+		return fmt.Errorf("--task requires a job: filch jobs JOB --task %d", l.taskIndex)
+	case len(args) == 0 && l.resume:
 		return errors.New("--continue requires a job: filch jobs JOB --continue")
 	}
 	return nil
 }
 
-func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string) error {
+func (l *jobsOptions) run(c *cobra.Command, client *control.Client, args []string) error {
 	ctx, w := cli.ContextOf(c), c.OutOrStdout()
 	switch {
-	case l.all:
-		return l.cluster(ctx, client, w, c.ErrOrStderr())
-	case l.runs:
+	case l.allNodes:
+		return l.listClusterJobs(ctx, client, w, c.ErrOrStderr())
+	case l.showRuns:
 		runs, err := client.Runs(ctx)
 		if err != nil {
 			return err
 		}
-		runs = slices.DeleteFunc(runs, l.omitsRun)
-		return l.format.Write(w, runs, func() string { return l.paper.RunTable(runs) })
+		runs = slices.DeleteFunc(runs, l.excludesRun)
+		return l.format.Write(w, runs, func() string { return l.page.RunTable(runs) })
 	case len(args) == 0:
-		return l.jobs(ctx, client, w)
+		return l.listJobs(ctx, client, w)
 	}
-	jobs, err := pickJobs(ctx, client, args, nil)
+	jobs, err := resolveJobs(ctx, client, args, nil)
 	if err != nil {
 		return err
 	}
 	switch {
-	case l.goOn:
+	case l.resume:
 		for _, j := range jobs {
 			if _, err := client.Continue(ctx, j.id); err != nil {
 				return err
@@ -152,53 +153,53 @@ func (l *jobListing) run(c *cobra.Command, client *control.Client, args []string
 		}
 		return nil
 	case c.Flags().Changed("task") && len(jobs) > 1:
-		return fmt.Errorf("--task %d: give exactly one job", l.task)
+		return fmt.Errorf("--task %d: give exactly one job", l.taskIndex)
 	case c.Flags().Changed("task"):
-		return printTask(c, client, jobs[0], l.task, l.format)
+		return printTaskOutput(c, client, jobs[0], l.taskIndex, l.format)
 	}
-	return l.tasks(ctx, client, jobs, w)
+	return l.listTasks(ctx, client, jobs, w)
 }
 
-// omits reports whether the flags leave a job out.
-func (l *jobListing) omits(j control.Job) bool {
-	return !l.states.has(j.State) || !l.owner.has(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
+// excludesJob reports whether the filter flags exclude a job from the list.
+func (l *jobsOptions) excludesJob(j control.Job) bool {
+	return !l.states.matches(j.State) || !l.submitter.matches(j.User, j.Tenant) || j.Ended != nil && j.Ended.Before(l.since.Time)
 }
 
-func (l *jobListing) omitsRun(r control.Run) bool { return l.omits(render.RunAsJob(&r)) }
+func (l *jobsOptions) excludesRun(r control.Run) bool { return l.excludesJob(render.RunAsJob(&r)) }
 
-// jobs lists those of one node.
-func (l *jobListing) jobs(ctx context.Context, c *control.Client, w io.Writer) error {
-	jobs, err := c.JobsAt(ctx, l.home)
+// listJobs prints the jobs of one node. For the local node, the text format adds notes about work on other nodes.
+func (l *jobsOptions) listJobs(ctx context.Context, c *control.Client, w io.Writer) error {
+	jobs, err := c.JobsAt(ctx, l.homeNode)
 	if err != nil {
 		return err
 	}
-	jobs = slices.DeleteFunc(jobs, l.omits)
+	jobs = slices.DeleteFunc(jobs, l.excludesJob)
 	if l.format == cli.OutputJSON {
 		return render.WriteJSON(w, jobs)
 	}
-	if _, err = io.WriteString(w, l.paper.JobTable(jobs)+pausedJobs(jobs, l.home)); err != nil || l.home != "" {
+	if _, err = io.WriteString(w, l.page.JobTable(jobs)+jobStatusNotes(jobs, l.homeNode)); err != nil || l.homeNode != "" {
 		return err
 	}
-	left, err := leftJobs(ctx, c)
+	left, err := describeRemoteCarriedJobs(ctx, c)
 	if err != nil {
 		return err
 	}
-	_, err = io.WriteString(w, left+othersWork(ctx, c))
+	_, err = io.WriteString(w, left+summarizeRemoteWork(ctx, c))
 	return err
 }
 
-// othersPatience is how long a list of one node's jobs waits for a word on the others.
-const othersPatience = time.Second
+// remoteWorkTimeout is how long "filch jobs" waits for other nodes to report their unfinished work.
+const remoteWorkTimeout = time.Second
 
-// othersWork says how much is under way at other nodes.
-func othersWork(ctx context.Context, c *control.Client) string {
-	ctx, cancel := context.WithTimeout(ctx, othersPatience)
+// summarizeRemoteWork returns a line that counts the unfinished jobs and runs of other nodes, or "" if there are none.
+func summarizeRemoteWork(ctx context.Context, c *control.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, remoteWorkTimeout)
 	defer cancel()
 	all, err := c.AllWork(ctx)
 	if ctx.Err() != nil {
 		return "a node is slow to respond, so the cluster may have more jobs: list them with \"filch jobs --all\"\n"
 	}
-	if err != nil || len(all.Nodes) == 0 { // a node of an earlier release does not know
+	if err != nil || len(all.Nodes) == 0 { // nodes of earlier releases cannot list the cluster's work
 		return ""
 	}
 	n := 0
@@ -211,18 +212,19 @@ func othersWork(ctx context.Context, c *control.Client) string {
 	return fmt.Sprintf("%d more in progress elsewhere in the cluster: list all jobs with \"filch jobs --all\"\n", n)
 }
 
-// pausedJobs says why jobs of a node are paused, or wait; "" is the local one.
-func pausedJobs(jobs []control.Job, node string) (text string) {
-	at := selector{node: node}
+// jobStatusNotes returns lines that explain why jobs are delayed, paused or waiting, and which jobs have results to
+// fetch. node is the name of the jobs' home node, or "" for the local node.
+func jobStatusNotes(jobs []control.Job, node string) (text string) {
+	at := jobSelector{node: node}
 	for _, j := range jobs {
 		if j.Begins != nil {
 			text += fmt.Sprintf("%s starts at %s, and its node reserves resources for that time; to start it now: filch jobs %s --continue\n",
-				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.beside(render.ShortJob(j.ID)))
+				render.ShortJob(j.ID), j.Begins.Local().Format("2006-01-02 15:04:05"), at.qualify(render.ShortJob(j.ID)))
 		} else if j.Resumes {
 			text += fmt.Sprintf("%s is not starting tasks: %s; it resumes when there is enough space\n", render.ShortJob(j.ID), render.Sanitize(j.Paused))
 		} else if j.Paused != "" {
 			text += fmt.Sprintf("%s is paused: %s; to resume it: filch jobs %s --continue\n", render.ShortJob(j.ID),
-				render.Sanitize(j.Paused), at.beside(render.ShortJob(j.ID)))
+				render.Sanitize(j.Paused), at.qualify(render.ShortJob(j.ID)))
 		} else if j.Waits != "" {
 			text += fmt.Sprintf("%s is waiting: %s\n", render.ShortJob(j.ID), render.Sanitize(j.Waits))
 		}
@@ -233,10 +235,11 @@ func pausedJobs(jobs []control.Job, node string) (text string) {
 	return text
 }
 
-// tasks lists tasks of jobs: an object for one job in JSON, else a list.
-func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked, w io.Writer) error {
+// listTasks prints the tasks of the given jobs. The JSON format is an object for a single job and an array otherwise.
+func (l *jobsOptions) listTasks(ctx context.Context, c *control.Client, jobs []selectedJob, w io.Writer) error {
 	var all []control.JobDetail
-	members, _ := c.Members(ctx) // without them jobs have the IDs of their homes
+	// If this request fails, jobs are shown with their full IDs.
+	members, _ := c.Members(ctx)
 	for _, j := range jobs {
 		d, err := readTasks(ctx, c, j, l.states)
 		if err != nil {
@@ -245,10 +248,10 @@ func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked
 		if all = append(all, d); l.format != cli.OutputJSON {
 			word := render.JobRef(members, d.ID)
 			home := parseSelector(word).node
-			if word == d.ID { // which would fill each row
+			if word == d.ID { // the full ID is too long to repeat in every row
 				word = render.ShortJob(d.ID)
 			}
-			text := l.paper.TaskTable(&d, word) + pausedJobs([]control.Job{d.Job}, home)
+			text := l.page.TaskTable(&d, word) + jobStatusNotes([]control.Job{d.Job}, home)
 			if _, err := io.WriteString(w, text); err != nil {
 				return err
 			}
@@ -263,9 +266,9 @@ func (l *jobListing) tasks(ctx context.Context, c *control.Client, jobs []picked
 	return render.WriteJSON(w, all)
 }
 
-// readTasks asks for the tasks of a job that are picked and in one of some states.
-func readTasks(ctx context.Context, c *control.Client, job picked, states stateList) (all control.JobDetail, err error) {
-	wanted, err := job.wanted("jobs")
+// readTasks returns a job with those of its selected tasks that match states. It fetches the tasks page by page.
+func readTasks(ctx context.Context, c *control.Client, job selectedJob, states stateFilter) (all control.JobDetail, err error) {
+	wanted, err := job.parseTasks("jobs")
 	if err != nil {
 		return all, err
 	}
@@ -278,18 +281,18 @@ func readTasks(ctx context.Context, c *control.Client, job picked, states stateL
 		if err != nil {
 			return all, err
 		}
-		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.has(t.State) })...)
+		page.Page = append(all.Page, slices.DeleteFunc(page.Page, func(t control.Task) bool { return !wanted.Has(t.Index) || !states.matches(t.State) })...)
 		if all = page; all.Next == 0 || all.Next > last {
 			return all, nil
 		}
 	}
 }
 
-// printTask prints a task's output.
-func printTask(c *cobra.Command, client *control.Client, job picked, task int, format cli.OutputFormat) error {
+// printTaskOutput prints the output of one task, for "filch jobs --task".
+func printTaskOutput(c *cobra.Command, client *control.Client, job selectedJob, task int, format cli.OutputFormat) error {
 	if format != cli.OutputJSON {
-		job.tasks, job.slash = fmt.Sprint(task), true
-		_, err := new(outputsShown).print(c, client, "jobs", job, false)
+		job.tasks, job.hasTaskSuffix = fmt.Sprint(task), true
+		_, err := new(outputOptions).print(c, client, "jobs", job, false)
 		return err
 	}
 	o, err := client.Output(cli.ContextOf(c), job.id, task)
@@ -299,8 +302,9 @@ func printTask(c *cobra.Command, client *control.Client, job picked, task int, f
 	return render.WriteJSON(c.OutOrStdout(), o)
 }
 
-// leftJobs lists the jobs that this machine has left with other nodes, and whose results are not here yet.
-func leftJobs(ctx context.Context, c *control.Client) (text string, err error) {
+// describeRemoteCarriedJobs returns a line for each job that this machine submitted to another home node together with
+// its files, and for which the results have not been fetched yet.
+func describeRemoteCarriedJobs(ctx context.Context, c *control.Client) (text string, err error) {
 	left, err := c.Left(ctx)
 	if err != nil || len(left) == 0 {
 		return "", err
@@ -308,7 +312,8 @@ func leftJobs(ctx context.Context, c *control.Client) (text string, err error) {
 	members, err := c.Members(ctx)
 	for _, j := range left {
 		text += fmt.Sprintf("%s, submitted with its files: %s", render.JobRef(members, j.ID), render.Sanitize(j.State))
-		if j.Tasks > 0 { // else its home has not answered since this node has started
+		// Tasks is 0 if the job's home node has not answered since the local node started.
+		if j.Tasks > 0 {
 			text += ", " + render.JobProgress(j)
 		}
 		if j.Results > 0 {

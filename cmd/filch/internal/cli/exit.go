@@ -37,7 +37,8 @@ func Report(err error, stderr io.Writer) int {
 	case errors.As(err, &code):
 		return int(code)
 	}
-	text := strings.Replace(err.Error(), ": filch: ", ": ", 1) // package proc's errors are whole lines
+	// Errors from package proc already begin with "filch: ", which should be printed only once.
+	text := strings.Replace(err.Error(), ": filch: ", ": ", 1)
 	fmt.Fprintf(stderr, "filch: %s\n", strings.TrimPrefix(text, "filch: "))
 	if errors.As(err, new(SetupError)) {
 		return proc.ExitFilchFailed
@@ -58,7 +59,7 @@ func UntilSignal(parent context.Context) (context.Context, context.CancelFunc) {
 				return
 			}
 			if ctx.Err() != nil {
-				os.Exit(exitOfSignal(s))
+				os.Exit(signalExitCode(s))
 			}
 			cancel()
 		}
@@ -66,7 +67,7 @@ func UntilSignal(parent context.Context) (context.Context, context.CancelFunc) {
 	return ctx, func() { signal.Stop(signals); close(signals); cancel() }
 }
 
-func exitOfSignal(s os.Signal) int {
+func signalExitCode(s os.Signal) int {
 	if n, ok := s.(syscall.Signal); ok {
 		return 128 + int(n)
 	}

@@ -22,8 +22,8 @@ func ReadFailures(ctx context.Context, c *control.Client, since time.Time) (cont
 	return all, ExplainOldNode(err, "record failures")
 }
 
-// ExplainOldNode turns the refusal of a node that lacks an API route into advice to upgrade. lacks says what the node
-// cannot do. Other errors are returned unchanged.
+// ExplainOldNode turns the error from a node that lacks an API route into advice to upgrade. The parameter lacks
+// describes what the node cannot do, such as "record failures". Other errors are returned unchanged.
 func ExplainOldNode(err error, lacks string) error {
 	if refusal := new(control.Error); errors.As(err, &refusal) && refusal.Reason == control.ReasonNotFound && strings.Contains(refusal.Message, "/"+control.Version+"/") {
 		return fmt.Errorf("the node runs an earlier release of filch, which does not %s: upgrade it, or run this command on another machine", lacks)
@@ -31,25 +31,26 @@ func ExplainOldNode(err error, lacks string) error {
 	return err
 }
 
-// Limits of ExplainFailures: each output has up to 128 KiB, and a frozen home holds no list up.
+// These constants limit ExplainFailures. It fetches few outputs because each can have 128 KiB, and it gives up quickly
+// so that an unresponsive home node does not delay the list.
 const (
-	mostExplained   = 20
-	explainPatience = time.Second
+	maxExplainedFailures   = 20
+	explainFailuresTimeout = time.Second
 )
 
-// ExplainFailures asks the home nodes of the latest failures for the last line that each failed task printed. It skips
-// the tasks that known already lists by ID.
+// ExplainFailures asks the home nodes of the latest failures for the last line that each job's first failed task
+// printed. known caches the lines from an earlier call by task ID, and may be nil.
 func ExplainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
-	ctx, cancel := context.WithTimeout(ctx, explainPatience)
+	ctx, cancel := context.WithTimeout(ctx, explainFailuresTimeout)
 	defer cancel()
 	jobs := slices.DeleteFunc(slices.Clone(all.Jobs), func(f control.FailedJob) bool { return !f.Outputs || len(f.First) == 0 })
-	jobs = jobs[:min(len(jobs), mostExplained)]
+	jobs = jobs[:min(len(jobs), maxExplainedFailures)]
 	words, answered := make([]string, len(jobs)), make([]bool, len(jobs))
-	control.AtOnce(len(jobs), mostExplained, func(i int) {
+	control.AtOnce(len(jobs), maxExplainedFailures, func(i int) {
 		first := &jobs[i].First[0]
 		if words[i], answered[i] = known[first.ID]; !answered[i] {
 			o, err := c.Output(ctx, jobs[i].ID, first.Index)
-			words[i], answered[i] = cmp.Or(lastPrinted(o.Stderr), lastPrinted(o.Stdout)), err == nil || !IsNodeAway(err)
+			words[i], answered[i] = cmp.Or(lastOutputLine(o.Stderr), lastOutputLine(o.Stdout)), err == nil || !IsNodeAway(err)
 		}
 	})
 	e := render.ExplainedFailures{Failures: all, LastWords: make(map[string]string)}
@@ -61,8 +62,8 @@ func ExplainFailures(ctx context.Context, c *control.Client, all control.Failure
 	return e
 }
 
-// lastPrinted returns the last line of an output that is not blank.
-func lastPrinted(output []byte) string {
+// lastOutputLine returns the last non-blank line of output, without terminal control sequences.
+func lastOutputLine(output []byte) string {
 	text := strings.TrimSpace(string(output))
 	const whole = 0
 	return strings.TrimSpace(strings.Join(render.WrapOutput(text[strings.LastIndexByte(text, '\n')+1:], whole), ""))

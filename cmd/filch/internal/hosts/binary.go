@@ -18,14 +18,14 @@ import (
 	"github.com/filchsched/filch/cmd/filch/machines"
 )
 
-// A staticBinary is a file with filch for a processor.
+// A staticBinary is a statically linked filch executable that can be copied to another machine.
 type staticBinary struct {
-	path string
-	size int64
-	sum  string // SHA-256, in hexadecimal digits
+	path     string
+	size     int64
+	checksum string // SHA-256, in hexadecimal
 }
 
-// ownRelease is the release of this process.
+// ownRelease returns the release of the running binary.
 func ownRelease() machines.Release {
 	info, _ := debug.ReadBuildInfo()
 	return releaseOf(info)
@@ -36,7 +36,8 @@ func releaseOf(info *debug.BuildInfo) machines.Release {
 	return machines.Release{Version: v.Version, Revision: v.Revision, Time: v.Time}
 }
 
-// binaryFor returns this release for another machine: its own file, or the one that "make dist" has put beside it.
+// binaryFor returns a static binary of this release for arch. It uses the running executable if that is suitable, and
+// otherwise looks for a binary from "make dist" in the same directory or its subdirectory dist.
 func binaryFor(arch machines.Arch) (staticBinary, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -44,14 +45,14 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 	}
 	own := self
 	if runtime.GOOS == "linux" {
-		own = "/proc/self/exe" // also if it was replaced meanwhile
+		own = "/proc/self/exe" // works even if the file has been replaced since the process started
 	}
-	if runsOn(own, arch) == nil {
-		return weigh(own)
+	if checkStaticBinary(own, arch) == nil {
+		return hashBinary(own)
 	}
 	dir := filepath.Dir(self)
 	for _, path := range []string{filepath.Join(dir, arch.File()), filepath.Join(dir, "dist", arch.File())} {
-		if runsOn(path, arch) != nil {
+		if checkStaticBinary(path, arch) != nil {
 			continue
 		}
 		info, err := buildinfo.ReadFile(path)
@@ -61,19 +62,19 @@ func binaryFor(arch machines.Arch) (staticBinary, error) {
 		if order, known := releaseOf(info).Compare(ownRelease()); known && order != 0 {
 			return staticBinary{}, fmt.Errorf("%s is from a different release than this filch: rebuild it with \"make dist\"", path)
 		}
-		return weigh(path)
+		return hashBinary(path)
 	}
 	return staticBinary{}, fmt.Errorf("found no static filch binary for %s on this machine: build one in a clone of the repository with: %s", arch.GOARCH, arch.Build(filepath.Join(dir, arch.File())))
 }
 
-// elfMachines are the processors that a file can be for, by Go's names.
+// elfMachines maps values of GOARCH to ELF machine types.
 var elfMachines = map[string]elf.Machine{
 	"amd64": elf.EM_X86_64, "386": elf.EM_386, "arm64": elf.EM_AARCH64, "arm": elf.EM_ARM,
 	"riscv64": elf.EM_RISCV, "ppc64le": elf.EM_PPC64, "s390x": elf.EM_S390, "loong64": elf.EM_LOONGARCH,
 }
 
-// runsOn returns why a file is no static program for a processor; nil: it is.
-func runsOn(path string, arch machines.Arch) error {
+// checkStaticBinary returns an error unless the file at path is a statically linked Go program that runs on arch.
+func checkStaticBinary(path string, arch machines.Arch) error {
 	f, err := elf.Open(path)
 	if err != nil {
 		return err
@@ -99,7 +100,8 @@ func runsOn(path string, arch machines.Arch) error {
 	return nil
 }
 
-func weigh(path string) (b staticBinary, err error) {
+// hashBinary reads the file at path and returns it with its size and checksum.
+func hashBinary(path string) (b staticBinary, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return b, err

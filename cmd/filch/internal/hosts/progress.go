@@ -12,110 +12,112 @@ import (
 	"github.com/filchsched/filch/cmd/filch/internal/render"
 )
 
-// A hostReport prints a line for each machine when it is done, and on a terminal, what is being done with the others. It is safe for
-// concurrent use.
-type hostReport struct {
-	out, errs io.Writer
-	width     int  // of the longest name
-	live      bool // errs is a terminal, and has a line that changes
+// A progressReport prints one result line for each machine. On a terminal, it also maintains a status line with the
+// current step of each unfinished machine. It is safe for concurrent use.
+type progressReport struct {
+	stdout, stderr io.Writer
+	nameWidth      int  // length of the longest host name
+	isTerminal     bool // stderr is a terminal, so the status line is shown
 
-	mu     sync.Mutex
-	names  []string          // of the machines that are under way, in their order
-	steps  map[string]string // what is being done, by name
-	waited []string          // machines that waiting has printed a line for
-	failed int
+	mu            sync.Mutex
+	activeHosts   []string          // unfinished machines, in the order in which they began
+	steps         map[string]string // the current step, by host name
+	waitAnnounced []string          // machines for which setWaitingStep has printed a line
+	numFailed     int
 }
 
-func newHostReport(out, errs io.Writer, targets []string) *hostReport {
-	r := &hostReport{out: out, errs: errs, steps: make(map[string]string)}
+func newProgressReport(out, errs io.Writer, targets []string) *progressReport {
+	r := &progressReport{stdout: out, stderr: errs, steps: make(map[string]string)}
 	for _, target := range targets {
-		r.width = max(r.width, len(hostName(target)))
+		r.nameWidth = max(r.nameWidth, len(hostName(target)))
 	}
 	f, ok := errs.(*os.File)
-	r.live = ok && render.IsTerminal(f)
+	r.isTerminal = ok && render.IsTerminal(f)
 	return r
 }
 
-// doing says what is being done with a machine.
-func (r *hostReport) doing(name, step string) {
+// setStep sets the step that the status line shows for a machine.
+func (r *progressReport) setStep(name, step string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !slices.Contains(r.names, name) {
-		r.names = append(r.names, name)
+	if !slices.Contains(r.activeHosts, name) {
+		r.activeHosts = append(r.activeHosts, name)
 	}
 	if r.steps[name] != step {
 		r.steps[name] = step
-		r.draw()
+		r.drawStatusLine()
 	}
 }
 
-// waiting is doing for a step that may take hours. Without a terminal its first call for a machine prints a line.
-func (r *hostReport) waiting(name, step string) {
-	r.doing(name, step)
+// setWaitingStep is like setStep, for a step that may take hours. If there is no status line, it prints the step once
+// for each machine.
+func (r *progressReport) setWaitingStep(name, step string) {
+	r.setStep(name, step)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.live && !slices.Contains(r.waited, name) {
-		r.waited = append(r.waited, name)
-		fmt.Fprintf(r.errs, "filch: %s %s\n", name, step)
+	if !r.isTerminal && !slices.Contains(r.waitAnnounced, name) {
+		r.waitAnnounced = append(r.waitAnnounced, name)
+		fmt.Fprintf(r.stderr, "filch: %s %s\n", name, step)
 	}
 }
 
-// draw replaces the line that changes. The caller has mu.
-func (r *hostReport) draw() {
-	if !r.live {
+// drawStatusLine redraws the status line. The caller must hold r.mu.
+func (r *progressReport) drawStatusLine() {
+	if !r.isTerminal {
 		return
 	}
 	var all []string
-	for _, name := range r.names {
+	for _, name := range r.activeHosts {
 		all = append(all, name+" "+r.steps[name])
 	}
 	width, _ := render.TerminalSize(os.Stderr)
-	io.WriteString(r.errs, render.ClearLine+render.CutLine(strings.Join(all, "   "), width-1))
+	io.WriteString(r.stderr, render.ClearLine+render.CutLine(strings.Join(all, "   "), width-1))
 }
 
-// ended prints what became of a machine.
-func (r *hostReport) ended(name, text string, err error) {
+// printResult prints the result line of a machine, which is text, or err if that is not nil. It also removes the
+// machine from the status line.
+func (r *progressReport) printResult(name, text string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.names = slices.DeleteFunc(r.names, func(n string) bool { return n == name })
+	r.activeHosts = slices.DeleteFunc(r.activeHosts, func(n string) bool { return n == name })
 	if err != nil {
-		r.failed++
-		text = render.Sanitize(err.Error()) // it may quote the machine
+		r.numFailed++
+		text = render.Sanitize(err.Error()) // the error may contain text from the remote machine
 	}
-	if r.live {
-		io.WriteString(r.errs, render.ClearLine)
+	if r.isTerminal {
+		io.WriteString(r.stderr, render.ClearLine)
 	}
-	fmt.Fprintf(r.out, "%-*s  %s\n", r.width, name, text)
-	r.draw()
+	fmt.Fprintf(r.stdout, "%-*s  %s\n", r.nameWidth, name, text)
+	r.drawStatusLine()
 }
 
-// close returns the exit code: 1 if a machine failed.
-func (r *hostReport) close() error {
-	if r.live {
-		io.WriteString(r.errs, render.ClearLine)
+// close clears the status line. It returns exit code 1 if any machine failed.
+func (r *progressReport) close() error {
+	if r.isTerminal {
+		io.WriteString(r.stderr, render.ClearLine)
 	}
-	if r.failed > 0 {
+	if r.numFailed > 0 {
 		return cli.ExitCode(1)
 	}
 	return nil
 }
 
-// copying returns a reader that reports how much of a copy was read.
-func (r *hostReport) copying(name string, from io.Reader, size int64) io.Reader {
-	return &copied{report: r, name: name, from: from, size: size}
+// trackCopy wraps from, which has size bytes, in a reader that shows the progress of copying on the status line.
+func (r *progressReport) trackCopy(name string, from io.Reader, size int64) io.Reader {
+	return &progressReader{report: r, hostName: name, source: from, size: size}
 }
 
-type copied struct {
-	report     *hostReport
-	name       string
-	from       io.Reader
-	read, size int64
+type progressReader struct {
+	report          *progressReport
+	hostName        string
+	source          io.Reader
+	bytesRead, size int64
 }
 
 // Read implements io.Reader.
-func (c *copied) Read(p []byte) (int, error) {
-	n, err := c.from.Read(p)
-	c.read += int64(n)
-	c.report.doing(c.name, fmt.Sprintf("copying %d%%", 100*c.read/max(1, c.size)))
+func (c *progressReader) Read(p []byte) (int, error) {
+	n, err := c.source.Read(p)
+	c.bytesRead += int64(n)
+	c.report.setStep(c.hostName, fmt.Sprintf("copying %d%%", 100*c.bytesRead/max(1, c.size)))
 	return n, err
 }

@@ -10,9 +10,11 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// This file renders single values for tables. A colour only repeats what the text says, so that a table without colours lacks nothing.
+// This file formats single values for tables. Colours only emphasise what the text already says, so a table without
+// colours loses no information.
 
-// A Tint is the parameter of a terminal's "select graphic rendition". The eight basic colours follow the terminal's theme.
+// A Tint is a colour or text style, given as the parameter of the ANSI escape sequence SGR (select graphic rendition).
+// The eight basic colours follow the terminal's theme.
 type Tint string
 
 // The tints that tables use.
@@ -37,7 +39,7 @@ func (t Tint) Apply(text string) string {
 // WantsColour reports whether the environment allows colours on a terminal. See https://no-color.org.
 func WantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
-// stateTints are for the states of jobs, tasks and nodes.
+// stateTints maps the states of jobs, tasks and nodes to their colours.
 var stateTints = map[string]Tint{
 	control.JobFailed: Red, control.JobLost: Red, control.JobStuck: Red, control.JobCutOff: Red,
 	control.JobPaused: Yellow, control.JobCancelled: Yellow, control.StateSuspect: Yellow,
@@ -67,9 +69,9 @@ func NodeCell(name string) Cell { return TextCell(ShortNode(name)) }
 // ShortNode returns a node's name unchanged. If the cluster has forgotten the name and the API gives the node's ID
 // instead, ShortNode returns the end of the ID, which --on also accepts.
 func ShortNode(name string) string {
-	const idLength, idStart, kept = 52, "12D3KooW", 8
+	const idLength, idStart, suffixLength = 52, "12D3KooW", 8
 	if len(name) == idLength && strings.HasPrefix(name, idStart) {
-		return name[idLength-kept:]
+		return name[idLength-suffixLength:]
 	}
 	return name
 }
@@ -79,11 +81,11 @@ func BytesCell(n int64) Cell {
 	if n <= 0 {
 		return NoValue
 	}
-	return Cell{inUnits(n), float64(n)}
+	return Cell{formatBytes(n), float64(n)}
 }
 
-// inUnits renders bytes with two or three digits, in powers of 1024: 310M, 7.5G.
-func inUnits(n int64) string {
+// formatBytes formats a size with two or three digits, in powers of 1024, as in 310M or 7.5G.
+func formatBytes(n int64) string {
 	v, units := float64(n)/1024, "KMGTPE"
 	for ; v >= 999.5; v /= 1024 {
 		units = units[1:]
@@ -115,8 +117,8 @@ func RoughDuration(seconds float64) string {
 	return two(day, "d", hour, "h")
 }
 
-// roundly renders an estimate in one unit, with at most two digits: 45s, 12m, 1.8h, 7d.
-func roundly(seconds float64) string {
+// formatEstimate formats an estimated duration in a single unit, as in 45s, 12m, 1.8h or 7d.
+func formatEstimate(seconds float64) string {
 	switch minutes, hours := seconds/60, seconds/3600; {
 	case seconds < 90:
 		return fmt.Sprintf("%.0fs", max(seconds, 0))
@@ -146,18 +148,18 @@ func Gauge(share float64, width int, t Tint) string {
 	return t.Apply(strings.Repeat("█", filled)) + Faint.Apply(strings.Repeat("░", width-filled))
 }
 
-// Shares of a machine's memory or disk in use from which a figure is yellow, and red.
+// These thresholds are the fractions of memory or disk space in use at which a figure turns yellow and red.
 const (
-	filling    = 0.8
-	nearlyFull = 0.95
+	yellowThreshold = 0.8
+	redThreshold    = 0.95
 )
 
 // FullnessTint returns green, yellow or red for the share of memory or disk space that is in use.
 func FullnessTint(share float64) Tint {
 	switch {
-	case share >= nearlyFull:
+	case share >= redThreshold:
 		return Red
-	case share >= filling:
+	case share >= yellowThreshold:
 		return Yellow
 	}
 	return Green

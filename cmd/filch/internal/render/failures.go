@@ -15,19 +15,21 @@ import (
 // ExplainedFailures are failures with the last line that the first failed task of each job has printed.
 type ExplainedFailures struct {
 	control.Failures
-	LastWords map[string]string // by the task's ID; "": it printed nothing, or its output is refused
+	// LastWords maps the ID of a task to its last line of output. The line is "" if the task printed nothing, or if the
+	// node refused to return the output.
+	LastWords map[string]string
 }
 
-// Reason returns why the first task of a job failed. That is the reason that filch recorded, or else the task's last
-// line of output, or else its command.
+// Reason returns why the first failed task of a job failed. That is the reason that filch recorded, or else the task's
+// last line of output, or else its command.
 func (e *ExplainedFailures) Reason(f *control.FailedJob) string {
 	if len(f.First) == 0 {
 		return f.Runs
 	}
 	t := &f.First[0]
-	const most = 200 // letters
+	const maxRunes = 200
 	why := []rune(cmp.Or(firstLine(t.Reason), e.LastWords[t.ID], t.Runs))
-	return string(why[:min(len(why), most)])
+	return string(why[:min(len(why), maxRunes)])
 }
 
 // OutlivedItsNode reports whether a run outlived its node, which therefore did not count its later tasks.
@@ -47,12 +49,12 @@ func (p Page) FailuresText(e *ExplainedFailures, members []control.Member, now t
 		f := &e.Jobs[i]
 		job := QualifiedJobRef(members, f.ID)
 		if f.Run != "" {
-			job = strings.TrimSuffix(job, ShortJob(f.ID)) + f.Run[:min(len(f.Run), shortRun)]
+			job = strings.TrimSuffix(job, ShortJob(f.ID)) + f.Run[:min(len(f.Run), shortRunIDLength)]
 		}
 		word, exit, host := job, NoValue, NoValue
 		if len(f.First) > 0 {
 			t := &f.First[0]
-			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCell(t), NodeCell(t.Host)
+			word, exit, host = fmt.Sprint(job, "/", t.Index), exitCodeCell(t), NodeCell(t.Host)
 		}
 		if f.Outputs && len(f.First) > 0 && hint == "" {
 			hint = fmt.Sprintf("to see a task's output: filch logs %s\nto see the output of all failed tasks in its job: filch logs --state failed %s\n", word, job)
@@ -119,14 +121,14 @@ func JobsOfLostNode(l *control.LostNode) string {
 	return "home node of " + strings.Join(jobs, ", ")
 }
 
-// SilentNodesText returns a line for each of the first few nodes that did not answer. follows describes the
-// consequence.
-func SilentNodesText(all []control.Silent, follows string) (text string) {
+// SilentNodesText returns a line for each of the first few nodes that did not answer. Each line includes consequence,
+// which tells the user what information is missing.
+func SilentNodesText(all []control.Silent, consequence string) (text string) {
 	for i, s := range all {
-		if i == maxNodesNamed {
+		if i == maxNodesListed {
 			return text + fmt.Sprintf("%d more nodes did not answer\n", len(all)-i)
 		}
-		text += fmt.Sprintf("%s: %s: %s\n", NodeCell(s.Node).Text, follows, Sanitize(s.Why))
+		text += fmt.Sprintf("%s: %s: %s\n", NodeCell(s.Node).Text, consequence, Sanitize(s.Why))
 	}
 	return text
 }
