@@ -55,7 +55,7 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				job, resolveErr := resolveOneJob(ctx, client, args[0])
 				refusal := new(control.Error) // a node may refuse to show its jobs to other users
 				switch s := parseSelector(args[0]); {
-				case resolveErr != nil && (cli.IsNodeAway(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.hasTaskSuffix && s.singleJobRef() == ""):
+				case resolveErr != nil && (cli.IsNodeUnavailable(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.hasTaskSuffix && s.singleJobRef() == ""):
 					return resolveErr
 				case resolveErr == nil && !job.hasTaskSuffix:
 					e, err = explainSingleTask(ctx, client, job)
@@ -118,7 +118,7 @@ node. The nearest nodes are listed first.
 			if err != nil {
 				return err
 			}
-			return output.Write(c.OutOrStdout(), s, func() string { return render.StdoutPage(false).StealTable(s) })
+			return output.Write(c.OutOrStdout(), s, func() string { return render.StdoutTerminal(false).StealTable(s) })
 		},
 	}
 	local.Register(c)

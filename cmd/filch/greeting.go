@@ -46,7 +46,7 @@ func discoverNearbyClusters(ctx context.Context) string {
 	var machines []netip.Addr
 	var asking sync.WaitGroup
 	asking.Go(func() { machines = host.Neighbours(ctx) })
-	found, _ := hosts.FindAdmitting(ctx, 0) // an error only means that none was found
+	found, _ := hosts.DiscoverAdmitServers(ctx, 0) // an error only means that none was found
 	cancel()
 	asking.Wait()
 	return describeNearbyClusters(slices.Sorted(maps.Keys(found)), machines)

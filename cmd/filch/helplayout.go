@@ -23,7 +23,7 @@ const (
 
 // helpWidth returns the width to which the help is wrapped.
 func helpWidth() int {
-	if width := render.StdoutPage(false).Width; width > 0 {
+	if width := render.StdoutTerminal(false).Width; width > 0 {
 		return min(width, maxHelpWidth)
 	}
 	return defaultHelpWidth

@@ -63,7 +63,7 @@ see the same data as a timeline, use "filch trace --node".`,
 				return err
 			}
 			return output.Write(c.OutOrStdout(), all, func() string {
-				text := render.StdoutPage(false).HistoryTable(all, members, time.Now())
+				text := render.StdoutTerminal(false).HistoryTable(all, members, time.Now())
 				if job != "" && !slices.ContainsFunc(all.Nodes, func(h control.History) bool { return len(h.Spans) > 0 }) {
 					text += fmt.Sprintf("no task of job %s ran in this period: omit --job to see the names of all jobs\n", render.Sanitize(job))
 				}
@@ -140,5 +140,5 @@ func describeHistoryGaps(all control.Histories, when *periodFlags) (text string)
 	if len(short) > 0 {
 		text += "the history of these nodes covers only part of the period: " + render.NameList(short) + "\n"
 	}
-	return text + render.SilentNodesText(all.Silent, "cannot show this node's history")
+	return text + render.UnresponsiveNodesText(all.Silent, "cannot show this node's history")
 }

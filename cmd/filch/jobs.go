@@ -67,7 +67,7 @@ func newJobsCmd() *cobra.Command {
 			if err := l.validate(args, c.Flags().Changed("task")); err != nil {
 				return err
 			}
-			l.page = render.StdoutPage(wide)
+			l.page = render.StdoutTerminal(wide)
 			return l.run(c, client, args)
 		},
 	}

@@ -186,19 +186,19 @@ func (o *outputOptions) print(c *cobra.Command, client *control.Client, verb str
 	defer s.Finish(nil)
 	one := tasks.Rank(link.job.Tasks) == 1
 	arrange := parallel.Arrange{KeepOrder: o.keepOrder && !one, Tag: o.tag, Pieces: o.ungroup || one && verb != "attach"}
-	out := parallel.NewSequencer(s.UntilAbandoned(c.OutOrStdout(), os.Stdout), s.UntilAbandoned(c.ErrOrStderr(), os.Stderr), arrange)
+	out := parallel.NewSequencer(s.CancelableWriter(c.OutOrStdout(), os.Stdout), s.CancelableWriter(c.ErrOrStderr(), os.Stderr), arrange)
 	defer out.Close()
 	shown := outputPrinter{link: link, tasks: tasks, sequencer: out, states: o.states, liveByIndex: make(map[int]*liveOutput)}
 	if follow {
-		failed, err = shown.follow(s.Feeding, (o.lineBuffer || o.ungroup) && !arrange.KeepOrder && len(o.states) == 0)
+		failed, err = shown.follow(s.StartCtx, (o.lineBuffer || o.ungroup) && !arrange.KeepOrder && len(o.states) == 0)
 	} else {
-		failed, err = shown.printAvailable(s.Feeding)
+		failed, err = shown.printAvailable(s.StartCtx)
 	}
 	if broken := out.Drain(); !errors.Is(err, broken) {
 		err = errors.Join(err, broken)
 	}
 	err = s.Outcome(err)
-	if errors.As(context.Cause(s.Feeding), new(cli.SignalError)) && verb == "attach" {
+	if errors.As(context.Cause(s.StartCtx), new(cli.SignalError)) && verb == "attach" {
 		fmt.Fprintf(c.ErrOrStderr(), "filch: the job is still running: follow it again with \"filch attach %s\", or stop it with \"filch cancel %[1]s\"\n", job.name)
 	}
 	return failed, err

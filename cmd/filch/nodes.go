@@ -72,7 +72,7 @@ line for each change instead. With --watch --output json, it prints one control 
 			}
 			order.Sort(members)
 			return output.Write(cmd.OutOrStdout(), members, func() string {
-				text := render.StdoutPage(wide).NodeTable(members)
+				text := render.StdoutTerminal(wide).NodeTable(members)
 				if len(members) > 0 && !strings.Contains(text, members[0].ID) {
 					text += "use \"filch nodes --wide\" for more columns, including addresses and IDs\n"
 				}
@@ -93,7 +93,7 @@ line for each change instead. With --watch --output json, it prints one control 
 
 // writeNodes prints the members as a table or as JSON.
 func writeNodes(w io.Writer, members []control.Member, format cli.OutputFormat) error {
-	return format.Write(w, members, func() string { return render.StdoutPage(false).NodeTable(members) })
+	return format.Write(w, members, func() string { return render.StdoutTerminal(false).NodeTable(members) })
 }
 
 // watchNodes implements "filch nodes --watch". It shows a live table on a terminal, and otherwise prints membership
@@ -194,7 +194,7 @@ func (m nodesModel) View() tea.View {
 	}
 	lines = append(append([]string{lines[0]}, rows...), last)
 	for i, line := range lines {
-		lines[i] = render.CutLine(line, m.width)
+		lines[i] = render.TruncateLine(line, m.width)
 	}
 	v := tea.NewView(strings.Join(lines, "\n"))
 	v.AltScreen = true

@@ -71,9 +71,9 @@ func (l *jobClient) callWithReconnect(ctx context.Context, request func(context.
 	for restarted := false; ; restarted = true {
 		err := request(ctx)
 		switch {
-		case restarted && errors.As(err, new(*control.Error)) && !cli.IsNodeAway(err):
+		case restarted && errors.As(err, new(*control.Error)) && !cli.IsNodeUnavailable(err):
 			return fmt.Errorf("the node was restarted and no longer has the job: %w", err)
-		case !cli.IsNodeAway(err) || ctx.Err() != nil:
+		case !cli.IsNodeUnavailable(err) || ctx.Err() != nil:
 			return err
 		case !l.job.Durable:
 			return fmt.Errorf("the job was lost when its node stopped, because it was stored only in memory: %w", err)
@@ -103,7 +103,7 @@ func (l *jobClient) waitForNode(ctx context.Context) error {
 		case <-time.After(reconnectInterval):
 		}
 		const pastLastTask = math.MaxInt32 // a cursor that matches no output, so the probe returns no data
-		if _, err := l.node.Outputs(waiting, l.job.ID, nil, pastLastTask, "", 0); !cli.IsNodeAway(err) {
+		if _, err := l.node.Outputs(waiting, l.job.ID, nil, pastLastTask, "", 0); !cli.IsNodeUnavailable(err) {
 			return nil
 		} else if waiting.Err() == nil {
 			last = err

@@ -67,7 +67,7 @@ func TestAnAnswerThatDoesNotComeIsExplained(t *testing.T) {
 		conn.Close()
 	})
 	_, err := node.Members(t.Context())
-	if err == nil || !cli.IsNodeAway(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
+	if err == nil || !cli.IsNodeUnavailable(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
 		t.Errorf("it ended: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 0)

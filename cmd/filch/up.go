@@ -54,7 +54,7 @@ SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it immed
   filch up --listen 10.0.0.5:7447 --label rack=r1 --label zone=z1
   filch up --solo --data-dir /tmp/try`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if o.askAddress == cli.AnyMember && len(args) == 1 { // accept "--ask HOST" as well as "--ask=HOST"
+			if o.askAddress == cli.DiscoverMember && len(args) == 1 { // accept "--ask HOST" as well as "--ask=HOST"
 				o.askAddress = args[0]
 				return nil
 			}
@@ -93,7 +93,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 		config.Join = append(config.Join, join)
 	}
 	config.Logger = slog.New(slog.NewTextHandler(errs, &slog.HandlerOptions{Level: o.level.level}))
-	ctx, stop := cli.UntilSignal(ctx)
+	ctx, stop := cli.SignalContext(ctx)
 	defer stop()
 	service := detectServiceManager(os.Getenv)
 	// Tasks may use all cores, because reserveNetworkThread adds a thread for the network.

@@ -92,7 +92,7 @@ func (o *upOptions) register(c *cobra.Command) {
 	f.StringVar(&o.askAddress, "ask", "",
 		"ask to join the cluster of a machine that is running \"filch admit\"; give its address as `HOST[:PORT]`, or "+
 			"omit the address to search the local network")
-	f.Lookup("ask").NoOptDefVal = cli.AnyMember
+	f.Lookup("ask").NoOptDefVal = cli.DiscoverMember
 	f.StringVar(&o.configFile, "config", "",
 		"read settings from the TOML file `FILE` (default: ~/.config/filch/filch.toml if it exists, otherwise "+
 			"/etc/filch/filch.toml)")

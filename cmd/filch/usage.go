@@ -56,7 +56,7 @@ prints the node's name.`,
 				return cli.ExplainOldNode(err, "record usage by tenant")
 			}
 			all.Rows = aggregateUsage(slices.DeleteFunc(all.Rows, func(u control.Used) bool { return !owner.matches(u.User, u.Tenant) }), by)
-			return output.Write(c.OutOrStdout(), all, func() string { return render.StdoutPage(false).UsageTable(all, by) })
+			return output.Write(c.OutOrStdout(), all, func() string { return render.StdoutTerminal(false).UsageTable(all, by) })
 		},
 	}
 	local.Register(c)

@@ -114,7 +114,7 @@ func (l *jobClient) wait(ctx, timeoutCtx context.Context) (j control.Job, timedO
 	ctx, cancel := context.WithTimeout(ctx, finalStatusTimeout)
 	defer cancel()
 	d, err := l.node.Job(ctx, l.job.ID, 0, 0)
-	if cli.IsNodeAway(err) {
+	if cli.IsNodeUnavailable(err) {
 		return l.job, true, nil
 	}
 	return d.Job, d.Ended == nil, err
@@ -128,7 +128,7 @@ func (l *jobClient) watchIdleNodes(ctx context.Context, abort context.CancelCaus
 			d, err := l.node.Job(ctx, l.job.ID, 0, 0)
 			return fmt.Sprintf("%s/%d", d.ID, d.Tasks-1), err == nil && d.Ended == nil
 		}
-		w := cli.IdleWatch{Node: l.node, Task: last, Say: func(text string) { l.printNotice("%s", text) }}
+		w := cli.IdleNodeWatcher{Node: l.node, Task: last, Say: func(text string) { l.printNotice("%s", text) }}
 		if err := w.Watch(ctx); err != nil {
 			abort(fmt.Errorf("%s: %s: %w", l.verb, l.name, err))
 		}

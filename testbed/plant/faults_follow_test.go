@@ -5,7 +5,7 @@ var followFaults = []fault{
 	{
 		name: "a wait ends with the node",
 		file: "cmd/filch/reconnect.go",
-		old:  `case !cli.IsNodeAway(err) || ctx.Err() != nil:`,
+		old:  `case !cli.IsNodeUnavailable(err) || ctx.Err() != nil:`,
 		new:  `case true:`,
 		test: runTest("TestWaitGoesOnAfterARestartOfTheNode"),
 		says: "the wait ended with the node",

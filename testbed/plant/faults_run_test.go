@@ -39,7 +39,7 @@ var runFaults = []fault{
 	{
 		name: "--halt starts what its home had a core for already",
 		file: "cmd/filch/internal/run/attempt.go",
-		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {`,
+		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.StartCtx) || !c.run.gates.throttle.Wait(c.run.stopper.StartCtx) {`,
 		new:  `if !c.run.gates.pacer.wait(context.Background()) {`,
 		test: engineTest("TestHaltStartsNothingMore"),
 		says: "commands, want 2",

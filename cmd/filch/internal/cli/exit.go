@@ -46,9 +46,9 @@ func Report(err error, stderr io.Writer) int {
 	return parallel.ExitError
 }
 
-// UntilSignal returns a context that is cancelled by the first SIGINT or SIGTERM. A second signal exits the process
+// SignalContext returns a context that is cancelled by the first SIGINT or SIGTERM. A second signal exits the process
 // with 128 plus the signal's number.
-func UntilSignal(parent context.Context) (context.Context, context.CancelFunc) {
+func SignalContext(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)

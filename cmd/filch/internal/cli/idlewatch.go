@@ -10,16 +10,16 @@ import (
 )
 
 const (
-	// IdleCheckDelay is how long an IdleWatch waits before it first asks why idle nodes do not take the waiting tasks.
+	// IdleCheckDelay is how long an IdleNodeWatcher waits before it first asks why idle nodes do not take the waiting tasks.
 	// Most runs finish sooner.
 	IdleCheckDelay = 2 * time.Second
 	// maxIdleCheckInterval caps the interval between checks, which doubles after each check.
 	maxIdleCheckInterval = time.Minute
 )
 
-// An IdleWatch asks a node why idle nodes do not take the waiting tasks, and what the first task waits for. It reports
+// An IdleNodeWatcher asks a node why idle nodes do not take the waiting tasks, and what the first task waits for. It reports
 // each reason once.
-type IdleWatch struct {
+type IdleNodeWatcher struct {
 	Node interface {
 		Explain(ctx context.Context, task string) (control.Explanation, error)
 	}
@@ -35,7 +35,7 @@ func (e *NoEligibleNodeError) Error() string { return e.reason }
 
 // Watch polls the node until ctx is done, and then returns nil. It returns a *NoEligibleNodeError as soon as no node
 // can run the tasks.
-func (w *IdleWatch) Watch(ctx context.Context) error {
+func (w *IdleNodeWatcher) Watch(ctx context.Context) error {
 	reported, reportedWait := map[string]bool{}, false
 	for pause := IdleCheckDelay; ; pause = min(2*pause, maxIdleCheckInterval) {
 		select {

@@ -50,7 +50,7 @@ func TestReasonsOfIdleNodesAreToldOnce(t *testing.T) {
 			defer cancel()
 			var said []string
 			node := &asked{begun: time.Now(), answers: c.answers}
-			w := IdleWatch{Node: node, Task: func() (string, bool) { return "run/7", true }, Say: func(s string) { said = append(said, s) }}
+			w := IdleNodeWatcher{Node: node, Task: func() (string, bool) { return "run/7", true }, Say: func(s string) { said = append(said, s) }}
 			err := w.Watch(ctx)
 			if !slices.Equal(said, c.says) || fmt.Sprint(err) != c.err || err != nil && !errors.As(err, new(*NoEligibleNodeError)) {
 				t.Errorf("after %v: says %q, %v; want %q, %s", c.lasts, said, err, c.says, c.err)

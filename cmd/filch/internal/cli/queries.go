@@ -31,16 +31,16 @@ func ExplainOldNode(err error, lacks string) error {
 	return err
 }
 
-// These constants limit ExplainFailures. It fetches few outputs because each can have 128 KiB, and it gives up quickly
+// These constants limit FetchLastOutputLines. It fetches few outputs because each can have 128 KiB, and it gives up quickly
 // so that an unresponsive home node does not delay the list.
 const (
 	maxExplainedFailures   = 20
 	explainFailuresTimeout = time.Second
 )
 
-// ExplainFailures asks the home nodes of the latest failures for the last line that each job's first failed task
+// FetchLastOutputLines asks the home nodes of the latest failures for the last line that each job's first failed task
 // printed. known caches the lines from an earlier call by task ID, and may be nil.
-func ExplainFailures(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
+func FetchLastOutputLines(ctx context.Context, c *control.Client, all control.Failures, known map[string]string) render.ExplainedFailures {
 	ctx, cancel := context.WithTimeout(ctx, explainFailuresTimeout)
 	defer cancel()
 	jobs := slices.DeleteFunc(slices.Clone(all.Jobs), func(f control.FailedJob) bool { return !f.Outputs || len(f.First) == 0 })
@@ -50,13 +50,13 @@ func ExplainFailures(ctx context.Context, c *control.Client, all control.Failure
 		first := &jobs[i].First[0]
 		if words[i], answered[i] = known[first.ID]; !answered[i] {
 			o, err := c.Output(ctx, jobs[i].ID, first.Index)
-			words[i], answered[i] = cmp.Or(lastOutputLine(o.Stderr), lastOutputLine(o.Stdout)), err == nil || !IsNodeAway(err)
+			words[i], answered[i] = cmp.Or(lastOutputLine(o.Stderr), lastOutputLine(o.Stdout)), err == nil || !IsNodeUnavailable(err)
 		}
 	})
-	e := render.ExplainedFailures{Failures: all, LastWords: make(map[string]string)}
+	e := render.ExplainedFailures{Failures: all, LastOutputLines: make(map[string]string)}
 	for i, f := range jobs {
 		if answered[i] {
-			e.LastWords[f.First[0].ID] = words[i]
+			e.LastOutputLines[f.First[0].ID] = words[i]
 		}
 	}
 	return e
@@ -72,8 +72,8 @@ func lastOutputLine(output []byte) string {
 // TasksPerPage is the number of tasks to request from a node at a time.
 const TasksPerPage = 1000
 
-// IsNodeAway reports whether err means that the node does not answer, is shutting down, or has only just started.
-func IsNodeAway(err error) bool {
+// IsNodeUnavailable reports whether err means that the node does not answer, is shutting down, or has only just started.
+func IsNodeUnavailable(err error) bool {
 	if refusal := new(control.Error); errors.As(err, &refusal) {
 		return refusal.Reason == control.ReasonLeaving || refusal.Reason == control.ReasonUnreachable || refusal.Status == http.StatusServiceUnavailable
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// AnyMember is the value of --ask if the user names no machine. It stands for any member on the local network.
-const AnyMember = "found"
+// DiscoverMember is the value of --ask if the user names no machine. It stands for any member on the local network.
+const DiscoverMember = "found"
 
 // LabelBattery is the label of a node on a machine with a battery, which may go to sleep.
 const LabelBattery = "battery"

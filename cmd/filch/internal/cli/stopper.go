@@ -27,15 +27,15 @@ func (s SignalError) Error() string { return "stopped by signal: " + s.signal.St
 // also drops output that has not been written yet. Each stage records the first cause that it is given. A Stopper is
 // safe for concurrent use.
 type Stopper struct {
-	Writing context.Context // cancelled when the run is abandoned
-	Running context.Context // cancelled by Stop, or when the run is abandoned
-	Feeding context.Context // cancelled at any of the three stages
+	OutputCtx  context.Context // cancelled when the run is abandoned
+	CommandCtx context.Context // cancelled by Stop, or when the run is abandoned
+	StartCtx   context.Context // cancelled at any of the three stages
 
 	abandon context.CancelCauseFunc
 	Stop    context.CancelCauseFunc
 	Finish  context.CancelCauseFunc
 
-	Impatient chan struct{} // receives a value if another signal arrives after the run was abandoned
+	RepeatedSignal chan struct{} // receives a value if another signal arrives after the run was abandoned
 }
 
 // NewStopper returns a Stopper that derives its contexts from parent, which may be nil.
@@ -43,10 +43,10 @@ func NewStopper(parent context.Context) *Stopper {
 	if parent == nil {
 		parent = context.Background()
 	}
-	s := &Stopper{Impatient: make(chan struct{}, 1)}
-	s.Writing, s.abandon = context.WithCancelCause(parent)
-	s.Running, s.Stop = context.WithCancelCause(s.Writing)
-	s.Feeding, s.Finish = context.WithCancelCause(s.Running)
+	s := &Stopper{RepeatedSignal: make(chan struct{}, 1)}
+	s.OutputCtx, s.abandon = context.WithCancelCause(parent)
+	s.CommandCtx, s.Stop = context.WithCancelCause(s.OutputCtx)
+	s.StartCtx, s.Finish = context.WithCancelCause(s.CommandCtx)
 	return s
 }
 
@@ -79,14 +79,14 @@ func (s *Stopper) HandleSignals(gnu, single bool, notices io.Writer) {
 				go fmt.Fprintln(notices, "parallel: SIGHUP received: starting no more commands and waiting for the running ones to finish; send SIGTERM to stop them")
 				continue
 			}
-			if sig == syscall.SIGINT && s.Feeding.Err() == nil && !gnu && !single {
+			if sig == syscall.SIGINT && s.StartCtx.Err() == nil && !gnu && !single {
 				s.Finish(cause)
 				// Print in a goroutine, so that a blocked terminal cannot delay the handling of the next signal.
 				go fmt.Fprintln(notices, "filch: interrupted: starting no more commands and waiting for the running ones to finish; interrupt again to stop them")
 				continue
 			}
-			if s.Writing.Err() != nil && len(s.Impatient) == 0 {
-				s.Impatient <- struct{}{}
+			if s.OutputCtx.Err() != nil && len(s.RepeatedSignal) == 0 {
+				s.RepeatedSignal <- struct{}{}
 			}
 			s.abandon(cause)
 		}
@@ -100,7 +100,7 @@ var ErrNoMoreCommands = errors.New("no more commands will start")
 // precedence.
 func (s *Stopper) Outcome(err error) error {
 	cause := err
-	for _, ctx := range []context.Context{s.Feeding, s.Running, s.Writing} {
+	for _, ctx := range []context.Context{s.StartCtx, s.CommandCtx, s.OutputCtx} {
 		if c := context.Cause(ctx); c != nil && c != ErrNoMoreCommands {
 			cause = c
 		}
@@ -134,13 +134,13 @@ type writeResult struct {
 	err error
 }
 
-// UntilAbandoned wraps w, which must write to file, so that blocked writes return when the run is abandoned. It returns
+// CancelableWriter wraps w, which must write to file, so that blocked writes return when the run is abandoned. It returns
 // w unchanged if file is a regular file, because writes to a disk do not block indefinitely.
-func (s *Stopper) UntilAbandoned(w io.Writer, file *os.File) io.Writer {
+func (s *Stopper) CancelableWriter(w io.Writer, file *os.File) io.Writer {
 	if info, err := file.Stat(); err == nil && info.Mode().IsRegular() {
 		return w
 	}
-	return &cancelableWriter{ctx: s.Writing, w: w}
+	return &cancelableWriter{ctx: s.OutputCtx, w: w}
 }
 
 func (s *cancelableWriter) Write(p []byte) (int, error) {

@@ -66,7 +66,7 @@ filch accepts requests only while this command is running. A request expires aft
 			if err != nil {
 				return err
 			}
-			ctx, stop := cli.UntilSignal(cli.ContextOf(c))
+			ctx, stop := cli.SignalContext(cli.ContextOf(c))
 			defer stop()
 			return admit(ctx, client, listen, !quiet, c.InOrStdin(), c.OutOrStdout())
 		},

@@ -66,11 +66,11 @@ func AskToJoin(ctx context.Context, member, name string, in io.Reader, out io.Wr
 	return a.Invitation(last)
 }
 
-// dialAdmitServer connects to "filch admit" at member, which is HOST or HOST:PORT. If member is cli.AnyMember, it
+// dialAdmitServer connects to "filch admit" at member, which is HOST or HOST:PORT. If member is cli.DiscoverMember, it
 // searches the local network.
 func dialAdmitServer(ctx context.Context, member string, out io.Writer) (net.Conn, error) {
 	at := []string{member}
-	if member == cli.AnyMember {
+	if member == cli.DiscoverMember {
 		var err error
 		if at, err = discoverAdmitServer(ctx, out); err != nil {
 			return nil, err
@@ -96,7 +96,7 @@ func discoverAdmitServer(ctx context.Context, out io.Writer) ([]string, error) {
 	fmt.Fprintln(out, `looking for a cluster on the local network: run "filch admit" on one of its machines`)
 	ctx, cancel := context.WithTimeout(ctx, joinRequestTimeout)
 	defer cancel()
-	found, err := FindAdmitting(ctx, time.Second)
+	found, err := DiscoverAdmitServers(ctx, time.Second)
 	if err != nil {
 		return nil, fmt.Errorf("ask: %w: give the address of the machine that runs \"filch admit\", as in --ask 192.168.1.7", err)
 	}
@@ -111,9 +111,9 @@ func discoverAdmitServer(ctx context.Context, out io.Writer) ([]string, error) {
 	return nil, fmt.Errorf("ask: several machines are running \"filch admit\"; choose one with --ask ADDRESS: %s", strings.Join(names, ", "))
 }
 
-// FindAdmitting searches the local network for members that run "filch admit", and returns their addresses by name.
+// DiscoverAdmitServers searches the local network for members that run "filch admit", and returns their addresses by name.
 // After the first answer it waits for gracePeriod to collect more. It returns an error if ctx is done before then.
-func FindAdmitting(ctx context.Context, gracePeriod time.Duration) (map[string][]string, error) {
+func DiscoverAdmitServers(ctx context.Context, gracePeriod time.Duration) (map[string][]string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	entries := make(chan *zeroconf.ServiceEntry)
 	browsed := make(chan error, 1)

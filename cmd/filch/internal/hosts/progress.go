@@ -71,7 +71,7 @@ func (r *progressReport) drawStatusLine() {
 		all = append(all, name+" "+r.steps[name])
 	}
 	width, _ := render.TerminalSize(os.Stderr)
-	io.WriteString(r.stderr, render.ClearLine+render.CutLine(strings.Join(all, "   "), width-1))
+	io.WriteString(r.stderr, render.ClearLine+render.TruncateLine(strings.Join(all, "   "), width-1))
 }
 
 // printResult prints the result line of a machine, which is text, or err if that is not nil. It also removes the

@@ -13,23 +13,23 @@ import (
 // This file formats single values for tables. Colours only emphasise what the text already says, so a table without
 // colours loses no information.
 
-// A Tint is a colour or text style, given as the parameter of the ANSI escape sequence SGR (select graphic rendition).
+// A Style is a colour or text style, given as the parameter of the ANSI escape sequence SGR (select graphic rendition).
 // The eight basic colours follow the terminal's theme.
-type Tint string
+type Style string
 
 // The tints that tables use.
 const (
-	Bold     Tint = "1"
-	Faint    Tint = "2"
-	Inverted Tint = "7"
-	Red      Tint = "31"
-	Green    Tint = "32"
-	Yellow   Tint = "33"
-	Cyan     Tint = "36"
+	Bold     Style = "1"
+	Faint    Style = "2"
+	Inverted Style = "7"
+	Red      Style = "31"
+	Green    Style = "32"
+	Yellow   Style = "33"
+	Cyan     Style = "36"
 )
 
 // Apply returns text wrapped in the escape sequences that show it with the tint.
-func (t Tint) Apply(text string) string {
+func (t Style) Apply(text string) string {
 	if t == "" || text == "" {
 		return text
 	}
@@ -40,7 +40,7 @@ func (t Tint) Apply(text string) string {
 func WantsColour() bool { return os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" }
 
 // stateTints maps the states of jobs, tasks and nodes to their colours.
-var stateTints = map[string]Tint{
+var stateTints = map[string]Style{
 	control.JobFailed: Red, control.JobLost: Red, control.JobStuck: Red, control.JobCutOff: Red,
 	control.JobPaused: Yellow, control.JobCancelled: Yellow, control.StateSuspect: Yellow,
 	control.JobRunning: Cyan, control.JobDone: Green,
@@ -140,7 +140,7 @@ func AgeCell(then, now time.Time) Cell {
 }
 
 // Gauge draws a bar for a share between 0 and 1. The bar is full only at 1, and empty only at 0.
-func Gauge(share float64, width int, t Tint) string {
+func Gauge(share float64, width int, t Style) string {
 	filled := int(min(max(share, 0), 1) * float64(width))
 	if share > 0 && width > 1 {
 		filled = max(filled, 1)
@@ -155,7 +155,7 @@ const (
 )
 
 // FullnessTint returns green, yellow or red for the share of memory or disk space that is in use.
-func FullnessTint(share float64) Tint {
+func FullnessTint(share float64) Style {
 	switch {
 	case share >= redThreshold:
 		return Red
@@ -167,7 +167,7 @@ func FullnessTint(share float64) Tint {
 
 // PercentCell returns the cell for a share between 0 and 1. Unless width is 0, a gauge of that width precedes the
 // percentage.
-func PercentCell(share float64, width int, t Tint) Cell {
+func PercentCell(share float64, width int, t Style) Cell {
 	if width == 0 {
 		return Cell{fmt.Sprintf("%.0f%%", 100*share), share}
 	}

@@ -15,9 +15,9 @@ import (
 // ExplainedFailures are failures with the last line that the first failed task of each job has printed.
 type ExplainedFailures struct {
 	control.Failures
-	// LastWords maps the ID of a task to its last line of output. The line is "" if the task printed nothing, or if the
+	// LastOutputLines maps the ID of a task to its last line of output. The line is "" if the task printed nothing, or if the
 	// node refused to return the output.
-	LastWords map[string]string
+	LastOutputLines map[string]string
 }
 
 // Reason returns why the first failed task of a job failed. That is the reason that filch recorded, or else the task's
@@ -28,7 +28,7 @@ func (e *ExplainedFailures) Reason(f *control.FailedJob) string {
 	}
 	t := &f.First[0]
 	const maxRunes = 200
-	why := []rune(cmp.Or(firstLine(t.Reason), e.LastWords[t.ID], t.Runs))
+	why := []rune(cmp.Or(firstLine(t.Reason), e.LastOutputLines[t.ID], t.Runs))
 	return string(why[:min(len(why), maxRunes)])
 }
 
@@ -82,7 +82,7 @@ func (p Page) FailuresText(e *ExplainedFailures, members []control.Member, now t
 	if e.More > 0 {
 		text += fmt.Sprintf("%d more jobs failed: list a node's failed jobs with \"filch jobs --home NODE --state failed\"\n", e.More)
 	}
-	text += SilentNodesText(e.Silent, "cannot list this node's failures")
+	text += UnresponsiveNodesText(e.Silent, "cannot list this node's failures")
 	if e.Unasked > 0 {
 		text += fmt.Sprintf("%d more nodes were not queried and may also have failures\n", e.Unasked)
 	}
@@ -121,9 +121,9 @@ func JobsOfLostNode(l *control.LostNode) string {
 	return "home node of " + strings.Join(jobs, ", ")
 }
 
-// SilentNodesText returns a line for each of the first few nodes that did not answer. Each line includes consequence,
+// UnresponsiveNodesText returns a line for each of the first few nodes that did not answer. Each line includes consequence,
 // which tells the user what information is missing.
-func SilentNodesText(all []control.Silent, consequence string) (text string) {
+func UnresponsiveNodesText(all []control.Silent, consequence string) (text string) {
 	for i, s := range all {
 		if i == maxNodesListed {
 			return text + fmt.Sprintf("%d more nodes did not answer\n", len(all)-i)

@@ -57,8 +57,8 @@ func DiskCell(g *control.Gauges) Cell {
 	}
 }
 
-// DiskOutlook describes the free space of a disk, and when the disk is expected to be full.
-func DiskOutlook(g *control.Gauges) string {
+// DescribeDiskSpace describes the free space of a disk, and when the disk is expected to be full.
+func DescribeDiskSpace(g *control.Gauges) string {
 	text := formatBytes(g.DiskFreeBytes) + " of " + formatBytes(g.DiskSizeBytes) + " free"
 	if g.DiskFullSeconds != nil {
 		text += ", full in about " + formatEstimate(*g.DiskFullSeconds)
@@ -129,8 +129,8 @@ func deviceJobLabel(d control.HeldDevice) string {
 	return cmp.Or(d.Job, "held")
 }
 
-// HoldersCell returns a cell that names the jobs that use a node's devices, as in "0,1 train (vision); 2 free".
-func HoldersCell(g *control.Gauges) Cell {
+// DeviceJobsCell returns a cell that names the jobs that use a node's devices, as in "0,1 train (vision); 2 free".
+func DeviceJobsCell(g *control.Gauges) Cell {
 	var parts, free []string
 	for _, d := range groupDevices(g) {
 		part := strings.TrimPrefix(d.Name, "gpu=") + " " + deviceJobLabel(d)

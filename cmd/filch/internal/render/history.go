@@ -105,7 +105,7 @@ func (p Page) UsageTable(all control.Usage, by []string) string {
 		}
 	}
 	total := fmt.Sprintf("%s to %s, %d of %d nodes: %s core-hours, %s GPU-hours\n", Sanitize(all.From), Sanitize(all.To), all.Nodes, all.Nodes+len(all.Silent), formatHours(cores), formatHours(gpus))
-	return p.Table(columns, rows) + total + SilentNodesText(all.Silent, "this node's usage is not included")
+	return p.Table(columns, rows) + total + UnresponsiveNodesText(all.Silent, "this node's usage is not included")
 }
 
 // formatHours formats a number of hours with two decimals. It never rounds a positive number to 0.

@@ -161,8 +161,8 @@ func OpenJobs(work control.AllWork) (all []OpenJob) {
 	return all
 }
 
-// WorkTable draws a row for each job and run in the cluster, followed by notes on missing data.
-func (p Page) WorkTable(all control.AllWork) string {
+// ClusterJobTable draws a row for each job and run in the cluster, followed by notes on missing data.
+func (p Page) ClusterJobTable(all control.AllWork) string {
 	var rows [][]Cell
 	for _, j := range OpenJobs(all) {
 		rows = append(rows, []Cell{
@@ -179,7 +179,7 @@ func (p Page) WorkTable(all control.AllWork) string {
 			text += fmt.Sprintf("%s has %d more jobs that are not listed\n", Sanitize(n.Node), n.More)
 		}
 	}
-	text += SilentNodesText(all.Silent, "cannot list this node's jobs")
+	text += UnresponsiveNodesText(all.Silent, "cannot list this node's jobs")
 	if all.Unasked > 0 {
 		text += fmt.Sprintf("%d more nodes have jobs but were not queried\n", all.Unasked)
 	}

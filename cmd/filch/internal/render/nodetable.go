@@ -53,7 +53,7 @@ func (p Page) NodeTable(members []control.Member) string {
 			devices = append(devices, []Cell{TextCell(d.Name), TextCell(m.Name), TextCell(deviceJobLabel(d)), TextCell(d.For)})
 		}
 		if g.DiskFilling {
-			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", Sanitize(m.Name), DiskOutlook(&g))
+			notes += fmt.Sprintf("the disk of %s is filling up: %s\n", Sanitize(m.Name), DescribeDiskSpace(&g))
 		}
 	}
 	text := p.Table(nodeColumns, rows)

@@ -125,8 +125,8 @@ func ColumnWidths(columns []Column, rows [][]Cell, width int) []int {
 	return widths
 }
 
-// HeadCells returns the header row for columns.
-func HeadCells(columns []Column) []Cell {
+// HeaderCells returns the header row for columns.
+func HeaderCells(columns []Column) []Cell {
 	heads := make([]Cell, len(columns))
 	for i, c := range columns {
 		heads[i].Text = c.Head
@@ -161,8 +161,8 @@ type Page struct {
 // WideHelp is the help text of the flag --wide.
 const WideHelp = "print all columns and full names, even if the terminal is too narrow"
 
-// StdoutPage returns the Page for standard output. If wide is set, even a narrow terminal gets all columns.
-func StdoutPage(wide bool) (p Page) {
+// StdoutTerminal returns the Page for standard output. If wide is set, even a narrow terminal gets all columns.
+func StdoutTerminal(wide bool) (p Page) {
 	if !IsTerminal(os.Stdout) {
 		return p
 	}
@@ -176,8 +176,8 @@ func StdoutPage(wide bool) (p Page) {
 func (p Page) Table(columns []Column, rows [][]Cell) string {
 	widths := ColumnWidths(columns, rows, p.Width)
 	var b strings.Builder
-	for _, row := range append([][]Cell{HeadCells(columns)}, rows...) {
-		b.WriteString(CutLine(RowLine(columns, widths, row), p.Width) + "\n")
+	for _, row := range append([][]Cell{HeaderCells(columns)}, rows...) {
+		b.WriteString(TruncateLine(RowLine(columns, widths, row), p.Width) + "\n")
 	}
 	if !p.Colour {
 		return ansi.Strip(b.String())
@@ -185,8 +185,8 @@ func (p Page) Table(columns []Column, rows [][]Cell) string {
 	return b.String()
 }
 
-// CutLine truncates a line to the given width. A width of 0 means no limit.
-func CutLine(line string, width int) string {
+// TruncateLine truncates a line to the given width. A width of 0 means no limit.
+func TruncateLine(line string, width int) string {
 	if width <= 0 {
 		return line
 	}

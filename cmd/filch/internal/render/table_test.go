@@ -24,7 +24,7 @@ func TestNumbersStayBesideLongNames(t *testing.T) {
 		work := control.AllWork{Nodes: []control.Work{{Node: name, Jobs: []control.Job{j}}}}
 		for width := 60; width <= 200; width++ {
 			p := Page{Width: width, Colour: true}
-			for _, table := range []string{p.JobTable([]control.Job{j}), p.WorkTable(work)} {
+			for _, table := range []string{p.JobTable([]control.Job{j}), p.ClusterJobTable(work)} {
 				row := ansi.Strip(strings.Split(table, "\n")[1]) + "  "
 				if ansi.StringWidth(row) > width+2 || !strings.Contains(row, "  480000  ") || !strings.Contains(row, "  137  ") ||
 					width >= 80 && (!strings.Contains(row, "17  ") || !strings.Contains(row, "  10m-2.0h  ")) {

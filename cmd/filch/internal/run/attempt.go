@@ -76,7 +76,7 @@ func (c *client) claimOutcome(u *unfinishedRow) bool {
 // home. The report has no state if the command did not start because the run is ending, if it was preempted, or if a
 // peer supplied the outcome.
 func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
-	if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.Feeding) || !c.run.gates.throttle.Wait(c.run.stopper.Feeding) {
+	if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.StartCtx) || !c.run.gates.throttle.Wait(c.run.stopper.StartCtx) {
 		<-c.noMoreStarts // returning earlier would make the home start the row again
 		return end
 	}
@@ -94,7 +94,7 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 			c.run.stopper.Stop(err)
 		}
 	}
-	ctx := c.run.stopper.Running
+	ctx := c.run.stopper.CommandCtx
 	if c.run.distributor != nil {
 		c.mu.Lock()
 		ctx, u.cancel = context.WithCancel(ctx)
@@ -117,7 +117,7 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	case again:
 		discardOutput(f.result)
 		u.failedAttempts++
-	case f.result.State == task.Cancelled && ctx.Err() != nil && c.run.stopper.Running.Err() == nil:
+	case f.result.State == task.Cancelled && ctx.Err() != nil && c.run.stopper.CommandCtx.Err() == nil:
 		// The command was cancelled because a peer supplied the outcome.
 		discardOutput(f.result)
 		return core.Finished{}
@@ -163,10 +163,10 @@ func (c *client) runAttempt(ctx context.Context, f *finishedTask) (again, elsewh
 		if c.run.plan.removesTemplateCopies {
 			c.run.inputs.removeTemplateCopies(f.row)
 		}
-		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.Feeding.Err() == nil &&
+		elsewhere = c.run.distributor != nil && f.result.State == task.Failed && command.MayStartElsewhere(&f.result, true) && c.run.stopper.StartCtx.Err() == nil &&
 			// A command that did start may have consumed the run's standard input, so it cannot move.
 			(c.run.options.stdin == nil || errors.As(f.result.Err, new(*proc.StartError)))
-		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.Feeding.Err() == nil
+		again = !elsewhere && f.result.State == task.Failed && f.attempts != c.run.options.job.retries && c.run.stopper.StartCtx.Err() == nil
 	}
 	over := !again && !elsewhere
 	if over && f.result.State != task.Cancelled {

@@ -219,14 +219,14 @@ func (c *client) feedAndWait() error {
 	var err error
 	select {
 	case err = <-fed:
-	case <-c.run.stopper.Feeding.Done():
+	case <-c.run.stopper.StartCtx.Done():
 	}
 	c.endFeed()
 	select {
 	case <-c.allDone:
 		close(c.noMoreStarts) // a duplicate attempt of a row may be waiting for this
 		return err
-	case <-c.run.stopper.Feeding.Done():
+	case <-c.run.stopper.StartCtx.Done():
 	}
 	c.stopStarting()
 	c.cancelAll()
@@ -261,7 +261,7 @@ func (c *client) addRow(row parallel.Row) error {
 		c.mu.Unlock()
 		select {
 		case <-c.feedRoom:
-		case <-c.run.stopper.Feeding.Done():
+		case <-c.run.stopper.StartCtx.Done():
 		}
 		c.mu.Lock()
 	}
@@ -283,7 +283,7 @@ func (c *client) addRow(row parallel.Row) error {
 	}
 	c.mu.Unlock()
 	if fed {
-		return context.Cause(c.run.stopper.Feeding)
+		return context.Cause(c.run.stopper.StartCtx)
 	}
 	if u.session != nil {
 		return c.currentSession.addRow(row.Seq - 1)

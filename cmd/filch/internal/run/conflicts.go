@@ -24,7 +24,7 @@ func (d *distributor) applyChanges(c *client, o *outcome, index uint64, state ta
 	if changes.Len() == 0 {
 		return false, nil
 	}
-	mayRerun := o.MayRerun && d.run.stopper.Feeding.Err() == nil && !d.run.liveOutput.wasRead()
+	mayRerun := o.MayRerun && d.run.stopper.StartCtx.Err() == nil && !d.run.liveOutput.wasRead()
 	t, err := d.carry.folder.Apply(changes.Reader, state == task.Done, fmt.Sprint(index+1), mayRerun)
 	for _, name := range t.Secret {
 		if d.carry.isNewNotice(name) {

@@ -60,12 +60,12 @@ func (d *distributor) awaitEligibleNodes() error {
 	if len(absent(d.cluster.members)) == 0 {
 		return nil
 	}
-	awaitReturningNodes(d.run.stopper.Feeding, d.cluster.client, absent, func(format string, args ...any) {
+	awaitReturningNodes(d.run.stopper.StartCtx, d.cluster.client, absent, func(format string, args ...any) {
 		if !d.run.options.quiet {
 			fmt.Fprintf(d.run.streams.err, "filch: "+format+"\n", args...)
 		}
 	})
-	return context.Cause(d.run.stopper.Feeding)
+	return context.Cause(d.run.stopper.StartCtx)
 }
 
 // clusterResources returns the cluster-wide resources that the run's commands need. This machine's node manages these
@@ -203,7 +203,7 @@ func (d *distributor) watchIdleNodes(ctx context.Context, c *client) {
 		index, ok := c.newestRow()
 		return fmt.Sprintf("%s/%d", c.id, index+1), ok
 	}
-	w := cli.IdleWatch{Node: node, Task: newest, Say: func(text string) { d.run.notice("%s", text) }}
+	w := cli.IdleNodeWatcher{Node: node, Task: newest, Say: func(text string) { d.run.notice("%s", text) }}
 	why := w.Watch(ctx)
 	if why == nil {
 		return

@@ -102,7 +102,7 @@ func setUpAndExecute(x *execution, std streams) error {
 		return err
 	}
 	defer x.joblog.close()
-	if x.distributor, err = newDistributor(x.stopper.Feeding, x, runner); err != nil {
+	if x.distributor, err = newDistributor(x.stopper.StartCtx, x, runner); err != nil {
 		return err
 	}
 	defer x.distributor.close()
@@ -123,7 +123,7 @@ func setUpAndExecute(x *execution, std streams) error {
 	if x.options.runner == nil {
 		stdout = watchReader(std.out, x.stopper.Stop)
 	}
-	return x.execute(x.stopper.UntilAbandoned(stdout, std.out), x.stopper.UntilAbandoned(std.err, std.err))
+	return x.execute(x.stopper.CancelableWriter(stdout, std.out), x.stopper.CancelableWriter(std.err, std.err))
 }
 
 // execute sets up the output and runs the command of every row. setUpAndExecute must have prepared x. If commands
@@ -198,7 +198,7 @@ func (x *execution) writeResultsHeader(row parallel.Row) error {
 // wasCutShort reports whether the run ended before it had used all its inputs, while its output is still wanted.
 func (x *execution) wasCutShort() bool {
 	_, halted := x.halted()
-	return x.stopper.Writing.Err() == nil && (halted || x.stopper.Feeding.Err() != nil && x.stopper.Running.Err() == nil)
+	return x.stopper.OutputCtx.Err() == nil && (halted || x.stopper.StartCtx.Err() != nil && x.stopper.CommandCtx.Err() == nil)
 }
 
 // capacity returns the resources of this machine that the run may use with the given number of commands at a time. Each

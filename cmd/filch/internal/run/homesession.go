@@ -245,7 +245,7 @@ func (c *client) cancelAll() {
 	for _, h := range withPeers {
 		select {
 		case <-h.peersIdle:
-		case <-c.run.stopper.Running.Done():
+		case <-c.run.stopper.CommandCtx.Done():
 		}
 	}
 	for _, h := range posts {
@@ -256,7 +256,7 @@ func (c *client) cancelAll() {
 	for waited := false; len(withPeers) > 0; {
 		var impatient chan struct{}
 		if waited {
-			impatient = c.run.stopper.Impatient
+			impatient = c.run.stopper.RepeatedSignal
 		}
 		select {
 		case <-impatient:

@@ -245,7 +245,7 @@ func (c *client) feedAll() error {
 	if total > 0 {
 		c.run.setTotal(total)
 	}
-	for n := int64(0); c.run.stopper.Feeding.Err() == nil; n++ {
+	for n := int64(0); c.run.stopper.StartCtx.Err() == nil; n++ {
 		row, err := c.run.inputs.rows.Next()
 		if err == io.EOF {
 			if total == 0 {
@@ -279,7 +279,7 @@ func (c *client) feedAll() error {
 			return err
 		}
 	}
-	return context.Cause(c.run.stopper.Feeding)
+	return context.Cause(c.run.stopper.StartCtx)
 }
 
 // isAlreadyDone reports whether --resume or --resume-failed should skip row, because an earlier run completed it.

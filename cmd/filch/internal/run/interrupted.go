@@ -21,7 +21,7 @@ func (d *distributor) acceptInterrupted(c *client) {
 		return
 	}
 	d.carry.folder.WhenInterrupted(func(index uint64, receive func() (*proc.Capture, error)) {
-		if d.run.stopper.Writing.Err() == nil || !c.claimForPeer(index) {
+		if d.run.stopper.OutputCtx.Err() == nil || !c.claimForPeer(index) {
 			return
 		}
 		d.carry.pendingTransfers.Add(1)

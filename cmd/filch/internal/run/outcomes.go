@@ -100,7 +100,7 @@ func (d *distributor) commitLoop(c *client) {
 				o.release()
 				continue
 			}
-			if d.run.stopper.Writing.Err() != nil {
+			if d.run.stopper.OutputCtx.Err() != nil {
 				d.run.skipOutput(o.row.Row)
 			} else if err := d.commitOutcome(c, o); errors.Is(err, errDiscarded) {
 				o.release()

@@ -170,7 +170,7 @@ func (p *runPlan) start(ctx context.Context, command []string, sources []paralle
 		s.HandleSignals(o.activeDialect().firstInterruptKills, o.literal, notices)
 	}
 	if o.dryRun || o.host.shellQuote > 0 {
-		err = dryRun(s.Feeding, in, o, p.parset, jobs, s.UntilAbandoned(std.out, std.out))
+		err = dryRun(s.StartCtx, in, o, p.parset, jobs, s.CancelableWriter(std.out, std.out))
 	} else {
 		jobsOf := func(cpus int) int {
 			if n, err := o.concurrency(cpus, io.Discard); err == nil {

@@ -32,11 +32,11 @@ func TestTimekeeper(t *testing.T) {
 func TestPace(t *testing.T) {
 	p := startPacer{interval: time.Hour}
 	s := cli.NewStopper(t.Context())
-	if !p.wait(s.Feeding) {
+	if !p.wait(s.StartCtx) {
 		t.Error("the first one waits for nothing")
 	}
 	waited := make(chan bool)
-	go func() { waited <- p.wait(s.Feeding) }()
+	go func() { waited <- p.wait(s.StartCtx) }()
 	s.Finish(nil)
 	if <-waited {
 		t.Error("it started although the run was over")

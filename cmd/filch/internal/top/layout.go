@@ -79,7 +79,7 @@ func (p *panel) layoutColumns(width int, s sortOrder) (columns []render.Column, 
 // a blank separator, or shows the range of visible rows if some are hidden.
 func (p *panel) draw(width, rows int, selectedID string, s sortOrder) (lines []string) {
 	columns, widths := p.layoutColumns(width, s)
-	lines = []string{strings.Repeat(" ", leftMargin) + render.Bold.Apply(render.RowLine(columns, widths, render.HeadCells(columns)))}
+	lines = []string{strings.Repeat(" ", leftMargin) + render.Bold.Apply(render.RowLine(columns, widths, render.HeaderCells(columns)))}
 	at := slices.IndexFunc(p.rows, func(r panelRow) bool { return r.id == selectedID })
 	first := max(0, min(at-rows/2, len(p.rows)-rows))
 	for i := first; i < first+rows; i++ {

@@ -283,7 +283,7 @@ func (m *topModel) screenLines() []string {
 	lines = append(append(lines, make([]string, above)...)[:above], footer...)
 	for i, line := range lines {
 		if ansi.StringWidth(line) > width {
-			lines[i] = render.CutLine(line, width)
+			lines[i] = render.TruncateLine(line, width)
 		}
 	}
 	return lines

@@ -61,7 +61,7 @@ func (v *clusterState) troublePanel() panel {
 			ofNode(m.ID, name, nil, render.Red.Apply("no answer"), "the node may be down")
 		case m.State == control.StateAlive && g != nil:
 			if g.DiskFilling {
-				ofNode(m.ID, name, nil, render.Red.Apply("disk filling"), render.DiskOutlook(g))
+				ofNode(m.ID, name, nil, render.Red.Apply("disk filling"), render.DescribeDiskSpace(g))
 			}
 			if g.Slow && g.Speed != nil {
 				ofNode(m.ID, name, nil, render.Yellow.Apply("slow"), fmt.Sprintf("tasks take %.1f times as long as elsewhere", 1 / *g.Speed))
@@ -171,7 +171,7 @@ func (v *clusterState) nodePanel(gaugeWidth int) panel {
 			memory = render.PercentCell(share, gaugeWidth, render.FullnessTint(share))
 		}
 		p.rows = append(p.rows, panelRow{id: "node " + m.ID, node: m, detailScreen: &screenState{detailQuery: detailQuery{kind: screenCommands}, title: name, nodeID: m.ID}, cells: []render.Cell{
-			render.NodeCell(name), v.coresCell(m, 3*gaugeWidth), render.CPUCell(&g, gaugeWidth), memory, render.DiskCell(&g), render.SpeedCell(&g), render.LoadCell(m), render.HoldersCell(&g), render.TextCell(v.describeRunningJobs(m)),
+			render.NodeCell(name), v.coresCell(m, 3*gaugeWidth), render.CPUCell(&g, gaugeWidth), memory, render.DiskCell(&g), render.SpeedCell(&g), render.LoadCell(m), render.DeviceJobsCell(&g), render.TextCell(v.describeRunningJobs(m)),
 		}})
 	}
 	return p

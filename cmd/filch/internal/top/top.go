@@ -73,7 +73,7 @@ In the CORES column, each character stands for one core:
 				return err
 			}
 			if !render.IsTerminal(os.Stdout) || !render.IsTerminal(os.Stdin) {
-				return printTop(ctx, client, render.StdoutPage(false), c.OutOrStdout())
+				return printTop(ctx, client, render.StdoutTerminal(false), c.OutOrStdout())
 			}
 			client.Slow = nil // no notices are needed, because the screen shows the age of its data
 			now := time.Now()
@@ -137,7 +137,7 @@ func clusterPollers(c *control.Client) []pollFunc {
 		newPoller(func(v *clusterState) *pollResult[render.ExplainedFailures] { return &v.failures }, func(ctx context.Context) (render.ExplainedFailures, error) {
 			all, err := cli.ReadFailures(ctx, c, time.Time{})
 			if err == nil {
-				last = cli.ExplainFailures(ctx, c, all, last.LastWords)
+				last = cli.FetchLastOutputLines(ctx, c, all, last.LastOutputLines)
 			}
 			return last, err
 		}),

@@ -68,7 +68,7 @@ func busyCluster() clusterState {
 			First: []control.Task{{ID: "web0/1.1/5", Index: 5, Exit: new(3), Host: "web2"}},
 		}},
 		Lost: []control.LostNode{{Node: "web3", NodeID: "web3", At: began, Jobs: []control.Job{{ID: "web3/2.1", Name: "orphan", State: control.JobRunning, Tasks: 90, Done: 30}}}},
-	}, LastWords: map[string]string{"web0/1.1/5": "no such table"}}
+	}, LastOutputLines: map[string]string{"web0/1.1/5": "no such table"}}
 	return v
 }
 
