@@ -38,8 +38,9 @@ type feed struct {
 	closed bool
 	wake   chan struct{}
 
-	unanswered int         // parcels that the peer has not answered yet
-	silence    *time.Timer // resets the stream if an answer is overdue; nil until the stream is open
+	unanswered int           // parcels that the peer has not answered yet
+	silence    *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
+	received   time.Duration // when bytes last arrived from the peer, by Config.Clock
 }
 
 // A parcel is an entry in a feed's queue: either a fetch or a report with its outputs.
@@ -113,11 +114,12 @@ func (f *feed) expect() {
 	}
 }
 
-// heard restarts the silence timer after a record from the peer, or stops it if no answers are outstanding. last
-// indicates that the record completes an answer.
+// heard restarts the silence timer after bytes from the peer, or stops it if no answers are outstanding. last indicates
+// that the bytes complete an answer.
 func (f *feed) heard(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.received = f.d.config.Clock()
 	if last {
 		f.unanswered--
 	}
@@ -126,14 +128,21 @@ func (f *feed) heard(last bool) {
 	}
 }
 
-// take removes and returns the queued parcels. If ends is set and the queue is empty, it closes the feed.
-func (f *feed) take(ends bool) []parcel {
+// lastReceived returns when bytes last arrived from the peer.
+func (f *feed) lastReceived() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	q := f.queue
-	f.queue = nil
-	f.closed = ends && len(q) == 0
-	return q
+	return f.received
+}
+
+// take removes and returns the queued parcels. If idle is set, the queue is empty and no answer is outstanding, it
+// closes the feed.
+func (f *feed) take(idle bool) (queue []parcel, closed bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	queue, f.queue = f.queue, nil
+	f.closed = idle && len(queue) == 0 && f.unanswered == 0
+	return queue, f.closed
 }
 
 func (f *feed) run() {
@@ -198,8 +207,8 @@ func (f *feed) live() error {
 		case <-f.d.ctx.Done():
 			return ErrEnded
 		}
-		queue := f.take(ends)
-		if ends && len(queue) == 0 {
+		queue, closed := f.take(ends)
+		if closed {
 			return nil
 		}
 		for k, p := range queue {
@@ -267,7 +276,7 @@ func writeRecord(w *bufio.Writer, enc *wire.Encoder, r wire.Record) error {
 
 // read handles the peer's answers to fetches and its acknowledgements of outputs.
 func (f *feed) read(s Stream, version uint8) {
-	r := bufio.NewReaderSize(s, wire.MaxControl)
+	r := bufio.NewReaderSize(progressReader{s, func() { f.heard(false) }}, wire.MaxControl)
 	if _, err := f.d.readAnswer(f.key.peer, s, r, version); err != nil {
 		return
 	}
@@ -285,10 +294,10 @@ func (f *feed) read(s Stream, version uint8) {
 		rec, err := dec.Decode(buf)
 		if err == nil {
 			end, ok := rec.(wire.Missing)
-			f.heard(ok && end.N != wire.Alive)
 			if !ok {
 				g.arrived(f.d, len(buf))
 			} else if end.N != wire.Alive {
+				f.heard(true)
 				g.done(f.d, f.key.peer)
 			}
 			err = f.answer(rec, &long)
@@ -314,7 +323,7 @@ func (f *feed) answer(rec wire.Record, long *assembly) error {
 	case wire.Bodies:
 		f.d.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Lo, rec.Data)
 	case wire.Missing:
-		if f.key.kind == feedPush { // an acknowledgement of outputs needs no action
+		if f.key.kind == feedPush || rec.N == wire.Alive { // an acknowledgement or a sign of life needs no action
 			return nil
 		}
 		f.d.mail.put(mail{do: func(l *loop) { l.fetched(rec.N, rec.Why) }})
@@ -332,6 +341,20 @@ func (f *feed) answer(rec wire.Record, long *assembly) error {
 		return wire.Garbage("a reply does not match any request")
 	}
 	return nil
+}
+
+// A progressReader calls progress after each Read that returns bytes.
+type progressReader struct {
+	r        io.Reader
+	progress func()
+}
+
+func (p progressReader) Read(b []byte) (int, error) {
+	n, err := p.r.Read(b)
+	if n > 0 {
+		p.progress()
+	}
+	return n, err
 }
 
 type countingWriter struct {

@@ -2,6 +2,7 @@ package steal
 
 import (
 	"slices"
+	"time"
 
 	"github.com/filchsched/filch/steal/core"
 	"github.com/filchsched/filch/steal/wire"
@@ -32,7 +33,20 @@ func (l *loop) ask(from core.PeerID, job core.JobID, s core.Span, header, more b
 	l.fetching = append(l.fetching, f)
 	l.counts.fetches.Add(1)
 	l.feed(feedKey{from, feedFetch}, parcel{fetch: &wire.Fetch{N: f.n, Job: job, Span: s, Header: header}})
-	l.later(fetchPatience, func(l *loop) { l.fetched(f.n, "no answer") })
+	l.watchFetch(f.n, l.feeds[feedKey{from, feedFetch}], fetchPatience)
+}
+
+// watchFetch fails fetch number n once its feed has received nothing for fetchPatience, and first checks this after the
+// given delay. Bytes of earlier answers count as progress too, because the peer answers fetches in order.
+func (l *loop) watchFetch(n uint64, on *feed, after time.Duration) {
+	l.later(after, func(l *loop) {
+		pending := slices.ContainsFunc(l.fetching, func(f *fetching) bool { return f.n == n })
+		if left := on.lastReceived() + fetchPatience - l.now; pending && left > 0 {
+			l.watchFetch(n, on, left)
+			return
+		}
+		l.fetched(n, "no answer")
+	})
 }
 
 // prefetch requests the missing bodies of a grant before its tasks start.

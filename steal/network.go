@@ -63,11 +63,12 @@ const (
 	dialPatience = 5 * time.Second
 	// prefacePatience is the timeout for reading a peer's preface.
 	prefacePatience = 10 * time.Second
-	// feedPatience is how long a peer may be silent on a data stream while it owes an answer. With one acknowledgement
-	// per 256 KiB chunk, this allows for links down to about 20 KB/s.
+	// feedPatience is how long a peer may be silent on a data stream while it owes an answer.
 	feedPatience = 12 * time.Second
-	// fetchPatience is the timeout of a fetch.
+	// fetchPatience is how long a fetch may go without receiving a byte. There is no limit on its total duration.
 	fetchPatience = 5 * time.Second
+	// aliveEvery is the interval between the signs of life of a peer that is working on a request but cannot answer yet.
+	aliveEvery = 2 * time.Second
 	// headerLasts is the interval between sweeps. The header of a job with no held tasks stays cached for one to two
 	// intervals.
 	headerLasts = time.Minute
@@ -96,15 +97,24 @@ type relay struct {
 	done chan struct{}
 }
 
-// relay fetches the first bodies of s from their grantor, and waits until the fetch completes or fails.
-func (d *Driver) relay(job core.JobID, s core.Span) {
+// relay fetches the first bodies of s from their grantor, and waits until the fetch completes or fails. Meanwhile it
+// calls alive every aliveEvery.
+func (d *Driver) relay(job core.JobID, s core.Span, alive func()) {
 	r := &relay{job: job, span: s, done: make(chan struct{})}
 	if !d.mail.put(mail{do: func(l *loop) { l.beginRelay(r) }}) {
 		return
 	}
-	select {
-	case <-r.done:
-	case <-d.mail.done:
+	tick := time.NewTicker(aliveEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			alive()
+		case <-r.done:
+			return
+		case <-d.mail.done:
+			return
+		}
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
+	"io"
+	"time"
 
 	"github.com/filchsched/filch/exec/proc"
 	"github.com/filchsched/filch/steal/core"
@@ -47,6 +49,8 @@ type server struct {
 	enc  *wire.Encoder
 	used *credit
 
+	lastSign time.Duration // when the current record began to arrive or was last signalled; 0 before it begins
+
 	arriving map[arrival]*proc.Spool // incomplete outputs
 	whole    []wholeOutput           // complete outputs that are waiting for their report
 	booked   int64                   // bytes reserved for arriving and whole
@@ -66,9 +70,11 @@ type wholeOutput struct {
 func (v *server) serve(r *bufio.Reader) error {
 	dec := wire.NewDecoder()
 	var buf []byte
+	var in io.Reader = progressReader{r, v.receiving}
 	for {
 		var err error
-		if buf, err = wire.ReadRecord(r, buf, wire.MaxData); err != nil {
+		v.lastSign = 0
+		if buf, err = wire.ReadRecord(in, buf, wire.MaxData); err != nil {
 			return err
 		}
 		v.d.counts.dataIn.Add(uint64(len(buf)))
@@ -96,6 +102,23 @@ func (v *server) serve(r *bufio.Reader) error {
 			return err
 		}
 	}
+}
+
+// receiving sends a sign of life every aliveEvery while a single record is arriving. On a slow link, the sender would
+// otherwise time out before the record is complete and can be acknowledged.
+func (v *server) receiving() {
+	switch now := v.d.config.Clock(); {
+	case v.lastSign == 0:
+		v.lastSign = now
+	case now-v.lastSign >= aliveEvery:
+		v.lastSign = now
+		v.alive()
+	}
+}
+
+// alive tells the peer that its request is making progress.
+func (v *server) alive() {
+	_ = v.confirm(wire.Missing{N: wire.Alive}) // the writer keeps the error for the next answer
 }
 
 // confirm acknowledges outputs to their sender.
@@ -219,7 +242,7 @@ func (v *server) bodies(f *wire.Fetch) (why string) {
 		s := f.Span
 		s.Hi = min(s.Hi, s.Lo+maxAsked)
 		if header, data, ok = d.bodies.find(f.Job, s); !ok {
-			d.relay(f.Job, s)
+			d.relay(f.Job, s, v.alive)
 			header, data, ok = d.bodies.find(f.Job, s)
 		}
 		if !ok {

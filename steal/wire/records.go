@@ -62,7 +62,7 @@ type (
 )
 
 // Alive is the N of a Missing that acknowledges one chunk of an output. An N of 1 acknowledges the report that follows
-// the outputs, and completes the answer.
+// the outputs, and completes the answer. Alive is also sent as a sign of life while an answer is delayed.
 const Alive = 0
 
 // Names of chunks that are not outputs.
