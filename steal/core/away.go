@@ -1,5 +1,11 @@
 package core
 
+import (
+	"slices"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
 // This file handles grantors that have been silent for a long time or have left the cluster. Their tasks are stopped,
 // except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
 // return.
@@ -79,13 +85,19 @@ func (c *Core) abandon(u *uplink) {
 	u.heard = c.now
 }
 
-// left handles a peer that has left the cluster permanently, and stops the tasks held from it.
+// left handles a peer that has left the cluster permanently, and stops the tasks held from it. If the peer holds only
+// calls of functions, its lease ends at once. That is safe even if the news is stale, because a function may run twice
+// at the same time. A command must wait for the end of the lease.
 func (c *Core) left(p PeerID) {
 	if u := c.ups[p]; u != nil {
 		c.abandon(u)
 	}
 	if d := c.downs[p]; d != nil {
 		d.offers, d.cut = nil, true
+		notCalls := func(id JobID) bool { return c.jobs[id] == nil || c.jobs[id].terms.Kind != task.KindFunc }
+		if !d.empty() && !slices.ContainsFunc(d.order, notCalls) {
+			c.expire(d)
+		}
 	}
 	c.thief.forget(p)
 	c.lookElsewhere()

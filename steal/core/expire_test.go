@@ -253,3 +253,22 @@ func TestEstimatesOfManyFunctions(t *testing.T) {
 		t.Errorf("%d are remembered", n)
 	}
 }
+
+// TestOnlyCallsRestartWhenTheirHolderLeaves: the news may be stale, so a command waits for the end of its lease.
+func TestOnlyCallsRestartWhenTheirHolderLeaves(t *testing.T) {
+	for kind, restarts := range map[task.Kind]bool{task.KindFunc: true, task.KindProc: false} {
+		w := newConcert(t, map[PeerID]int{"home": 0, "thief": 1})
+		w.members()
+		w.pass(3 * time.Second)
+		w.submit("home", 1, Terms{Kind: kind, Estimate: time.Minute})
+		w.pass(time.Second)
+		if len(w.runs["thief"]) != 1 {
+			t.Fatalf("%s: %d tasks run at the thief", kind, len(w.runs["thief"]))
+		}
+		w.lost = between("home", "thief")
+		w.step("home", Left{"thief"})
+		if queued, _, _ := w.nodes["home"].Counts(w.runs["thief"][0].Piece.Job); (queued == 1) != restarts {
+			t.Errorf("%s: %d tasks are queued again", kind, queued)
+		}
+	}
+}
