@@ -255,7 +255,7 @@ func (l *loop) carry(e core.Effect) {
 	case core.JobDone:
 		delete(l.headers, e.Job)
 		l.config.Home.Told(e)
-	case core.Noted, core.Mark, core.CancelAccepted, core.Stopped, core.Unconfirmed, core.Wanted:
+	case core.Noted, core.Mark, core.CancelAccepted, core.Stopped, core.Unconfirmed, core.Wanted, core.Retried:
 		l.config.Home.Told(e)
 	case core.Prove:
 		l.prove(e)

@@ -144,6 +144,10 @@ func (c *Core) countFailure(j *job, end Commit) {
 		c.commit(j, end)
 		return
 	}
+	if j.terms.Kind == task.KindFunc {
+		end.Fails = j.noteAt(end.Piece.Lo).Fails
+		c.emit(Retried{end})
+	}
 	when := "it will be retried"
 	if rest := c.rest(j, end.Piece.Lo); rest > 0 {
 		when += " after " + rest.Round(time.Millisecond).String()

@@ -312,6 +312,8 @@ type (
 
 		MayRerun bool // the owner may discard the outcome with Rerun
 	}
+	// Retried reports a failure of a function that is not the task's outcome, because the task will be tried again.
+	Retried struct{ Failure Commit }
 	// Retain has what a task has printed kept, since the outcome may be committed later. Over: it is not.
 	Retain struct {
 		Piece Piece
@@ -371,6 +373,7 @@ func (Curtail) effect()        {}
 func (Leash) effect()          {}
 func (Submitted) effect()      {}
 func (Commit) effect()         {}
+func (Retried) effect()        {}
 func (Retain) effect()         {}
 func (Noted) effect()          {}
 func (Mark) effect()           {}
