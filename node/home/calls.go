@@ -375,7 +375,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 		taken++
 		var r reply
 		if m.State != task.Done {
-			r.err = failure(c.name, &m)
+			r.err = c.table.failure(c.name, &m)
 		}
 		if m.Values != nil { // of a failure, what its error wraps
 			r.value = m.Values[i-m.Piece.Lo]

@@ -1,6 +1,7 @@
 package home
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,9 @@ type TaskError struct {
 	Signal   int    // that ended a command; 0: none
 	Reason   string // what the function's error said, or why the task could not run
 	Stack    string // of a function that panicked
+
+	NodeName string // the name of Node; "" if it is not known
+	Tries    int    // how many attempts at this call have failed or were lost, including the last; 0 if that is not known
 
 	wraps error // what the function's error wraps; nil: nothing that is known here
 }
@@ -103,7 +107,40 @@ func (e *TaskError) Error() string {
 	if e.Node == "" {
 		return what
 	}
-	return fmt.Sprintf("%s (attempt %d, on %s)", what, e.Attempt, e.Node)
+	if e.Tries == 0 {
+		return fmt.Sprintf("%s (on %s)", what, cmp.Or(e.NodeName, e.Node))
+	}
+	return fmt.Sprintf("%s (attempt %d, on %s)", what, e.Tries, cmp.Or(e.NodeName, e.Node))
+}
+
+// failure is like the function failure, but also names the node that ran the call.
+func (t *Table) failure(function string, c *core.Commit) error {
+	err := failure(function, c)
+	if e, ok := err.(*TaskError); ok && t.NameOf != nil {
+		e.NodeName = t.NameOf(c.Host)
+	}
+	return err
+}
+
+// A RetryWatcher is a Live or LiveRange that wants to know of failures after which a call is tried again.
+type RetryWatcher interface {
+	// Retried is called by the driver with the call's index and its failure. It must not block.
+	Retried(index uint64, r Reply)
+}
+
+// retried passes a failure that is not final to its call.
+func (t *Table) retried(c *core.Commit) {
+	w, ok := t.WaitingCall(c.Piece.Job, c.Piece.Lo).(RetryWatcher)
+	record := t.record(c.Piece.Job)
+	if !ok || record == nil {
+		return
+	}
+	function, _ := record.header() // the header of a job of calls is the function's name
+	r := Reply{Err: t.failure(string(function), c), Node: c.Host, Attempt: c.Piece.Attempt, Ran: c.Ran}
+	if len(c.Values) == 1 {
+		r.Value = c.Values[0]
+	}
+	w.Retried(c.Piece.Lo, r)
 }
 
 // failure is what a call of a function that did not succeed returns.
@@ -115,7 +152,9 @@ func failure(function string, c *core.Commit) error {
 	if c.Exit == 0 && c.Reason == reasonCrashLimit {
 		kind = call.Lost
 	}
-	return Failed(function, c.Host, c.Piece.Attempt.N, kind, c.Reason)
+	e := Failed(function, c.Host, c.Piece.Attempt.N, kind, c.Reason)
+	e.Tries = int(c.Fails)
+	return e
 }
 
 // Failed is the error of a call that failed, wherever it ran.

@@ -278,7 +278,7 @@ func (r *Range) committed(c core.Commit, outputs []steal.Output) func() {
 func (r *Range) settle(c core.Commit, outputs []steal.Output) {
 	reply := Reply{Node: c.Host, Attempt: c.Piece.Attempt, Ran: c.Ran / time.Duration(max(1, c.Piece.Len()))}
 	if c.State != task.Done {
-		reply.Err = failure(r.name, &c)
+		reply.Err = r.table.failure(r.name, &c)
 	}
 	n := int64(c.Piece.Len())
 	here := c.State == task.Done && c.Host == r.ID.Home

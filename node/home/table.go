@@ -70,6 +70,8 @@ type Table struct {
 
 	// Wanted, if not nil, is told that offers of peers wait for work. It is set before Begin and must not block.
 	Wanted func()
+	// NameOf, if not nil, returns a node's name for error messages, or "". It is set before Begin and must not block.
+	NameOf func(core.PeerID) string
 	keeper atomic.Pointer[Keeper] // nil: none
 }
 
@@ -217,6 +219,9 @@ func (t *Table) Told(e core.Effect) {
 		id = e.Job
 	case core.JobDone:
 		id = e.Job
+	case core.Retried:
+		t.retried(&e.Failure)
+		return
 	case core.Wanted:
 		if t.Wanted != nil {
 			t.Wanted()
