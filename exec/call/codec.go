@@ -1,8 +1,10 @@
 package call
 
 import (
+	"bytes"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync"
 )
 
@@ -67,6 +69,7 @@ type valueCodec[T any] struct {
 	form    *dialect
 	plan    *plan
 	types   *Types
+	sorted  bool
 	holders sync.Pool // of *holder[T]
 }
 
@@ -85,7 +88,7 @@ func newCodec[T any](form *dialect, types *Types) Codec[T] {
 
 func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	h := c.holders.Get().(*holder[T])
-	h.value, h.enc = v, encoder{b: b, start: len(b), form: c.form, types: c.types, wide: c.plan.loose && !c.form.exact}
+	h.value, h.enc = v, encoder{b: b, start: len(b), form: c.form, types: c.types, sorted: c.sorted, wide: c.plan.loose && !c.form.exact}
 	defer func() {
 		if p := recover(); p != nil {
 			out, err = b, &ValueError{What: fmt.Sprintf("an encoder panicked: %v", p)}
@@ -125,6 +128,34 @@ func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
 		return v, err
 	}
 	return *to, nil
+}
+
+// Canonical returns a codec that is compatible with c and writes the entries of maps in a fixed order, so that equal
+// values have equal encodings. It has no effect on a custom codec, or on types that encode themselves.
+func Canonical[T any](c Codec[T]) Codec[T] {
+	plain, ok := c.(*valueCodec[T])
+	if !ok {
+		return c
+	}
+	sorted := &valueCodec[T]{form: plain.form, plan: plain.plan, types: plain.types, sorted: true}
+	sorted.holders.New = plain.holders.New
+	return sorted
+}
+
+// sortEntries sorts the encoded map entries at the end of b, which begin at the offsets in starts.
+func sortEntries(b []byte, starts []int) {
+	if len(starts) == 0 {
+		return
+	}
+	first := starts[0]
+	rest, entries := bytes.Clone(b[first:]), make([][]byte, len(starts))
+	for i, start := range slices.Backward(starts) {
+		rest, entries[i] = rest[:start-first], rest[start-first:]
+	}
+	slices.SortFunc(entries, bytes.Compare)
+	for _, entry := range entries {
+		first += copy(b[first:], entry)
+	}
 }
 
 // Guarded wraps a user-supplied codec so that its panics are returned as errors.

@@ -59,6 +59,7 @@ type encoder struct {
 	form     *dialect
 	types    *Types // types allowed in interfaces; exact form only
 	wide     bool   // integers keep the width of their type
+	sorted   bool   // the entries of maps are sorted; see Canonical
 }
 
 func (e *encoder) checkSize() error {

@@ -75,3 +75,8 @@ func (f *Finder) holds(t reflect.Type) bool {
 	f.may.Store(t, may)
 	return may
 }
+
+// Contains reports whether match returns true for t or for any type within t that would be encoded.
+func Contains(t reflect.Type, match func(reflect.Type) bool) bool {
+	return anyPart(t, make(map[reflect.Type]bool), match)
+}

@@ -272,7 +272,11 @@ func (m *compiler) mapping(p *plan, t reflect.Type) {
 			return err
 		}
 		k, x := reflect.New(kt).Elem(), reflect.New(et).Elem()
+		var starts []int // of the entries in e.b, if they are to be sorted
 		for at := v.MapRange(); at.Next(); {
+			if e.sorted && v.Len() > 1 {
+				starts = append(starts, len(e.b))
+			}
 			k.SetIterKey(at)
 			x.SetIterValue(at)
 			if err := key.encode(e, k); err != nil {
@@ -282,6 +286,7 @@ func (m *compiler) mapping(p *plan, t reflect.Type) {
 				return under(keyStep(k), err)
 			}
 		}
+		sortEntries(e.b, starts)
 		e.depth--
 		return e.checkSize()
 	}

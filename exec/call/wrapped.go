@@ -30,6 +30,27 @@ func (w *Wrapping) Unwrap() error { return w.Err }
 type wrapped struct {
 	Is []int    // numbers of sentinel errors
 	As [][]byte // error values, each encoded as an any in the exact form
+
+	PassedOn []PassedOn `msgpack:",omitempty"`
+}
+
+// A PassedOn holds known errors of another function, whose failure the failing function has wrapped or returned. Their
+// numbers and type names are those of the other function's Types.
+type PassedOn struct {
+	Function string // name and version
+	Known    []byte // the output of EncodeWrapped
+}
+
+// PassedOnIn returns the errors of other functions in the output of EncodeWrapped.
+func PassedOnIn(b []byte) []PassedOn { return decodeWrapped(b).PassedOn }
+
+// decodeWrapped decodes the output of EncodeWrapped. It returns the zero value if b is invalid.
+func decodeWrapped(b []byte) wrapped {
+	if len(b) == 0 || len(b) > 2*maxWrapped {
+		return wrapped{}
+	}
+	w, _ := MsgPack[wrapped]().Decode(b)
+	return w
 }
 
 // Wrapped returns the known errors that err is or wraps, or nil if there are none.
@@ -73,8 +94,9 @@ func (s *Types) wrappedValues(err error, all []error) []error {
 // maxKnown limits the number of known errors that wrappedValues collects from one error.
 const maxKnown = 64
 
-// EncodeWrapped encodes the result of Wrapped. It returns nil if none of the errors can be sent.
-func (s *Types) EncodeWrapped(known []error) []byte {
+// EncodeWrapped encodes the result of Wrapped, followed by as many errors of other functions as fit. It returns nil if
+// none of the errors can be sent.
+func (s *Types) EncodeWrapped(known []error, others ...PassedOn) []byte {
 	var w wrapped
 	values, left := Exact[any](s), maxWrapped
 	for _, err := range known {
@@ -85,7 +107,13 @@ func (s *Types) EncodeWrapped(known []error) []byte {
 			left -= len(b)
 		}
 	}
-	if len(w.Is)+len(w.As) == 0 {
+	for _, p := range others {
+		if size := len(p.Function) + len(p.Known); size <= left {
+			w.PassedOn = append(w.PassedOn, p)
+			left -= size
+		}
+	}
+	if len(w.Is)+len(w.As)+len(w.PassedOn) == 0 {
 		return nil
 	}
 	b, err := MsgPack[wrapped]().Append(nil, w)
@@ -109,13 +137,7 @@ func (s *Types) numberOf(err error) (n int, ok bool) {
 // DecodeWrapped decodes the output of EncodeWrapped from another process. It omits errors that this process does not
 // know.
 func (s *Types) DecodeWrapped(b []byte) (known []error) {
-	if len(b) == 0 || len(b) > 2*maxWrapped {
-		return nil
-	}
-	w, err := MsgPack[wrapped]().Decode(b)
-	if err != nil {
-		return nil
-	}
+	w := decodeWrapped(b)
 	for _, n := range w.Is {
 		for _, k := range s.known {
 			if k.number == n {
