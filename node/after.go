@@ -5,33 +5,43 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/gossip"
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has calls whose argument is the result of another call (After). Between two such calls a large value does not go by way of the caller's node: it stays with the
-// node that made it (held.go), and the next call prefers that node for a second. If another node takes the call, it fetches the value from there.
+// This file implements calls whose argument is the result of other calls. A large result does not pass through the
+// caller's node: it stays with the node that computed it (package retained), and the next call prefers that node for a
+// second. If another node takes the call, it fetches the result directly.
 //
-// A node can be lost with what it has. Then the call that made the value runs again, on the result of the call before it, and so on, back to a value that the caller's
-// node has. To bound that work, the caller's node fetches a copy whenever copyAfter of work would be lost; calls do not wait for the copy.
-//
-// Rejected: to give back what nodes hold (a message for each step; they forget by themselves); two copies of each result (moves every one).
+// If a result is lost, its call runs again, and so do the earlier calls whose results are lost too. To limit that work,
+// the caller's node fetches a copy in the background whenever copyAfter of work is at stake. A step therefore refers to
+// the sources of its inputs, but not to their futures: a result is kept only while the program can reach its future.
 
 const (
 	copyAfter = 10 * time.Second
-	// stepCost is what a call counts for at least, so that a long chain of short ones is cut, too.
+	// stepCost is the least work that a call counts for, so that a long chain of short calls is copied too.
 	stepCost = time.Millisecond
 )
 
-// After calls the function with the result of another call, as soon as there is one, and returns the new call's Future at once. If the other call fails, so does this one,
-// with the same error. Options count from when the call begins. A chain of calls:
+// ErrResultChanged is the error for a result of [Func.After] that was lost after a call had received it, and that had a
+// different value when it was computed again.
+var ErrResultChanged = errors.New("a lost result was computed again, and differs from the value that was already used")
+
+// After calls the function with the result of another call, as soon as there is one, and returns the new call's Future
+// at once. If the other call fails, so does this one, with the same error. Options count from when the call begins. Use
+// [All] or [Both] to wait for several calls. This is a chain of calls:
 //
 //	state := node.Ready(first)
 //	for range 1000 {
@@ -39,9 +49,12 @@ const (
 //	}
 //	last, err := state.Wait(ctx)
 //
-// A result of 64 KiB or more that another node made for After, not for Go, stays there until a call or Wait needs it elsewhere. The next call prefers that node for a second. If
-// the node is lost, what it had made is computed again: functions may run more than once, here as elsewhere. As any argument, the value is read-only. A node
-// keeps such results in up to an eighth of its memory, those that a call has used for ten seconds, others for ten minutes.
+// A result of 64 KiB or more stays on the node that computed it until a call or Wait needs it elsewhere, and the next
+// call prefers that node for a second. Like any argument, the value is read-only. The node keeps the result while its
+// Future is reachable, in up to an eighth of its memory, and hands it to the caller's node if it shuts down gracefully.
+//
+// If the result is evicted or its node is lost, the function runs again. A Future never has two values: if the result
+// had been passed to a call and the new one is encoded differently, Wait and later calls fail with ErrResultChanged.
 func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallOption) *Future[R] {
 	if n == nil {
 		n = Here(ctx)
@@ -54,211 +67,304 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 	case !n.isReady():
 		return failed[R](errNotReady)
 	case a == nil:
-		return failed[R](errors.New("cannot wait for a Future that is nil"))
+		return failed[R](errNilFuture)
 	}
 	if opt, err := f.d.options(o); err != nil || opt.durable != "" {
 		return failed[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &step[A, R]{f: f, node: n, options: o, making: make(chan struct{}, 1)}
+	s := &step[A, R]{f: f, node: n, options: o, bringing: make(chan struct{}, 1)}
 	own, cancel := context.WithCancelCause(ctx)
 	future := new(Future[R])
-	future.far = &far[R]{made: s, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
+	future.far = &far[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
 	n.work.watch(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { cancel(ErrDraining) })()
-		s.begin(own, a)
+		future.err = s.begin(own, a, future)
 		cancel(nil)
 		future.settle()
 	})
 	return future
 }
 
-// A made value is the result of a call of After that has ended.
-type made[R any] interface {
-	// place returns the node that has the value and the key under which it does; none: the value is here.
-	place(ctx context.Context) (heldRef, R, error)
-	// value returns the value. If it is lost, the call runs again.
-	value(ctx context.Context) (R, error)
-	// work returns about how long it takes to make the value again.
-	work() time.Duration
-}
+var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
-// A step is a call of After, with what it has made.
+// A step is a call of After. Once the call has ended, it is the source of the result.
 type step[A, R any] struct {
-	f       Func[A, R]
-	node    *Node
-	options []CallOption
-	making  chan struct{} // held while the call runs again
+	f        Func[A, R]
+	node     *Node
+	options  []CallOption
+	bringing chan struct{}             // held while the result is fetched or computed again
+	running  atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
-	mu     sync.Mutex // guards what follows; it is held for moments only
-	before *Future[A] // nil: not needed any more
-	at     heldRef    // where the result lies; zero: here only
-	here   bool       // result is the value
-	result R
-	err    error
-	took   time.Duration // to make it, from the last value before it that is here
+	mu      sync.Mutex // guards the fields below; never held during a call or a transfer
+	input   source[A]  // nil once the result is here
+	at      heldRef    // where another node keeps the result; zero if none does
+	digest  retained.Digest
+	used    bool  // a call has been told where the result is
+	changed error // the result was computed again and differed
+	here    bool  // result and err are final
+	result  R
+	err     error
+	stake   stake
 }
 
-// begin waits for the call before, runs this one, and has its result copied if much work could be lost.
-func (s *step[A, R]) begin(ctx context.Context, before *Future[A]) {
+// begin waits for the input and runs the call for the first time. It returns the call's error.
+func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Future[R]) error {
+	defer runtime.KeepAlive(before) // its result must be kept until the call has ended
 	if err := before.until(ctx); err != nil {
-		s.has(heldRef{}, *new(R), err)
-		return
+		s.keepHere(*new(R), err)
+		return err
 	}
-	start := time.Now()
-	at, v, err := s.run(ctx, before, true)
-	if err != nil || at == (heldRef{}) {
-		s.has(at, v, err)
-		return
+	input, start := before.source(), time.Now()
+	stays, v, err := s.run(ctx, input, func(r retained.Receipt) {
+		exchangeOf(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
+	})
+	if stays == nil {
+		s.keepHere(v, err)
+		return err
 	}
-	took := before.work() + max(stepCost, time.Since(start))
-	if took > copyAfter {
-		took = 0 // the calls behind this one need no copy for what came before
-		defer s.node.work.watch(s.copyHere)
+	stake := input.atStake().add(max(stepCost, time.Since(start)), &s.node.held.work)
+	needsCopy := stake.work > copyAfter
+	if needsCopy {
+		stake.work = 0 // later calls need no copy for the work up to here
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.before, s.at, s.took = before, at, took
+	s.input, s.at, s.digest, s.stake = input, stays.at, stays.digest, stake
+	s.mu.Unlock()
+	if stays.digest == (retained.Digest{}) { // an earlier release may drop the result at any time, and sends no digest
+		_ = s.fetch(ctx)
+	} else if needsCopy {
+		s.node.work.watch(func() { _ = s.fetch(s.node.work.table.Life()) })
+	}
+	return nil
 }
 
-// has records that this node has the value, or why there is none, and where it lies besides. The calls before this one are not needed any more.
-func (s *step[A, R]) has(at heldRef, v R, err error) {
+// keepHere records the final value or error, unless there already is one.
+func (s *step[A, R]) keepHere(v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at, s.here, s.result, s.err, s.before, s.took = at, true, v, err, nil, 0
+	s.keepHereLocked(v, err)
 }
 
-// run runs the call where its argument lies, or near that. stay: a large result stays with the node that has made it.
-func (s *step[A, R]) run(ctx context.Context, before *Future[A], stay bool) (at heldRef, v R, err error) {
-	plain := s.node.hasFirstRelease()
-	for again := plain; ; again = true {
-		var from heldRef
-		var a A
-		if from, a, err = before.place(ctx); from.node != "" && (again || !s.node.isThere(from)) {
-			from = heldRef{}
-			a, err = before.Wait(ctx)
-		}
+func (s *step[A, R]) keepHereLocked(v R, err error) {
+	if !s.here {
+		s.here, s.result, s.err, s.input, s.stake = true, v, err, nil, stake{}
+	}
+}
+
+// run runs the call, preferably where most of its input is. If claim is not nil, a large result may stay on the node
+// that computes it; run then calls claim, and returns the result's location instead of its value.
+func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retained.Receipt)) (stays *staysThere, v R, err error) {
+	x := exchangeOf(s.node)
+	byValue := false          // the input must be sent with the call
+	var gone map[heldRef]bool // inputs that their nodes no longer have
+	plain := hasFirstRelease(s.node)
+	for {
+		a, holes, err := resolve(ctx, input, func(at heldRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
 		if err != nil {
-			return at, v, err
+			return nil, v, err
 		}
-		placed := func(o *callOptions) {
-			if o.from = from; from.node != "" {
-				o.source = func(ctx context.Context) (any, error) { return before.Wait(ctx) }
-			}
-			if stay && !plain {
-				rand.Read(o.keep[:]) // never fails
-			}
+		if plain {
+			claim = nil
 		}
-		v, err = s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...).Wait(ctx)
-		if stays := (*staysThere)(nil); errors.As(err, &stays) {
-			return stays.at, v, nil
+		v, err = s.call(ctx, input, a, holes, claim)
+		if stays, ok := err.(*staysThere); ok || err == nil {
+			s.running.Store(nil)
+			return stays, v, nil
 		}
 		switch {
-		case !plain && errors.Is(err, ErrArgument): // a node of an earlier release does not know where to get it
+		case !plain && errors.Is(err, ErrArgument): // an earlier release, or a node that cannot decode an input
 			plain = true
-		case again || !errors.Is(err, call.ErrGone):
-			return at, v, err
+		case len(holes) == 0 || !errors.Is(err, call.ErrGone):
+			return nil, v, err
+		default:
+			known := len(gone)
+			gone = findGone(ctx, x, holes, gone)
+			byValue = len(gone) == known // the node that took the call cannot reach an input
 		}
 	}
 }
 
-// hasFirstRelease reports whether a member refuses calls with what After adds. Later releases that know nothing of After skip most of it.
-func (n *Node) hasFirstRelease() bool {
+// call makes one call with the argument a, whose holes the executing node has to fill.
+func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hole, claim func(retained.Receipt)) (R, error) {
+	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
+	var from heldRef
+	var inputs string
+	switch {
+	case len(holes) == 1 && len(holes[0].path) == 0:
+		from = holes[0].at
+	case len(holes) > 0:
+		local, _ := s.f.d.args.Append(nil, a) // the call itself reports an error
+		from.node, inputs = mostBytes(string(s.node.peer()), int64(len(local)), holes), encodeHoles(holes)
+	}
+	placed := func(o *callOptions) {
+		o.from, o.step = from, stepOptions{inputs, claim}
+		if claim != nil {
+			rand.Read(o.keep[:]) // never fails
+		}
+		if len(holes) == 0 {
+			return
+		}
+		o.source = func(ctx context.Context) (any, error) {
+			a, err := valueOf(ctx, input)
+			if err != nil && ctx.Err() == nil {
+				lost.Store(&err)
+			}
+			return a, err
+		}
+	}
+	future := s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...)
+	s.running.Store(future)
+	v, err := future.Wait(ctx)
+	if why := lost.Load(); why != nil && errors.As(err, new(*TaskError)) {
+		return v, *why
+	}
+	return v, err
+}
+
+// stepOptions are what After adds to a call, besides callOptions.from, source and keep.
+type stepOptions struct {
+	holes string                 // the encoded holes of the argument; if set, callOptions.from only names a preferred node
+	claim func(retained.Receipt) // called by the driver if the result stays on another node; must not block
+}
+
+// hasFirstRelease reports whether a member refuses calls with what After adds. Later releases that know nothing of
+// After skip most of it.
+func hasFirstRelease(n *Node) bool {
 	return n.network != nil && slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
 		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
 	})
 }
 
-// place implements made.
-func (s *step[A, R]) place(context.Context) (heldRef, R, error) {
+// lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
+func (s *step[A, R]) lastFailure() error {
+	if f := s.running.Load(); f != nil {
+		return f.lastFailure()
+	}
+	return nil
+}
+
+// locate implements source.
+func (s *step[A, R]) locate(l *layout, path []int) (v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.at, s.result, s.err
+	byValue := s.here && len(path) > 0 && s.digest == retained.Digest{} // an earlier release serves only whole arguments
+	switch {
+	case s.at != heldRef{} && !byValue && l.usable(s.at):
+		s.used = true
+		l.holes = append(l.holes, hole{at: s.at, function: s.f.d.wire, path: slices.Clone(path), size: s.digest.Size, copied: s.here})
+	case s.here:
+		return s.result, s.err
+	default:
+		l.missing = append(l.missing, s.bring)
+	}
+	return v, nil
 }
 
-// value implements made.
-func (s *step[A, R]) value(ctx context.Context) (v R, err error) {
+// atStake implements source.
+func (s *step[A, R]) atStake() stake {
 	s.mu.Lock()
-	at, here, v, err := s.at, s.here, s.result, s.err
-	s.mu.Unlock()
-	if here {
-		return v, err
-	}
-	if v, err = s.fetch(ctx, at); err == nil {
-		s.has(at, v, nil)
-		return v, nil
-	}
-	if no := (*refusal)(nil); errors.As(err, &no) { // calls there can still have it
-		return v, home.Failed(s.f.d.wire, core.PeerID(at.node), 0, call.BadResult, "the result cannot be sent from the node that computed it: "+no.why)
-	}
-	return s.makeAgain(ctx)
+	defer s.mu.Unlock()
+	return s.stake
 }
 
-// makeAgain runs the call again, since its result is lost, unless another caller has had it run meanwhile.
-func (s *step[A, R]) makeAgain(ctx context.Context) (v R, err error) {
+// bring makes the result available on this node. If it cannot be fetched, the call runs again.
+func (s *step[A, R]) bring(ctx context.Context) error {
 	select {
-	case s.making <- struct{}{}:
-		defer func() { <-s.making }()
+	case s.bringing <- struct{}{}:
+		defer func() { <-s.bringing }()
 	case <-ctx.Done():
-		return v, whyOver(ctx)
+		return whyOver(ctx)
+	}
+	err := s.fetch(ctx)
+	if err == nil || errors.Is(err, ErrResult) { // calls on its node can still use a result that cannot be sent
+		return err
 	}
 	s.mu.Lock()
-	before, here, v, err := s.before, s.here, s.result, s.err
+	input, changed := s.input, s.changed
 	s.mu.Unlock()
-	if here {
-		return v, err
+	switch {
+	case input == nil: // a copy has arrived meanwhile
+		return nil
+	case changed != nil:
+		return changed
 	}
-	if _, v, err = s.run(ctx, before, false); ctx.Err() != nil {
-		return v, whyOver(ctx) // another caller may wait longer
+	_, v, err := s.run(ctx, input, nil)
+	if err != nil { // not final: another caller may wait longer, or find a node that can run the call
+		return err
 	}
-	if err == nil { // else the next caller may find a node that can run it
-		s.has(heldRef{}, v, nil)
-	}
-	return v, err
+	return s.recomputed(v)
 }
 
-// work implements made.
-func (s *step[A, R]) work() time.Duration {
+// recomputed records the result of a repeated call, unless it contradicts a value that has been used.
+func (s *step[A, R]) recomputed(v R) error {
+	b, err := s.f.d.canonical.Append(nil, v)
+	digest := retained.DigestOf(b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.took
+	if !s.here && s.used && s.digest != (retained.Digest{}) && (err != nil || digest != s.digest) {
+		s.changed = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.shown(), ErrResultChanged)
+		return s.changed
+	}
+	s.at = heldRef{}
+	s.keepHereLocked(v, nil)
+	return nil
 }
 
-// fetch brings the value here.
-func (s *step[A, R]) fetch(ctx context.Context, at heldRef) (v R, err error) {
-	b, err := s.node.fetchHeld(ctx, at, "")
+// fetch copies the result to this node, unless it is here already.
+func (s *step[A, R]) fetch(ctx context.Context) error {
+	s.mu.Lock()
+	at, here := s.at, s.here
+	s.mu.Unlock()
+	if here {
+		return nil
+	}
+	d := s.f.d
+	b, err := exchangeOf(s.node).Fetch(ctx, at.node, at.key, "")
+	if no, ok := err.(*retained.Refusal); ok {
+		why := "the result cannot be sent from the node that computed it: " + no.Reason
+		return withNodeName(s.node, home.Failed(d.wire, core.PeerID(at.node), 0, call.BadResult, why))
+	}
 	if err != nil {
-		return v, err
+		return err
 	}
-	return s.f.d.result.Decode(b)
+	v, err := d.result.Decode(b)
+	if err == nil {
+		s.keepHere(v, nil)
+	}
+	return err
 }
 
-// copyHere fetches a copy while the value stays where it is. Without one, the call runs again if its result is needed.
-func (s *step[A, R]) copyHere() {
-	ctx := s.node.work.table.Life()
-	at, _, _ := s.place(ctx)
-	if v, err := s.fetch(ctx, at); err == nil {
-		s.has(at, v, nil)
-	}
+// A staysThere is the outcome of a call whose result has stayed on the node that ran it.
+type staysThere struct {
+	at     heldRef
+	digest retained.Digest // zero if that node runs an earlier release
 }
-
-// A staysThere is the outcome of a call whose result has stayed at the node that ran it.
-type staysThere struct{ at heldRef }
 
 func (s *staysThere) Error() string { return "the result is stored on node " + s.at.node }
 
-// place returns the result, or where it lies.
-func (f *Future[R]) place(ctx context.Context) (at heldRef, v R, err error) {
-	if f.far != nil && f.far.made != nil {
-		return f.far.made.place(ctx)
-	}
-	v, err = f.Wait(ctx)
-	return at, v, err
+// A futureClaim is a retained.Claim that lasts while the Future of a step is reachable.
+type futureClaim[A, R any] struct {
+	future weak.Pointer[Future[R]]
+	key    heldKey
 }
 
-// work returns about how long it takes to make a result again that is not here.
-func (f *Future[R]) work() time.Duration {
-	if f.far != nil && f.far.made != nil {
-		return f.far.made.work()
+// Wanted implements retained.Claim.
+func (c futureClaim[A, R]) Wanted() bool { return c.future.Value() != nil }
+
+// TakeOver implements retained.Claim.
+func (c futureClaim[A, R]) TakeOver(ctx context.Context) bool {
+	f := c.future.Value()
+	if f == nil || f.until(ctx) != nil {
+		return false
 	}
-	return 0
+	s := f.far.source.(*step[A, R])
+	if s.node.leaving.Load() || s.fetch(ctx) != nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.at.key == c.key {
+		s.at = heldRef{} // later calls must not wait for the node that is leaving
+	}
+	return true
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -96,6 +97,7 @@ type outside[A, R any] struct {
 	from        heldRef                            // where the argument lies; zero: in arg
 	source      func(context.Context) (any, error) // brings it here
 	key         heldKey                            // under which the result may stay where it is made; zero: it comes here
+	step        stepOptions                        // of After
 	done        func()                             // called behind the future; nil: nothing
 	leave       func()                             // gives up its place in a bound; nil: it has none
 }
@@ -107,8 +109,8 @@ func newOutside[A, R any](d *definition[A, R], n *Node, a A) *outside[A, R] {
 		if err != nil {
 			return v, d.why(err, b)
 		}
-		if u.key != (heldKey{}) && string(b) == string(u.key[:]) {
-			return v, &staysThere{heldRef{u.far.from, u.key}}
+		if r, ok := retained.ParseReceipt(u.key, b); ok {
+			return v, &staysThere{heldRef{u.far.from, r.Key}, r.Digest}
 		}
 		v, err = d.decoded(n, u.by, b)
 		u.files = nil
@@ -142,8 +144,11 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 	u.deadline, _ = ctx.Deadline()
 	calls, by, err := d.callsOf(ctx, n, above, o)
 	if err == nil {
-		if u.by, u.from, u.source = by, o.from, o.source; by == &d.codecs {
+		if u.by, u.from, u.source, u.step = by, o.from, o.source, o.step; by == &d.codecs {
 			u.key = o.keep
+		}
+		if u.step.holes != "" {
+			u.from = heldRef{}
 		}
 		err = u.encodeNow(o)
 	}
@@ -323,6 +328,7 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt,
 // release could change go to nodes that know the exact form, and to others only if nodes are asked for (At, Require) of which none
 // knows it, with an argument that arrives as it is.
 func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
+	o.Where.On, o.Where.Avoid = withoutDeadNamesakes(n, o.Where.On), withoutDeadNamesakes(n, o.Where.Avoid)
 	t, err := o.terms(n, d.wire)
 	if d.first == nil || !errors.Is(err, ErrNoCapableNode) {
 		return t, &d.codecs, err
@@ -356,7 +362,7 @@ func (d *definition[A, R]) decoded(n *Node, by *codecs[A, R], b []byte) (R, erro
 
 // Encode implements home.Live.
 func (u *outside[A, R]) Encode(b []byte) ([]byte, error) {
-	e := envelope{depth: u.depth, parent: u.id, traceparent: u.traceparent, keep: u.key, from: u.from}
+	e := envelope{depth: u.depth, parent: u.id, traceparent: u.traceparent, keep: u.key, claims: true, from: u.from, holes: u.step.holes}
 	if !u.deadline.IsZero() {
 		e.left = max(1, time.Until(u.deadline))
 	}
@@ -400,11 +406,21 @@ func (u *outside[A, R]) Run(ctx context.Context, t *function.Task) error {
 		u.far.mu.Unlock()
 		return nil
 	}
-	wraps := u.d.known().AsElsewhere(err)
+	wraps := u.d.knownIn(err)
 	u.far.mu.Lock()
 	u.wraps = wraps
 	u.far.mu.Unlock()
-	return err
+	return classified(ctx, err)
+}
+
+// Retried implements home.RetryWatcher.
+func (u *outside[A, R]) Retried(_ uint64, r home.Reply) {
+	u.far.mu.Lock()
+	defer u.far.mu.Unlock()
+	if r.Node == u.node.peer() {
+		r.Err = home.Wrapping(r.Err, u.wraps)
+	}
+	u.far.lastFailure = func() error { return u.d.why(r.Err, r.Value) }
 }
 
 // keep implements fileKeeper.
@@ -417,6 +433,9 @@ func (u *outside[A, R]) keep(files []*fileRef) {
 // Settle implements home.Live.
 func (u *outside[A, R]) Settle(r home.Reply) {
 	f := &u.Future
+	if receipt, ok := retained.ParseReceipt(u.key, r.Value); ok && r.Err == nil {
+		u.step.claim(receipt) // before the keeper learns that the outcome is recorded, and may ask about it
+	}
 	u.far.mu.Lock()
 	switch {
 	case r.Err != nil:

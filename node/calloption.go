@@ -29,6 +29,7 @@ type callOptions struct {
 	from   heldRef
 	source func(context.Context) (any, error)
 	keep   heldKey
+	step   stepOptions
 
 	rest    time.Duration
 	longest time.Duration // rest

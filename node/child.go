@@ -148,7 +148,14 @@ func (d *definition[A, R]) failure(at *attempt, err error) error {
 	if errors.As(err, &is) && is.Function == d.shown() && err == error(is) {
 		return err // of a call that it passes on
 	}
-	return home.Wrapping(home.Failed(d.wire, at.node.peer(), Attempt(at).N, call.KindOf(err), err.Error()), d.known().AsElsewhere(err))
+	return home.Wrapping(d.childFailed(at, call.KindOf(classified(at, err)), err.Error()), d.knownIn(err))
+}
+
+// childFailed returns the error of a child that ran on its parent's node. Such a child is tried only once.
+func (d *definition[A, R]) childFailed(at *attempt, kind call.Failure, reason string) *TaskError {
+	e := home.Failed(d.wire, at.node.peer(), Attempt(at).N, kind, reason)
+	e.NodeName, e.Tries = at.node.config.Name, 1
+	return e
 }
 
 func (d *definition[A, R]) panicked(at *attempt, v any) error {
@@ -156,11 +163,11 @@ func (d *definition[A, R]) panicked(at *attempt, v any) error {
 		v = exec.ErrGoexit
 	}
 	if err, ok := v.(error); ok && errors.Is(err, exec.ErrTooDeep) { // of the engine, which knows the size of the stack
-		return home.Failed(d.wire, at.node.peer(), Attempt(at).N, call.TooDeep, home.ErrTooDeep.Error())
+		return d.childFailed(at, call.TooDeep, home.ErrTooDeep.Error())
 	}
 	stack := string(debug.Stack())
 	if _, after, ok := strings.Cut(stack, "panic("); ok {
 		stack = "panic(" + after
 	}
-	return home.Failed(d.wire, at.node.peer(), Attempt(at).N, call.Panicked, fmt.Sprintf("panic: %v", v)+call.StackMark+stack)
+	return d.childFailed(at, call.Panicked, fmt.Sprintf("panic: %v", v)+call.StackMark+stack)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"reflect"
 	"runtime"
 	"slices"
@@ -31,6 +30,9 @@ type definition[A, R any] struct {
 	wire string // name@version, for nodes, and a mark if its values have the exact form
 	fn   func(context.Context, A) (R, error)
 	codecs[A, R]
+	canonical    call.Codec[R] // like result, but equal values have equal encodings
+	customResult bool          // the program has supplied the result's codec
+
 	given *call.Finder       // finds the Files in an argument; nil: there are none
 	files *call.Finder       // the same for a result
 	with  []CallOption       // of each call
@@ -143,7 +145,8 @@ func With(o ...CallOption) DefOption {
 // fn's context is cancelled when its result is not wanted any more: the caller's context is done, or another attempt was
 // faster. It must not be kept after fn has returned.
 //
-// Define panics if name and version are taken, if the name is not one, or if A or R cannot travel, as one with a channel.
+// Define panics if name and version are taken, if the name is not one, or if A or R cannot travel, as one with a channel. It
+// also panics if A contains a Future: pass futures to [Func.After], and combine several with [All] or [Both].
 func Define[A, R any](name string, fn func(context.Context, A) (R, error), o ...DefOption) Func[A, R] {
 	d, err := newDefinition(name, fn, o)
 	return d.register(name, err)
@@ -164,7 +167,7 @@ func DefineSelf[A, R any](name string, fn func(ctx context.Context, self Func[A,
 // register makes a definition known to the nodes that are made from now on. err is why there is none.
 func (d *definition[A, R]) register(name string, err error) Func[A, R] {
 	if err == nil {
-		err = defined.add(d.shown(), d.byName(), d.encoders())
+		err = addDefined(d)
 	}
 	if err != nil {
 		panic(fmt.Sprintf("node: Define %q: %v", name, err))
@@ -202,6 +205,11 @@ func (d *definition[A, R]) encoders() map[string]encoder {
 	return m
 }
 
+// isFuture reports whether t is a Future.
+func isFuture(t reflect.Type) bool {
+	return reflect.PointerTo(t).Implements(reflect.TypeFor[interface{ isFuture() }]())
+}
+
 // An encoder writes the argument of one function.
 type encoder func(any) ([]byte, error)
 
@@ -230,6 +238,8 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 		return nil, errors.New("the function's name must consist of letters, digits and . _ / -")
 	case len(d.wire) > call.MaxName:
 		return nil, fmt.Errorf("the function's name and version are %d bytes long, and the limit is %d", len(d.wire), call.MaxName)
+	case o.args == nil && call.Contains(reflect.TypeFor[A](), isFuture):
+		return nil, errors.New("the function's argument contains a Future, which cannot be sent to other nodes: take the results instead, and call the function with After and node.All or node.Both")
 	}
 	var err error
 	if d.args, err = codecOf[A](o.args); err != nil {
@@ -254,7 +264,9 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	d.known = sync.OnceValue(func() *call.Types {
 		return call.TypesOf(append(slices.Clip(types), o.types...), o.errors, o.pointers...)
 	})
-	return d, d.exactly(&o, types)
+	err = d.exactly(&o, types)
+	d.canonical, d.customResult = call.Canonical(d.result), o.reply != nil
+	return d, err
 }
 
 // codecOf returns the program's own codec for values of T, if there is one, and else that of the first form; nil: they
@@ -325,27 +337,30 @@ func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []
 	n := t.Owner.(*Node)
 	at := newAttempt(ctx, n, t, e.parent, e.depth)
 	defer at.end()
-	a, was, err := d.argument(at, n, by, &e, args)
+	a, shared, err := d.argument(at, n, by, &e, args)
 	if err != nil {
 		return nil, d.failed(err)
 	}
 	fn := d.fn
-	if was != nil && n.config.EncodeAlways {
+	if len(shared) > 0 && n.config.EncodeAlways {
 		fn = func(ctx context.Context, a A) (R, error) { return d.callEncoded(ctx, n, a) }
 	}
-	if was != nil {
+	if len(shared) > 0 {
 		defer func() {
-			if err != nil { // also after a panic: the next attempt must not get what this one has left of its argument
-				n.held.spoil(e.from.key)
+			if err == nil {
+				return
+			}
+			for _, key := range shared { // also after a panic: the next attempt must not get what this one has left of its argument
+				exchangeOf(n).Drop(key)
 			}
 		}()
 		err = ErrPanic
 	}
 	v, err := observed(at, d.name, e.traceparent, a, fn)
 	if err != nil {
-		return nil, d.failed(err)
+		return nil, d.failed(classified(ctx, err))
 	}
-	b, err := d.answer(n, &e, string(t.Piece.Job.Home), by, was, v)
+	b, err := d.answer(n, &e, string(t.Piece.Job.Home), by, v)
 	if err != nil {
 		return nil, err
 	}
@@ -353,55 +368,6 @@ func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []
 		Blocking(at, func() { err = at.node.bringHome(at, t, files) })
 	}
 	return b, err
-}
-
-// functionsDefined are those of the process.
-type functionsDefined struct {
-	mu    sync.Mutex
-	taken map[string]bool
-	by    map[string]Function
-	args  map[string]encoder
-}
-
-var defined functionsDefined
-
-// add adds a function, by each of the names under which its forms travel.
-func (d *functionsDefined) add(name string, by map[string]Function, args map[string]encoder) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.taken[name] {
-		return errors.New("a function with this name is already defined in this program")
-	}
-	if d.by == nil {
-		d.taken, d.by, d.args = make(map[string]bool), make(map[string]Function), make(map[string]encoder)
-	}
-	d.taken[name] = true
-	maps.Copy(d.by, by)
-	maps.Copy(d.args, args)
-	return nil
-}
-
-// argument returns the encoding of a value as the argument of a function.
-func (d *functionsDefined) argument(function string, v any) ([]byte, error) {
-	d.mu.Lock()
-	encode := d.args[function]
-	d.mu.Unlock()
-	if encode == nil {
-		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clip(function))
-	}
-	return encode(v)
-}
-
-// into registers them all.
-func (d *functionsDefined) into(r *call.Registry) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for wire, f := range d.by {
-		if err := r.Register(wire, f); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // callEncoded calls the function as if its caller were another node (Config.EncodeAlways). An argument that does not travel, since it has its
@@ -423,7 +389,7 @@ func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, 
 		return v, call.Errorf(call.BadArgument, "%w", err)
 	}
 	if v, err = d.fn(ctx, a); err != nil {
-		return v, d.asElsewhere(err)
+		return v, d.asElsewhere(classified(ctx, err))
 	}
 	if again, _ := d.args.Decode(before); !reflect.DeepEqual(a, same) && reflect.DeepEqual(same, again) { // a NaN differs from itself
 		return v, errors.New("the function modified its argument, which must stay read-only because a retry would see the modified value")

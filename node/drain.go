@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"sync"
 	"time"
 
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/steal/core"
 )
 
@@ -15,14 +17,61 @@ func (n *Node) sayGoodbye(within time.Duration) {
 	defer cancel()
 	n.goodbye.Do(func() {
 		n.leaving.Store(true)
-		n.drain(n.hurried)
 		if n.network == nil {
+			n.drain(n.hurried)
 			return
 		}
+		drainAndHandOver(n, min(within, n.config.DrainTimeout)/8)
 		if err := n.network.cluster.Leave(ctx); err != nil {
 			// The others will find out by themselves; the node ends all the same.
 			n.log.Warn("other nodes may not have been told that this node is leaving", "err", err)
 		}
+	})
+}
+
+// drainAndHandOver ends the work of a node in a cluster so that its peers repeat as little as possible. It hands over
+// the results that it keeps for them, and returns the calls that do not finish in time. This may take up to grace longer
+// than the wait for running tasks.
+func drainAndHandOver(n *Node, grace time.Duration) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var background sync.WaitGroup
+	defer background.Wait()
+	defer cancel()
+	background.Go(func() {
+		select {
+		case <-n.hurried.Done():
+		case <-ctx.Done():
+		}
+		select {
+		case <-time.After(grace):
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	x, handed := exchangeOf(n), make(chan struct{})
+	background.Go(func() { defer close(handed); x.HandOver(ctx) })
+	n.drain(n.hurried)
+	interruptCalls(ctx, n.work)
+	<-handed
+	// The first round has missed the results whose outcomes were still on their way to the home node.
+	if lost := x.HandOver(ctx); lost > 0 {
+		n.log.Warn("the node is shutting down before it has handed over all results, so their calls may run again", "results", lost)
+	}
+}
+
+// interruptCalls cancels the running calls of other nodes, and waits briefly until those nodes have taken them back.
+func interruptCalls(ctx context.Context, w *work) {
+	if w.calls == nil || !w.calls.Interrupt() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, returnTime)
+	defer cancel()
+	_ = again.Until(ctx, time.Millisecond, 20*time.Millisecond, func() (bool, error) {
+		var held uint64
+		if err := w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() }); err != nil {
+			return false, err
+		}
+		return held == 0, nil
 	})
 }
 

@@ -108,7 +108,7 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (
 	case o.State == task.Cancelled:
 		return v, ErrCancelled
 	case o.State != task.Done:
-		return v, d.why(home.Failed(d.wire, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason), o.Result)
+		return v, d.why(withNodeName(n, home.Failed(d.wire, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason)), o.Result)
 	case o.ResultDropped:
 		return v, fmt.Errorf("%s: the result is no longer stored, or it exceeds the limit of %d bytes for a Durable call", d.shown(), home.MaxDurable)
 	}

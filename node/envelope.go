@@ -10,20 +10,24 @@ import (
 
 // An envelope travels with the argument of a call: the time left until its deadline, and the name of its parent.
 //
-//	byte     flags: 1 deadline, 2 parent, 4 more, 8 the argument lies elsewhere; above them, in the upper half, the number of the format, 0
+//	byte     flags: 1 deadline, 2 parent, 4 more, 8 the argument lies elsewhere; above them, in the upper half, the number of the format, 0 or 1
 //	uvarint  nanoseconds that are left, if there is a deadline
 //	uvarint  depth, uvarint length and text of the parent's ID, if it has one; behind a blank the caller's traceparent, if there is one. A node
 //	         that does not know of these runs the call, and takes both for the ID
-//	uvarint  length and bytes of what is not needed to run the call, if there is more: the key of a result that may stay, and what a later filch appends
+//	uvarint  length and bytes of what is not needed to run the call, if there is more: the ticket of a result that may stay, a byte 1 if the
+//	         caller's node records claims, and what a later filch appends
 //	uvarint  length and text of the peer ID of the node that has the argument, if it lies elsewhere, and the key there. Releases that do not know of this
 //	         refuse the call, which then runs at its home
+//	uvarint  length and bytes of the argument's holes (hole.go), in format 1 only. Earlier releases refuse that format, as above
 //	…        the argument
 type envelope struct {
 	left        time.Duration // of the deadline; 0: none
 	depth       int32         // of parents
 	parent      string        // its TaskID
 	traceparent string        // of the caller; "": none
-	keep        heldKey       // under which a large result may stay; zero: it travels
+	keep        heldKey       // the ticket with which a large result may stay; zero: it travels
+	claims      bool          // the caller's node understands a retained.Receipt and records claims
+	holes       string        // the encoded holes of the argument
 	from        heldRef       // where the argument lies; zero: it follows
 }
 
@@ -32,6 +36,7 @@ const (
 	flagParent   = 2
 	flagMore     = 4 // the first release refuses it: only for nodes that announce a newer one
 	flagFrom     = 8
+	formatHoles  = 1 << 4
 	maxParentID  = 256 // bytes
 )
 
@@ -49,6 +54,9 @@ func (e *envelope) append(b []byte) []byte {
 	if e.from.node != "" {
 		flags |= flagFrom
 	}
+	if e.holes != "" {
+		flags |= formatHoles
+	}
 	b = append(b, flags)
 	if e.left > 0 {
 		b = binary.AppendUvarint(b, uint64(e.left))
@@ -63,11 +71,18 @@ func (e *envelope) append(b []byte) []byte {
 		b = append(b, parent...)
 	}
 	if flags&flagMore != 0 {
-		b = append(binary.AppendUvarint(b, uint64(len(e.keep))), e.keep[:]...)
+		more := e.keep[:]
+		if e.claims {
+			more = append(more, 1)
+		}
+		b = append(binary.AppendUvarint(b, uint64(len(more))), more...)
 	}
 	if flags&flagFrom != 0 {
 		b = append(binary.AppendUvarint(b, uint64(len(e.from.node))), e.from.node...)
 		b = append(b, e.from.key[:]...)
+	}
+	if e.holes != "" {
+		b = append(binary.AppendUvarint(b, uint64(len(e.holes))), e.holes...)
 	}
 	return b
 }
@@ -76,7 +91,7 @@ var errEnvelope = errors.New("cannot decode a function call from another node: r
 
 // openEnvelope parts what append has put together from the argument.
 func openEnvelope(b []byte) (e envelope, args []byte, err error) {
-	if len(b) == 0 || b[0]&^(flagDeadline|flagParent|flagMore|flagFrom) != 0 {
+	if len(b) == 0 || b[0]&^(flagDeadline|flagParent|flagMore|flagFrom|formatHoles) != 0 {
 		return e, nil, errEnvelope
 	}
 	flags := b[0]
@@ -111,6 +126,7 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 		if n := number(uint64(len(b))); err == nil && n <= uint64(len(b)) {
 			if n >= uint64(len(e.keep)) {
 				copy(e.keep[:], b)
+				e.claims = e.keep != heldKey{} && n > uint64(len(e.keep)) && b[len(e.keep)] == 1
 			}
 			b = b[n:]
 		} else {
@@ -122,6 +138,13 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 			e.from.node = string(b[:n])
 			copy(e.from.key[:], b[n:])
 			b = b[n+uint64(len(e.from.key)):]
+		} else {
+			err = errEnvelope
+		}
+	}
+	if flags&formatHoles != 0 && err == nil {
+		if n := number(uint64(len(b))); err == nil && n > 0 && n <= uint64(len(b)) {
+			e.holes, b = string(b[:n]), b[n:]
 		} else {
 			err = errEnvelope
 		}

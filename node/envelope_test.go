@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"math"
+	"reflect"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +20,7 @@ const someTraceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01
 
 // TestEnvelope: what goes in comes out.
 func TestEnvelope(t *testing.T) {
-	for _, e := range []envelope{{}, {left: time.Second}, {depth: 3, parent: "n/1.2/3.4"}, {left: 1, depth: MaxNesting, parent: ""}, {traceparent: someTraceparent}, {depth: 2, parent: "n/1.2/3.4", traceparent: someTraceparent}, {keep: heldKey{1, 2}}, {left: 1, depth: 1, parent: "p", keep: heldKey{3}, from: heldRef{"node", heldKey{4}}}} {
+	for _, e := range []envelope{{}, {left: time.Second}, {depth: 3, parent: "n/1.2/3.4"}, {left: 1, depth: MaxNesting, parent: ""}, {traceparent: someTraceparent}, {depth: 2, parent: "n/1.2/3.4", traceparent: someTraceparent}, {keep: heldKey{1, 2}}, {keep: heldKey{1}, claims: true, holes: "holes"}, {left: 1, depth: 1, parent: "p", keep: heldKey{3}, from: heldRef{"node", heldKey{4}}}} {
 		got, args, err := openEnvelope(append(e.append(nil), "args"...))
 		if err != nil || got != e || string(args) != "args" {
 			t.Errorf("%+v became %+v, %q, %v", e, got, args, err)
@@ -39,7 +42,17 @@ func TestEnvelopesOfReleases(t *testing.T) {
 			t.Errorf("%q is read as %+v, %q, %v", text, got, args, err)
 		}
 	}
-	if _, _, err := openEnvelope([]byte("\x13" + first[1:])); err == nil || !strings.Contains(err.Error(), "run the same release of filch") {
+	const ticket = "0123456789abcdef"
+	for text, want := range map[string]envelope{
+		"\x04\x10" + ticket:                   {keep: heldKey([]byte(ticket))},
+		"\x04\x11" + ticket + "\x01":          {keep: heldKey([]byte(ticket)), claims: true},
+		"\x14\x11" + ticket + "\x01\x05holes": {keep: heldKey([]byte(ticket)), claims: true, holes: "holes"},
+	} {
+		if got, _, err := openEnvelope([]byte(text)); err != nil || got != want || string(want.append(nil)) != text {
+			t.Errorf("%q is read as %+v, %v, and written as %q", text, got, err, want.append(nil))
+		}
+	}
+	if _, _, err := openEnvelope([]byte("\x23" + first[1:])); err == nil || !strings.Contains(err.Error(), "run the same release of filch") {
 		t.Errorf("the next format: %v", err)
 	}
 }
@@ -72,6 +85,38 @@ func FuzzOpenEnvelope(f *testing.F) {
 			t.Fatalf("%+v became %+v, %v", e, again, err)
 		}
 	})
+}
+
+// FuzzHoles checks that holes from another node are decoded and filled, or rejected, without a panic.
+func FuzzHoles(f *testing.F) {
+	for _, path := range [][]int{{0, 1}, {0, 2}, {1, 0}, {1}, {2}, {}} {
+		f.Add(encodeHoles([]hole{{at: heldRef{"node", heldKey{1}}, function: "f@v1", path: path}}))
+	}
+	f.Fuzz(func(t *testing.T, encoded string) {
+		holes, err := decodeHoles(encoded)
+		if again, _ := decodeHoles(encodeHoles(holes)); err == nil && !reflect.DeepEqual(holes, again) {
+			t.Fatalf("%+v became %+v", holes, again)
+		}
+		for _, h := range holes {
+			argument := Pair[[]int, time.Time]{First: make([]int, 2)}
+			if err := h.fill(reflect.ValueOf(&argument).Elem(), 7); (err == nil) != slices.Contains(argument.First, 7) {
+				t.Errorf("path %v gives %+v, %v", h.path, argument, err)
+			}
+		}
+	})
+}
+
+// TestSharedInputsCountOnce: the work at stake in a stencil grows with its number of calls, not with its number of paths.
+func TestSharedInputsCountOnce(t *testing.T) {
+	var total atomic.Int64
+	var left, right stake
+	for range 50 {
+		both := left.plus(right)
+		left, right = both.add(time.Millisecond, &total), both.add(time.Millisecond, &total)
+	}
+	if right.work != 100*time.Millisecond {
+		t.Errorf("%v are at stake after 100 calls of 1ms", right.work)
+	}
 }
 
 // TestAChildCostsOneAllocation, whatever else it does.

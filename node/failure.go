@@ -21,7 +21,7 @@ func Permanent(err error) error {
 
 // failed returns an error of the function with what travels of it to the caller's node.
 func (d *definition[A, R]) failed(err error) error {
-	if known := d.known().EncodeWrapped(d.known().Wrapped(err)); known != nil {
+	if known := d.encodeError(err); known != nil {
 		return &call.Wrapping{Err: err, Known: known}
 	}
 	return err
@@ -29,7 +29,7 @@ func (d *definition[A, R]) failed(err error) error {
 
 // why returns a failure with what another node has sent of the function's error.
 func (d *definition[A, R]) why(err error, known []byte) error {
-	return home.Wrapping(err, d.known().DecodeWrapped(known))
+	return home.Wrapping(err, d.decodeError(known))
 }
 
 // asElsewhere is an error of the function as it would arrive from another node.
@@ -37,7 +37,32 @@ func (d *definition[A, R]) asElsewhere(err error) error {
 	if _, passedOn := err.(*home.TaskError); passedOn {
 		return err
 	}
-	return &call.Error{Kind: call.KindOf(err), Err: call.Joined(err.Error(), d.known().AsElsewhere(err))}
+	return &call.Error{Kind: call.KindOf(err), Err: call.Joined(err.Error(), d.knownIn(err))}
+}
+
+// classified returns the error of a function that ran with ctx. If the function reports a deadline of its own, such as
+// that of a database query, the error is marked as an ordinary failure, because the call has not timed out.
+func classified(ctx context.Context, err error) error {
+	switch {
+	case !errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrTimedOut), errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return err
+	case errors.As(err, new(interface{ FailureKind() call.Failure })):
+		return err
+	}
+	return &call.Error{Kind: call.Failed, Err: err}
+}
+
+// isBareTimeout reports whether err is ErrTimedOut without the failure of an attempt.
+func isBareTimeout(err error) bool {
+	return err != nil && errors.Is(err, ErrTimedOut) && !errors.As(err, new(*TaskError))
+}
+
+// timedOutAfter adds the failure of the last attempt, which may be nil, to the error for a deadline.
+func timedOutAfter(timeout, last error) error {
+	if last == nil {
+		return timeout
+	}
+	return fmt.Errorf("%w; the last attempt had failed: %w", timeout, last)
 }
 
 // whyOver returns why the context of a call has ended. A deadline is the call's, whatever cause the caller has given
@@ -77,7 +102,8 @@ var (
 	ErrPermanent = home.ErrPermanent
 	// ErrTooDeep: more than MaxNesting calls are one inside of the other.
 	ErrTooDeep = home.ErrTooDeep
-	// ErrTimedOut: the deadline of the call has passed. It is a context.DeadlineExceeded, too.
+	// ErrTimedOut: the deadline of the call has passed. It is a context.DeadlineExceeded, too. A function that returns
+	// context.DeadlineExceeded for a deadline of its own has not timed out.
 	ErrTimedOut = home.ErrTimedOut
 	// ErrUnknownFunction: the node that was to run the call does not have the function in this version. The *TaskError
 	// names the node.

@@ -33,13 +33,18 @@ type far[R any] struct {
 	from   string // node that ran it
 	decode func(raw []byte, err error) (R, error)
 	cancel func(cause error)
-	made   made[R] // has the result of an After in place of all this; nil: of another call
+	source source[R] // has the result of After, All or Both in place of the fields above; nil for other calls
+
+	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
+	// must be called without mu.
+	lastFailure func() error
 }
 
 // waiting is how a future tells of its end.
 type waiting struct {
 	ended chan struct{}
-	hook  func() // nil: none
+	hook  func(failed bool) // nil: none
+	older *waiting          // has the earlier hooks, and the same channel
 }
 
 // ended marks a future that has its result.
@@ -53,21 +58,47 @@ func (f *Future[R]) has() bool { return f.state.Load() == ended }
 
 // settle is the end of the call. It reports whether no other goroutine has asked for it.
 func (f *Future[R]) settle() (alone bool) {
+	failed := f.err != nil // read before Wait may decode the result
 	w := f.state.Swap(ended)
-	if w != nil {
-		close(w.ended)
+	if w == nil {
+		return true
+	}
+	close(w.ended)
+	for ; w != nil; w = w.older {
 		if w.hook != nil {
-			w.hook()
+			w.hook(failed)
 		}
 	}
-	return w == nil
+	return false
 }
 
-// onEnd has hook called when the call has ended, or now. It comes before any use of Done; hook must not block.
-func (f *Future[R]) onEnd(hook func()) {
-	if !f.state.CompareAndSwap(nil, &waiting{ended: make(chan struct{}), hook: hook}) {
-		hook()
+// onEnd calls hook when the future has ended, or now if it already has. hook must not block, and must not call Wait.
+func (f *Future[R]) onEnd(hook func(failed bool)) {
+	for {
+		older := f.state.Load()
+		if older == ended {
+			hook(f.hasFailed())
+			return
+		}
+		w := &waiting{hook: hook, older: older}
+		if older != nil {
+			w.ended = older.ended
+		} else {
+			w.ended = make(chan struct{})
+		}
+		if f.state.CompareAndSwap(older, w) {
+			return
+		}
 	}
+}
+
+// hasFailed reports whether a future that has ended has an error.
+func (f *Future[R]) hasFailed() bool {
+	if f.far != nil {
+		f.far.mu.Lock()
+		defer f.far.mu.Unlock()
+	}
+	return f.err != nil
 }
 
 // failed is a future of a call that did not even begin.
@@ -97,23 +128,29 @@ func (f *Future[R]) Done() <-chan struct{} {
 }
 
 // Wait returns what the function returned; a failure of the function is a *TaskError. If ctx is done first, Wait
-// returns its cause, which is ErrTimedOut for a deadline; the call goes on unless ctx is its own.
+// returns its cause, which is ErrTimedOut for a deadline; the call goes on unless ctx is its own. If a deadline passes
+// while the call is being retried, the error also wraps the failure of the last attempt.
 //
 // Inside a function, on its own goroutine, Wait runs a child at once that no other core has taken, and else lends the
 // core to other work meanwhile.
 func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 	if !f.has() {
 		if err := f.await(ctx); err != nil {
-			return v, err
+			return v, f.withLastFailure(err)
 		}
 	}
 	if f.far == nil {
 		return f.value, f.err
 	}
-	if f.far.made != nil {
-		Blocking(ctx, func() { v, err = f.far.made.value(ctx) })
-		return v, err
+	if f.far.source != nil {
+		return valueOf(ctx, f.far.source)
 	}
+	v, err = f.decoded()
+	return v, f.withLastFailure(err)
+}
+
+// decoded returns the result of a call that has been in the table and has ended.
+func (f *Future[R]) decoded() (R, error) {
 	f.far.mu.Lock()
 	defer f.far.mu.Unlock()
 	if f.far.raw != nil {
@@ -122,6 +159,31 @@ func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 	f.far.raw = nil
 	return f.value, f.err
 }
+
+// withLastFailure adds the error of the call's last attempt to err, if err reports a deadline.
+func (f *Future[R]) withLastFailure(err error) error {
+	if !isBareTimeout(err) {
+		return err
+	}
+	return timedOutAfter(err, f.lastFailure())
+}
+
+// lastFailure returns the error of the last attempt that was followed by a retry, or nil.
+func (f *Future[R]) lastFailure() error {
+	if f.owner != nil || f.far == nil { // a child without options is never retried
+		return nil
+	}
+	f.far.mu.Lock()
+	last := f.far.lastFailure
+	f.far.mu.Unlock()
+	if last == nil {
+		return nil
+	}
+	return last()
+}
+
+// isFuture marks the type for Define, which refuses it in arguments.
+func (*Future[R]) isFuture() {}
 
 func (f *Future[R]) await(ctx context.Context) error {
 	if c := f.owner; c != nil && c.Current() {

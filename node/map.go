@@ -102,7 +102,7 @@ func (w *asTheyEnd[R]) len() int { return len(w.open) }
 
 func (w *asTheyEnd[R]) add(i int, f *Future[R]) {
 	w.open[i] = f
-	f.onEnd(func() { w.ended <- i })
+	f.onEnd(func(bool) { w.ended <- i })
 }
 
 func (w *asTheyEnd[R]) next(ctx context.Context) Outcome[R] {

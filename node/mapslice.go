@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/filchsched/filch/exec/again"
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/node/function"
 	"github.com/filchsched/filch/node/home"
@@ -29,8 +31,9 @@ func (e *MapError) Error() string { return fmt.Sprintf("call %d: %v", e.Index, e
 func (e *MapError) Unwrap() error { return e.Err }
 
 // MapSlice calls the function for each element of in, by way of node n, and returns the results in the same order. The first
-// failure cancels what has not ended; the error is a *MapError then, and the results that there are come along. in belongs to
-// MapSlice until it returns; what its elements point to is read by functions that were cancelled until they return, too.
+// failure cancels what has not ended; the error is a *MapError then, and the results that there are come along. After
+// a failure, MapSlice waits up to half a second for the cancelled functions on this node to return, but not for those on other
+// nodes. in belongs to MapSlice until it returns; what its elements point to is read by cancelled functions until they return, too.
 //
 // From outside of a function the calls are one job, which peers take parts of; a million of them cost the protocol some
 // hundred records. There may be home.MaxTasks (1,048,576) at once; Map has no such bound. Inside of a function they are its
@@ -88,11 +91,29 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 	s.cancelWith(r)
 	defer context.AfterFunc(ctx, r.Cancel)()
 	<-r.Done()
-	return s.results(ctx, r.Ended())
+	out, err := s.results(ctx, r.Ended())
+	if calls := n.work.calls; err != nil && calls != nil {
+		brief, cancel := context.WithTimeout(ctx, returnTime)
+		defer cancel()
+		_ = again.Until(brief, 100*time.Microsecond, 10*time.Millisecond, func() (bool, error) { return !calls.Runs(r.ID), nil })
+	}
+	return out, err
+}
+
+// awaitBriefly gives cancelled children returnTime to end.
+func awaitBriefly[R any](ctx context.Context, children []*Future[R]) {
+	ctx, cancel := context.WithTimeout(ctx, returnTime)
+	defer cancel()
+	for _, f := range slices.Backward(children) {
+		if !f.has() && f.await(ctx) != nil {
+			return
+		}
+	}
 }
 
 // mapInside is MapSlice for children.
 func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOption, most int) ([]R, error) {
+	outer := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out := make([]R, 0, len(in))
@@ -109,6 +130,8 @@ func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOpti
 		}
 		for k := half - 1; k >= 0; k-- {
 			if _, err := window[k].Wait(ctx); err != nil {
+				cancel()
+				awaitBriefly(outer, window)
 				return out, &MapError{Index: len(out) + k, Err: err}
 			}
 		}
@@ -146,6 +169,8 @@ type sliceCalls[A, R any] struct {
 	wraps map[uint64][]error // known errors in those of runs on this node, by index
 	stop  func()             // cancels the rest; nil: not known yet
 	files []*fileRef         // that came for results in raw
+
+	retried map[uint64]home.Reply // the last failures of calls that were tried again, by index
 }
 
 // States of a call. The first result counts, whichever run has it.
@@ -214,7 +239,7 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 	at.end()
 	if err != nil {
 		s.failed(t.Index, err)
-		return err
+		return classified(ctx, err)
 	}
 	if state := &s.state[t.Index]; state.CompareAndSwap(resultNone, resultComing) {
 		s.out[t.Index] = v
@@ -225,13 +250,37 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 
 // failed keeps what a failure on this node wraps.
 func (s *sliceCalls[A, R]) failed(i uint64, err error) {
-	known := s.d.known().AsElsewhere(err)
+	known := s.d.knownIn(err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.wraps == nil {
 		s.wraps = make(map[uint64][]error)
 	}
 	s.wraps[i] = known
+}
+
+// Retried implements home.RetryWatcher.
+func (s *sliceCalls[A, R]) Retried(i uint64, r home.Reply) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.Node == s.node.peer() {
+		r.Err = home.Wrapping(r.Err, s.wraps[i])
+	}
+	if s.retried == nil {
+		s.retried = make(map[uint64]home.Reply)
+	}
+	s.retried[i] = r
+}
+
+// lastFailure returns the last failure of the first call that was tried again and has no result, or nil. The caller must
+// hold s.mu.
+func (s *sliceCalls[A, R]) lastFailure() error {
+	for _, i := range slices.Sorted(maps.Keys(s.retried)) {
+		if r := s.retried[i]; s.state[i].Load() != resultHere && (s.raw == nil || s.raw[i] == nil) {
+			return &MapError{Index: int(i), Err: s.d.why(r.Err, r.Value)}
+		}
+	}
+	return nil
 }
 
 // keep implements fileKeeper.
@@ -296,7 +345,11 @@ func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error)
 	case s.first < 0:
 		return out, nil
 	case ctx.Err() != nil && errors.Is(s.why, ErrCancelled):
-		return out, whyOver(ctx)
+		err := whyOver(ctx)
+		if isBareTimeout(err) {
+			err = timedOutAfter(err, s.lastFailure())
+		}
+		return out, err
 	}
 	return out, &MapError{Index: s.first, Err: s.d.why(s.why, s.known)}
 }

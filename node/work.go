@@ -84,6 +84,7 @@ func (n *Node) newWork() (*work, error) {
 	self := core.PeerID(n.self.identity.ID().String())
 	w.table = home.New(w.stir)
 	w.table.Remember = n.config.Remember
+	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
 	w.files = newJobFiles(n)
 	w.table.Stage, w.files.steer = w.files, w.table.Steer
 	w.table.Wanted = func() { n.exporter.want(w.exec.busy() > 0) }

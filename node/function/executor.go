@@ -277,10 +277,7 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if u := x.runs[runKey(p)]; u != nil && o == steal.Halt {
-		u.halted = true
-		if u.cancel != nil {
-			u.cancel()
-		}
+		u.halt()
 	}
 }
 
@@ -293,14 +290,45 @@ func (x *Executor) Close() {
 	defer x.mu.Unlock()
 	x.ended = true
 	for _, u := range x.runs {
-		u.halted = true
-		if u.cancel != nil {
-			u.cancel()
-		}
+		u.halt()
 	}
 	for _, h := range x.jobs {
 		h.job.Close()
 	}
+}
+
+// Interrupt cancels the calls of other home nodes, and reports whether there were any. Each call ends without an outcome
+// when its function returns, so its home node restarts it without counting a failure.
+func (x *Executor) Interrupt() (some bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, u := range x.runs {
+		if u.Piece.Job.Home != x.self {
+			u.halt()
+			some = true
+		}
+	}
+	return some
+}
+
+// halt cancels a run and discards its results. The caller must hold Executor.mu.
+func (u *run) halt() {
+	u.halted = true
+	if u.cancel != nil {
+		u.cancel()
+	}
+}
+
+// Runs reports whether a call of the job is running on this node.
+func (x *Executor) Runs(job core.JobID) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, u := range x.runs {
+		if u.Piece.Job == job && u.cancel != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // Jobs returns the engine's jobs that have calls.

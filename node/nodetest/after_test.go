@@ -43,14 +43,25 @@ func (sandCodec) Decode(b []byte) (s sand, err error) {
 	return s, nil
 }
 
-var pour = node.Define("pour", func(ctx context.Context, s sand) (sand, error) {
+// pour records the node that ran it, so its result differs if it is computed again elsewhere. pourAlike's does not.
+var (
+	pour = node.Define("pour", func(ctx context.Context, s sand) (sand, error) {
+		return pourAt(s, node.Here(ctx).ID())
+	}, node.Codecs[sand, sand](sandCodec{}, sandCodec{}), node.Types(errFull))
+
+	pourAlike = node.Define("pour-alike", func(_ context.Context, s sand) (sand, error) {
+		return pourAt(s, "any")
+	}, node.Codecs[sand, sand](sandCodec{}, sandCodec{}))
+)
+
+func pourAt(s sand, at string) (sand, error) {
 	if s.Steps < 0 {
 		return s, errFull
 	}
-	next := sand{append([]byte(nil), s.Grains...), s.Steps + 1, append(append([]string(nil), s.At...), node.Here(ctx).ID())}
+	next := sand{append([]byte(nil), s.Grains...), s.Steps + 1, append(append([]string(nil), s.At...), at)}
 	next.Grains[s.Steps%len(next.Grains)]++
 	return next, nil
-}, node.Codecs[sand, sand](sandCodec{}, sandCodec{}), node.Types(errFull))
+}
 
 var grains = node.Define("grains", func(_ context.Context, s sand) (int, error) { return len(s.Grains), nil }, node.Codecs[sand, int](sandCodec{}, numberCodec{}))
 
@@ -114,13 +125,13 @@ func losesResults(t *testing.T) {
 	const size = 100 << 10
 	f := pour.Go(t.Context(), n, sand{Grains: make([]byte, size)})
 	for range 10 {
-		f = pour.After(t.Context(), n, f, node.At(c.Node(1).ID(), c.Node(2).ID()))
+		f = pourAlike.After(t.Context(), n, f, node.At(c.Node(1).ID(), c.Node(2).ID()))
 	}
 	<-f.Done()
 	c.Kill(1)
 	last := f
 	for range 5 {
-		last = pour.After(t.Context(), n, last, node.Avoid(c.Node(1).ID()))
+		last = pourAlike.After(t.Context(), n, last, node.Avoid(c.Node(1).ID()))
 	}
 	poured(t, last, size, 16)
 	c.Kill(2)

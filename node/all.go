@@ -1,0 +1,136 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+)
+
+// All returns a Future for the results of all the given futures, in the same order. Pass it to [Func.After] to run a
+// call with several inputs:
+//
+//	total := sum.After(ctx, n, node.All(parts...)) // sum takes a slice
+//
+// Large results of After go directly to the node that runs the call, and the call prefers the node that has most of
+// their bytes. All itself starts no call and transfers nothing.
+//
+// The Future fails as soon as one of the futures fails, with that error. Neither a failure nor Cancel affects the other
+// futures.
+func All[R any](futures ...*Future[R]) *Future[[]R] {
+	if slices.Contains(futures, nil) {
+		return failed[[]R](errNilFuture)
+	}
+	if len(futures) == 0 {
+		return Ready([]R{})
+	}
+	futures = slices.Clone(futures)
+	j := newFanIn(len(futures), func() source[[]R] {
+		parts := make(sliceSource[R], len(futures))
+		for i, f := range futures {
+			parts[i] = f.source()
+		}
+		return parts
+	})
+	for _, f := range futures {
+		addInput(j, f)
+	}
+	return &j.Future
+}
+
+// A Pair holds the results of two futures of different types; see [Both].
+type Pair[A, B any] struct {
+	First  A
+	Second B
+}
+
+// Both is like [All] for two futures of different types. Nest it to combine more than two.
+func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
+	if first == nil || second == nil {
+		return failed[Pair[A, B]](errNilFuture)
+	}
+	j := newFanIn(2, func() source[Pair[A, B]] { return pairSource[A, B]{first.source(), second.source()} })
+	addInput(j, first)
+	addInput(j, second)
+	return &j.Future
+}
+
+// A fanIn is a future that ends when all its inputs have succeeded, or one has failed. It needs no goroutine.
+type fanIn[R any] struct {
+	Future[R]
+	pending atomic.Int64     // inputs that have not succeeded yet
+	over    atomic.Bool      // set by the goroutine that ends the future
+	combine func() source[R] // refers to the input futures, which keeps their results for as long as the fanIn is reachable
+}
+
+func newFanIn[R any](inputs int, combine func() source[R]) *fanIn[R] {
+	j := &fanIn[R]{combine: combine}
+	j.pending.Store(int64(inputs))
+	j.far = &far[R]{cancel: func(cause error) {
+		j.fail(func() error { return cmp.Or(cause, context.Canceled) })
+	}}
+	return j
+}
+
+// addInput makes f one of the inputs of j.
+func addInput[R, T any](j *fanIn[R], f *Future[T]) {
+	f.onEnd(func(failed bool) {
+		switch {
+		case failed:
+			j.fail(func() error { _, err := f.Wait(context.Background()); return err })
+		case j.pending.Add(-1) == 0 && j.over.CompareAndSwap(false, true):
+			j.far.source = j.combine()
+			j.settle()
+		}
+	})
+}
+
+// fail ends the future with the error that why returns. It does not call why, which may need the lock of an input.
+func (j *fanIn[R]) fail(why func() error) {
+	if j.over.CompareAndSwap(false, true) {
+		j.far.source, j.err = failedSource[R](why), ErrCancelled // j.err only marks the failure
+		j.settle()
+	}
+}
+
+// A failedSource returns the error of a fanIn.
+type failedSource[R any] func() error
+
+func (s failedSource[R]) locate(*layout, []int) (v R, err error) { return v, s() }
+func (s failedSource[R]) atStake() stake                         { return stake{} }
+
+// A sliceSource is the source of All.
+type sliceSource[R any] []source[R]
+
+func (s sliceSource[R]) locate(l *layout, path []int) (all []R, err error) {
+	all, path = make([]R, len(s)), append(path, 0)
+	for i, part := range s {
+		path[len(path)-1] = i
+		if all[i], err = part.locate(l, path); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+func (s sliceSource[R]) atStake() (sum stake) {
+	for _, part := range s {
+		sum = sum.plus(part.atStake())
+	}
+	return sum
+}
+
+// A pairSource is the source of Both.
+type pairSource[A, B any] struct {
+	first  source[A]
+	second source[B]
+}
+
+func (s pairSource[A, B]) locate(l *layout, path []int) (p Pair[A, B], err error) {
+	if p.First, err = s.first.locate(l, append(path, 0)); err == nil {
+		p.Second, err = s.second.locate(l, append(path, 1))
+	}
+	return p, err
+}
+
+func (s pairSource[A, B]) atStake() stake { return s.first.atStake().plus(s.second.atStake()) }

@@ -1,0 +1,85 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"sync"
+
+	"github.com/filchsched/filch/exec/call"
+)
+
+// functionsDefined is the registry of the functions that this process has defined.
+type functionsDefined struct {
+	mu      sync.Mutex
+	types   map[string]func() *call.Types // by name and version
+	by      map[string]Function           // by wire name, like the maps below
+	args    map[string]encoder
+	results map[string]func([]byte) (any, error)
+}
+
+var defined functionsDefined
+
+// addDefined registers a function under the wire name of each of its forms.
+func addDefined[A, R any](f *definition[A, R]) error {
+	d := &defined
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.types[f.shown()] != nil {
+		return errors.New("a function with this name is already defined in this program")
+	}
+	if d.by == nil {
+		d.types, d.by = make(map[string]func() *call.Types), make(map[string]Function)
+		d.args, d.results = make(map[string]encoder), make(map[string]func([]byte) (any, error))
+	}
+	d.types[f.shown()] = f.known
+	d.results[f.wire] = func(b []byte) (any, error) { return f.result.Decode(b) }
+	maps.Copy(d.by, f.byName())
+	maps.Copy(d.args, f.encoders())
+	return nil
+}
+
+// argument returns the encoding of a value as the argument of a function.
+func (d *functionsDefined) argument(function string, v any) ([]byte, error) {
+	d.mu.Lock()
+	encode := d.args[function]
+	d.mu.Unlock()
+	if encode == nil {
+		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clip(function))
+	}
+	return encode(v)
+}
+
+// into registers them all.
+func (d *functionsDefined) into(r *call.Registry) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for wire, f := range d.by {
+		if err := r.Register(wire, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// result decodes a result of the function with the given wire name.
+func (d *functionsDefined) result(function string, b []byte) (any, error) {
+	d.mu.Lock()
+	decode := d.results[function]
+	d.mu.Unlock()
+	if decode == nil {
+		return nil, fmt.Errorf("%w %q", call.ErrUnknown, clip(function))
+	}
+	return decode(b)
+}
+
+// typesOf returns the Types of the function with the given name and version, or nil if it is not defined.
+func (d *functionsDefined) typesOf(name string) *call.Types {
+	d.mu.Lock()
+	types := d.types[name]
+	d.mu.Unlock()
+	if types == nil {
+		return nil
+	}
+	return types()
+}

@@ -1,0 +1,116 @@
+package node
+
+import (
+	"encoding/binary"
+	"fmt"
+	"reflect"
+)
+
+// A hole is a part of an argument that is not sent with the call, because it is a result that some node keeps. The
+// argument has a zero value in its place, and the node that runs the call fills it in.
+//
+// Holes are encoded one after the other. Each consists of the keeper's peer ID, the function, the key and the path. The
+// first three are preceded by their length and the path by its number of indices, and all numbers are uvarints.
+type hole struct {
+	at       heldRef
+	function string // the wire name of the function that returned the result
+	path     []int  // the indices of the slice elements and Pair fields that lead from the argument to the part
+
+	// These fields are not sent.
+	size   int64 // bytes
+	copied bool  // the caller's node has the result too
+}
+
+func encodeHoles(holes []hole) string {
+	var b []byte
+	for _, h := range holes {
+		for _, text := range []string{h.at.node, h.function, string(h.at.key[:])} {
+			b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
+		}
+		b = binary.AppendUvarint(b, uint64(len(h.path)))
+		for _, i := range h.path {
+			b = binary.AppendUvarint(b, uint64(i))
+		}
+	}
+	return string(b)
+}
+
+func decodeHoles(encoded string) (holes []hole, err error) {
+	b := []byte(encoded)
+	number := func(most int) int {
+		v, n := binary.Uvarint(b)
+		if n <= 0 || v > uint64(most) {
+			err = errEnvelope
+			return 0
+		}
+		b = b[n:]
+		return int(v)
+	}
+	text := func() string {
+		n := number(len(b))
+		if n > len(b) {
+			err = errEnvelope
+			return ""
+		}
+		s := string(b[:n])
+		b = b[n:]
+		return s
+	}
+	for len(b) > 0 {
+		var h hole
+		h.at.node, h.function = text(), text()
+		key := text()
+		for n := number(len(b)); n > 0 && err == nil; n-- {
+			h.path = append(h.path, number(1<<31-1))
+		}
+		if err != nil || len(key) != len(h.at.key) {
+			return nil, errEnvelope
+		}
+		copy(h.at.key[:], key)
+		holes = append(holes, h)
+	}
+	return holes, nil
+}
+
+// fill sets the part of an argument that the hole's path leads to. The path comes from another node and may be invalid.
+func (h *hole) fill(argument reflect.Value, part any) error {
+	v := argument
+	for _, i := range h.path {
+		switch {
+		case v.Kind() == reflect.Slice && i < v.Len():
+			v = v.Index(i)
+		case v.Kind() == reflect.Struct && i < v.NumField() && v.Field(i).CanSet():
+			v = v.Field(i)
+		default:
+			return fmt.Errorf("an argument of type %v has no part %v", argument.Type(), h.path)
+		}
+	}
+	switch {
+	case part == nil && v.Kind() == reflect.Interface:
+		v.SetZero()
+	case part == nil || !reflect.TypeOf(part).AssignableTo(v.Type()):
+		return fmt.Errorf("%s returned a %T, but the argument needs a %v", clip(h.function), part, v.Type())
+	default:
+		v.Set(reflect.ValueOf(part))
+	}
+	return nil
+}
+
+// mostBytes returns the node that has most of an argument's bytes. self is the caller's node, which has the local bytes
+// outside the holes.
+func mostBytes(self string, local int64, holes []hole) string {
+	bytes := map[string]int64{self: local}
+	for _, h := range holes {
+		bytes[h.at.node] += h.size
+		if h.copied {
+			bytes[self] += h.size
+		}
+	}
+	best := self
+	for _, h := range holes {
+		if bytes[h.at.node] > bytes[best] {
+			best = h.at.node
+		}
+	}
+	return best
+}

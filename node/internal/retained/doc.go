@@ -1,0 +1,116 @@
+// Package retained keeps large results of calls on the node that computed them, so that the next call can use them
+// without a detour through the caller's node. Package node builds After, All and Both on it.
+//
+// # Life of a result
+//
+// The node that ran the call, the keeper, puts the result into its store (store.go) under a random key. It answers the
+// call with a Receipt, which holds the key and a digest of the result. The caller's node, the home node, records a Claim
+// for the key (claims.go). Any node that knows the key can fetch the result (fetch.go).
+//
+// The keeper drops a result when the home node no longer wants it, when the home node is gone, or when the store is full
+// and the result has been used at least once. The home node then runs the call again if it needs the result, and uses
+// the digest to check that the new result equals the old one.
+//
+// A keeper asks the home node now and then which results it still wants. A keeper that shuts down gracefully asks the
+// home node to fetch them. Both requests are lists of keys (keys.go).
+//
+// # Earlier releases
+//
+// An earlier release, as a home node, chooses the key itself and records no claims. Its results expire after a fixed
+// time. As a keeper it sends no digest and hands nothing over, so the home node copies its results at once.
+//
+// # Rejected alternatives
+//
+//   - A message from the home node that releases a result. It can be lost, and a home node that has restarted does not
+//     know what to release.
+//   - Two copies of each result. Every result would have to be transferred.
+//   - Handing results over to a third node. That node could be the next to leave, and the home node would have to follow
+//     the moves.
+package retained
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/steal"
+)
+
+// A Host is the node that an Exchange belongs to. Nodes are identified by their peer IDs.
+type Host interface {
+	// Network returns the node's streams. It is not called on a node without peers.
+	Network() steal.Network
+	// Present reports whether a node is believed to be a live member of the cluster.
+	Present(node string) bool
+	// Limit returns how many bytes of results the node may keep for others, and how many it may take over from them.
+	Limit() int64
+	// EncodeArgument encodes v as the argument of the named function.
+	EncodeArgument(function string, v any) ([]byte, error)
+}
+
+// State is the state of an Exchange. The zero value is ready.
+type State struct {
+	store  store
+	claims claims
+
+	mu     sync.Mutex
+	silent map[string]time.Time // when a node last failed to answer; guarded by mu
+}
+
+// An Exchange is one node's part in keeping results, both as a keeper and as a home node. It is safe for concurrent
+// use.
+type Exchange struct {
+	*State
+	Host Host
+}
+
+// Limits on the requests that a node serves.
+const (
+	maxServed = 1024           // concurrent requests for each protocol
+	serveTime = 24 * time.Hour // duration of a request that keeps making progress
+)
+
+// Run serves other nodes and drops the results that are no longer needed, until ctx is done.
+func (x Exchange) Run(ctx context.Context) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	all.Go(func() { steal.Serve(ctx, x.Host.Network(), fetchProtocol, maxServed, serveTime, x.serveFetch) })
+	all.Go(func() { steal.Serve(ctx, x.Host.Network(), keysProtocol, maxServed, serveTime, x.serveKeys) })
+	tick := time.NewTicker(spentFor / 2)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		x.claims.sweep()
+		for home, keys := range x.store.tidy(time.Now(), x.Host.Present) {
+			all.Go(func() {
+				wanted, _ := x.askKeys(ctx, home, askWanted, keys) // keys without an answer are asked about again
+				x.store.confirm(time.Now(), keys, wanted)
+			})
+		}
+	}
+}
+
+// HandOver stops keeping new results and asks each home node to fetch the results that it still wants. It returns when
+// they have answered or ctx is done, with the number of results that may be lost. It may be called again.
+func (x Exchange) HandOver(ctx context.Context) (unanswered int) {
+	var all sync.WaitGroup
+	var mu sync.Mutex
+	for home, keys := range x.store.close() {
+		if !x.Reachable(home) {
+			continue
+		}
+		all.Go(func() {
+			taken, _ := x.askKeys(ctx, home, askTake, keys)
+			x.store.handedOver(keys, taken)
+			mu.Lock()
+			defer mu.Unlock()
+			unanswered += len(keys) - len(taken)
+		})
+	}
+	all.Wait()
+	return unanswered
+}

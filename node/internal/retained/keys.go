@@ -1,0 +1,130 @@
+package retained
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// keysProtocol asks one question about a list of keys:
+//
+//	request  a frame (steal.WriteFrame) with the question's byte, followed by the keys
+//	answer   one byte for each key: 1 for yes and 0 for no
+const keysProtocol = "/filch/held-keys/1"
+
+// The questions of keysProtocol.
+const (
+	askWanted = 'w' // to a home node: do you still want this result?
+	askTake   = 't' // to a home node: fetch this result now; did you get it?
+	askHas    = 'h' // to a keeper: do you have this result?
+)
+
+// maxKeys is the maximum number of keys in one request.
+const maxKeys = 4096
+
+var errQuestion = errors.New("another node sent a malformed question about stored results")
+
+// Has asks a keeper which of the results it still has. A keeper that does not answer has none.
+func (x Exchange) Has(ctx context.Context, node string, keys []Key) []bool {
+	has, _ := x.askKeys(ctx, node, askHas, keys)
+	return append(has, make([]bool, len(keys)-len(has))...)
+}
+
+// Probe checks that a node answers within the timeout. A node that does not is no longer Reachable for a while.
+func (x Exchange) Probe(ctx context.Context, node string, timeout time.Duration) {
+	soon, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := x.askKeys(soon, node, askHas, []Key{{}})
+	if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "protocols not supported") { // an earlier release
+		x.markSilent(node)
+	}
+}
+
+// askKeys asks a question about keys. If it fails, it returns the answers for the leading keys that it has received.
+func (x Exchange) askKeys(ctx context.Context, node string, question byte, keys []Key) (answers []bool, err error) {
+	for some := range slices.Chunk(keys, maxKeys) {
+		b, err := x.askOnce(ctx, node, question, some)
+		if err != nil {
+			return answers, err
+		}
+		for _, answer := range b {
+			answers = append(answers, answer == 1)
+		}
+	}
+	return answers, nil
+}
+
+func (x Exchange) askOnce(ctx context.Context, node string, question byte, keys []Key) ([]byte, error) {
+	s, end, err := x.open(ctx, node, keysProtocol)
+	if err != nil {
+		if question == askTake && ctx.Err() == nil {
+			x.markSilent(node) // the shutdown must not wait for this node twice
+		}
+		return nil, err
+	}
+	defer end()
+	request := []byte{question}
+	for _, key := range keys {
+		request = append(request, key[:]...)
+	}
+	if err := steal.WriteFrame(s, request); err != nil {
+		return nil, err
+	}
+	if question == askTake {
+		s.idle.Stop() // the answer follows the transfers, so only ctx limits the wait
+	}
+	answers := make([]byte, len(keys))
+	_, err = io.ReadFull(s, answers)
+	return answers, err
+}
+
+// parseQuestion parses the frame of a request.
+func parseQuestion(b []byte) (question byte, keys []Key, err error) {
+	if len(b)%len(Key{}) != 1 {
+		return 0, nil, errQuestion
+	}
+	for key := range slices.Chunk(b[1:], len(Key{})) {
+		keys = append(keys, Key(key))
+	}
+	return b[0], keys, nil
+}
+
+func (x Exchange) serveKeys(ctx context.Context, _ core.PeerID, raw steal.Stream) error {
+	s := watch(raw)
+	defer s.idle.Stop()
+	request, err := steal.ReadFrame(s, uint32(1+maxKeys*len(Key{})))
+	if err != nil {
+		return err
+	}
+	s.idle.Stop()
+	question, keys, err := parseQuestion(request)
+	if err != nil {
+		return err
+	}
+	var yes func(i int) bool
+	switch question {
+	case askWanted:
+		yes = func(i int) bool { return x.claims.find(keys[i]) != nil }
+	case askHas:
+		yes = func(i int) bool { return x.store.has(keys[i]) }
+	case askTake:
+		taken := x.claims.takeOver(ctx, keys, x.Host.Limit())
+		yes = func(i int) bool { return taken[i] }
+	default:
+		return errQuestion
+	}
+	answers := make([]byte, len(keys))
+	for i := range answers {
+		if yes(i) {
+			answers[i] = 1
+		}
+	}
+	_, err = s.Write(answers)
+	return err
+}

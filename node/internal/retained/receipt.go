@@ -1,0 +1,54 @@
+package retained
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+)
+
+// A Key identifies a retained result. It is random, and knowing it gives access to the result.
+type Key [16]byte
+
+// A Digest identifies the encoding of a result. It detects accidental differences, not forged ones. The zero value means
+// that the digest is unknown.
+type Digest struct {
+	Size int64 // bytes
+	Sum  uint64
+}
+
+// DigestOf returns the digest of an encoded result. Every retained result is hashed, so this uses the two checksums
+// that processors compute in hardware, which together have 64 bits.
+func DigestOf(b []byte) Digest {
+	castagnoli := crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) // the table is built only once
+	return Digest{int64(len(b)), uint64(castagnoli)<<32 | uint64(crc32.ChecksumIEEE(b))}
+}
+
+// A Receipt is the answer to a call whose result stays with the node that ran it.
+//
+// It is encoded as the ticket, the key, and the digest's size and sum as big-endian 64-bit numbers. The ticket is a
+// random value that the home node has sent with the call, so no real result begins with it. Each attempt at a call
+// chooses its own key, so that a late attempt cannot replace the result that counts. Earlier releases answer with the
+// ticket alone, and use it as the key.
+type Receipt struct {
+	Key    Key
+	Digest Digest
+}
+
+// Encode returns the answer to the call with the given ticket.
+func (r Receipt) Encode(ticket Key) []byte {
+	b := binary.BigEndian.AppendUint64(append(ticket[:], r.Key[:]...), uint64(r.Digest.Size))
+	return binary.BigEndian.AppendUint64(b, r.Digest.Sum)
+}
+
+// ParseReceipt parses the answer to the call with the given ticket. It returns false if the answer is a result.
+func ParseReceipt(ticket Key, answer []byte) (Receipt, bool) {
+	const keyLen = len(Key{})
+	if ticket == (Key{}) || len(answer) < keyLen || Key(answer) != ticket {
+		return Receipt{}, false
+	}
+	b := answer[keyLen:]
+	if len(b) < keyLen+16 {
+		return Receipt{Key: ticket}, true
+	}
+	size := int64(binary.BigEndian.Uint64(b[keyLen:]) & (1<<48 - 1)) // sums of sizes must not overflow
+	return Receipt{Key(b), Digest{size, binary.BigEndian.Uint64(b[keyLen+8:])}}, true
+}

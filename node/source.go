@@ -1,0 +1,146 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/node/internal/retained"
+)
+
+// A source yields the value of a future that has ended. Parts of the value may be on other nodes.
+type source[R any] interface {
+	// locate returns the value, with zero values in place of the parts that it adds to l as holes or as missing. path
+	// leads from the outermost value to this one. locate does not wait for other nodes.
+	locate(l *layout, path []int) (R, error)
+	// atStake returns the work that would be repeated if the parts on other nodes were lost.
+	atStake() stake
+}
+
+// A layout collects the parts of a value that are not included in it.
+type layout struct {
+	usable  func(heldRef) bool            // reports whether a part may be left on the node that keeps it
+	holes   []hole                        // the parts that were left there
+	missing []func(context.Context) error // each brings one of the other parts to this node
+}
+
+// source returns the source of the value of a future that has ended.
+func (f *Future[R]) source() source[R] {
+	if f.far != nil && f.far.source != nil {
+		return f.far.source
+	}
+	return localSource[R]{f}
+}
+
+// A localSource is a future that holds its own value.
+type localSource[R any] struct{ future *Future[R] }
+
+func (s localSource[R]) locate(*layout, []int) (R, error) { return s.future.Wait(context.Background()) }
+func (s localSource[R]) atStake() stake                   { return stake{} }
+
+// resolve returns a source's value, with holes for the parts at usable locations. It first brings all other parts to
+// this node.
+func resolve[R any](ctx context.Context, s source[R], usable func(heldRef) bool) (R, []hole, error) {
+	for {
+		l := layout{usable: usable}
+		v, err := s.locate(&l, nil)
+		if err == nil && len(l.missing) == 0 {
+			return v, l.holes, nil
+		}
+		if err == nil {
+			Blocking(ctx, func() {
+				err = transfer(ctx, len(l.missing), func(ctx context.Context, i int) error { return l.missing[i](ctx) })
+			})
+		}
+		if err != nil {
+			return *new(R), nil, err
+		}
+	}
+}
+
+// valueOf returns the complete value of a source.
+func valueOf[R any](ctx context.Context, s source[R]) (R, error) {
+	v, _, err := resolve(ctx, s, func(heldRef) bool { return false })
+	return v, err
+}
+
+// transfersAtOnce is the number of parts of one value that are fetched or computed again concurrently.
+const transfersAtOnce = 16
+
+// transfer calls do for each i below n, several at a time. It returns the first error, which cancels the other calls.
+func transfer(ctx context.Context, n int, do func(ctx context.Context, i int) error) (first error) {
+	if n == 1 {
+		return do(ctx, 0)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var next atomic.Int64
+	var failure sync.Once
+	var workers sync.WaitGroup
+	for range min(n, transfersAtOnce) {
+		workers.Go(func() {
+			for i := next.Add(1) - 1; i < int64(n); i = next.Add(1) - 1 {
+				if err := do(ctx, int(i)); err != nil {
+					failure.Do(func() { first = err; cancel() })
+					return
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return first
+}
+
+// findGone asks the keepers of the holes which results they no longer have, and adds those to gone.
+func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[heldRef]bool) map[heldRef]bool {
+	if len(holes) == 1 {
+		return gone // asking would not help: the only alternative is to send the value
+	}
+	if gone == nil {
+		gone = make(map[heldRef]bool)
+	}
+	keys := make(map[string][]heldKey)
+	for _, h := range holes {
+		keys[h.at.node] = append(keys[h.at.node], h.at.key)
+	}
+	for node, keys := range keys {
+		has := make([]bool, len(keys))
+		if x.Reachable(node) {
+			has = x.Has(ctx, node, keys)
+		}
+		for i, key := range keys {
+			if !has[i] {
+				gone[heldRef{node, key}] = true
+			}
+		}
+	}
+	return gone
+}
+
+// A stake is the work that has gone into results of which the caller's node has no copy.
+type stake struct {
+	work  time.Duration
+	since time.Duration // the node's total of such work before the oldest of these calls; meaningless if work is 0
+}
+
+// plus returns the stake of two inputs together.
+func (s stake) plus(o stake) stake {
+	switch {
+	case s.work == 0:
+		return o
+	case o.work == 0:
+		return s
+	}
+	return stake{s.work + o.work, min(s.since, o.since)}
+}
+
+// add returns the stake of a call with the inputs s, and adds the call's work to the node's total. Inputs often share
+// earlier calls, so their sum can grow exponentially with the depth of a graph. It is therefore limited to the work
+// that all calls have done since the oldest one.
+func (s stake) add(work time.Duration, total *atomic.Int64) stake {
+	now := time.Duration(total.Add(int64(work)))
+	s = s.plus(stake{work, now - work})
+	s.work = min(s.work, now-s.since)
+	return s
+}
