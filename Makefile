@@ -14,7 +14,7 @@ PERRACK ?= 3
 CROWD ?= 100
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed differential chaos hosts racks shares crowd many-jobs decide page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks graphs peers rates startup real entitled uts netns carried carry-speed differential chaos hosts racks shares crowd many-jobs decide page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -81,6 +81,9 @@ forks: ## recursion that forks at every step beside the same without forks, oneT
 	$(GO) run ./testbed/forks
 	cd testbed/bench && $(GO) run . -only fib -rounds 9
 	cd testbed/bench && $(GO) build -o bin/peers ./peers && bin/peers -only echo
+
+graphs: ## stencil and butterfly graphs on two processes, beside dask if it is installed: the shortest task with 50 % efficiency (under two minutes, on a quiet machine)
+	$(GO) run ./testbed/graphs
 
 compare: ## filch beside xargs, GNU parallel, dask, goroutine pools: writes the comparison in docs/benchmarks.md (some ten minutes)
 	cd testbed/bench && $(GO) run . -only compare -rounds 5 -tasks 2000000 -docs ../../docs/benchmarks.md -plot ../../docs/comparison.svg
