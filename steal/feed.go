@@ -34,11 +34,11 @@ type feed struct {
 
 	mu     sync.Mutex
 	queue  []parcel
-	under  map[core.Piece]struct{} // reports with outputs that are queued or being written
+	under  map[core.Piece]struct{} // reports with outputs that are queued or not yet acknowledged
 	closed bool
 	wake   chan struct{}
 
-	unanswered int           // parcels that the peer has not answered yet
+	unanswered []core.Piece  // the piece of each parcel that the peer has not answered yet, oldest first
 	silence    *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
 	received   time.Duration // when bytes last arrived from the peer, by Config.Clock
 }
@@ -89,7 +89,7 @@ func (f *feed) put(p parcel) bool {
 	return true
 }
 
-// carries reports whether the outputs of a piece are already queued or being sent. The core resends an outcome that is
+// carries reports whether the outputs of a piece are already queued or on their way. The core resends an outcome that is
 // not recorded within one heartbeat, and long outputs can take longer than that.
 func (f *feed) carries(p core.Piece) bool {
 	f.mu.Lock()
@@ -98,18 +98,12 @@ func (f *feed) carries(p core.Piece) bool {
 	return ok && !f.closed
 }
 
-func (f *feed) carried(p core.Piece) {
-	f.mu.Lock()
-	delete(f.under, p)
-	f.mu.Unlock()
-}
-
 // expect counts a parcel that the peer must answer and starts the silence timer. The timer is needed because a
 // half-open connection accepts writes without returning an error.
-func (f *feed) expect() {
+func (f *feed) expect(p core.Piece) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.unanswered++; f.unanswered == 1 {
+	if f.unanswered = append(f.unanswered, p); len(f.unanswered) == 1 {
 		f.silence.Reset(feedPatience)
 	}
 }
@@ -120,10 +114,11 @@ func (f *feed) heard(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.received = f.d.config.Clock()
-	if last {
-		f.unanswered--
+	if last && len(f.unanswered) > 0 {
+		delete(f.under, f.unanswered[0])
+		f.unanswered = f.unanswered[1:]
 	}
-	if f.silence.Stop(); f.unanswered > 0 {
+	if f.silence.Stop(); len(f.unanswered) > 0 {
 		f.silence.Reset(feedPatience)
 	}
 }
@@ -141,7 +136,7 @@ func (f *feed) take(idle bool) (queue []parcel, closed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	queue, f.queue = f.queue, nil
-	f.closed = idle && len(queue) == 0 && f.unanswered == 0
+	f.closed = idle && len(queue) == 0 && len(f.unanswered) == 0
 	return queue, f.closed
 }
 
@@ -220,7 +215,6 @@ func (f *feed) live() error {
 			for _, s := range p.outputs {
 				f.d.outputs.giveBack(s.kept)
 			}
-			f.carried(p.piece)
 		}
 		if err := w.Flush(); err != nil {
 			for _, p := range queue { // their fetches will never be answered
@@ -234,7 +228,7 @@ func (f *feed) live() error {
 
 // write writes one parcel. Outputs precede their report, so the receiver has all of them when the report arrives.
 func (f *feed) write(w *bufio.Writer, enc *wire.Encoder, p parcel) error {
-	f.expect() // the peer answers each parcel, and acknowledges each chunk as a sign of life
+	f.expect(p.piece) // the peer answers each parcel, and acknowledges each chunk as a sign of life
 	if p.fetch != nil {
 		return writeRecord(w, enc, *p.fetch)
 	}

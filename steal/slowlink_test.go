@@ -11,6 +11,7 @@ import (
 
 	"github.com/filchsched/filch/steal"
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/wire"
 )
 
 // A narrowPort is a steal.Network that receives about 10 KB/s on each data stream that it opens or accepts. After it has
@@ -106,20 +107,39 @@ func TestAStalledTransferTimesOut(t *testing.T) {
 	})
 }
 
-// TestASlowTransferIsRelayed: a thief that cannot reach the home node waits while the middle fetches the argument.
+// TestASlowTransferIsRelayed: a peer that asks a middle for an argument hears from it while the middle is still fetching.
 func TestASlowTransferIsRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newMemNet()
-		net.Cut(true, "thief", "home")
-		net.Cut(true, "home", "thief")
-		home, middle := start(t, net, "home", 0), startOn(t, &narrowPort{Network: net.Port("middle")}, "middle", 0)
-		thief := start(t, net, "thief", 1)
-		home.body = largeBody
-		thief.x.work = func(core.Piece, []byte, []byte) ([]byte, []steal.Output) { return nil, nil }
-		meet(home, middle, thief)
+		home, middle := start(t, net, "home", 0), startOn(t, &narrowPort{Network: net.Port("middle")}, "middle", 1)
+		home.body, middle.x.wait = largeBody, make(chan struct{})
+		meet(home, middle)
 		job := home.submit(core.Terms{}, 1)
-		if n, failed := home.outcomesAfter(3*time.Minute, job); n != 1 || len(failed) > 0 {
-			t.Errorf("%d outcomes, with the failures %v", n, failed)
+		time.Sleep(10 * time.Second)
+
+		s, err := net.Port("thief").Open(t.Context(), "middle", "/filch/data/1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Reset()
+		request, _ := wire.NewEncoder().Append(wire.Preface{Inc: 1}.AppendIn(nil, wire.Version), wire.Fetch{N: 1, Job: job, Span: core.Span{Hi: 1}}, wire.MaxData)
+		s.Write(request)
+		if _, _, err := wire.ReadPrefaceIn(s, wire.Spoken); err != nil {
+			t.Fatal(err)
+		}
+		for {
+			since := time.Now()
+			b, err := wire.ReadRecord(s, nil, wire.MaxData)
+			if silence := time.Since(since); err != nil || silence > 4*time.Second {
+				t.Fatalf("the middle was silent for %v: %v", silence, err)
+			}
+			record, _ := wire.NewDecoder().Decode(b)
+			if end, ok := record.(wire.Missing); ok && end.N == 1 {
+				if end.Why != "" {
+					t.Error(end.Why)
+				}
+				return
+			}
 		}
 	})
 }
