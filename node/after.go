@@ -228,12 +228,28 @@ type stepOptions struct {
 }
 
 // hasFirstRelease reports whether a member refuses calls with what After adds. Later releases that know nothing of
-// After skip most of it.
+// After skip most of it. The answer may be up to releaseCheckEvery old, which at worst costs a refused call.
 func hasFirstRelease(n *Node) bool {
-	return n.network != nil && slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
+	if n.network == nil {
+		return false
+	}
+	if c := n.held.releases.Load(); c != nil && time.Since(c.at) < releaseCheckEvery {
+		return c.first
+	}
+	first := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
 		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
 	})
+	n.held.releases.Store(&releaseCheck{time.Now(), first})
+	return first
 }
+
+// A releaseCheck caches the result of hasFirstRelease, because listing the members costs more than a short call.
+type releaseCheck struct {
+	at    time.Time
+	first bool
+}
+
+const releaseCheckEvery = 100 * time.Millisecond
 
 // lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
 func (s *step[A, R]) lastFailure() error {

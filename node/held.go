@@ -37,6 +37,8 @@ const (
 type heldResults struct {
 	retained.State
 	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see stake
+
+	releases atomic.Pointer[releaseCheck]
 }
 
 func exchangeOf(n *Node) retained.Exchange {
