@@ -4,11 +4,12 @@ Reads "GRAPH WIDTH STEPS SECONDS" and prints the nanoseconds that it took.
 """
 
 import hashlib
+import importlib
 import sys
 import time
 from typing import Any
 
-from distributed import Client, LocalCluster  # type: ignore
+distributed: Any = importlib.import_module("distributed")  # it has no types
 
 
 def compute(step: int, iterations: int, *inputs: int) -> int:
@@ -25,14 +26,14 @@ def timed(iterations: int) -> float:
 
 def main() -> None:
     speed = 5000 / min(timed(5000) for _ in range(20))
-    cluster = LocalCluster(
+    cluster = distributed.LocalCluster(
         n_workers=2,
         threads_per_worker=1,
         host="127.0.0.1",
         dashboard_address=None,
         silence_logs=50,
     )
-    with cluster, Client(cluster) as client:
+    with cluster, distributed.Client(cluster) as client:
         for run, line in enumerate(sys.stdin):
             graph, width, steps, seconds = line.split()
             name, xs = f"run-{run}", range(int(width))
