@@ -2,7 +2,9 @@ package steal_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"io"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -51,13 +53,14 @@ type narrowStream struct {
 }
 
 func (s narrowStream) Read(b []byte) (int, error) {
-	for {
-		n, err := s.Stream.Read(b[:min(len(b), 10_000)])
-		time.Sleep(time.Duration(n) * 100 * time.Microsecond)
-		if total := s.port.received.Add(int64(n)); err != nil || s.port.stopAt == 0 || total < s.port.stopAt {
-			return n, err
-		}
+	if s.port.stopAt > 0 && s.port.received.Load() >= s.port.stopAt {
+		_, err := io.Copy(io.Discard, s.Stream) // blocks until the stream ends
+		return 0, cmp.Or(err, io.EOF)
 	}
+	n, err := s.Stream.Read(b[:min(len(b), 10_000)])
+	time.Sleep(time.Duration(n) * 100 * time.Microsecond)
+	s.port.received.Add(int64(n))
+	return n, err
 }
 
 // outcomesAfter waits for the given virtual time and returns how many outcomes a job has, and the failures among them.
