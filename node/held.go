@@ -158,7 +158,7 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 	}
 	if len(remote) > 0 {
 		Blocking(ctx, func() {
-			err = transfer(ctx, len(remote), func(ctx context.Context, k int) error {
+			err = transferAll(ctx, len(remote), func(ctx context.Context, k int) error {
 				h := &holes[remote[k]]
 				b, err := fetchInput(ctx, x, h.at, "")
 				if err == nil {

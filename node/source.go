@@ -50,7 +50,7 @@ func resolve[R any](ctx context.Context, s source[R], usable func(heldRef) bool)
 		}
 		if err == nil {
 			Blocking(ctx, func() {
-				err = transfer(ctx, len(l.missing), func(ctx context.Context, i int) error { return l.missing[i](ctx) })
+				err = transferAll(ctx, len(l.missing), func(ctx context.Context, i int) error { return l.missing[i](ctx) })
 			})
 		}
 		if err != nil {
@@ -68,8 +68,8 @@ func valueOf[R any](ctx context.Context, s source[R]) (R, error) {
 // transfersAtOnce is the number of parts of one value that are fetched or computed again concurrently.
 const transfersAtOnce = 16
 
-// transfer calls do for each i below n, several at a time. It returns the first error, which cancels the other calls.
-func transfer(ctx context.Context, n int, do func(ctx context.Context, i int) error) (first error) {
+// transferAll calls do for each i below n, several at a time. It returns the first error, which cancels the other calls.
+func transferAll(ctx context.Context, n int, do func(ctx context.Context, i int) error) (first error) {
 	if n == 1 {
 		return do(ctx, 0)
 	}
