@@ -99,6 +99,7 @@ func (n *Node) newWork() (*work, error) {
 	self := core.PeerID(n.self.identity.ID().String())
 	w.table = home.New(w.stir)
 	w.table.Remember = n.config.Remember
+	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
 	w.table.Wanted = func() { n.exporter.want(w.exec.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)

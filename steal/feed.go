@@ -34,12 +34,13 @@ type feed struct {
 
 	mu     sync.Mutex
 	queue  []parcel
-	under  map[core.Piece]struct{} // reports with outputs that are queued or being written
+	under  map[core.Piece]struct{} // reports with outputs that are queued or not yet acknowledged
 	closed bool
 	wake   chan struct{}
 
-	unanswered int         // parcels that the peer has not answered yet
-	silence    *time.Timer // resets the stream if an answer is overdue; nil until the stream is open
+	unanswered []core.Piece  // the piece of each parcel that the peer has not answered yet, oldest first
+	silence    *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
+	received   time.Duration // when bytes last arrived from the peer, by Config.Clock
 }
 
 // A parcel is an entry in a feed's queue: either a fetch or a report with its outputs.
@@ -88,7 +89,7 @@ func (f *feed) put(p parcel) bool {
 	return true
 }
 
-// carries reports whether the outputs of a piece are already queued or being sent. The core resends an outcome that is
+// carries reports whether the outputs of a piece are already queued or on their way. The core resends an outcome that is
 // not recorded within one heartbeat, and long outputs can take longer than that.
 func (f *feed) carries(p core.Piece) bool {
 	f.mu.Lock()
@@ -97,43 +98,46 @@ func (f *feed) carries(p core.Piece) bool {
 	return ok && !f.closed
 }
 
-func (f *feed) carried(p core.Piece) {
-	f.mu.Lock()
-	delete(f.under, p)
-	f.mu.Unlock()
-}
-
 // expect counts a parcel that the peer must answer and starts the silence timer. The timer is needed because a
 // half-open connection accepts writes without returning an error.
-func (f *feed) expect() {
+func (f *feed) expect(p core.Piece) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.unanswered++; f.unanswered == 1 {
+	if f.unanswered = append(f.unanswered, p); len(f.unanswered) == 1 {
 		f.silence.Reset(feedPatience)
 	}
 }
 
-// heard restarts the silence timer after a record from the peer, or stops it if no answers are outstanding. last
-// indicates that the record completes an answer.
+// heard restarts the silence timer after bytes from the peer, or stops it if no answers are outstanding. last indicates
+// that the bytes complete an answer.
 func (f *feed) heard(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if last {
-		f.unanswered--
+	f.received = f.d.config.Clock()
+	if last && len(f.unanswered) > 0 {
+		delete(f.under, f.unanswered[0])
+		f.unanswered = f.unanswered[1:]
 	}
-	if f.silence.Stop(); f.unanswered > 0 {
+	if f.silence.Stop(); len(f.unanswered) > 0 {
 		f.silence.Reset(feedPatience)
 	}
 }
 
-// take removes and returns the queued parcels. If ends is set and the queue is empty, it closes the feed.
-func (f *feed) take(ends bool) []parcel {
+// lastReceived returns when bytes last arrived from the peer.
+func (f *feed) lastReceived() time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	q := f.queue
-	f.queue = nil
-	f.closed = ends && len(q) == 0
-	return q
+	return f.received
+}
+
+// take removes and returns the queued parcels. If idle is set, the queue is empty and no answer is outstanding, it
+// closes the feed.
+func (f *feed) take(idle bool) (queue []parcel, closed bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	queue, f.queue = f.queue, nil
+	f.closed = idle && len(queue) == 0 && len(f.unanswered) == 0
+	return queue, f.closed
 }
 
 func (f *feed) run() {
@@ -198,8 +202,8 @@ func (f *feed) live() error {
 		case <-f.d.ctx.Done():
 			return ErrEnded
 		}
-		queue := f.take(ends)
-		if ends && len(queue) == 0 {
+		queue, closed := f.take(ends)
+		if closed {
 			return nil
 		}
 		for k, p := range queue {
@@ -211,7 +215,6 @@ func (f *feed) live() error {
 			for _, s := range p.outputs {
 				f.d.outputs.giveBack(s.kept)
 			}
-			f.carried(p.piece)
 		}
 		if err := w.Flush(); err != nil {
 			for _, p := range queue { // their fetches will never be answered
@@ -225,7 +228,7 @@ func (f *feed) live() error {
 
 // write writes one parcel. Outputs precede their report, so the receiver has all of them when the report arrives.
 func (f *feed) write(w *bufio.Writer, enc *wire.Encoder, p parcel) error {
-	f.expect() // the peer answers each parcel, and acknowledges each chunk as a sign of life
+	f.expect(p.piece) // the peer answers each parcel, and acknowledges each chunk as a sign of life
 	if p.fetch != nil {
 		return writeRecord(w, enc, *p.fetch)
 	}
@@ -267,7 +270,7 @@ func writeRecord(w *bufio.Writer, enc *wire.Encoder, r wire.Record) error {
 
 // read handles the peer's answers to fetches and its acknowledgements of outputs.
 func (f *feed) read(s Stream, version uint8) {
-	r := bufio.NewReaderSize(s, wire.MaxControl)
+	r := bufio.NewReaderSize(progressReader{s, func() { f.heard(false) }}, wire.MaxControl)
 	if _, err := f.d.readAnswer(f.key.peer, s, r, version); err != nil {
 		return
 	}
@@ -285,10 +288,10 @@ func (f *feed) read(s Stream, version uint8) {
 		rec, err := dec.Decode(buf)
 		if err == nil {
 			end, ok := rec.(wire.Missing)
-			f.heard(ok && end.N != wire.Alive)
 			if !ok {
 				g.arrived(f.d, len(buf))
 			} else if end.N != wire.Alive {
+				f.heard(true)
 				g.done(f.d, f.key.peer)
 			}
 			err = f.answer(rec, &long)
@@ -314,7 +317,7 @@ func (f *feed) answer(rec wire.Record, long *assembly) error {
 	case wire.Bodies:
 		f.d.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Lo, rec.Data)
 	case wire.Missing:
-		if f.key.kind == feedPush { // an acknowledgement of outputs needs no action
+		if f.key.kind == feedPush || rec.N == wire.Alive { // an acknowledgement or a sign of life needs no action
 			return nil
 		}
 		f.d.mail.put(mail{do: func(l *loop) { l.fetched(rec.N, rec.Why) }})
@@ -332,6 +335,20 @@ func (f *feed) answer(rec wire.Record, long *assembly) error {
 		return wire.Garbage("a reply does not match any request")
 	}
 	return nil
+}
+
+// A progressReader calls progress after each Read that returns bytes.
+type progressReader struct {
+	r        io.Reader
+	progress func()
+}
+
+func (p progressReader) Read(b []byte) (int, error) {
+	n, err := p.r.Read(b)
+	if n > 0 {
+		p.progress()
+	}
+	return n, err
 }
 
 type countingWriter struct {
