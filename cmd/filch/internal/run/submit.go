@@ -337,6 +337,8 @@ func (o *submitOptions) setCommands(s *control.Submission, words []string, sourc
 			return all.Fill(s)
 		case err != nil:
 			return err
+		case t.Skips(row):
+			continue
 		case all.Len() == node.MaxTasks:
 			return fmt.Errorf("there are more than %d inputs: submit them as several jobs", node.MaxTasks)
 		}

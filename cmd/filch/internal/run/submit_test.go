@@ -159,3 +159,14 @@ func TestDetachRefusesFlagsThatNeedTheRun(t *testing.T) {
 		}
 	}
 }
+
+func TestSkippedInputsAreNotSubmitted(t *testing.T) {
+	if _, err := exec.LookPath("perl"); err != nil {
+		t.Skip("--filter needs perl")
+	}
+	o := submitOptions{input: inputOptions{filter: []string{"{} > 1"}, pack: packOptions{maxArgs: 1}}}
+	got, err := submittedCommands(&o, []string{"rm", ":::", "1", "2"}, io.Discard)
+	if err != nil || len(got) != 1 || !strings.HasSuffix(strings.Join(got[0].Argv, " "), "rm 2") {
+		t.Errorf("got %+v, %v, want only the command for the input 2", got, err)
+	}
+}
