@@ -126,6 +126,7 @@ func (c *Core) wakeJob(j *job) {
 		c.enqueue(j)
 		j.uninvited, c.inviter.fresh, c.inviter.newest = true, true, j
 	}
+	c.inviter.noteDirected(c, j)
 	j.activate()
 	c.claimOf(j).want()
 	c.stir()

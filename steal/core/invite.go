@@ -21,6 +21,7 @@ type inviter struct {
 	asked     []invitation  // recently invited members
 	newest    *job          // the job that received tasks last, until inviteToCatchUp has seen it
 	catchUpAt time.Duration // inviteToCatchUp does nothing before this time
+	directed  []*job        // jobs that have just received calls for one particular member
 }
 
 // An invitation records that a peer was invited. It is not repeated before until, except for a new job.
@@ -37,6 +38,32 @@ const (
 	membersLooked = 32 << 10               // members examined per round over all jobs; takes about a millisecond
 	maxInvited    = 64                     // invitations that are remembered
 )
+
+// directedFrom is the shortest call for which a member is invited outside of the rounds. Shorter calls tend to come in
+// quick succession, and an invitation for each would cost too much.
+const directedFrom = time.Millisecond
+
+// noteDirected remembers a job of calls that only one other member may run. Such calls are placed by a decision or by
+// their caller, who is waiting. The member need not have an offer at this node, so it is invited without waiting for the
+// next round.
+func (v *inviter) noteDirected(c *Core, j *job) {
+	on := j.terms.Where.On
+	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.cfg.ID && len(v.directed) < jobsServed &&
+		c.est.of(&j.terms) >= directedFrom {
+		v.directed = append(v.directed, j)
+	}
+}
+
+// inviteDirected invites the members for the jobs that noteDirected has remembered, unless their offers have arrived.
+func (v *inviter) inviteDirected(c *Core) {
+	for _, j := range v.directed {
+		if j.queued() && c.spare(j) > 0 {
+			r := round{surplus: c.est.work(&j.terms, j.queue.Len())}
+			c.inviteFor(&r, &source{terms: &j.terms, job: j}, true)
+		}
+	}
+	v.directed = slices.Delete(v.directed, 0, len(v.directed))
+}
 
 // due returns the time of the next round.
 func (v *inviter) due() time.Duration {
@@ -71,6 +98,7 @@ func (r *round) over() bool { return r.looks <= 0 || len(r.served) >= jobsServed
 // newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
 func (c *Core) invite() {
 	v := &c.inviter
+	v.inviteDirected(c)
 	if c.now < v.due() {
 		v.again = true // the next round picks up any work that has arrived meanwhile
 		c.alarm(v.due())
