@@ -20,6 +20,7 @@ const (
 	Stays                // the function moved recently, and staying is not much worse
 	Explores             // it has few samples and may be the best
 	Hurries              // every node would probably miss the deadline, and this one is the fastest
+	Probes               // it was given up, and may have recovered
 )
 
 // String returns the reason as a clause, such as "it is the best".
@@ -29,6 +30,7 @@ func (w Why) String() string {
 		"another node is faster, but not by enough to justify moving", "another node may be faster, but the estimate is too uncertain",
 		"the work moved here recently, and no other node is much faster", "it has few measurements and may be the fastest",
 		"no node is likely to meet the deadline, and this one is the fastest",
+		"it was slow or did not answer, and may have recovered",
 	}[w]
 }
 
@@ -49,14 +51,25 @@ type Choice struct {
 // Choose returns the best node for a task among all known members. It records the choice, so later choices count a core
 // of that node as busy and prefer to keep the function on that node for a few runs.
 func (m *Model) Choose(now time.Duration, a *Ask) Choice {
+	s := m.search(now, a)
+	return s.choose()
+}
+
+func (m *Model) search(now time.Duration, a *Ask) search {
 	f := m.function(a.Function)
-	s := search{m: m, f: f, a: a, now: now, view: f.see(now, a)}
+	return search{m: m, f: f, a: a, now: now, view: f.see(now, a)}
+}
+
+// choose makes the choice and records it.
+func (s *search) choose() Choice {
+	m, f, a, now := s.m, s.f, s.a, s.now
 	s.all(true)
 	if s.best.slot < 0 && a.Deadline > 0 {
 		s.all(false)
 		s.late = true
 	}
 	f.asked = s.view.x
+	f.choices++
 	c := s.settle()
 	c.Guess = s.view.guess
 	if c.Why != Nowhere {
@@ -73,6 +86,8 @@ type search struct {
 	now  time.Duration
 	view view
 	late bool // no peer meets the deadline
+
+	duplicates bool // the caller sends probes as duplicates, so the choice itself is never a probe
 
 	count        int
 	best, second Estimate // slot is −1 if there is none
@@ -109,7 +124,7 @@ func (s *search) all(onTime bool) {
 		parts := s.view.parts(s.now, s.a, p, t)
 		total := parts.total()
 		p90 := total.p90()
-		trial = trial && newcomer(t, parts.run)
+		trial = trial && newcomer(t, parts.run) && !s.f.awaits(p)
 		hopeless := !special && s.second.slot >= 0 && p90 >= s.second.score
 		if hopeless && !(trial && (s.try.slot < 0 || total.hope() < s.hope)) {
 			s.count++

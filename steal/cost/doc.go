@@ -34,6 +34,13 @@
 // consecutive outliers in the same direction reset an estimate, and the variance of an estimate grows with its age.
 // testbed/decide shows how fast the environment may drift.
 //
+// # Failures
+//
+// A node that hangs sends no samples, and a failure detector needs seconds or never notices. The model therefore follows
+// each call from Begin to End, and raises the estimate of a node as soon as a call to it is overdue (overdue.go). A node
+// that was given up is probed at growing intervals (probe.go). A Race also protects the overdue call itself, by starting
+// it on another node within a budget (race.go).
+//
 // # Performance
 //
 // A choice among a thousand peers takes about ten microseconds and does not allocate (BenchmarkChoose), because a bound
@@ -51,6 +58,11 @@
 //     meaningful, whereas a log-normal needs three. Also, sketches cannot be summed like durations.
 //   - One speed per peer (icecream#458). A machine that is fast at one function may be slow at another, so the
 //     announced speed is only the initial estimate.
+//   - Treating a timeout as an ordinary sample. It is only a lower bound, it arrives too late for the calls that were
+//     sent meanwhile, and it would distort the estimate long after the node has recovered.
+//   - Using the hedging of steal/core for a Race. That gives a second attempt only to a peer that is asking for work,
+//     never to the home node, and only after seconds. A Race consists of ordinary calls, so it needs no change to the
+//     lease protocol.
 //   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
 //     understand.
 package cost

@@ -12,12 +12,14 @@ type Estimate struct {
 	Total                            Dist
 	Queue, Transfer, Cold, Run, Back Dist
 	Toll                             Dist // the part of Transfer that no known cost explains
+	Overdue                          Dist // the part of Total that is added because the peer has left calls unanswered
 	RTT                              time.Duration
 	Age                              time.Duration // age of the peer's announced load; −1 if it has announced none
 	Samples                          int           // samples of the function on this peer, discounted by age
 	Rejected                         string        // why the peer is not a candidate; empty if it is one
 
 	slot  int32
+	probe bool    // the estimate assumes that the peer has recovered
 	score float64 // ranks the candidates: the 90th percentile of Total plus the price of energy
 }
 
@@ -25,10 +27,20 @@ type Estimate struct {
 type parts struct {
 	queue, to, cold, run, back Dist
 	toll                       Dist // the part of to that no known cost explains
+	overdue                    Dist // what unanswered calls add to the other parts
 }
 
 // parts estimates the components for one candidate.
-func (v *view) parts(now time.Duration, a *Ask, p *peer, t *track) (e parts) {
+func (v *view) parts(now time.Duration, a *Ask, p *peer, t *track) parts {
+	e := v.measured(now, a, p, t)
+	if h := v.f.findHealth(p); h != nil {
+		h.correct(now, p, &e)
+	}
+	return e
+}
+
+// measured estimates the components without regard to unanswered calls.
+func (v *view) measured(now time.Duration, a *Ask, p *peer, t *track) (e parts) {
 	e.run = v.run(now, p, t)
 	if (t == nil || t.n < 0.75) && v.cold > 0 {
 		e.cold = about(e.run.Mean*v.cold, 0.5)
@@ -43,22 +55,28 @@ func (v *view) parts(now time.Duration, a *Ask, p *peer, t *track) (e parts) {
 
 // total adds up the components, each once.
 func (e *parts) total() Dist {
-	return e.queue.Add(e.to).Add(e.cold).Add(e.run).Add(e.back)
+	return e.queue.Add(e.to).Add(e.cold).Add(e.run).Add(e.back).Add(e.overdue)
 }
 
 // estimate returns a candidate's Estimate with all fields but score.
 func (v *view) estimate(now time.Duration, a *Ask, p *peer, t *track) Estimate {
-	c := v.parts(now, a, p, t)
-	e := Estimate{
-		Peer: p.ID, Total: c.total(), Queue: c.queue, Transfer: c.to, Cold: c.cold, Run: c.run, Back: c.back, Toll: c.toll, RTT: p.RTT, Age: -1, slot: p.slot,
+	parts := v.parts(now, a, p, t)
+	return parts.estimate(now, p, t)
+}
+
+// estimate returns the Estimate that consists of these parts.
+func (e *parts) estimate(now time.Duration, p *peer, t *track) Estimate {
+	all := Estimate{
+		Peer: p.ID, Total: e.total(), Queue: e.queue, Transfer: e.to, Cold: e.cold, Run: e.run, Back: e.back, Toll: e.toll,
+		Overdue: e.overdue, RTT: p.RTT, Age: -1, slot: p.slot,
 	}
 	if p.Load.Heard {
-		e.Age = max(0, now-p.Load.At)
+		all.Age = max(0, now-p.Load.At)
 	}
 	if t != nil {
-		e.Samples = int(t.n + 0.5)
+		all.Samples = int(t.n + 0.5)
 	}
-	return e
+	return all
 }
 
 // price returns the energy cost that is added to a candidate's score, in nanoseconds.

@@ -40,6 +40,12 @@ func newcomer(t *track, run Dist) bool {
 	return t == nil || t.n < unknown || run.Doubt > doubtful*run.Mean*run.Mean
 }
 
+// awaits reports whether p has not answered an earlier call. Such a peer gets no trial, but it may get a probe.
+func (f *function) awaits(p *peer) bool {
+	h := f.findHealth(p)
+	return h != nil && (h.flying > 0 || h.bound > 0)
+}
+
 // hope returns an optimistic estimate of the mean, given its uncertainty.
 func (d Dist) hope() float64 { return d.Mean - hopeful*math.Sqrt(d.Doubt) }
 

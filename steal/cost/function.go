@@ -21,6 +21,12 @@ type function struct {
 	asked  float64 // log input size of the last choice
 	trial  trial
 	looked int32 // slot up to which newcomers were searched for
+
+	healths    []*health // of the nodes that calls were sent to, sorted by peer slot
+	choices    uint64    // number of choices so far
+	probed     uint64    // choices at the last probe
+	nextProbe  int       // index in healths at which the search for a probe continues
+	duplicates budget
 }
 
 const (
@@ -106,6 +112,7 @@ func (f *function) learn(now time.Duration, p *peer, s Sample) {
 		f.sxy = slopeFade*f.sxy + dx*dy
 	}
 	t.learn(now, y, x, b)
+	t.choices = f.choices
 	if f.usual.n >= 1 {
 		p.pull.learn(f.usual.y + b*(x-f.usual.x) - y - p.announced)
 	}
@@ -219,6 +226,9 @@ type track struct {
 	seen time.Duration // when the last outcome with a run time arrived; 0 if all times were inferred from reports
 	ran  float64       // run time of one task in that outcome, in nanoseconds
 	toll toll
+
+	slowed  float64 // logarithm of the factor by which the run time exceeds its lowest level so far
+	choices uint64  // function.choices at the last sample
 }
 
 const (
@@ -238,6 +248,7 @@ func (t *track) learn(now time.Duration, y, x, slope float64) {
 		t.n, t.y, t.x, t.v, t.side, t.last, t.mid = 1, y, x, 0, 0, now, math.Exp(y)
 		return
 	}
+	established := t.n >= formerCount || t.slowed > 0 // the first samples are too noisy to define a level
 	t.n = max(t.n*math.Exp2(-float64(now-t.last)/float64(halfLife)), 0.25)
 	t.last = now
 	r := (y - t.y) - slope*(x-t.x)
@@ -250,6 +261,9 @@ func (t *track) learn(now time.Duration, y, x, slope float64) {
 	t.x += k * (x - t.x)
 	t.v += k * (r*r*(1-k) - t.v)
 	t.mid = math.Exp(t.y)
+	if established {
+		t.slowed = max(0, t.slowed+k*r)
+	}
 }
 
 // surprised records the residual r of a new sample and reports whether the latest samples contradict the track.

@@ -50,6 +50,7 @@ type peer struct {
 	waits     waits
 	placed    float64       // nanoseconds of core time placed on the peer since its last announcement
 	placedAt  time.Duration // when placed was last updated
+	flying    int           // flights of all functions that have not ended
 }
 
 // become updates the peer's description. It keeps the previous load unless from has a newer one.

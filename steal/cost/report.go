@@ -11,22 +11,36 @@ type Report struct {
 	Expected Estimate      // for the chosen node
 	Took     time.Duration // from the decision to the outcome
 	Failed   bool
+	TimedOut bool // it failed because its deadline passed
 }
 
 // Report learns from the total time of a placed task, which does not reveal the run time. If Learn has meanwhile
 // received a run time from the peer, the report only contributes the unexplained remainder (see toll). Otherwise the
 // difference between the expected and the actual time is split between run and queue in proportion to their variances.
+//
+// The time until a failure is only a lower bound of the total time; see overdue.go.
 func (m *Model) Report(now time.Duration, r *Report) {
 	p := m.peer(r.Expected.Peer)
-	if p == nil || r.Took <= 0 || r.Failed {
-		return // the time until a failure is no measure of the run time
+	if p == nil || r.Took <= 0 {
+		return
+	}
+	f := m.function(r.Ask.Function)
+	h := f.healthOf(p)
+	fl := Flight{Expected: r.Expected, Began: now - r.Took, patience: r.Expected.patience(), f: f}
+	if h.landed < max(fl.Began, 0) { // otherwise End has seen the call
+		h.observe(now, p, &fl, r.ending())
+	}
+	if r.Failed {
+		return
 	}
 	m.errors.learn(r.Expected.Total, r.Took)
-	f := m.function(r.Ask.Function)
 	if t := f.find(p); t != nil && t.seen > 0 && now-t.seen <= r.Took {
 		e := &r.Expected // its outcome arrived meanwhile
 		t.toll.learn(now, float64(r.Took)-t.ran-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
 		return
+	}
+	if h.bound > 0 && r.Took > fl.patience {
+		return // the peer did not answer, and the result probably came from another node
 	}
 	e := &r.Expected
 	off := (float64(r.Took) - e.Total.Mean) / max(e.Total.Var, 1)
@@ -34,6 +48,16 @@ func (m *Model) Report(now time.Duration, r *Report) {
 	ran := max(duration(e.Run.Mean+off*(e.Run.Var+e.Cold.Var)), time.Duration(leastRun*float64(r.Took)))
 	f.learn(now, p, Sample{In: r.Ask.In, Out: -1, Ran: ran})
 	p.settle()
+}
+
+func (r *Report) ending() Ending {
+	switch {
+	case !r.Failed:
+		return Answered
+	case r.TimedOut:
+		return TimedOut
+	}
+	return Abandoned
 }
 
 // leastRun is the smallest share of the time that counts as run time, however wrong the rest of the estimate was.

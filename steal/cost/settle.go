@@ -58,11 +58,18 @@ func (s *search) settle() Choice {
 	if !s.late && s.tries(chosen) {
 		chosen, why = &s.try, Explores
 	}
+	var probe Estimate
+	if why != Explores && !s.duplicates {
+		var due bool
+		if probe, due = s.probe(chosen, false); due {
+			chosen, why = &probe, Probes
+		}
+	}
 	s.f.earn()
-	if why != Explores {
+	if why != Explores && why != Probes {
 		s.f.stay.at(&s.m.peers[chosen.slot])
 	}
-	if s.late {
+	if s.late && why != Probes {
 		why = Hurries
 	}
 	c.Why, c.Chosen, c.Peer, c.Local = why, *chosen, chosen.Peer, chosen.slot == s.m.self

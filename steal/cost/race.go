@@ -1,0 +1,156 @@
+package cost
+
+import (
+	"slices"
+	"time"
+)
+
+// This file decides where and when a call runs more than once, so that its caller does not have to wait for a node that
+// has failed. (Hedged requests: Dean and Barroso, The tail at scale, CACM 2013.) A duplicate on an idle core of this
+// node is free. All other duplicates have a budget per function, because calls also become overdue when the cluster is
+// overloaded, and duplicates would then make things worse.
+
+const (
+	// MaxFlights is the largest number of flights in a Race: the first attempt, a probe and two backups.
+	MaxFlights = 2 + maxBackups
+
+	maxBackups       = 2
+	duplicateShare   = 0.05 // duplicates that each call earns
+	duplicateReserve = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
+	probeReserve     = 5.0  // the part of the reserve that probes must leave for backups
+	trialPatience    = 1.5  // a trial is overdue after this multiple of the best known node's time
+)
+
+// A budget limits the duplicates of one function. The zero budget is full.
+type budget struct {
+	spent    float64
+	refilled time.Duration // time up to which waiting calls have earned their share
+}
+
+func (b *budget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicateShare) }
+
+// has reports whether the budget can pay for a duplicate and still keep the given number.
+func (b *budget) has(keep float64) bool { return b.spent+1+keep <= duplicateReserve }
+
+// wait earns a call's share for each period of the given length during which any call has been overdue. Without this, a
+// call could wait forever for the budget when no other calls follow.
+func (b *budget) wait(now, overdueSince, period time.Duration) {
+	if from := max(b.refilled, overdueSince); now > from {
+		b.earn(float64(now-from) / float64(period))
+		b.refilled = now
+	}
+}
+
+// A Race is one call that may run on several nodes at once. Its methods use the Model that created it.
+type Race struct {
+	Choice Choice
+	First  *Flight // on the chosen node; nil if no node may run the call
+	Probe  *Flight // a duplicate to send at once, to a node that was given up; usually nil
+
+	m       *Model
+	ask     Ask       // Avoid includes the nodes that have been tried
+	flights []*Flight // First and the backups
+}
+
+// Race chooses a node for a call like Choose, and begins its flights. The caller must send the call to the node of each
+// flight, pass each flight to End, and call Backup whenever Wait has elapsed or a node has turned out to be unable to
+// run the call.
+func (m *Model) Race(now time.Duration, a *Ask) *Race {
+	r := &Race{m: m, ask: *a}
+	s := m.search(now, a)
+	s.duplicates = true
+	if r.Choice = s.choose(); r.Choice.Why == Nowhere {
+		return r
+	}
+	c := &r.Choice
+	r.First = r.begin(now, &c.Chosen)
+	r.flights = append(r.flights, r.First)
+	if c.Why == Explores && c.Other.Peer != "" {
+		r.First.patience = min(r.First.patience, duration(trialPatience*c.Other.Total.Mean)+patienceSlack)
+	}
+	b := &s.f.duplicates
+	if b.earn(1); !b.has(probeReserve) {
+		return r
+	}
+	if e, ok := s.probe(&c.Chosen, true); ok {
+		b.spent++
+		r.Probe = r.begin(now, &e)
+	}
+	return r
+}
+
+func (r *Race) begin(now time.Duration, e *Estimate) *Flight {
+	r.ask.Avoid = append(slices.Clip(r.ask.Avoid), e.Peer)
+	return r.m.Begin(now, r.ask.Function, e)
+}
+
+// Wait returns the time from now after which Backup should be called. It returns false if no backup will follow.
+func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
+	if len(r.flights) == 0 || len(r.flights) > maxBackups {
+		return 0, false
+	}
+	last := r.flights[len(r.flights)-1]
+	age := now - last.Began
+	if age < last.patience {
+		return last.patience - age, true
+	}
+	return max(last.patience, age) / 4, true // Backup has declined, but a core or the budget may become available
+}
+
+// Running reports whether any flight other than the probe has not ended yet.
+func (r *Race) Running() bool {
+	return slices.ContainsFunc(r.flights, func(fl *Flight) bool { return !fl.ended })
+}
+
+// Backup begins another flight of a call that is overdue or no longer running. It returns nil if there is no suitable
+// node, or no budget.
+func (r *Race) Backup(now time.Duration) *Flight {
+	if len(r.flights) == 0 || len(r.flights) > maxBackups {
+		return nil
+	}
+	s := r.m.search(now, &r.ask)
+	s.late = true // there are no trials, and missing the deadline excludes no node
+	if s.all(false); s.best.slot < 0 {
+		return nil
+	}
+	e := &s.best
+	if r.Running() {
+		if e = r.duplicate(&s); e == nil {
+			return nil
+		}
+	}
+	r.m.peers[e.slot].place(now, e.Run.Mean)
+	fl := r.begin(now, e)
+	r.flights = append(r.flights, fl)
+	return fl
+}
+
+// duplicate chooses the node for a backup that runs beside an overdue flight, and charges the budget. It prefers this
+// node, because the network may be what has failed.
+func (r *Race) duplicate(s *search) *Estimate {
+	if r.Choice.Local && !s.view.known && s.a.Hint == 0 {
+		return nil // the run time is unknown, and the caller is no worse off than without offloading
+	}
+	b := &s.f.duplicates
+	b.wait(s.now, r.First.Began+r.First.patience, r.First.patience)
+	e, here := &s.best, s.here.slot >= 0
+	idle := here && r.m.peers[s.here.slot].idle(s.a)
+	// A node that has overdue calls itself helps only a call that has waited even longer.
+	usable := b.has(0) && (e.Overdue.Mean == 0 || e.Total.Mean < float64(s.now-r.First.Began))
+	last := len(r.flights) == maxBackups
+	switch {
+	case idle && (!usable || last || s.here.Total.Mean <= tooFar*e.Total.Mean):
+		return &s.here
+	case !usable:
+		return nil
+	case here && last:
+		e = &s.here
+	}
+	b.spent++
+	return e
+}
+
+// idle reports whether p has enough free cores for the task. Flights that have not started yet count as busy cores.
+func (p *peer) idle(a *Ask) bool {
+	return min(p.Load.Free, p.Cores-p.flying) >= a.Needs.CoresOrOne().Ceil()
+}
