@@ -52,6 +52,12 @@ func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Futu
 	if opt.durable != "" {
 		return f.d.durableCall(ctx, n, a, &opt)
 	}
+	if opt.offload {
+		return f.d.offload(ctx, n, above, a, &opt)
+	}
+	if opt.decision != nil {
+		return f.d.submitFollowing(ctx, n, above, a, &opt)
+	}
 	return f.d.submit(ctx, n, above, a, &opt)
 }
 
@@ -98,6 +104,7 @@ type outside[A, R any] struct {
 	key         heldKey                            // under which the result may stay where it is made; zero: it comes here
 	done        func()                             // called behind the future; nil: nothing
 	leave       func()                             // gives up its place in a bound; nil: it has none
+	settled     func(node string, err error)       // see callOptions.settled; may be nil
 }
 
 func newOutside[A, R any](d *definition[A, R], n *Node, a A) *outside[A, R] {
@@ -122,6 +129,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 		return failed[R](whyOver(ctx))
 	}
 	u := newOutside(d, n, a)
+	u.settled = o.settled
 	if above != nil {
 		u.depth, u.id = above.depth+1, above.id()
 		if !o.weighted {
@@ -208,6 +216,10 @@ func (u *outside[A, R]) notBegun(err error) *Future[R] {
 // encodeNow encodes the argument at once if a run could change it for the next, or if the call has to leave: then the caller gets
 // the error at once if it cannot.
 func (u *outside[A, R]) encodeNow(o *callOptions) error {
+	if o.encoded != nil && u.by == &u.d.codecs {
+		u.encoded = o.encoded
+		return nil
+	}
 	leaves := len(o.Where.On) > 0 && !slices.Contains(o.Where.On, u.node.ID()) && !slices.Contains(o.Where.On, u.node.config.Name)
 	if o.Retries == 0 && !leaves || u.from.node != "" {
 		return nil
@@ -339,7 +351,7 @@ func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A
 
 // plain reports whether nothing was asked for of where or how a call runs.
 func (o *callOptions) plain() bool {
-	return len(o.zones) == 0 && o.follow == "" && o.from.node == "" && o.Common.Plain()
+	return len(o.zones) == 0 && o.follow == "" && !o.offload && o.from.node == "" && o.Common.Plain()
 }
 
 // decoded returns a result, and has the node keep the Files in it for as long as there are copies of them.
@@ -433,6 +445,9 @@ func (u *outside[A, R]) Settle(r home.Reply) {
 	stop := u.stop
 	if u.leave != nil {
 		u.leave() // before Wait returns: then there is room for another call
+	}
+	if u.settled != nil {
+		u.settled(u.far.from, f.err)
 	}
 	f.settle()
 	u.far.mu.Unlock()

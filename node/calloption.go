@@ -25,6 +25,12 @@ type callOptions struct {
 	durable   string
 	atOnce    bool // or not at all: TryGo
 
+	decision    *Decision // that follow comes from
+	offload     bool
+	onPlacement func(Placement)
+	encoded     []byte                       // the argument, if Offload has encoded it already
+	settled     func(node string, err error) // called just before a call that has begun ends; must not block
+
 	// Of After: where the argument lies, and what brings it here; and the key under which a large result may stay where it is made.
 	from   heldRef
 	source func(context.Context) (any, error)
@@ -126,7 +132,7 @@ func options(list []CallOption) (o callOptions, err error) {
 	case o.rest < 0 || o.longest < o.rest:
 		return o, fmt.Errorf("the retry backoff from %v to %v is invalid: the first delay must be between 0 and the longest delay", o.rest, o.longest)
 	}
-	return o, nil
+	return o, o.checkOffload()
 }
 
 // options are those of a call, behind those of the function.

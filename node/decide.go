@@ -49,16 +49,17 @@ func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, e
 	return n.work.decider.decide(ctx, a)
 }
 
-// Report records what became of a task that was placed by d: how long it took from the decision to its outcome, and
-// the error it ended in. A failure teaches nothing about time. Tasks that were placed otherwise are not to be reported. It may
-// be called concurrently.
+// Report records the outcome of a task that was placed by d: the time from the decision to the outcome, and the error, if
+// any. A timeout or a late failure shows that the task takes at least that long on d's target, and later decisions avoid
+// that node until it has recovered. Do not report tasks that were placed in another way. Report may be called
+// concurrently.
 func (n *Node) Report(d Decision, took time.Duration, err error) {
 	if d.by == nil || d.by.node != n || !d.Placeable() {
 		return
 	}
 	d.by.mu.Lock()
 	defer d.by.mu.Unlock()
-	d.by.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil})
+	d.by.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil, TimedOut: isTimeout(err)})
 }
 
 // A decider keeps a node's cost model fed. Lock order: looking, mu; the driver's goroutine takes mu, so it is not asked
@@ -93,6 +94,20 @@ func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 	d.busyNow(now)
 	d.asked = a
 	c := d.model.Choose(now, &d.asked)
+	return d.decision(now, &a, &c), nil
+}
+
+// update calls f with the current time, while holding mu and after refreshing this node's load in the model.
+func (d *decider) update(f func(now time.Duration)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := proc.Clock()
+	d.busyNow(now)
+	f(now)
+}
+
+// decision counts a choice and converts it to a Decision. mu is held.
+func (d *decider) decision(now time.Duration, a *cost.Ask, c *cost.Choice) Decision {
 	d.last++
 	if c.Peer != "" {
 		where := "here"
@@ -107,8 +122,8 @@ func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 	}
 	return Decision{
 		ID: d.last, Target: c.Peer, Local: c.Local, Confidence: c.Confidence, Margin: c.Margin, Reason: why,
-		Expires: time.Now().Add(expires), by: d, at: now, ask: a, chosen: c.Chosen,
-	}, nil
+		Expires: time.Now().Add(expires), by: d, at: now, ask: *a, chosen: c.Chosen,
+	}
 }
 
 // busyNow updates the model with this node's free cores. mu is held.
@@ -239,7 +254,7 @@ func (d *decider) estimates(a *cost.Ask, at time.Duration, chosen *cost.Estimate
 	for k := range list {
 		e := &list[k]
 		told[k] = Estimate{
-			Node: e.Peer, Name: cmp.Or(names[e.Peer], e.Peer), Total: dist(e.Total), Queue: dist(e.Queue), Transfer: dist(e.Transfer), Cold: dist(e.Cold),
+			Node: e.Peer, Name: cmp.Or(names[e.Peer], e.Peer), Total: dist(e.Total), Queue: dist(e.Queue.Add(e.Overdue)), Transfer: dist(e.Transfer), Cold: dist(e.Cold),
 			Exec: dist(e.Run), Return: dist(e.Back), StateAge: e.Age, Samples: e.Samples, Rejected: e.Rejected,
 		}
 	}

@@ -54,7 +54,7 @@ type Estimate struct {
 	Node     string // peer ID
 	Name     string // for people
 	Total    Dist
-	Queue    Dist // until a core is free
+	Queue    Dist // until a core is free, including the delay that overdue calls suggest
 	Transfer Dist // of the task and its input
 	Cold     Dist // what the first time there takes more
 	Exec     Dist // the run

@@ -2,11 +2,15 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/cost"
 )
 
 // Decide returns where a call of the function with this argument should run: on node n or at which of those that it knows,
@@ -40,12 +44,57 @@ const maxScratch = 1 << 20 // bytes that are kept
 // Follow has a call run where a decision said. That is one node, Decision.Target, which may be this one; the call waits for a core there. A decision is
 // advice: one that has expired, found no place, or contradicts the other options, is not followed, and when its target is gone, before the call starts or
 // while it runs, the call runs wherever there is room. Durable calls follow none.
+//
+// While the call is overdue, later decisions avoid its node. The call itself keeps waiting; see Offload for an alternative.
 func Follow(d Decision) CallOption {
 	return func(o *callOptions) {
 		if d.Placeable() && !d.Expired() {
-			o.follow = d.Target
+			o.follow, o.decision = d.Target, &d
 		}
 	}
+}
+
+// submitFollowing submits a call with Follow, and tells the cost model when the call begins and ends. The model can then
+// avoid the call's node as soon as the call is overdue, long before the caller reports it.
+func (d *definition[A, R]) submitFollowing(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+	decision := o.decision
+	by := decision.by
+	if by == nil || by.node != n || decision.ask.Function != d.wire || decision.Target != decision.chosen.Peer {
+		return d.submit(ctx, n, above, a, o) // the estimate is not about this call
+	}
+	var flight *cost.Flight // guarded by by.mu
+	begin := func(now time.Duration) {
+		if flight == nil {
+			flight = by.model.Begin(now, d.wire, &decision.chosen)
+		}
+	}
+	o.settled = func(node string, err error) {
+		by.update(func(now time.Duration) {
+			begin(now) // a short call can end before submit returns
+			by.model.End(now, flight, ending(flight, node, err))
+		})
+	}
+	f := d.submit(ctx, n, above, a, o)
+	if !f.has() {
+		by.update(begin)
+	}
+	return f
+}
+
+// ending classifies the outcome of a flight. node is the node that the outcome came from.
+func ending(fl *cost.Flight, node string, err error) cost.Ending {
+	switch {
+	case err == nil && node == fl.Expected.Peer:
+		return cost.Answered
+	case isTimeout(err):
+		return cost.TimedOut
+	}
+	return cost.Abandoned
+}
+
+// isTimeout reports whether err means that a deadline has passed, be it that of a context or of a network connection.
+func isTimeout(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // advised returns the terms of a call that follows a decision, and those that hold when its target is gone; nil: there
@@ -98,6 +147,11 @@ func (s Spec) with(list []CallOption) (Spec, error) {
 	if err != nil || len(list) == 0 {
 		return s, err
 	}
+	return s.constrained(&o), nil
+}
+
+// constrained returns the Spec with the requirements of a call's options added.
+func (s Spec) constrained(o *callOptions) Spec {
 	c, w := &o.Common, &o.Common.Where
 	s.Where.Require = slices.Concat(s.Where.Require, w.Require)
 	s.Where.On, s.Where.Avoid = slices.Concat(s.Where.On, w.On), slices.Concat(s.Where.Avoid, w.Avoid)
@@ -111,5 +165,5 @@ func (s Spec) with(list []CallOption) (Spec, error) {
 	if o.timeout > 0 && (s.Deadline == 0 || o.timeout < s.Deadline) {
 		s.Deadline = o.timeout
 	}
-	return s, nil
+	return s
 }

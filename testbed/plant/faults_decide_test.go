@@ -82,4 +82,28 @@ var decideFaults = []fault{
 		test: check{folder: "steal/cost", run: "TestConstraints"},
 		says: "outside the allowed zones",
 	},
+	{
+		name: "a call counts against its node only when it has ended",
+		file: "steal/cost/overdue.go",
+		old:  `calls, bound = calls+1, max(bound, now-fl.Began)`,
+		new:  `calls++`,
+		test: check{folder: "steal/cost", run: "TestAnOverdueCallCountsAtOnce"},
+		says: "although its call is overdue",
+	},
+	{
+		name: "the intervals between probes do not grow",
+		file: "steal/cost/probe.go",
+		old:  `min(s.level+1, maxLevel)`,
+		new:  `0`,
+		test: check{folder: "steal/cost", run: "TestProbesBecomeRarer"},
+		says: "probes are sent after",
+	},
+	{
+		name: "duplicates on other nodes cost nothing",
+		file: "steal/cost/race.go",
+		old:  "\tb.spent++\n\treturn e\n",
+		new:  "\treturn e\n",
+		test: check{folder: "node/nodetest", run: "TestOffloadHasABudgetForDuplicates"},
+		says: "want the reserve of ten",
+	},
 }

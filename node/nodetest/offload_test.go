@@ -1,0 +1,431 @@
+package nodetest_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/nodetest"
+)
+
+// These tests run in virtual time. synctest.Test also fails if a goroutine is left when the nodes have shut down.
+
+// throughOutage films 50 seconds of an outage, checks that the peer is used before and after it, and returns the frames
+// of the outage.
+func throughOutage(t *testing.T, g *gateway, o outage, call caller) film {
+	before := g.film(3*time.Second, call)
+	bad := g.during(o, 50*time.Second, call)
+	var after film
+	if o.end != nil {
+		after = g.film(32*time.Second, call)
+	}
+	g.frames.Wait()
+	t.Log("outage:", bad)
+	if before.timeUntil("n1") > 2*time.Second {
+		t.Errorf("the healthy peer is not used: %v", before)
+	}
+	if o.end == nil {
+		return bad
+	}
+	back := after.timeUntil("n1")
+	t.Logf("the peer is back after %v: %v", back, after)
+	if back > 30*time.Second {
+		t.Errorf("the peer has recovered, but does not get 80 %% of the frames within 30 s: %v", after)
+	}
+	return bad
+}
+
+func TestOffloadSurvivesOutagesOfThePeer(t *testing.T) {
+	for _, o := range outages {
+		t.Run(o.name, func(t *testing.T) {
+			withGateway(t, 2, func(t *testing.T, g *gateway) {
+				bad := throughOutage(t, g, o, g.offloading(detectFaces, 0))
+				if bad.failed() > 0 || bad.quantile(1) > 3*localTime {
+					t.Errorf("frames failed or took more than three times the local time: %v", bad)
+				}
+				if bad.duplicated() > len(bad)/20 {
+					t.Errorf("more than 5 %% of the frames were duplicated: %v", bad)
+				}
+			})
+		})
+	}
+}
+
+func TestDecideAvoidsAPeerDuringOutages(t *testing.T) {
+	for _, o := range outages {
+		t.Run(o.name, func(t *testing.T) {
+			withGateway(t, 2, func(t *testing.T, g *gateway) {
+				if bad := throughOutage(t, g, o, g.deciding()); bad.failed() > 20 {
+					t.Errorf("more than 20 frames were lost: %v", bad)
+				}
+			})
+		})
+	}
+}
+
+// TestReportAloneTeachesTimeouts covers a program that dispatches its calls itself, so that filch sees only the reports.
+func TestReportAloneTeachesTimeouts(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		n := g.Node(0)
+		call := func(f frame, s *shot) {
+			began := time.Now()
+			d, _ := detectFaces.Decide(t.Context(), n, f)
+			s.node, s.err = detectFaces.Call(t.Context(), n, f, node.At(d.Target), node.Timeout(500*time.Millisecond))
+			n.Report(d, time.Since(began), s.err)
+		}
+		if bad := throughOutage(t, g, outages[0], call); bad.failed() > 20 {
+			t.Errorf("more than 20 frames were lost: %v", bad)
+		}
+	})
+}
+
+func TestOffloadCostsNothingWithAHealthyPeer(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		g.noise = 0
+		g.film(2*time.Second, g.offloading(detectFaces, 0))
+		decided, offloaded := g.film(5*time.Second, g.deciding()), g.film(5*time.Second, g.offloading(detectFaces, 0))
+		g.noise = 0.4
+		noisy := g.film(20*time.Second, g.offloading(detectFaces, 0))
+		g.frames.Wait()
+		t.Logf("\nDecide:  %v\nOffload: %v\nnoisy:   %v", decided, offloaded, noisy)
+		if offloaded.quantile(0.5) > decided.quantile(0.5) || offloaded.share("n1") < 1 || offloaded.duplicated() > 0 {
+			t.Errorf("with Offload: %v; with Decide: %v", offloaded, decided)
+		}
+		if noisy.duplicated() > len(noisy)/20 || noisy.share("n1") < 0.8 {
+			t.Errorf("with run times that vary by half: %v", noisy)
+		}
+	})
+}
+
+func TestOffloadReportsWhereAndWhy(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		g.noise = 0
+		call := g.offloading(detectFaces, 0)
+		good := g.film(3*time.Second, call)
+		g.frames.Wait()
+		bad := g.during(outages[0], time.Second, call)
+		g.frames.Wait()
+		after := g.film(3*time.Second, call)
+		g.frames.Wait()
+		self, peer := g.Node(0).ID(), g.Node(1).ID()
+		probe := max(0, slices.IndexFunc(after, func(s shot) bool { return s.node == "n1" }))
+		for _, want := range []struct {
+			got                  node.Placement
+			node, target, reason string
+			duplicates           int
+		}{
+			{good[len(good)-1].placement, peer, peer, "finish first", 0},
+			{bad[0].placement, self, peer, "overdue", 1},
+			{bad[10].placement, self, self, "finish first", 0},
+			{after[probe].placement, peer, self, "may have recovered", 1},
+		} {
+			p := want.got
+			if p.Node != want.node || p.Local != (want.node == self) || p.Decision.Target != want.target ||
+				!strings.Contains(p.Reason, want.reason) || p.Duplicates != want.duplicates {
+				t.Errorf("got node %s, target %s, %d duplicates, because %s; want %s, %s, %d, %q", p.Node, p.Decision.Target,
+					p.Duplicates, p.Reason, want.node, want.target, want.duplicates, want.reason)
+			}
+		}
+	})
+}
+
+// TestOffloadKeepsFunctionsAndCallersApart hangs one function on a peer that two nodes call. The other function goes on
+// using that peer, and both callers move the first function to the second peer.
+func TestOffloadKeepsFunctionsAndCallersApart(t *testing.T) {
+	eightCores := func(_ int, c *node.Config) { c.Workers = 8 }
+	withGateway(t, 4, func(t *testing.T, g *gateway) {
+		for _, f := range []node.Func[frame, string]{detectFaces, detectCars} {
+			g.setTime(f, 2, 60*time.Millisecond)
+			g.setTime(f, 3, localTime)
+		}
+		callers := []caller{g.offloading(detectFaces, 0), g.offloading(detectFaces, 3), g.offloading(detectCars, 0)}
+		all := func(length time.Duration) []film {
+			films := make([]film, len(callers))
+			var cameras sync.WaitGroup
+			for k, call := range callers {
+				cameras.Go(func() { films[k] = g.film(length, call) })
+			}
+			cameras.Wait()
+			g.frames.Wait()
+			return films
+		}
+		for i := range 4 { // every caller measures every node
+			at := node.At(g.Node(i).ID())
+			for _, call := range []caller{g.offloading(detectFaces, 0, at), g.offloading(detectFaces, 3, at), g.offloading(detectCars, 0, at)} {
+				g.film(500*time.Millisecond, call)
+			}
+		}
+		all(2 * time.Second)
+		g.setTime(detectFaces, 1, forever)
+		for k, f := range all(5 * time.Second) {
+			if want := []string{"n2", "n2", "n1"}[k]; f.share(want) < 0.8 || f.failed() > 0 || f.quantile(1) > 3*localTime {
+				t.Errorf("caller %d: %.0f %% on %s: %v", k, 100*f.share(want), want, f)
+			}
+		}
+	}, eightCores)
+}
+
+// TestEveryPeerStartsADirectedCallAtOnce uses a cluster in which some peers leave no standing offer at the caller.
+func TestEveryPeerStartsADirectedCallAtOnce(t *testing.T) {
+	withGateway(t, 4, func(t *testing.T, g *gateway) {
+		g.noise = 0
+		for _, peer := range []string{"n1", "n2", "n3"} {
+			f := g.film(time.Second, g.offloading(detectFaces, 0, node.At(peer)))
+			if g.frames.Wait(); f[5:].quantile(1) > peerTime+10*time.Millisecond {
+				t.Errorf("calls wait for %s: %v", peer, f[5:])
+			}
+		}
+	})
+}
+
+// TestOffloadObeysConstraints hangs the best allowed node. Backups and probes must stay on the allowed nodes, although
+// the caller's own node is idle and another node is faster.
+func TestOffloadObeysConstraints(t *testing.T) {
+	zones := func(i int, c *node.Config) { c.Labels = map[string]string{"zone": []string{"us", "eu", "eu", "us"}[i]} }
+	for name, option := range map[string]node.CallOption{
+		"Zones": node.Zones("eu"), "At": node.At("n1", "n2"), "Avoid": node.Avoid("n0", "n3"), "Require": node.Require("zone=eu"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withGateway(t, 4, func(t *testing.T, g *gateway) {
+				g.setTime(detectFaces, 2, 70*time.Millisecond)
+				g.setTime(detectFaces, 3, time.Millisecond)
+				call := g.offloading(detectFaces, 0, option)
+				g.film(2*time.Second, call)
+				bad := g.during(outages[0], 3*time.Second, call)
+				g.frames.Wait()
+				if bad.failed() > 0 || bad.duplicated() == 0 || bad.quantile(1) > 5*localTime {
+					t.Error(bad)
+				}
+				for _, i := range []int{0, 3} {
+					if runs := g.detector(detectFaces, i).runs.Load(); runs > 0 {
+						t.Errorf("the function ran %d times on n%d, which is not allowed", runs, i)
+					}
+				}
+			}, zones)
+		})
+	}
+}
+
+// TestOffloadHasABudgetForDuplicates makes many calls overdue at once on every allowed node.
+func TestOffloadHasABudgetForDuplicates(t *testing.T) {
+	manyCores := func(_ int, c *node.Config) { c.Workers = 64 }
+	withGateway(t, 3, func(t *testing.T, g *gateway) {
+		burst := func(call caller) (duplicates int) {
+			g.film(2*time.Second, call)
+			g.frames.Wait()
+			shots := g.burst(60, 10, call)
+			for _, s := range shots {
+				duplicates += s.placement.Duplicates
+			}
+			if shots.failed() > 0 {
+				t.Error(shots)
+			}
+			return duplicates
+		}
+		if got := burst(g.offloading(detectFaces, 0, node.Avoid("n0"))); got < 5 || got > 11 {
+			t.Errorf("%d duplicates on peers, want the reserve of ten", got)
+		}
+		if got := burst(g.offloading(detectCars, 0, node.Avoid("n2"))); got < 50 {
+			t.Errorf("%d duplicates on idle local cores, which need no budget; want about 60", got)
+		}
+	}, manyCores)
+}
+
+// TestOffloadReachesTheLocalNodeWhenAllPeersHang uses peers that are so much faster that the first backup goes to one of
+// them.
+func TestOffloadReachesTheLocalNodeWhenAllPeersHang(t *testing.T) {
+	withGateway(t, 4, func(t *testing.T, g *gateway) {
+		call := g.offloading(detectFaces, 0)
+		for i := 1; i < 4; i++ {
+			g.setTime(detectFaces, i, 5*time.Millisecond)
+			g.film(time.Second, g.offloading(detectFaces, 0, node.At(g.Node(0).ID(), g.Node(i).ID())))
+		}
+		g.Cut(0)
+		bad := g.film(3*time.Second, call)
+		g.frames.Wait()
+		if bad.failed() > 0 || bad.quantile(1) > 3*localTime {
+			t.Error(bad)
+		}
+	})
+}
+
+func TestOffloadCancelsEveryRun(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		n, stopped := g.Node(0), errors.New("stopped")
+		running := func() int64 {
+			time.Sleep(10 * time.Millisecond) // for the cancellation to cross the network
+			return g.detector(detectFaces, 0).running.Load() + g.detector(detectFaces, 1).running.Load()
+		}
+		hungCall := func(ctx context.Context, o ...node.CallOption) *node.Future[string] {
+			g.film(4*time.Second, g.offloading(detectFaces, 0))
+			g.frames.Wait()
+			f := detectFaces.Go(ctx, n, frame{Effort: 1e5}, append(o, node.Offload())...)
+			time.Sleep(400 * time.Millisecond)
+			if got := running(); got != 2 {
+				t.Fatalf("%d runs of an overdue call, want 2", got)
+			}
+			return f
+		}
+		check := func(how string, f *node.Future[string], want error) {
+			if _, err := f.Wait(t.Context()); !errors.Is(err, want) {
+				t.Errorf("%s: got %v, want %v", how, err, want)
+			}
+			if got := running(); got > 0 {
+				t.Errorf("%s: %d runs are left", how, got)
+			}
+		}
+		ctx, cancel := context.WithCancelCause(t.Context())
+		f := hungCall(ctx)
+		cancel(stopped)
+		check("context", f, stopped)
+		check("context that is done", detectFaces.Go(ctx, n, frame{}, node.Offload()), stopped)
+
+		f = hungCall(t.Context())
+		f.Cancel(stopped)
+		check("Cancel", f, stopped)
+
+		f = hungCall(t.Context(), node.Timeout(500*time.Millisecond))
+		began := time.Now()
+		if check("Timeout", f, node.ErrTimedOut); time.Since(began) > 110*time.Millisecond {
+			t.Errorf("the backup has extended the timeout: the call ended after another %v", time.Since(began))
+		}
+
+		g.film(10*time.Second, g.offloading(detectFaces, 0))
+		g.frames.Wait()
+		g.setTime(detectFaces, 1, forever)
+		check("a backup wins", detectFaces.Go(t.Context(), n, frame{Effort: 1}, node.Offload()), nil)
+
+		f = detectFaces.Go(t.Context(), n, frame{Effort: 1e5}, node.Offload())
+		_ = n.Drain(t.Context())
+		if _, err := f.Wait(t.Context()); !errors.Is(err, node.ErrDraining) {
+			t.Errorf("Drain: %v", err)
+		}
+	})
+}
+
+func TestOffloadReturnsErrorsExceptThoseOfProbes(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		call, peer := g.offloading(detectFaces, 0), g.detector(detectFaces, 1)
+		g.film(2*time.Second, call)
+		g.frames.Wait()
+		peer.fails.Store(true)
+		if s := g.burst(1, 1, call)[0]; s.err == nil || !strings.Contains(s.err.Error(), "n1 is broken") {
+			t.Errorf("got %v, want the peer's error", s.err)
+		}
+		peer.fails.Store(false)
+		g.during(outages[0], time.Second, call)
+		peer.fails.Store(true)
+		probed := g.film(4*time.Second, call)
+		g.frames.Wait()
+		if probed.failed() > 0 || probed.duplicated() == 0 {
+			t.Errorf("while probes fail: %v", probed)
+		}
+	})
+}
+
+// TestOffloadSpreadsABurst submits more calls than there are cores.
+func TestOffloadSpreadsABurst(t *testing.T) {
+	withGateway(t, 2, func(t *testing.T, g *gateway) {
+		call := g.offloading(detectFaces, 0)
+		g.film(time.Second, g.offloading(detectFaces, 0, node.Local()))
+		g.film(2*time.Second, call)
+		g.frames.Wait()
+		shots := g.burst(160, 1, call)
+		t.Log(shots)
+		const ideal = 2 * time.Second // the five cores process 80 frames a second
+		if shots.failed() > 0 || shots.quantile(1) > ideal*5/4 {
+			t.Errorf("%v; ideally they take %v", shots, ideal)
+		}
+	})
+}
+
+var (
+	stubbornSaw atomic.Int64
+
+	// stubborn ignores cancellation on n0, and reads its argument late.
+	stubborn = node.Define("stubborn", func(ctx context.Context, b []byte) (int, error) {
+		if node.Here(ctx).Name() == "n0" {
+			time.Sleep(time.Duration(b[0]) * time.Millisecond)
+			stubbornSaw.Store(int64(b[1]))
+		} else {
+			time.Sleep(20 * time.Millisecond)
+		}
+		return 0, nil
+	})
+
+	offloadsChild = node.Define("offloads-child", func(ctx context.Context, x int) (int, error) {
+		return square.Call(ctx, nil, x, node.Offload())
+	})
+
+	callsBack = node.Define("calls-back", func(_ context.Context, v any) (int, error) { return v.(func() int)(), nil })
+)
+
+func TestOffloadLetsTheCallerReuseTheArgument(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := nodetest.Start(t, 2, nodetest.Unencoded).Node(0)
+		for _, at := range slices.Repeat([]string{"n0", "n1"}, 5) {
+			if _, err := stubborn.Call(t.Context(), n, []byte{2, 0}, node.At(at)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		buffer, duplicates := []byte{250, 7}, 0
+		count := node.OnPlacement(func(p node.Placement) { duplicates = p.Duplicates })
+		if _, err := stubborn.Call(t.Context(), n, buffer, node.Offload(), count); err != nil || duplicates != 1 {
+			t.Fatalf("%d duplicates, %v", duplicates, err)
+		}
+		buffer[1] = 8
+		time.Sleep(time.Second)
+		if got := stubbornSaw.Load(); got != 7 {
+			t.Errorf("the losing run read %d from its argument, want 7", got)
+		}
+	})
+}
+
+func TestOffloadWithOtherWaysOfCalling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, ctx := nodetest.Start(t, 2, nodetest.Unencoded).Node(0), t.Context()
+		var placed atomic.Int64
+		offload := []node.CallOption{node.Offload(), node.OnPlacement(func(node.Placement) { placed.Add(1) })}
+		for o := range square.Map(ctx, n, slices.Values([]int{0, 1, 2}), append(offload, node.AsTheyEnd())...) {
+			if o.Err != nil || o.Value != o.Index*o.Index || o.Node == "" {
+				t.Errorf("Map: %+v", o)
+			}
+		}
+		if v, err := square.After(ctx, n, square.After(ctx, n, node.Ready(2), offload...), offload...).Wait(ctx); v != 16 || err != nil {
+			t.Errorf("After: %d, %v", v, err)
+		}
+		if v, err := callsBack.Call(ctx, n, func() int { return 3 }, offload...); v != 3 || err != nil {
+			t.Errorf("an argument that cannot be sent: %d, %v", v, err)
+		}
+		if got := placed.Load(); got != 6 {
+			t.Errorf("%d placements were reported for 6 calls", got)
+		}
+		if v, err := offloadsChild.Call(ctx, n, 3); v != 9 || err != nil {
+			t.Errorf("inside a function: %d, %v", v, err)
+		}
+		for range 2 {
+			one := []node.CallOption{node.Offload(), node.MaxInFlight(1)}
+			first, began := waits.TryGo(ctx, n, time.Second, one...)
+			if _, second := waits.TryGo(ctx, n, time.Second, one...); !began || second {
+				t.Fatalf("with room for one call, TryGo returned %v and then %v", began, second)
+			}
+			if _, err := first.Wait(ctx); err != nil {
+				t.Error(err)
+			}
+		}
+		for want, o := range map[string]node.CallOption{
+			"Rate": node.Rate("1/s"), "Durable": node.Durable("key"), "zones": node.Zones("moon"), "no node": node.Require("gpu=yes"),
+		} {
+			if _, err := square.Call(ctx, n, 2, node.Offload(), o); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error with %q", err, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,288 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/steal/cost"
+)
+
+// Offload runs a call on the node that is expected to finish it first, which may be the caller's own node, and protects
+// the caller from a node that hangs, crashes or becomes unreachable. If the call takes clearly longer than estimated,
+// it also starts on the caller's node or on the next best node. The first result wins, and the other runs are
+// cancelled. An error that the function returns counts as a result.
+//
+// The function may therefore run on several nodes at the same time, and a cancelled run may still be in progress when
+// the call returns. Each run gets its own copy of the argument.
+//
+// A duplicate on an idle core of the caller's node is always allowed. Other duplicates are limited to 5 % of the
+// function's calls, plus a reserve of ten. They include probes: a node that was given up gets a duplicate of a call
+// every few seconds, until it has recovered.
+//
+// Options that restrict the nodes, such as Zones and At, apply to every run, and Timeout covers all runs together.
+// Offload takes precedence over Follow, and cannot be combined with Durable, Prefer, Rate or Spread. It has no effect on
+// a MapSlice outside of a function, whose calls are distributed by work stealing.
+func Offload() CallOption { return func(o *callOptions) { o.offload = true } }
+
+// OnPlacement has report called once for each call with Offload that has begun, just before the call returns. report
+// runs on another goroutine and must not block.
+func OnPlacement(report func(Placement)) CallOption {
+	return func(o *callOptions) { o.onPlacement = report }
+}
+
+// A Placement says where a call with Offload ran, and why.
+type Placement struct {
+	Node       string   // peer ID of the node whose result or error the call returned; empty if there is none
+	Local      bool     // Node is the caller's node
+	Reason     string   // why the call ran on Node, in words
+	Duplicates int      // number of other nodes to which the call was sent as well
+	Decision   Decision // the choice of the first node; use its Explain method to see the estimates
+}
+
+// Reasons for a Placement, in addition to those for a Decision.
+const (
+	reasonOverdue  = "the call was overdue on the node that was chosen first"
+	reasonFailover = "the node that was chosen first could not run the call"
+	reasonNoChoice = "no node could be chosen, so the call was scheduled like any other"
+)
+
+// errOutrun cancels the runs of a call that has its result.
+var errOutrun = fmt.Errorf("%w: another node has finished the call", context.Canceled)
+
+// checkOffload returns an error if other options contradict Offload.
+func (o *callOptions) checkOffload() error {
+	if o.offload && (o.durable != "" || len(o.Prefer) > 0 || o.Rate != "" || o.Spread != "") {
+		return errors.New("the Offload option chooses the node itself, so it cannot be combined with Durable, Prefer, Rate or Spread")
+	}
+	return nil
+}
+
+// An offloadedCall drives a cost.Race. Each of its runs is an ordinary call that is directed to one node.
+type offloadedCall[A, R any] struct {
+	Future[R]
+	def     *definition[A, R]
+	home    *Node
+	above   *attempt
+	arg     A
+	options callOptions // for each run
+
+	ctx      context.Context // of all runs
+	release  func()          // cancels the runs, and frees the timer and the call's place in MaxInFlight
+	decision Decision
+	race     *cost.Race   // guarded by decider.mu; nil if no node was chosen
+	ended    chan *run[R] // has room for all runs
+	runs     int          // that have begun
+}
+
+// A run is one of the calls that an offloadedCall consists of.
+type run[R any] struct {
+	future *Future[R]
+	flight *cost.Flight // nil if no node was chosen
+	reason string
+}
+
+// offload begins a call with Offload. It begins the first run on the caller's goroutine, which may have to wait for
+// room.
+func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
+	if !n.isReady() {
+		return failed[R](errNotReady)
+	}
+	c := &offloadedCall[A, R]{def: d, home: n, above: above, arg: a, options: *o, ended: make(chan *run[R], cost.MaxFlights)}
+	if err := c.admit(ctx); err != nil {
+		return failed[R](err)
+	}
+	var first *run[R]
+	if c.decide(); c.race == nil {
+		first = c.start(nil, reasonNoChoice)
+	} else {
+		first = c.start(c.race.First, c.decision.Reason)
+	}
+	c.options.atOnce = true // waiting for room for a duplicate could delay the result
+	if c.race != nil && c.race.Probe != nil {
+		c.start(c.race.Probe, cost.Probes.String())
+	}
+	if err := first.refused(); err != nil && (c.race == nil || !nodeUnable(err)) {
+		c.release()
+		return first.future
+	}
+	n.work.watch(func() { c.finish(c.await()) })
+	return &c.Future
+}
+
+// admit applies the options that concern the call as a whole: Timeout and MaxInFlight.
+func (c *offloadedCall[A, R]) admit(ctx context.Context) error {
+	o, stop := &c.options, func() {}
+	if o.timeout > 0 {
+		ctx, stop = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
+	}
+	bound := c.home.bound(c.def.wire, o.inFlight)
+	if c.above != nil {
+		bound = nil
+	}
+	if bound != nil {
+		if err := bound.Enter(ctx, !o.atOnce); err != nil {
+			defer stop()
+			return c.home.notBegun(ctx, err)
+		}
+	}
+	o.timeout, o.inFlight, o.follow = 0, 0, ""
+	ctx, cancel := context.WithCancelCause(ctx)
+	c.ctx, c.far = ctx, &far[R]{cancel: cancel}
+	c.release = func() {
+		cancel(errOutrun)
+		stop()
+		if bound != nil {
+			bound.Leave(1)
+		}
+	}
+	return nil
+}
+
+// decide encodes the argument and chooses a node. If either is impossible, it leaves race nil. The call is then
+// submitted without a target, which keeps it on this node or yields the usual error.
+func (c *offloadedCall[A, R]) decide() {
+	if c.options.from.node != "" {
+		return // the argument is the result of an earlier call, and the call prefers the node that holds it
+	}
+	encoded, err := c.def.args.Append([]byte{}, c.arg)
+	if err != nil || len(encoded) > home.MaxArgument-maxEnvelope {
+		return
+	}
+	s := Spec{Function: c.def.wire, InBytes: int64(len(encoded)), OutBytes: -1}.constrained(&c.options)
+	ask, err := c.home.question(c.ctx, &s)
+	d := c.home.work.decider
+	if err != nil || d.look(c.ctx) != nil {
+		return
+	}
+	d.update(func(now time.Duration) {
+		race := d.model.Race(now, &ask)
+		if c.decision = d.decision(now, &ask, &race.Choice); race.First != nil {
+			c.race, c.options.encoded = race, encoded
+		}
+	})
+}
+
+// start begins the run for a flight. The run is sent to c.ended when it ends, even if it could not begin.
+func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *run[R] {
+	r, o, d := &run[R]{flight: flight, reason: reason}, c.options, c.home.work.decider
+	o.settled = func(node string, err error) {
+		if flight != nil {
+			d.update(func(now time.Duration) { d.model.End(now, flight, ending(flight, node, err)) })
+		}
+		c.ended <- r
+	}
+	if flight != nil {
+		o.follow = flight.Expected.Peer
+	}
+	r.future = c.def.submit(c.ctx, c.home, c.above, c.arg, &o)
+	if err := r.refused(); err != nil {
+		o.settled("", err)
+	} else {
+		c.runs++
+	}
+	return r
+}
+
+// refused returns the error that kept the run from beginning, or nil.
+func (r *run[R]) refused() error {
+	if r.future.far == nil {
+		return r.future.err
+	}
+	return nil
+}
+
+// nodeUnable reports whether a run failed because of its node, so that another node may succeed.
+func nodeUnable(err error) bool {
+	return errors.Is(err, ErrLost) || errors.Is(err, ErrUnknownFunction) || errors.Is(err, ErrNoCapableNode)
+}
+
+// await starts backups while the call is overdue, and returns the run that decides the call.
+func (c *offloadedCall[A, R]) await() *run[R] {
+	if c.race == nil {
+		return <-c.ended
+	}
+	open := 1 // runs that have not been received from c.ended, not counting the probe
+	for {
+		r := c.next()
+		if r == nil {
+			open += c.backUp(reasonOverdue)
+			continue
+		}
+		_, err := r.future.Wait(context.Background())
+		if err == nil {
+			return r
+		}
+		if r.flight == c.race.Probe {
+			continue // the node is suspect, so its failure must not fail the call
+		}
+		if r.refused() == nil && !nodeUnable(err) {
+			return r
+		}
+		if open--; open == 0 {
+			if open = c.backUp(reasonFailover); open == 0 {
+				return r
+			}
+		}
+	}
+}
+
+// next returns the next run that ends, or nil when it is time for a backup.
+func (c *offloadedCall[A, R]) next() *run[R] {
+	wait, more := c.race.Wait(proc.Clock()) // reads nothing that other goroutines change
+	if !more || c.ctx.Err() != nil {
+		return <-c.ended
+	}
+	timer := time.NewTimer(wait)
+	defer timer.Stop()
+	select {
+	case r := <-c.ended:
+		return r
+	case <-timer.C:
+		return nil
+	}
+}
+
+// backUp starts another run if the cost model allows it, and returns the number of runs that it has started.
+func (c *offloadedCall[A, R]) backUp(reason string) int {
+	d := c.home.work.decider
+	if c.ctx.Err() != nil {
+		return 0
+	}
+	_ = d.look(c.ctx) // the previous view will do
+	var flight *cost.Flight
+	d.update(func(now time.Duration) {
+		if c.race.Running() || reason == reasonFailover { // otherwise a result has just arrived
+			flight = c.race.Backup(now)
+		}
+	})
+	if flight == nil {
+		return 0
+	}
+	c.start(flight, reason)
+	return 1
+}
+
+// finish cancels the other runs and ends the call with the outcome of r.
+func (c *offloadedCall[A, R]) finish(r *run[R]) {
+	c.value, c.err = r.future.Wait(context.Background())
+	c.release()
+	node, d := r.future.node(), c.home.work.decider
+	switch fl := r.flight; {
+	case fl == nil || c.err != nil:
+	case node != fl.Expected.Peer:
+		r.reason = reasonFailover
+	default:
+		d.update(func(now time.Duration) {
+			d.model.Report(now, &cost.Report{Ask: c.decision.ask, Expected: fl.Expected, Took: now - fl.Began})
+		})
+	}
+	if report := c.options.onPlacement; report != nil {
+		report(Placement{Node: node, Local: node == c.home.ID(), Reason: r.reason, Duplicates: max(0, c.runs-1), Decision: c.decision})
+	}
+	c.far.from = node
+	c.settle()
+}
