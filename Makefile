@@ -14,7 +14,7 @@ PERRACK ?= 3
 CROWD ?= 100
 
 .POSIX:
-.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed differential chaos hosts racks shares crowd many-jobs decide page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
+.PHONY: help build demo install dist test race lint fuzz fuzz-short plant sim scale fair gossip-sim cover bench forks peers rates startup real entitled uts netns carried carry-speed differential chaos hosts racks shares crowd many-jobs decide offload page answers compare compare-quick wan testbed testbed-down arm64 nightly ci clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-13s %s\n", $$1, $$2 }' Makefile
@@ -138,6 +138,10 @@ many-jobs: ## CPU and memory of real nodes for 400 and 4,000 waiting jobs and fo
 
 decide: ## Decide in worlds that drift: how often right, regret, beside simple rules; where it breaks
 	$(GO) test ./testbed/decide -count=1 -v
+
+offload: ## a gateway whose peer hangs, dies and recovers: in virtual time, then with real processes (a quiet machine)
+	$(GO) test ./node/nodetest -count=1 -v -run 'Outages|HealthyPeer' -gateway-seeds 10
+	FILCH_OFFLOAD=1 $(GO) test ./examples/offload -count=1 -v -run RealProcesses
 
 page: ## the page of "filch web" in a browser: every view, keys, contrast, with real nodes and with 1,000 (Chromium)
 	$(GO) test ./cmd/filch ./cmd/filch/page -count=1 -v -run 'ThePage|OtherSites'

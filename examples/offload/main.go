@@ -1,13 +1,13 @@
-// Command offload is a camera that filters its frames: itself, or on a faster node behind a link. It decides
-// for each frame, and prints why.
+// Command offload is a gateway that receives 20 camera frames a second. It needs 100 ms to process a frame itself, and a
+// peer needs 40 ms. The gateway calls its detector with node.Offload, and prints a line for each second.
 //
 //	go run ./examples/offload
 //
-// Halfway the link becomes slow. The camera gets no message about that: it measures that frames take longer
-// there than expected, and filters them itself.
+// After a while the peer's detector hangs, and later it recovers. The gateway is not told about either event, and it
+// loses no frame.
 //
-// Camera and helper are two nodes of this process (or -join a cluster where the example runs with -serve).
-// camera.go simulates the slow core and the slow link.
+// By default the gateway and the peer are two nodes in this process. To use a peer that you can kill or unplug, run the
+// example with -nodes 1 -serve -listen HOST:PORT on one machine, and with -nodes 1 -join STRING on another.
 package main
 
 import (
@@ -16,23 +16,64 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/filchsched/filch/examples/cluster"
 	"github.com/filchsched/filch/node"
 )
 
-func main() { cluster.Main("offload", run) }
+const (
+	framesPerSecond = 20
+	gatewayTime     = 100 * time.Millisecond
+	peerTime        = 40 * time.Millisecond
+)
 
-type options struct {
-	frames, size int
-	slow         int   // how many times slower the camera's core is
-	rate         int64 // bytes per second of the slow link
-	explain      bool
+// A Frame is a picture from the camera, with two fields that control the simulation.
+type Frame struct {
+	Pixels    []byte
+	Gateway   string // ID of the slow node
+	PeersHang bool
 }
 
-// maxEdge keeps a frame below the limit of a call's argument.
-const maxEdge = 1000
+// detect stands in for a neural network that counts the objects in a frame. It only waits, so that the example behaves
+// in the same way on every machine.
+var detect = node.Define("offload-detect", func(ctx context.Context, f Frame) (objects int, err error) {
+	var done <-chan time.Time
+	switch {
+	case node.Here(ctx).ID() == f.Gateway:
+		done = time.After(gatewayTime)
+	case !f.PeersHang:
+		done = time.After(peerTime)
+	}
+	select {
+	case <-done:
+		return len(f.Pixels) % 7, nil
+	case <-ctx.Done(): // another node was faster
+		return 0, context.Cause(ctx)
+	}
+}, node.Version(1))
+
+// A result is the outcome of one frame.
+type result struct {
+	err       error
+	took      time.Duration
+	placement node.Placement
+}
+
+// process runs the detector on the node that is expected to finish first, and elsewhere if that node is late.
+func process(ctx context.Context, n *node.Node, f Frame) (r result) {
+	began := time.Now()
+	_, r.err = detect.Call(ctx, n, f, node.Offload(), node.OnPlacement(func(p node.Placement) { r.placement = p }))
+	r.took = time.Since(began)
+	return r
+}
+
+func main() { cluster.Main("offload", run) }
+
+// A script is the length of each phase of the example, in seconds.
+type script struct{ before, hang, after int }
 
 func run(ctx context.Context, args []string, out, log io.Writer) error {
 	set := flag.NewFlagSet("offload", flag.ContinueOnError)
@@ -40,24 +81,19 @@ func run(ctx context.Context, args []string, out, log io.Writer) error {
 	c := cluster.Flags{}
 	c.Register(set)
 	set.Lookup("nodes").DefValue, c.Nodes = "2", 2
-	var o options
-	set.IntVar(&o.frames, "frames", 120, "number of frames to process")
-	set.IntVar(&o.size, "size", 256, "width and height of a frame in pixels")
-	set.IntVar(&o.slow, "slow", 6, "how many times slower the camera's core is")
-	set.Int64Var(&o.rate, "rate", 400<<10, "speed of the slow link in bytes per second")
-	set.BoolVar(&o.explain, "explain", false, "print the estimates for all nodes whenever the decision changes")
+	set.Lookup("workers").DefValue, c.Workers = "3", 3
+	var s script
+	set.IntVar(&s.before, "before", 3, "`SECONDS` before the peer hangs")
+	set.IntVar(&s.hang, "hang", 4, "`SECONDS` for which the peer hangs")
+	set.IntVar(&s.after, "after", 10, "`SECONDS` after the peer has recovered")
 	if err := set.Parse(args); err != nil {
 		return err
 	}
 	switch {
 	case set.NArg() > 0:
 		return fmt.Errorf("%q is not a flag", set.Arg(0))
-	case o.frames < 2:
-		return fmt.Errorf("-frames %d: at least two frames are needed, one before and one after the link slows down", o.frames)
-	case o.size < 3 || o.size > maxEdge:
-		return fmt.Errorf("-size %d is not between 3 and %d", o.size, maxEdge)
-	case o.slow < 1 || o.rate < 1:
-		return errors.New("-slow and -rate must be at least 1")
+	case min(s.before, s.hang, s.after) < 0:
+		return errors.New("-before, -hang and -after must not be negative")
 	}
 	nodes, err := cluster.Start(ctx, c, log)
 	if err != nil {
@@ -67,81 +103,74 @@ func run(ctx context.Context, args []string, out, log io.Writer) error {
 	if c.Serve {
 		return nodes.Serve(ctx)
 	}
-	_, err = film(ctx, nodes, o, out)
-	return err
+	return s.play(ctx, nodes.First(), out)
 }
 
-// A shot is the result of a frame.
-type shot struct {
-	local bool
-	took  time.Duration
-}
-
-// film shoots and filters all frames, and returns the result of each.
-func film(ctx context.Context, c *cluster.Cluster, o options, out io.Writer) ([]shot, error) {
-	n := c.First()
-	id := n.ID()
-	camera.slow.Store(int64(o.slow))
-	camera.id.Store(&id)
-	defer uplink.bytesPerSecond.Store(0)
-	var shots []shot
-	where := ""
-	for i := range o.frames {
-		if i == o.frames/2 {
-			uplink.bytesPerSecond.Store(o.rate)
-			fmt.Fprintf(out, "          -- the link slows down to %d KiB/s\n", o.rate>>10)
+// play runs the gateway on n through the phases of the script.
+func (s script) play(ctx context.Context, n *node.Node, out io.Writer) error {
+	for _, phase := range []struct {
+		name    string
+		seconds int
+		hang    bool
+	}{{"the peer is healthy", s.before, false}, {"the peer hangs", s.hang, true}, {"the peer has recovered", s.after, false}} {
+		if phase.seconds > 0 {
+			fmt.Fprintln(out, "--", phase.name)
 		}
-		frame := shoot(i, o.size)
-		d, took, err := filter(ctx, n, frame)
-		if err != nil {
-			return shots, fmt.Errorf("frame %d: %w", i, err)
-		}
-		shots = append(shots, shot{d.Local, took})
-		at := "here"
-		if !d.Local {
-			at = "at " + c.Name(d.Target)
-		}
-		fmt.Fprintf(out, "frame %3d  %-8s %6.1f ms  %s\n", i, at, took.Seconds()*1e3, d.Reason)
-		if o.explain && d.Target != where {
-			fmt.Fprint(out, d.Explain())
-		}
-		where = d.Target
-	}
-	sum(shots, out)
-	return shots, nil
-}
-
-// filter decides where to filter a frame, filters it there, and reports the time that it took, which improves
-// the next decision.
-func filter(ctx context.Context, n *node.Node, f Frame) (node.Decision, time.Duration, error) {
-	start := time.Now()
-	// edges.Decide would be shorter, but it encodes the frame to get its size, and here that takes as long as
-	// the link does.
-	d, err := n.Decide(ctx, node.Spec{Function: edges.Name() + "@" + edges.Version(), InBytes: int64(frameHead + len(f.Pixels)), OutBytes: -1})
-	if err != nil {
-		return d, 0, err
-	}
-	if !d.Placeable() {
-		return d, 0, errors.New(d.Explain())
-	}
-	_, err = edges.Call(ctx, n, f, node.Follow(d))
-	took := time.Since(start)
-	n.Report(d, took, err)
-	return d, took, err
-}
-
-// sum prints where the camera filtered its frames in each half.
-func sum(shots []shot, out io.Writer) {
-	half := len(shots) / 2
-	for i, part := range [][]shot{shots[:half], shots[half:]} {
-		here := 0
-		var took time.Duration
-		for _, s := range part {
-			if s.local {
-				here++
+		f := Frame{Pixels: make([]byte, 160*120), Gateway: n.ID(), PeersHang: phase.hang}
+		for range phase.seconds {
+			results := film(framesPerSecond, func() result { return process(ctx, n, f) })
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
 			}
-			took += s.took
+			fmt.Fprintln(out, summarize(results))
 		}
-		fmt.Fprintf(out, "%s link  %3d frames here, %3d there, %6.1f ms each\n", [...]string{"fast", "slow"}[i], here, len(part)-here, took.Seconds()*1e3/float64(len(part)))
 	}
+	return nil
+}
+
+// film calls process at the camera's rate, without waiting for earlier frames, and returns all results.
+func film(frames int, process func() result) []result {
+	results := make([]result, frames)
+	camera := time.NewTicker(time.Second / framesPerSecond)
+	defer camera.Stop()
+	var wg sync.WaitGroup
+	for k := range results {
+		<-camera.C
+		wg.Go(func() { results[k] = process() })
+	}
+	wg.Wait()
+	return results
+}
+
+// A summary describes the results of consecutive frames.
+type summary struct {
+	offloaded, local, failed, duplicated int
+	median, slowest                      time.Duration
+}
+
+func summarize(results []result) (s summary) {
+	var times []time.Duration
+	for _, r := range results {
+		switch {
+		case r.err != nil:
+			s.failed++
+		case r.placement.Local:
+			s.local++
+		default:
+			s.offloaded++
+		}
+		if r.placement.Duplicates > 0 {
+			s.duplicated++
+		}
+		times = append(times, r.took)
+	}
+	slices.Sort(times)
+	s.median, s.slowest = times[len(times)/2], times[len(times)-1]
+	return s
+}
+
+// String formats the summary as one line.
+func (s summary) String() string {
+	return fmt.Sprintf("%2d offloaded  %2d local  %d failed  %d duplicated  median %3d ms  slowest %3d ms",
+		s.offloaded, s.local, s.failed, s.duplicated, s.median.Milliseconds(), s.slowest.Milliseconds())
 }
