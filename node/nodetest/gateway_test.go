@@ -119,7 +119,7 @@ func (g *gateway) setTime(f node.Func[frame, string], i int, d time.Duration) {
 
 // A shot is the outcome of one frame.
 type shot struct {
-	node      string // name of the node whose result was returned
+	node      string // name of the node that returned the result
 	err       error
 	took      time.Duration
 	placement node.Placement
@@ -195,7 +195,7 @@ func (f film) duplicated() int {
 	return f.count(func(s *shot) bool { return s.placement.Duplicates > 0 })
 }
 
-// share returns the fraction of the frames whose result came from the named node.
+// share returns the fraction of the frames that the named node has answered.
 func (f film) share(name string) float64 {
 	return float64(f.count(func(s *shot) bool { return s.node == name })) / float64(len(f))
 }
