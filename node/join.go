@@ -19,6 +19,7 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 	"github.com/filchsched/filch/node/control"
 	"github.com/filchsched/filch/node/internal/datadir"
+	"github.com/filchsched/filch/node/internal/problem"
 )
 
 // A joiner brings a node into its cluster, in the background: a machine that boots without a network is a node all the
@@ -34,7 +35,7 @@ type joiner struct {
 	wire     wire
 	cluster  membership
 	log      *slog.Logger
-	problems *problems
+	problems *problem.Set
 	joined   *joinState
 
 	unmet atomic.Pointer[unmet] // the last one; nil if there was none

@@ -18,6 +18,7 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 	"github.com/filchsched/filch/node/internal/datadir"
 	"github.com/filchsched/filch/node/internal/inmemory"
+	"github.com/filchsched/filch/node/internal/problem"
 )
 
 // A Node is one node of a cluster, or a node on its own. Make one with New or Start. All
@@ -57,7 +58,7 @@ type Node struct {
 	goodbye  sync.Once       // says it
 	hurried  context.Context // over when what runs was waited for long enough
 	hurry    context.CancelFunc
-	problems problems
+	problems problem.Set
 
 	mu  sync.Mutex // nothing is called while it is held
 	err error      // guarded by mu: what Run returned, or the goodbye while it runs
@@ -198,7 +199,7 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 		return cmp.Or(n.Err(), ErrEnded)
 	case <-ctx.Done():
 	}
-	if why := n.problems.about("join"); why != "" {
+	if why := n.problems.Get("join"); why != "" {
 		return errors.New(why)
 	}
 	var at []string

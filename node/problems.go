@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -106,49 +104,4 @@ func lostAll(members []gossip.Member, known []peer.AddrInfo, tries uint64) strin
 		return ""
 	}
 	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.ListSome(at))
-}
-
-// problems are what is wrong with a node right now, by what it is about, for the control
-// API and doctor. It may be used concurrently.
-type problems struct {
-	mu  sync.Mutex
-	now map[string]string
-}
-
-// Note records a problem in place of an earlier one about the same; it returns whether
-// it is another than that.
-func (p *problems) Note(about, what string) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.now == nil {
-		p.now = make(map[string]string)
-	}
-	was := p.now[about]
-	p.now[about] = what
-	return was != what
-}
-
-// Solve forgets a problem.
-func (p *problems) Solve(about string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	delete(p.now, about)
-}
-
-// about is the problem of that kind; "" is none.
-func (p *problems) about(about string) string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.now[about]
-}
-
-// list returns all, as "about: what", in order; never nil.
-func (p *problems) list() []string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	all := []string{}
-	for _, about := range slices.Sorted(maps.Keys(p.now)) {
-		all = append(all, about+": "+p.now[about])
-	}
-	return all
 }
