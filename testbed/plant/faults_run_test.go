@@ -41,8 +41,8 @@ var runFaults = []fault{
 		file: "cmd/filch/internal/run/attempt.go",
 		old:  `if _, halted := c.run.halted(); halted || !c.run.gates.pacer.wait(c.run.stopper.StartCtx) || !c.run.gates.throttle.Wait(c.run.stopper.StartCtx) {`,
 		new:  `if !c.run.gates.pacer.wait(context.Background()) {`,
-		test: engineTest("TestHaltStartsNothingMore"),
-		says: "commands, want 2",
+		test: engineTest("TestAHaltedRunEndsWithTheLastOutcome"),
+		says: "a command starts after the halt",
 	},
 	{
 		name: "a run starts the next command before it hears that one could not start",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -193,8 +194,10 @@ func TestAHaltedRunEndsWithTheLastOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := executionOf(t, 1, []string{"a"}, func(string) proc.Result {
 			t.Error("a command starts after the halt")
-			return proc.Result{Outcome: task.Outcome{State: task.Done}}
+			runtime.Goexit() // the test has no home that could take a result
+			return proc.Result{}
 		})
+		x.timeouts = new(timeoutTracker)
 		rule, err := parallel.ParseHalt("soon,fail=1")
 		if err != nil {
 			t.Fatal(err)
