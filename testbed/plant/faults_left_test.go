@@ -17,7 +17,7 @@ var leftFaults = []fault{
 	{
 		name: "results that a first home has given are taken again from the next one",
 		file: "node/internal/jobfiles/remote.go",
-		old:  `if r.ID == 0 || !j.taken[r.ID] {`,
+		old:  `if r.ID == 0 || !j.fetchedIDs[r.ID] {`,
 		new:  `if true {`,
 		test: leftOutlives,
 		says: `the log "1\n2\n1\n2\n`,

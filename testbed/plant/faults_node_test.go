@@ -78,8 +78,8 @@ var nodeFaults = []fault{
 	{
 		name: "a secret that others read is used",
 		file: "node/internal/datadir/datadir.go",
-		old:  `return text, true, private(path, 0o077)`,
-		new:  `return text, true, private(path, 0o004)`,
+		old:  `return text, true, checkPrivate(path, 0o077)`,
+		new:  `return text, true, checkPrivate(path, 0o004)`,
 		test: nodeDir,
 		says: "a secret that others read: ",
 	},

@@ -14,12 +14,12 @@ import (
 
 // From turns an error of the Go API into one of the control API.
 func From(err error) error {
-	var nobody *fit.Refusal
+	var refusal *fit.Refusal
 	switch {
 	case errors.As(err, new(*control.Error)):
 		return err
-	case errors.As(err, &nobody):
-		return &control.Error{Status: http.StatusConflict, Message: nobody.Message(), Reason: control.ReasonNobodyFits, Hint: nobody.Hint()}
+	case errors.As(err, &refusal):
+		return &control.Error{Status: http.StatusConflict, Message: refusal.Message(), Reason: control.ReasonNobodyFits, Hint: refusal.Hint()}
 	case errors.Is(err, home.ErrEnded):
 		return &control.Error{Status: http.StatusConflict, Message: err.Error(), Reason: control.ReasonLeaving, Hint: "use another node"}
 	case errors.Is(err, home.ErrTooMany):

@@ -48,9 +48,9 @@ func NameAmong(all []control.Member, id string) string {
 
 // ListSome joins the first few names with commas, and says how many more there are.
 func ListSome(names []string) string {
-	const most = 5
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	const maxNames = 5
+	if len(names) > maxNames {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
 	}
 	return strings.Join(names, ", ")
 }
@@ -65,10 +65,10 @@ func WithCompetitor(share *control.Share, reasons []string) []string {
 
 // ByClock is when something happened in this process, as the clock has it now: many machines boot with a wrong one, and ages are
 // counted from what is told here.
-func ByClock(at time.Time) time.Time { return ago(time.Since(at), at, time.Now()) }
+func ByClock(at time.Time) time.Time { return adjustForClockChange(time.Since(at), at, time.Now()) }
 
-// ago is the time so long before now, which is at unless the clock was set meanwhile.
-func ago(age time.Duration, at, now time.Time) time.Time {
+// adjustForClockChange is the time so long before now, which is at unless the clock was set meanwhile.
+func adjustForClockChange(age time.Duration, at, now time.Time) time.Time {
 	set := now.Add(-age).Round(0)
 	if set.Sub(at.Round(0)).Abs() < time.Second {
 		return at // to the nanosecond the same each time

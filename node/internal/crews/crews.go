@@ -37,11 +37,11 @@ type Executor struct {
 
 	retiring sync.WaitGroup // crews that are not in crews any more and end their supervisors
 
-	mu      sync.Mutex
-	closed  bool                     // guarded by mu, like what follows
-	crews   []*crew                  // one for each job that is here, and idle ones
-	leashes map[uint64]time.Duration // of the driver; those that are over are forgotten
-	told    bool                     // the log has what the kernel does not enforce
+	mu            sync.Mutex
+	closed        bool                     // guarded by mu, like what follows
+	crews         []*crew                  // one for each job that is here, and idle ones
+	leashes       map[uint64]time.Duration // of the driver; those that are over are forgotten
+	limitsChecked bool                     // the log has what the kernel does not enforce
 }
 
 // maxIdleCrews is how many crews wait for the next job.
@@ -49,12 +49,12 @@ const maxIdleCrews = 4
 
 // A crew runs the commands of one job. The fields below to are guarded by commands.mu.
 type crew struct {
-	runner *proc.Runner
-	to     *command.Executor
+	runner   *proc.Runner
+	executor *command.Executor
 
-	job      core.JobID
-	runs     int  // pieces that have not ended
-	cleaning bool // it ends what the job left behind, and takes nothing
+	job          core.JobID
+	activePieces int  // pieces that have not ended
+	cleaning     bool // it ends what the job left behind, and takes nothing
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -64,72 +64,72 @@ func (c *Executor) Wants(core.JobID) bool { return true }
 
 // Start implements steal.Executor.
 func (c *Executor) Start(r steal.Run, end func(steal.End)) {
-	w, err := c.enter(r)
+	w, err := c.acquireCrew(r)
 	if err != nil {
 		end(steal.End{Finished: core.Finished{Piece: r.Piece, State: task.Failed, Smell: true, Reason: err.Error()}})
 		return
 	}
-	w.to.Start(r, func(e steal.End) {
-		retire := c.leave(w)
+	w.executor.Start(r, func(e steal.End) {
+		retire := c.releaseCrew(w)
 		end(e)
 		retire()
 	})
 }
 
-// enter returns the crew of a job for one more run.
-func (c *Executor) enter(r steal.Run) (*crew, error) {
+// acquireCrew returns the crew of a job for one more run.
+func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return nil, home.ErrEnded
 	}
-	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs > 0 && !w.cleaning && w.job == r.Piece.Job })
+	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.activePieces > 0 && !w.cleaning && w.job == r.Piece.Job })
 	if i < 0 {
-		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs == 0 })
+		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.activePieces == 0 })
 	}
 	if i < 0 {
 		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.Log.Warn(why) }})
 		if err != nil {
 			return nil, err
 		}
-		w := &crew{runner: runner, to: command.NewExecutor(runner, c.Log)}
-		w.to.Host, w.to.Boxes, w.to.Has, w.to.Users, w.to.Peaks, w.to.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
-		w.to.Confined, w.to.PassOn = c.Confinement, c.PassOn
+		w := &crew{runner: runner, executor: command.NewExecutor(runner, c.Log)}
+		w.executor.Host, w.executor.Boxes, w.executor.Has, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
+		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
 		i = len(c.crews)
 		c.crews = append(c.crews, w)
 	}
 	w := c.crews[i]
 	w.job = r.Piece.Job
-	w.runs++
+	w.activePieces++
 	if until, ok := c.leashes[r.Leash]; ok {
-		w.to.Leash(r.Leash, until)
+		w.executor.Leash(r.Leash, until)
 	}
 	return w, nil
 }
 
-// leave is called when a run has ended. After the last one of its job nothing that the job started here is left. The caller
+// releaseCrew is called when a run has ended. After the last one of its job nothing that the job started here is left. The caller
 // calls retire when it has reported the end of the run: that ends the crew if there are enough idle ones.
-func (c *Executor) leave(w *crew) (retire func()) {
+func (c *Executor) releaseCrew(w *crew) (retire func()) {
 	c.mu.Lock()
-	w.cleaning = w.runs == 1
+	w.cleaning = w.activePieces == 1
 	if !w.cleaning {
-		w.runs--
+		w.activePieces--
 		c.mu.Unlock()
 		return func() {}
 	}
-	tell := !c.told
-	c.told = true
+	firstCheck := !c.limitsChecked
+	c.limitsChecked = true
 	c.mu.Unlock()
 	w.runner.EndStrays()
-	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); tell && (memory != nil || cores != nil) {
+	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); firstCheck && (memory != nil || cores != nil) {
 		c.Log.Info("the kernel cannot enforce memory or CPU limits on commands", "memory", memory, "cores", cores)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w.runs, w.cleaning = 0, false
+	w.activePieces, w.cleaning = 0, false
 	idle := 0
 	for _, other := range c.crews {
-		if other.runs == 0 {
+		if other.activePieces == 0 {
 			idle++
 		}
 	}
@@ -151,7 +151,7 @@ func (c *Executor) Order(p core.Piece, o steal.Order) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
-		w.to.Order(p, o)
+		w.executor.Order(p, o)
 	}
 }
 
@@ -169,7 +169,7 @@ func (c *Executor) Leash(key uint64, until time.Duration) {
 	}
 	c.leashes[key] = until
 	for _, w := range c.crews {
-		w.to.Leash(key, until)
+		w.executor.Leash(key, until)
 	}
 }
 
@@ -178,7 +178,7 @@ func (c *Executor) Begun(job core.JobID, index uint64) (b *command.Begun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
-		if b = w.to.Begun(job, index); b != nil {
+		if b = w.executor.Begun(job, index); b != nil {
 			break
 		}
 	}
@@ -191,7 +191,7 @@ func (c *Executor) Waiting(job core.JobID) (n int, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
-		if k, its := w.to.Waiting(job); k > 0 {
+		if k, its := w.executor.Waiting(job); k > 0 {
 			n, why = n+k, its
 		}
 	}
@@ -207,7 +207,7 @@ func (c *Executor) Close() (err error) {
 	var all sync.WaitGroup
 	errs := make([]error, len(crews))
 	for i, w := range crews {
-		all.Go(func() { errs[i] = errors.Join(w.to.Close(), w.runner.Close()) })
+		all.Go(func() { errs[i] = errors.Join(w.executor.Close(), w.runner.Close()) })
 	}
 	all.Wait()
 	c.retiring.Wait()

@@ -47,7 +47,7 @@ func TestDataDir(t *testing.T) {
 	d.Close()
 	for _, c := range []struct{ file, content, says string }{
 		{"identity", "filch", "restore it from a backup"},
-		{"identity", strings.Repeat("x", maxSmallFile+1), "the file is too large"},
+		{"identity", strings.Repeat("x", maxSmallFileBytes+1), "the file is too large"},
 		{"secret", "", "restore it from a backup"},
 	} {
 		dir := t.TempDir()

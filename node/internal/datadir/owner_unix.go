@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// owner returns the owner of a file, and whether that is this process's user, or root, which
+// fileOwner returns the owner of a file, and whether that is this process's user, or root, which
 // can change everything anyway.
-func owner(info fs.FileInfo) (uid uint32, mine bool) {
+func fileOwner(info fs.FileInfo) (uid uint32, trusted bool) {
 	s, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return 0, true

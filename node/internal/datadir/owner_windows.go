@@ -2,5 +2,5 @@ package datadir
 
 import "io/fs"
 
-// owner is not looked at here: Windows keeps permissions elsewhere.
-func owner(fs.FileInfo) (uid uint32, mine bool) { return 0, true }
+// fileOwner is not looked at here: Windows keeps permissions elsewhere.
+func fileOwner(fs.FileInfo) (uid uint32, trusted bool) { return 0, true }

@@ -13,18 +13,18 @@ import (
 // rotated. fileSecret always has the present secret alone, so that an earlier release can use the directory.
 const fileRotations = "rotations"
 
-// maxRotations bounds what is read of it, in bytes.
-const maxRotations = 32 << 20
+// maxRotationsBytes bounds what is read of it, in bytes.
+const maxRotationsBytes = 32 << 20
 
-// keyring returns the cluster's secrets: those that are remembered, else the one that was invited with, else a new one. An invitation to
+// loadKeyring returns the cluster's secrets: those that are remembered, else the one that was invited with, else a new one. An invitation to
 // another cluster than the remembered one is refused: a node that moves by accident leaves its old cluster's work behind.
 // One with an older secret of the same cluster is as good as the present one for a node that was a member.
-func (d *Dir) keyring(invited *identity.Secret) (*identity.Keyring, error) {
-	text, ok, err := d.read(fileSecret)
+func (d *Dir) loadKeyring(invited *identity.Secret) (*identity.Keyring, error) {
+	text, ok, err := d.readPrivate(fileSecret)
 	if err != nil {
 		return nil, fmt.Errorf("secret: %w", err)
 	}
-	ring, err := d.rotations()
+	ring, err := d.readRotations()
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func ChangeOver(path string) (end func(joins bool) error, err error) {
 		return nil, err
 	}
 	return func(joins bool) (err error) {
-		if _, met := os.Lstat(d.File(PeersFile)); joins && errors.Is(met, fs.ErrNotExist) {
+		if _, statErr := os.Lstat(d.File(PeersFile)); joins && errors.Is(statErr, fs.ErrNotExist) {
 			err = os.Remove(d.File(fileSecret))
 		}
 		if errors.Is(err, fs.ErrNotExist) {
@@ -73,15 +73,15 @@ func ChangeOver(path string) (end func(joins bool) error, err error) {
 	}, nil
 }
 
-// rotations reads the file of that name; nil if there is none.
-func (d *Dir) rotations() (*identity.Keyring, error) {
+// readRotations reads the file of that name; nil if there is none.
+func (d *Dir) readRotations() (*identity.Keyring, error) {
 	path := d.File(fileRotations)
-	text, err := ReadFile(path, maxRotations)
+	text, err := ReadFile(path, maxRotationsBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err == nil {
-		err = private(path, 0o077)
+		err = checkPrivate(path, 0o077)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("rotations: %w", err)

@@ -33,24 +33,24 @@ type State struct {
 // Load reads the state of the node, creates what is missing, and counts one more start. The secret comes first: a join
 // string for another cluster is refused before anything is made or counted.
 func (d *Dir) Load(invited *identity.Secret) (s State, err error) {
-	if s.Fresh, err = d.lacks(fileSecret); err != nil {
+	if s.Fresh, err = d.isMissing(fileSecret); err != nil {
 		return s, err
 	}
-	if s.Keyring, err = d.keyring(invited); err != nil {
+	if s.Keyring, err = d.loadKeyring(invited); err != nil {
 		return s, err
 	}
-	if s.Identity, err = d.identity(); err != nil {
+	if s.Identity, err = d.loadIdentity(); err != nil {
 		return s, err
 	}
-	if s.TaskKey, err = d.taskKey(); err != nil {
+	if s.TaskKey, err = d.loadTaskKey(); err != nil {
 		return s, err
 	}
 	s.Incarnation, s.AfterOlderRelease, err = d.nextIncarnation()
 	return s, err
 }
 
-// lacks reports whether there is no such file.
-func (d *Dir) lacks(name string) (bool, error) {
+// isMissing reports whether there is no such file.
+func (d *Dir) isMissing(name string) (bool, error) {
 	_, err := os.Lstat(d.File(name))
 	if errors.Is(err, os.ErrNotExist) {
 		return true, nil
@@ -58,9 +58,9 @@ func (d *Dir) lacks(name string) (bool, error) {
 	return false, err
 }
 
-// identity returns the node's identity; a new one in a directory without.
-func (d *Dir) identity() (identity.Identity, error) {
-	text, ok, err := d.read(fileIdentity)
+// loadIdentity returns the node's identity; a new one in a directory without.
+func (d *Dir) loadIdentity() (identity.Identity, error) {
+	text, ok, err := d.readPrivate(fileIdentity)
 	if err != nil {
 		return identity.Identity{}, fmt.Errorf("identity: %w", err)
 	}
@@ -84,7 +84,7 @@ func (d *Dir) identity() (identity.Identity, error) {
 // isNew reports whether no node has started here.
 func (d *Dir) isNew() bool {
 	return !slices.ContainsFunc([]string{fileIdentity, fileIncarnation, fileStarts, JournalDir}, func(name string) bool {
-		lacks, err := d.lacks(name)
+		lacks, err := d.isMissing(name)
 		return !lacks || err != nil
 	})
 }
@@ -97,15 +97,15 @@ func (d *Dir) isNew() bool {
 func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	last, known := uint64(0), false
 	for _, name := range []string{fileIncarnation, fileStarts} {
-		text, ok, err := d.read(name)
+		text, ok, err := d.readPrivate(name)
 		if err != nil {
 			return 0, false, fmt.Errorf("cannot record in the data directory that the node has started: %w", err)
 		}
-		said, err := firstLine(d.File(name), text)
+		line, err := firstLine(d.File(name), text)
 		if err != nil {
 			return 0, false, err
 		}
-		if n, bad := strconv.ParseUint(said, 10, 32); ok && bad == nil {
+		if n, bad := strconv.ParseUint(line, 10, 32); ok && bad == nil {
 			older = known && n < last
 			last, known = max(last, n), true
 		}
@@ -126,7 +126,7 @@ func (d *Dir) RaiseIncarnation(above uint64) (uint64, error) {
 
 // ControlToken returns the bearer token for the control API on TCP, made when first asked for.
 func (d *Dir) ControlToken() (string, error) {
-	text, ok, err := d.read(fileToken)
+	text, ok, err := d.readPrivate(fileToken)
 	if err != nil {
 		return "", fmt.Errorf("control token: %w", err)
 	}
@@ -141,10 +141,10 @@ func (d *Dir) ControlToken() (string, error) {
 	return t, d.write(fileToken, []byte(t+"\n"))
 }
 
-// taskKey returns the key under which this node's grants are signed, made when first asked
+// loadTaskKey returns the key under which this node's grants are signed, made when first asked
 // for. Outcomes of what an earlier start granted are believed by it.
-func (d *Dir) taskKey() (key [32]byte, err error) {
-	text, ok, err := d.read(fileTaskKey)
+func (d *Dir) loadTaskKey() (key [32]byte, err error) {
+	text, ok, err := d.readPrivate(fileTaskKey)
 	if err != nil {
 		return key, fmt.Errorf("task key: %w", err)
 	}
@@ -152,11 +152,11 @@ func (d *Dir) taskKey() (key [32]byte, err error) {
 		rand.Read(key[:]) // never fails
 		return key, d.write(fileTaskKey, []byte(hex.EncodeToString(key[:])+"\n"))
 	}
-	said, err := firstLine(d.File(fileTaskKey), text)
+	line, err := firstLine(d.File(fileTaskKey), text)
 	if err != nil {
 		return key, err
 	}
-	raw, err := hex.DecodeString(said)
+	raw, err := hex.DecodeString(line)
 	if err != nil || len(raw) != len(key) {
 		return key, fmt.Errorf("%s does not contain a %d-byte hexadecimal key: delete the file to generate a new key", d.File(fileTaskKey), len(key))
 	}
@@ -164,16 +164,16 @@ func (d *Dir) taskKey() (key [32]byte, err error) {
 	return key, nil
 }
 
-// lives numbers the lives of nodes that have an identity and no disk: a peer that comes back has to have a higher number
+// clockIncarnations numbers the lives of nodes that have an identity and no disk: a peer that comes back has to have a higher number
 // than before. Seconds fit into the 32 bits that a number has, until 2106.
-var lives lifeCount
+var clockIncarnations clockCounter
 
-type lifeCount struct {
+type clockCounter struct {
 	mu   sync.Mutex
 	last uint64
 }
 
-func (l *lifeCount) next(now time.Time) uint64 {
+func (l *clockCounter) next(now time.Time) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.last = max(l.last+1, uint64(now.Unix()))
@@ -181,19 +181,19 @@ func (l *lifeCount) next(now time.Time) uint64 {
 }
 
 // IncarnationFromClock returns an incarnation for a node that has no count of its earlier starts.
-func IncarnationFromClock() uint64 { return lives.next(time.Now()) }
+func IncarnationFromClock() uint64 { return clockIncarnations.next(time.Now()) }
 
 // ResetIdentityCommand returns the shell command that gives the node in dir a new identity at its next start.
 func ResetIdentityCommand(dir string) string {
 	remove := []string{"rm"}
 	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
-		remove = append(remove, shellWord(filepath.Join(dir, file)))
+		remove = append(remove, shellQuote(filepath.Join(dir, file)))
 	}
 	return strings.Join(remove, " ")
 }
 
-// shellWord quotes a path for a shell, where it needs that.
-func shellWord(path string) string {
+// shellQuote quotes a path for a shell, where it needs that.
+func shellQuote(path string) string {
 	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
 		return path
 	}
@@ -216,7 +216,7 @@ func SaveCordon(dir string, on bool) (err error) {
 	}
 	path := filepath.Join(dir, fileCordoned)
 	if on {
-		err = withRoom(dir, func() error { return durable.Replace(path, strings.NewReader("")) })
+		err = retryOnFullDisk(dir, func() error { return durable.Replace(path, strings.NewReader("")) })
 	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}

@@ -24,12 +24,12 @@ import (
 
 // Limits of it. An account has at most some thousand lines.
 const (
-	explainedAtOnce   = 8           // that this node answers; more are told to ask again
-	maxExplainedPeers = 32          // in an answer
-	maxAccounts       = 16          // of others that had a task
-	heldPatience      = time.Second // for those: one that is gone is no reason to wait for long
-	maxSearched       = 256         // members that are asked for a run
-	searchedAtOnce    = 16
+	maxConcurrentAnswers  = 8           // that this node answers; more are told to ask again
+	maxExplainedPeers     = 32          // in an answer
+	maxAccounts           = 16          // of others that had a task
+	holderTimeout         = time.Second // for those: one that is gone is no reason to wait for long
+	maxSearchedMembers    = 256         // members that are asked for a run
+	maxConcurrentSearches = 16
 )
 
 // An Explainer answers questions about tasks. Its fields are set before its first use.
@@ -65,7 +65,7 @@ func (x *Explainer) Explain(ctx context.Context, which string) (control.Explanat
 	self := core.PeerID(x.ID)
 	switch {
 	case t.run == "" && t.job.Home == self:
-		return x.explainOwn(ctx, t.job, t.index)
+		return x.explainLocalJob(ctx, t.job, t.index)
 	case t.run == "":
 		return x.askHome(ctx, t.job.Home, fmt.Sprintf("%v/%d", t.job, t.index))
 	case t.node != "" && t.node != self:
@@ -75,23 +75,23 @@ func (x *Explainer) Explain(ctx context.Context, which string) (control.Explanat
 		return x.explainRun(ctx, &k, t.index)
 	}
 	if t.node == self {
-		return control.Explanation{}, noRun(t.run, "here")
+		return control.Explanation{}, noRunError(t.run, "here")
 	}
 	return x.searchRun(ctx, t)
 }
 
-// noRunCalled begins the answer of a node that knows no run of a name.
-const noRunCalled = "no run is called"
+// noRunPrefix begins the answer of a node that knows no run of a name.
+const noRunPrefix = "no run is called"
 
-func noRun(name, where string) error {
+func noRunError(name, where string) error {
 	return &control.Error{
-		Status: http.StatusNotFound, Message: fmt.Sprintf(noRunCalled+" %q %s", apierr.Clip(name), where), Reason: control.ReasonNotFound,
+		Status: http.StatusNotFound, Message: fmt.Sprintf(noRunPrefix+" %q %s", apierr.Clip(name), where), Reason: control.ReasonNotFound,
 		Hint: "\"filch jobs --runs\" lists a node's runs; a job ID has the form NODE/START.NUMBER",
 	}
 }
 
-// explainOwn is the story of a task of this node's.
-func (x *Explainer) explainOwn(ctx context.Context, id core.JobID, index uint64) (control.Explanation, error) {
+// explainLocalJob is the story of a task of this node's.
+func (x *Explainer) explainLocalJob(ctx context.Context, id core.JobID, index uint64) (control.Explanation, error) {
 	e := control.Explanation{Task: fmt.Sprintf("%v/%d", id, index), Home: x.Name, State: control.TaskWaiting}
 	name, kind, ok := x.Table.Owns(id)
 	if !ok {
@@ -116,15 +116,15 @@ func (x *Explainer) explainOwn(ctx context.Context, id core.JobID, index uint64)
 			}
 		}
 	}
-	err := x.complete(ctx, &e, id, index)
+	err := x.addAccounts(ctx, &e, id, index)
 	if j := e.Job; j != nil && j.State == control.JobStuck && e.State == control.TaskWaiting {
 		e.Hopeless = j.Waits
 	}
 	return e, err
 }
 
-// account is what this node's state machine knows of a task, whosever it is.
-func (x *Explainer) account(ctx context.Context, id core.JobID, index uint64, fromOne bool) (
+// localAccount is what this node's state machine knows of a task, whosever it is.
+func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint64, fromOne bool) (
 	a control.Account, state string, err error,
 ) {
 	var s core.Story
@@ -161,10 +161,10 @@ func (x *Explainer) account(ctx context.Context, id core.JobID, index uint64, fr
 	return story.Of(self, &s, c), story.State(&s), nil
 }
 
-// complete adds the accounts of this node and of those that had the task from it, and puts all into words
+// addAccounts adds the accounts of this node and of those that had the task from it, and puts all into words
 // for people: names of nodes, and what is known of these.
-func (x *Explainer) complete(ctx context.Context, e *control.Explanation, id core.JobID, index uint64) error {
-	own, state, err := x.account(ctx, id, index, e.Run != nil)
+func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id core.JobID, index uint64) error {
+	own, state, err := x.localAccount(ctx, id, index, e.Run != nil)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (x *Explainer) complete(ctx context.Context, e *control.Explanation, id cor
 	if e.Accounts == nil {
 		e.Accounts = []control.Account{}
 	}
-	if e.State == control.TaskWaiting && slices.ContainsFunc(e.Accounts, runsNow) {
+	if e.State == control.TaskWaiting && slices.ContainsFunc(e.Accounts, reportsRunning) {
 		e.State = control.TaskRunning
 	}
 	if e.State == control.TaskWaiting {
@@ -188,7 +188,7 @@ func (x *Explainer) complete(ctx context.Context, e *control.Explanation, id cor
 		_ = x.Ask(ctx, func(c *core.Core) { e.NotBegun = c.WaitsToBegin(id) }) // the story is complete without it
 	}
 	all := x.Members()
-	x.tellUnable(ctx, e, id, all)
+	x.addUnableNodes(ctx, e, id, all)
 	story.Name(e.Accounts, func(peer string) string {
 		if e.Run != nil && peer == e.Run.ID {
 			return "the run"
@@ -197,7 +197,7 @@ func (x *Explainer) complete(ctx context.Context, e *control.Explanation, id cor
 	})
 	e.Peers = []control.Peer{}
 	for _, m := range all {
-		if len(e.Peers) < maxExplainedPeers && slices.ContainsFunc(e.Accounts, func(a control.Account) bool { return speaksOf(&a, m.ID) }) {
+		if len(e.Peers) < maxExplainedPeers && slices.ContainsFunc(e.Accounts, func(a control.Account) bool { return mentionsNode(&a, m.ID) }) {
 			e.Peers = append(e.Peers, control.Peer{
 				Name: m.Name, ID: m.ID, State: m.State, Level: m.Level, LevelReason: m.LevelReason,
 				RTTSeconds: m.RTTSeconds, FreeCores: m.FreeCores, AgeSeconds: m.AgeSeconds,
@@ -210,12 +210,12 @@ func (x *Explainer) complete(ctx context.Context, e *control.Explanation, id cor
 	return nil
 }
 
-// runsNow reports whether an account says that the task runs.
-func runsNow(a control.Account) bool {
+// reportsRunning reports whether an account says that the task runs.
+func reportsRunning(a control.Account) bool {
 	return slices.ContainsFunc(a.Holders, func(h control.Holder) bool { return h.State == "running" || h.State == "started" })
 }
 
-func speaksOf(a *control.Account, id string) bool {
+func mentionsNode(a *control.Account, id string) bool {
 	return a.ByID == id ||
 		slices.ContainsFunc(a.Events, func(i control.Incident) bool { return i.NodeID == id }) ||
 		slices.ContainsFunc(a.Holders, func(h control.Holder) bool { return h.NodeID == id }) ||
@@ -236,11 +236,11 @@ func (x *Explainer) explainRun(ctx context.Context, k *runlist.Run, number uint6
 		return e, err
 	}
 	e.Runs = line
-	return e, x.complete(ctx, &e, k.Stream.ID, number-1)
+	return e, x.addAccounts(ctx, &e, k.Stream.ID, number-1)
 }
 
-// tellUnable adds what keeps idle nodes from a task that waits.
-func (x *Explainer) tellUnable(ctx context.Context, e *control.Explanation, id core.JobID, members []control.Member) {
+// addUnableNodes adds what keeps idle nodes from a task that waits.
+func (x *Explainer) addUnableNodes(ctx context.Context, e *control.Explanation, id core.JobID, members []control.Member) {
 	e.Unable = []control.Unable{}
 	if e.State != control.TaskWaiting {
 		return

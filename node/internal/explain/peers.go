@@ -22,7 +22,7 @@ func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task
 	if x.Peers == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, heldPatience)
+	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 	defer cancel()
 	asked := map[string]bool{x.ID: true, "": true}
 	if e.Run != nil {
@@ -91,19 +91,19 @@ func (x *Explainer) askHome(ctx context.Context, home core.PeerID, task string) 
 
 // searchRun asks the members for a run that is a guest of one of them.
 func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanation, error) {
-	none := noRun(t.run, "on any reachable node")
+	none := noRunError(t.run, "on any reachable node")
 	if x.Peers == nil {
 		return control.Explanation{}, none
 	}
 	ctx, cancel := context.WithTimeout(ctx, story.Patience)
 	defer cancel()
 	var (
-		mu    sync.Mutex
-		found []control.Explanation
-		said  error // what was wrong with the index
+		mu      sync.Mutex
+		found   []control.Explanation
+		taskErr error // what was wrong with the index
 	)
 	members := slices.DeleteFunc(x.Members(), func(m control.Member) bool { return m.Self || m.State != control.StateAlive })
-	control.AtOnce(min(len(members), maxSearched), searchedAtOnce, func(i int) {
+	control.AtOnce(min(len(members), maxSearchedMembers), maxConcurrentSearches, func(i int) {
 		q := control.Explaining{Task: fmt.Sprintf("%s/%d", t.run, t.index)}
 		a, err := x.askPeer(ctx, core.PeerID(members[i].ID), q)
 		mu.Lock()
@@ -112,9 +112,9 @@ func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanat
 		case err != nil:
 		case a.Explanation != nil:
 			found = append(found, *a.Explanation)
-		case a.Error != nil && !strings.HasPrefix(a.Error.Message, noRunCalled):
+		case a.Error != nil && !strings.HasPrefix(a.Error.Message, noRunPrefix):
 			a.Error.Status = http.StatusNotFound
-			said = a.Error
+			taskErr = a.Error
 		}
 	})
 	switch {
@@ -130,29 +130,29 @@ func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanat
 			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", apierr.Clip(t.run), apiview.ListSome(where)),
 			Reason: control.ReasonBadRequest, Hint: "add the node's name: NODE/RUN/NUMBER",
 		}
-	case said != nil:
-		return control.Explanation{}, said
+	case taskErr != nil:
+		return control.Explanation{}, taskErr
 	}
 	return control.Explanation{}, none
 }
 
 // Serve answers other members, a few at a time, until ctx is done.
 func (x *Explainer) Serve(ctx context.Context) error {
-	steal.Serve(ctx, x.Peers.Streams, story.Protocol, explainedAtOnce, story.Patience, func(ctx context.Context, _ core.PeerID, s steal.Stream) error {
-		return story.Answer(s, func(q control.Explaining) control.Explained { return x.answerOne(ctx, q) })
+	steal.Serve(ctx, x.Peers.Streams, story.Protocol, maxConcurrentAnswers, story.Patience, func(ctx context.Context, _ core.PeerID, s steal.Stream) error {
+		return story.Answer(s, func(q control.Explaining) control.Explained { return x.answerLocally(ctx, q) })
 	})
 	return nil
 }
 
-// answerOne answers from this node's records. It asks no other node, so that no question goes round.
-func (x *Explainer) answerOne(ctx context.Context, q control.Explaining) (a control.Explained) {
+// answerLocally answers from this node's records. It asks no other node, so that no question goes round.
+func (x *Explainer) answerLocally(ctx context.Context, q control.Explaining) (a control.Explained) {
 	if q.Held {
-		id, index, ok := parseHeld(q.Task)
+		id, index, ok := parseCanonicalTask(q.Task)
 		switch {
 		case ok && q.To > index:
-			a.Places, _ = x.places(ctx, id, index, q.To)
+			a.Places, _ = x.localPlaces(ctx, id, index, q.To)
 		case ok:
-			if own, _, err := x.account(ctx, id, index, q.FromOne); err == nil {
+			if own, _, err := x.localAccount(ctx, id, index, q.FromOne); err == nil {
 				a.Account = &own
 			}
 		}
@@ -163,11 +163,11 @@ func (x *Explainer) answerOne(ctx context.Context, q control.Explaining) (a cont
 		ctx := control.Outside(ctx)
 		var e control.Explanation
 		if t.run == "" {
-			e, err = x.explainOwn(ctx, t.job, t.index)
+			e, err = x.explainLocalJob(ctx, t.job, t.index)
 		} else if k, known := x.Runs.ByName(t.run); known {
 			e, err = x.explainRun(ctx, &k, t.index)
 		} else {
-			err = noRun(t.run, "here")
+			err = noRunError(t.run, "here")
 		}
 		if err == nil {
 			a.Explanation = &e

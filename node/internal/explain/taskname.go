@@ -72,8 +72,8 @@ func isJobNumber(s string) bool {
 	return ok && digits(start) && digits(number)
 }
 
-// parseHeld reads HOME/START.NUMBER/INDEX, where HOME is an ID and nothing else.
-func parseHeld(s string) (id core.JobID, index uint64, ok bool) {
+// parseCanonicalTask reads HOME/START.NUMBER/INDEX, where HOME is an ID and nothing else.
+func parseCanonicalTask(s string) (id core.JobID, index uint64, ok bool) {
 	parts := strings.Split(s, "/")
 	if len(parts) != 3 || !isJobNumber(parts[1]) {
 		return id, 0, false

@@ -44,13 +44,13 @@ type Replicas struct {
 	Go func(func())
 }
 
-// maxCopies bounds the copies of a job. More survive more nodes at once, and each costs the home a message a second.
-const maxCopies = 6
+// maxReplicas bounds the copies of a job. More survive more nodes at once, and each costs the home a message a second.
+const maxReplicas = 6
 
 // Resume goes on with the jobs that earlier processes have left.
 func (f *Replicas) Resume() {
 	for _, l := range f.Logs.Own() {
-		f.followCopied(l, nil)
+		f.superviseJob(l, nil)
 	}
 }
 
@@ -64,7 +64,7 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	} else if head.Members, err = f.ChooseKeepers(&s.Terms, replicas, ""); err != nil {
 		return nil, err
 	}
-	journal, log := f.apart(head)
+	journal, log := f.newJournal(head)
 	s.Apart = journal
 	s.Terms.Idempotent = false // else other nodes would run its commands to their end although another home has taken the job
 	if j, err = f.Table.Submit(ctx, s); err != nil {
@@ -72,15 +72,15 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	}
 	(*log).Keep()
 	f.Files.SetReplicatedJob(head.Files, j.ID.String())
-	f.followCopied(*log, j)
+	f.superviseJob(*log, j)
 	return j, nil
 }
 
 // ChooseKeepers chooses the members that keep the copies of a job. sender is the node that has sent the job's files, and is to be switched off; "": none.
 func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string, error) {
 	switch {
-	case k < 0 || k > maxCopies:
-		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxCopies)
+	case k < 0 || k > maxReplicas:
+		return nil, fmt.Errorf("copies: %d is not between 0 and %d", k, maxReplicas)
 	case f.Logs == nil:
 		return nil, errors.New("copies: replicas require a node that has a data directory and belongs to a cluster")
 	}
@@ -91,20 +91,20 @@ func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string,
 	return group, err
 }
 
-// apart returns the journal of a new job with copies, and where its log will be.
-func (f *Replicas) apart(head copies.Head) (journal func(core.JobID) home.Journal, log **copies.Log) {
+// newJournal returns the journal of a new job with copies, and where its log will be.
+func (f *Replicas) newJournal(head copies.Head) (journal func(core.JobID) home.Journal, log **copies.Log) {
 	log = new(*copies.Log)
 	return func(id core.JobID) home.Journal {
 		head.Job = id.String()
-		return f.journalOf(log, func(func([]byte), func(error)) (err error) {
+		return f.journalForLog(log, func(func([]byte), func(error)) (err error) {
 			*log, err = f.Logs.Create(head)
 			return err
 		})
 	}, log
 }
 
-// journalOf is the journal of a job with copies. open passes its records on, and sets the log.
-func (f *Replicas) journalOf(log **copies.Log, open func(record func([]byte), lost func(error)) error) home.Journal {
+// journalForLog is the journal of a job with copies. open passes its records on, and sets the log.
+func (f *Replicas) journalForLog(log **copies.Log, open func(record func([]byte), lost func(error)) error) home.Journal {
 	return home.Journal{
 		Home: core.PeerID(f.ID), Describe: f.Describe,
 		Open: func(record func([]byte), lost func(error)) (home.Log, error) {
@@ -128,20 +128,20 @@ func (f *Replicas) journalOf(log **copies.Log, open func(record func([]byte), lo
 	}
 }
 
-// followCopied runs a job for as long as its log allows. j is nil if the log has the job.
-func (f *Replicas) followCopied(l *copies.Log, j *home.Job) (there chan struct{}) {
-	there = make(chan struct{})
+// superviseJob runs a job for as long as its log allows. j is nil if the log has the job.
+func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}) {
+	ready = make(chan struct{})
 	f.Go(func() {
 		l.Watch(copies.Hooks{
 			Running: j != nil,
 			Ready: func() {
 				if j == nil {
-					j = f.readCopied(l)
+					j = f.restoreJob(l)
 				}
 				if j != nil {
 					f.Go(func() { <-j.Done(); l.Rest() })
 				}
-				close(there)
+				close(ready)
 			},
 			Run: func(on bool) {
 				if j == nil {
@@ -167,12 +167,12 @@ func (f *Replicas) followCopied(l *copies.Log, j *home.Job) (there chan struct{}
 			},
 		})
 	})
-	return there
+	return ready
 }
 
-// readCopied takes up the job that a log has; nil: there is none.
-func (f *Replicas) readCopied(l *copies.Log) *home.Job {
-	j, err := f.Table.RestoreApart(f.journalOf(&l, l.Read))
+// restoreJob takes up the job that a log has; nil: there is none.
+func (f *Replicas) restoreJob(l *copies.Log) *home.Job {
+	j, err := f.Table.RestoreApart(f.journalForLog(&l, l.Read))
 	if err == nil {
 		terms := j.Terms()
 		if j.Ended().IsZero() {

@@ -31,7 +31,7 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 			members = append(members, m.ID)
 		}
 	}
-	head, err := f.findCopied(ctx, name, members)
+	head, err := f.findHead(ctx, name, members)
 	if err != nil {
 		return t, err
 	}
@@ -47,14 +47,14 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 		if t.Job != "" && errors.Is(err, copies.ErrHomeAnswers) {
 			return t, nil // another node was first
 		} else if err != nil {
-			return t, f.cannotTake(head, err)
+			return t, f.takeoverError(head, err)
 		}
 		t.Silent = nil
 		for _, m := range from.Silent {
 			t.Silent = append(t.Silent, f.NameOf(m))
 		}
 		if from.Next == "" {
-			return t, f.succeed(ctx, &t, from, head)
+			return t, f.becomeSuccessor(ctx, &t, from, head)
 		}
 		if t.Job, err = from.Propose(ctx, nil); err != nil {
 			return t, apierr.Refused(err.Error(), "try again")
@@ -66,8 +66,8 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 	return t, nil
 }
 
-// findCopied returns what is known of a job with copies, by its ID or as NODE/NAME.
-func (f *Replicas) findCopied(ctx context.Context, name string, members []string) (head copies.Head, err error) {
+// findHead returns what is known of a job with copies, by its ID or as NODE/NAME.
+func (f *Replicas) findHead(ctx context.Context, name string, members []string) (head copies.Head, err error) {
 	id, err := f.ParseJob(name)
 	job := id.String()
 	if err != nil {
@@ -80,24 +80,24 @@ func (f *Replicas) findCopied(ctx context.Context, name string, members []string
 			return head, apierr.From(err)
 		}
 		if job = f.Logs.Titled(ctx, string(at), title, members); job == "" {
-			return head, noCopy(apierr.Clip(name))
+			return head, noReplicaError(apierr.Clip(name))
 		}
 	}
 	if head, err = f.Logs.Find(ctx, job, members); err != nil {
-		return head, noCopy(job)
+		return head, noReplicaError(job)
 	}
 	return head, nil
 }
 
-func noCopy(job string) error {
+func noReplicaError(job string) error {
 	return &control.Error{
 		Status: http.StatusNotFound, Message: "no reachable node has a replica of job " + job, Reason: control.ReasonNotFound,
 		Hint: "only jobs that were submitted with --copies can be taken over",
 	}
 }
 
-// cannotTake says why a job is not taken.
-func (f *Replicas) cannotTake(head copies.Head, err error) error {
+// takeoverError says why a job is not taken.
+func (f *Replicas) takeoverError(head copies.Head, err error) error {
 	var missing *copies.MissingError
 	switch {
 	case errors.Is(err, copies.ErrHomeAnswers):
@@ -112,26 +112,26 @@ func (f *Replicas) cannotTake(head copies.Head, err error) error {
 	return apierr.Refused(err.Error(), "try again")
 }
 
-// succeed makes a job of this node's of one that it has ended.
-func (f *Replicas) succeed(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
-	source := f.journalOf(new(*copies.Log), func(record func([]byte), _ func(error)) error {
+// becomeSuccessor makes a job of this node's of one that it has ended.
+func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
+	source := f.journalForLog(new(*copies.Log), func(record func([]byte), _ func(error)) error {
 		for _, r := range from.Records {
 			record(r)
 		}
 		return nil
 	})
-	was, err := f.Table.RestoreApart(source) // it says which nodes may have copies
+	oldJob, err := f.Table.RestoreApart(source) // it says which nodes may have copies
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
 	}
-	terms, head, sender := was.Terms(), of, ""
-	c := apiview.CarriedBy(was)
+	terms, head, sender := oldJob.Terms(), of, ""
+	c := apiview.CarriedBy(oldJob)
 	if c != nil && c.Away != nil {
 		sender = c.Away.Node
 	}
-	head.Members, head.Of, head.OfMembers = f.successors(&terms, of, sender), of.Job, of.Members
+	head.Members, head.Of, head.OfMembers = f.chooseSuccessorKeepers(&terms, of, sender), of.Job, of.Members
 	if sender != "" {
-		done, err := f.Files.Inherit(context.WithoutCancel(ctx), was, c, from, head.Members)
+		done, err := f.Files.Inherit(context.WithoutCancel(ctx), oldJob, c, from, head.Members)
 		if err != nil {
 			return apierr.Refused(fmt.Sprintf("cannot get the files of job %s: %v", of.Job, err), `try again when this node can fetch the job's files, or run "filch take" on another node`)
 		}
@@ -140,7 +140,7 @@ func (f *Replicas) succeed(ctx context.Context, t *control.Taken, from *copies.T
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), copies.TakeTimeout) // the files have taken as long as they had to
 		defer cancel()
 	}
-	journal, log := f.apart(head)
+	journal, log := f.newJournal(head)
 	j, err := f.Table.Succeed(ctx, source, journal)
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot save job %s on this node and its replicas: %v", of.Job, err), "try again")
@@ -148,7 +148,7 @@ func (f *Replicas) succeed(ctx context.Context, t *control.Taken, from *copies.T
 	l := *log
 	l.Keep()
 	f.Files.SetReplicatedJob(head.Files, j.ID.String())
-	there := f.followCopied(l, nil)
+	ready := f.superviseJob(l, nil)
 	if t.Job, err = from.Propose(ctx, l); err != nil {
 		l.Conclude()
 		return apierr.Refused(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")
@@ -159,21 +159,21 @@ func (f *Replicas) succeed(ctx context.Context, t *control.Taken, from *copies.T
 	}
 	t.WaitSeconds = quorum.Wait.Seconds()
 	select {
-	case <-there:
+	case <-ready:
 	case <-ctx.Done():
 	}
 	return nil
 }
 
-// successors chooses the members that keep copies of a job that this node takes: as many as before. If fewer are there, former ones that do not answer
+// chooseSuccessorKeepers chooses the members that keep copies of a job that this node takes: as many as before. If fewer are there, former ones that do not answer
 // make up for them, as long as more than half of the group are there.
-func (f *Replicas) successors(t *core.Terms, of copies.Head, sender string) (group []string) {
+func (f *Replicas) chooseSuccessorKeepers(t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
 		group, _ = f.ChooseKeepers(t, k, sender)
 	}
-	most := min(len(of.Members), 2*len(group))
+	size := min(len(of.Members), 2*len(group))
 	for _, m := range append(slices.Clone(of.Members), copies.HomeOf(of.Job)) {
-		if len(group) < most && !slices.Contains(group, m) && m != f.ID {
+		if len(group) < size && !slices.Contains(group, m) && m != f.ID {
 			group = append(group, m)
 		}
 	}

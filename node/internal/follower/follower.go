@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// gather is how long changes of the membership are collected before they are told:
+	// batchDelay is how long changes of the membership are collected before they are told:
 	// a rack that boots is one change. Telling them takes longer in a larger cluster, so more are collected there.
-	gather          = 50 * time.Millisecond
-	gatherPerMember = 10 * time.Millisecond
-	maxGather       = 2 * time.Second
-	// freshen is how often news of those that have work are told again while there are
+	batchDelay          = 50 * time.Millisecond
+	batchDelayPerMember = 10 * time.Millisecond
+	maxBatchDelay       = 2 * time.Second
+	// refreshInterval is how often news of those that have work are told again while there are
 	// any: they change all the time and their change is no event, and what is too old is
 	// not believed.
-	freshen = 2 * time.Second
-	// rest is the least time between two looks at the members, for each of them. A look takes some microseconds for each, and
+	refreshInterval = 2 * time.Second
+	// scanDelayPerMember is the least time between two looks at the members, for each of them. A look takes some microseconds for each, and
 	// in a large cluster there is always news.
-	rest = 100 * time.Microsecond
+	scanDelayPerMember = 100 * time.Microsecond
 )
 
 // Run reports to the driver which members there are, where, and which of them have work to give away.
@@ -39,7 +39,7 @@ func (f *follower) Run(ctx context.Context) error {
 	var at time.Time
 	sooner := func(after time.Duration) {
 		now := time.Now()
-		after = max(after, f.rested.Sub(now))
+		after = max(after, f.nextScan.Sub(now))
 		if t := now.Add(after); stopped || t.Before(at) {
 			at, stopped = t, false
 			timer.Reset(after)
@@ -58,9 +58,9 @@ func (f *follower) Run(ctx context.Context) error {
 			}
 			if c.What&(gossipcore.ChangedState|gossipcore.ChangedRecord|gossipcore.ChangedLevel) != 0 {
 				members = true
-				f.hasLeft(c)
-				f.changed()
-				sooner(min(gather+time.Duration(max(len(f.known)-settleAbove, 0))*gatherPerMember, maxGather))
+				f.reportDeparture(c)
+				f.onChange()
+				sooner(min(batchDelay+time.Duration(max(len(f.known)-maxSmallCluster, 0))*batchDelayPerMember, maxBatchDelay))
 			}
 			if f.concernsWork(c) {
 				sooner(0)
@@ -70,8 +70,8 @@ func (f *follower) Run(ctx context.Context) error {
 			sooner(0)
 		case <-timer.C:
 			stopped = true
-			if f.tell(members) {
-				sooner(freshen)
+			if f.report(members) {
+				sooner(refreshInterval)
 			}
 			if members && !f.settling.until.IsZero() {
 				settled.Reset(time.Until(f.settling.until))
@@ -83,16 +83,16 @@ func (f *follower) Run(ctx context.Context) error {
 
 // A follower turns members into events.
 type follower struct {
-	cluster Cluster
-	send    func(...core.Event) error
-	changed func()
+	cluster  Cluster
+	send     func(...core.Event) error
+	onChange func()
 
-	left       map[peer.ID]bool      // that were told to have left
-	known      map[peer.ID]announcer // as told last
-	candidates bool                  // the last look found members with work to give away
-	uses       bool                  // the driver was told of some
-	rested     time.Time             // when the next look may be
-	settling   settling
+	departed      map[peer.ID]bool         // that were told to have left
+	known         map[peer.ID]cachedMember // as told last
+	hadCandidates bool                     // the last look found members with work to give away
+	hadUses       bool                     // the driver was told of some
+	nextScan      time.Time                // when the next look may be
+	settling      settling
 }
 
 // Cluster is the part of a gossip.Cluster that a Follower reads.
@@ -106,24 +106,24 @@ type Cluster interface {
 // New returns a Follower that passes its events to tell. It calls changed, which must not block, whenever the
 // state, record or distance of a member changes.
 func New(c Cluster, tell func(...core.Event) error, changed func()) *follower {
-	return &follower{cluster: c, send: tell, changed: changed, left: make(map[peer.ID]bool)}
+	return &follower{cluster: c, send: tell, onChange: changed, departed: make(map[peer.ID]bool)}
 }
 
 // An announcer is a member with what follows from its announcement.
-type announcer struct {
+type cachedMember struct {
 	record *gossipcore.Record
 	core.Member
 }
 
-// tell reports to the driver what has changed. It returns whether the news have to be told again after a while.
-func (f *follower) tell(members bool) bool {
+// report reports to the driver what has changed. It returns whether the news have to be told again after a while.
+func (f *follower) report(members bool) bool {
 	all := f.cluster.Members()
 	if members {
-		f.tellMembers(all)
+		f.reportMembers(all)
 	}
-	candidates, uses := f.tellCandidates(all), f.tellUses()
-	f.candidates = candidates
-	f.rested = time.Now().Add(time.Duration(len(all)) * rest)
+	candidates, uses := f.reportCandidates(all), f.reportTenantUse()
+	f.hadCandidates = candidates
+	f.nextScan = time.Now().Add(time.Duration(len(all)) * scanDelayPerMember)
 	return candidates || uses
 }
 
@@ -136,27 +136,27 @@ func (f *follower) concernsWork(c gossip.Change) bool {
 		return false
 	}
 	m, _ := f.cluster.Member(c.ID)
-	return f.candidates || m.News.Standing&gossipcore.Surplus != 0
+	return f.hadCandidates || m.News.Standing&gossipcore.Surplus != 0
 }
 
-// hasLeft reports a member that has left to the driver, once. One that failed may come back with
+// reportDeparture reports a member that has left to the driver, once. One that failed may come back with
 // all it had.
-func (f *follower) hasLeft(c gossip.Change) {
+func (f *follower) reportDeparture(c gossip.Change) {
 	m, ok := f.cluster.Member(c.ID)
 	switch {
 	case !ok:
-		delete(f.left, c.ID)
+		delete(f.departed, c.ID)
 	case m.State != gossipcore.Left:
-		delete(f.left, c.ID)
-	case !f.left[c.ID] && !m.Self:
-		f.left[c.ID] = true
+		delete(f.departed, c.ID)
+	case !f.departed[c.ID] && !m.Self:
+		f.departed[c.ID] = true
 		_ = f.send(core.Left{Peer: core.PeerID(c.ID.String())})
 	}
 }
 
-// tellMembers reports the members to the driver, this node included.
-func (f *follower) tellMembers(all []gossip.Member) {
-	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]announcer, len(all))
+// reportMembers reports the members to the driver, this node included.
+func (f *follower) reportMembers(all []gossip.Member) {
+	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]cachedMember, len(all))
 	changed := false // a member has come or moved
 	for _, m := range all {
 		if !m.State.Present() && !m.Self || Conflict(m.Record) != "" {
@@ -164,7 +164,7 @@ func (f *follower) tellMembers(all []gossip.Member) {
 		}
 		a, ok := f.known[m.ID]
 		if !ok || a.record != m.Record {
-			a = announcer{m.Record, core.Member{Peer: core.PeerID(m.ID.String()), Place: placeOf(m),
+			a = cachedMember{m.Record, core.Member{Peer: core.PeerID(m.ID.String()), Place: placeOf(m),
 				Labels: fit.Labels(m.Labels, "", "")}}
 			if m.Record != nil {
 				a.Labels = fit.Labels(m.Labels, m.Record.OS, m.Record.Arch)
@@ -177,19 +177,19 @@ func (f *follower) tellMembers(all []gossip.Member) {
 	}
 	now := time.Now()
 	if changed || len(known) != len(f.known) {
-		f.settling.changed(now, len(list))
+		f.settling.recordChange(now, len(list))
 	}
 	f.known = known
-	if f.settling.lasts(now) {
+	if f.settling.isActive(now) {
 		_ = f.send(core.SettlingMembers{List: list})
 		return
 	}
 	_ = f.send(core.Members{List: list})
 }
 
-// tellCandidates reports the members that have work to give away to the driver, the latest news first, and returns
+// reportCandidates reports the members that have work to give away to the driver, the latest news first, and returns
 // whether there are any.
-func (f *follower) tellCandidates(all []gossip.Member) bool {
+func (f *follower) reportCandidates(all []gossip.Member) bool {
 	var list []core.Candidate
 	for _, m := range all {
 		if m.Self || !m.State.Present() || !m.Heard || m.News.Standing&gossipcore.Surplus == 0 {
@@ -208,18 +208,18 @@ func (f *follower) tellCandidates(all []gossip.Member) bool {
 	return true
 }
 
-// tellUses reports to the driver what other nodes' jobs hold below ceilings of tenants, and returns whether there is any.
-func (f *follower) tellUses() bool {
+// reportTenantUse reports to the driver what other nodes' jobs hold below ceilings of tenants, and returns whether there is any.
+func (f *follower) reportTenantUse() bool {
 	var list []core.HomeUse
 	for _, u := range f.cluster.Uses() {
 		use := core.Use{Ceiling: u.Of, Held: task.Amount(min(u.Held, core.MaxUse)), Next: task.Amount(min(u.Next, core.MaxUse)), Idle: u.Idle}
 		list = append(list, core.HomeUse{Home: core.PeerID(peer.ID(u.ID).String()), Use: use})
 	}
-	if f.uses || len(list) > 0 {
+	if f.hadUses || len(list) > 0 {
 		_ = f.send(core.UsedElsewhere{List: list})
 	}
-	f.uses = len(list) > 0
-	return f.uses
+	f.hadUses = len(list) > 0
+	return f.hadUses
 }
 
 // placeOf is where a member sits: zone, rack and host, as far as it says so.
@@ -234,8 +234,8 @@ func placeOf(m gossip.Member) string {
 	return m.Labels["zone"] + "/" + m.Labels["rack"] + "/" + host
 }
 
-// firstSpoken are the versions of members that announce none: those of the first release.
-var firstSpoken = stealing.Versions{Oldest: 2, Newest: 2}
+// firstReleaseVersions are the versions of members that announce none: those of the first release.
+var firstReleaseVersions = stealing.Versions{Oldest: 2, Newest: 2}
 
 // VersionsOf returns the versions of the stealing protocol that a member has announced; r is nil for one that has announced
 // nothing yet.
@@ -244,7 +244,7 @@ func VersionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
 	case r == nil:
 		return unknown
 	case r.Stealing == gossipcore.VersionRange{}:
-		return firstSpoken
+		return firstReleaseVersions
 	}
 	return stealing.Versions(r.Stealing)
 }

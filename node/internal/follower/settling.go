@@ -6,14 +6,14 @@ import (
 )
 
 // Every member that comes or goes shifts the peers at which an idle node leaves its offers (its lifelines), and each
-// new lifeline costs a handshake. So in a cluster of more than settleAbove members, a node chooses them anew only when
-// the list has been stable for settleTime, or at the latest after maxSettling. A random time of up to settleSpread is
+// new lifeline costs a handshake. So in a cluster of more than maxSmallCluster members, a node chooses them anew only when
+// the list has been stable for settleDelay, or at the latest after maxSettleDelay. A random time of up to settleJitterPerMember is
 // added for each member, so that nodes do not dial at the same moment.
 const (
-	settleAbove  = 16
-	settleTime   = 2 * time.Second
-	settleSpread = 100 * time.Millisecond
-	maxSettling  = time.Minute
+	maxSmallCluster       = 16
+	settleDelay           = 2 * time.Second
+	settleJitterPerMember = 100 * time.Millisecond
+	maxSettleDelay        = time.Minute
 )
 
 // settling decides whether the list of members counts as still changing. The zero value is a stable list.
@@ -22,23 +22,23 @@ type settling struct {
 	until time.Time // when it counts as stable again
 }
 
-// changed records that the list has changed, and now has the given number of members.
-func (s *settling) changed(now time.Time, members int) {
-	if members <= settleAbove {
+// recordChange records that the list has changed, and now has the given number of members.
+func (s *settling) recordChange(now time.Time, members int) {
+	if members <= maxSmallCluster {
 		*s = settling{}
 		return
 	}
 	if s.since.IsZero() {
 		s.since = now
 	}
-	s.until = now.Add(settleTime + rand.N(min(time.Duration(members)*settleSpread, maxSettling/2)))
-	if latest := s.since.Add(maxSettling); latest.Before(s.until) {
+	s.until = now.Add(settleDelay + rand.N(min(time.Duration(members)*settleJitterPerMember, maxSettleDelay/2)))
+	if latest := s.since.Add(maxSettleDelay); latest.Before(s.until) {
 		s.until = latest
 	}
 }
 
-// lasts reports whether the list is still changing. Once it has returned false, the next change begins a new period.
-func (s *settling) lasts(now time.Time) bool {
+// isActive reports whether the list is still changing. Once it has returned false, the next change begins a new period.
+func (s *settling) isActive(now time.Time) bool {
 	if now.Before(s.until) {
 		return true
 	}

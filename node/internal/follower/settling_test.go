@@ -9,17 +9,17 @@ func TestLifelinesWaitUntilTheMembersHaveSettled(t *testing.T) {
 	const members = 50
 	var s settling
 	now := time.Unix(1000, 0)
-	if s.changed(now, settleAbove); s.lasts(now) {
+	if s.recordChange(now, maxSmallCluster); s.isActive(now) {
 		t.Error("a small cluster waits")
 	}
-	s.changed(now, members)
-	if !s.lasts(now.Add(settleTime-1)) || s.lasts(now.Add(settleTime+members*settleSpread)) {
+	s.recordChange(now, members)
+	if !s.isActive(now.Add(settleDelay-1)) || s.isActive(now.Add(settleDelay+members*settleJitterPerMember)) {
 		t.Error("a single change does not last for settleTime and a part of the spread")
 	}
 	chosen := 0
-	for range 5 * maxSettling / time.Second / 2 { // a member joins every second
+	for range 5 * maxSettleDelay / time.Second / 2 { // a member joins every second
 		now = now.Add(time.Second)
-		if s.changed(now, members); !s.lasts(now) {
+		if s.recordChange(now, members); !s.isActive(now) {
 			chosen++
 		}
 	}

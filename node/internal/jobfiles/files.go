@@ -23,23 +23,23 @@ import (
 // A command must not run again on files that it has changed. So results are put into the data directory first, then the outcome is recorded, and then they are
 // brought to the folder. A node that dies in between does the last step after its restart, once more if it has done some of it (resume).
 type Files struct {
-	node *Config
-	data string // the data directory, which does not travel; "": there is none
-	dir  string // in it, for results of durable jobs; others are brought home at once
-	log  *slog.Logger
-	more chan struct{} // has something in it when there are more unplaced
+	node       *Config
+	dataDir    string // the data directory, which does not travel; "": there is none
+	resultsDir string // in it, for results of durable jobs; others are brought home at once
+	log        *slog.Logger
+	retryWake  chan struct{} // has something in it when there are more unplaced
 
-	steer func() // is called when Waits has changed
+	waitsChanged func() // is called when Waits has changed
 
-	snapshots *snapshots  // of jobs from other machines
-	Remote    *RemoteJobs // jobs that this machine has left with other nodes
-	restored  []*home.Job // unfinished jobs with files, from Restore until Run
+	snapshots *snapshotStore // of jobs from other machines
+	Remote    *RemoteJobs    // jobs that this machine has left with other nodes
+	restored  []*home.Job    // unfinished jobs with files, from Restore until Run
 
-	mu       sync.Mutex // guards the rest
-	by       map[carry.Key]*carry.Folder
-	unplaced []unplaced               // results of recorded outcomes, in order; only placeAll removes some
-	cramped  map[*home.Job]string     // why outcomes of a job with a snapshot wait
-	coming   map[string]chan struct{} // files of which the outcome is being recorded, by path; closed when they are in their folder
+	mu              sync.Mutex // guards the rest
+	folders         map[carry.Key]*carry.Folder
+	unplaced        []unplacedResult         // results of recorded outcomes, in order; only retryUnplaced removes some
+	diskFullReasons map[*home.Job]string     // why outcomes of a job with a snapshot wait
+	pendingPaths    map[string]chan struct{} // files of which the outcome is being recorded, by path; closed when they are in their folder
 }
 
 // Config lists what this package needs from its node.
@@ -79,24 +79,24 @@ type Command struct {
 // New returns the Files of a node. The caller calls Restore if the node has a data directory, and then Run.
 func New(c Config) *Files {
 	f := &Files{
-		node: &c, log: c.Log, steer: c.Table.Steer, more: make(chan struct{}, 1),
-		by: make(map[carry.Key]*carry.Folder), cramped: make(map[*home.Job]string), coming: make(map[string]chan struct{}),
+		node: &c, log: c.Log, waitsChanged: c.Table.Steer, retryWake: make(chan struct{}, 1),
+		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingPaths: make(map[string]chan struct{}),
 	}
 	if c.Dir != "" {
-		f.data, f.dir = c.Dir, filepath.Join(c.Dir, dirResults)
+		f.dataDir, f.resultsDir = c.Dir, filepath.Join(c.Dir, dirResults)
 	}
-	f.snapshots, f.Remote = newSnapshots(&c), newRemoteJobs(&c, f)
+	f.snapshots, f.Remote = newSnapshotStore(&c), newRemoteJobs(&c, f)
 	return f
 }
 
 // Restore takes up what earlier processes have left in the data directory. jobs are those that the journal had.
 // Snapshots come first, because results that were not placed before the restart may belong in one.
 func (f *Files) Restore(jobs []*home.Job) {
-	logs, later := f.snapshots.copiedSnapshots()
-	resumed := f.snapshots.resume(jobs, logs)
-	f.resume(jobs, later)
+	logs, later := f.snapshots.replicatedJobs()
+	resumed := f.snapshots.restore(jobs, logs)
+	f.restoreStaged(jobs, later)
 	resumed()
-	f.Remote.resume()
+	f.Remote.restore()
 	for _, j := range jobs {
 		if j.Ended().IsZero() && apiview.CarriedBy(j) != nil {
 			f.restored = append(f.restored, j)
@@ -108,18 +108,18 @@ func (f *Files) Restore(jobs []*home.Job) {
 // maintains snapshots and their replicas.
 func (f *Files) Run(ctx context.Context) error {
 	for _, j := range f.restored {
-		f.closeAtEnd(j, apiview.CarriedBy(j))
+		f.closeWhenDone(j, apiview.CarriedBy(j))
 	}
 	f.restored = nil
 	var loops sync.WaitGroup
 	defer loops.Wait()
-	loops.Go(func() { f.placeLater(ctx) })
-	loops.Go(func() { f.Remote.run(ctx) })
-	loops.Go(func() { f.snapshots.supply(ctx) })
-	if f.snapshots.logs == nil {
+	loops.Go(func() { f.retryLoop(ctx) })
+	loops.Go(func() { f.Remote.pollLoop(ctx) })
+	loops.Go(func() { f.snapshots.maintain(ctx) })
+	if f.snapshots.replicaLogs == nil {
 		return nil
 	}
-	loops.Go(func() { f.Remote.serve(ctx) })
+	loops.Go(func() { f.Remote.serveForwarded(ctx) })
 	return f.snapshots.parts.Run(ctx)
 }
 
@@ -127,14 +127,14 @@ func (f *Files) Run(ctx context.Context) error {
 // ends.
 func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 	if c.Away != nil {
-		f.snapshots.belongs(c.Away.Snapshot, j)
+		f.snapshots.attachJob(c.Away.Snapshot, j)
 	}
-	f.node.Go(func() { f.locate(f.node.Table, j.ID, c, commands) })
-	f.closeAtEnd(j, c)
+	f.node.Go(func() { f.reportFileLocations(f.node.Table, j.ID, c, commands) })
+	f.closeWhenDone(j, c)
 }
 
-// closeAtEnd frees what is kept for the files of a job when the job has ended.
-func (f *Files) closeAtEnd(j *home.Job, c *command.Carry) {
+// closeWhenDone frees what is kept for the files of a job when the job has ended.
+func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 	f.node.Go(func() {
 		<-j.Done()
 		if j.Cancellation().Accepted {
@@ -148,10 +148,10 @@ func (f *Files) closeAtEnd(j *home.Job, c *command.Carry) {
 func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 	if c.Away != nil {
 		v.Sender = c.Away.Name
-		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.results(c.Away.Snapshot)
+		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.resultCounts(c.Away.Snapshot)
 	}
 	if v.Ended != nil {
-		v.Waits = f.late(j)
+		v.Waits = f.unplacedReason(j)
 	}
 }
 

@@ -21,29 +21,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// placePatience is how long a result waits for another one with the same files to be in the folder. It takes a disk some milliseconds.
-const placePatience = 2 * time.Second
+// placeWaitTimeout is how long a result waits for another one with the same files to be in the folder. It takes a disk some milliseconds.
+const placeWaitTimeout = 2 * time.Second
 
 // dirResults is a directory in the data directory.
 const dirResults = "results"
 
 // Open has peers get the files of a job, which was submitted at a time, until close. It says in c where they are.
 func (f *Files) Open(c *command.Carry, at time.Time) error {
-	folder, err := f.folderOf(c, at)
+	folder, err := f.openFolder(c, at)
 	if err != nil {
 		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.by[c.Key] = folder
+	f.folders[c.Key] = folder
 	c.Root, c.Dir = folder.Root(), folder.Dir()
 	return nil
 }
 
-// folderOf returns the folder of a job that was submitted at a time. The caller closes it with shut.
-func (f *Files) folderOf(c *command.Carry, at time.Time) (*carry.Folder, error) {
+// openFolder returns the folder of a job that was submitted at a time. The caller closes it with shut.
+func (f *Files) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error) {
 	if c.Away != nil {
-		return f.snapshots.open(c, at)
+		return f.snapshots.openFolder(c, at)
 	}
 	dir := filepath.Join(c.Root, c.Dir)
 	folder, err := carry.Open(dir, c.Choice)
@@ -52,7 +52,7 @@ func (f *Files) folderOf(c *command.Carry, at time.Time) (*carry.Folder, error) 
 	}
 	folder.Since(at)
 	if len(c.Env) > 0 {
-		m, err := machine.Open(machine.Project{Dir: dir, Env: c.Env, Show: c.Show, Never: []string{f.data}})
+		m, err := machine.Open(machine.Project{Dir: dir, Env: c.Env, Show: c.Show, Never: []string{f.dataDir}})
 		if err != nil {
 			return nil, errors.Join(err, folder.Close())
 		}
@@ -61,10 +61,10 @@ func (f *Files) folderOf(c *command.Carry, at time.Time) (*carry.Folder, error) 
 	return folder, nil
 }
 
-// shut ends the use of the folder of a job.
-func (f *Files) shut(c *command.Carry, folder *carry.Folder) {
+// releaseFolder ends the use of the folder of a job.
+func (f *Files) releaseFolder(c *command.Carry, folder *carry.Folder) {
 	if c.Away != nil {
-		f.snapshots.shut(c.Away.Snapshot)
+		f.snapshots.release(c.Away.Snapshot)
 		return
 	}
 	folder.Close()
@@ -93,11 +93,11 @@ func (f *Files) ExposeMachine(h *command.Header, env []string, all []Command, sh
 func (f *Files) Folder(key carry.Key) *carry.Folder {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.by[key]
+	return f.folders[key]
 }
 
-// locate has the commands of a job go where their files are.
-func (f *Files) locate(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
+// reportFileLocations has the commands of a job go where their files are.
+func (f *Files) reportFileLocations(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
 	folder := f.Folder(c.Key)
 	if folder == nil {
 		return // it has ended
@@ -118,11 +118,11 @@ func (f *Files) Close(c *command.Carry) {
 		return
 	}
 	f.mu.Lock()
-	folder := f.by[c.Key]
-	delete(f.by, c.Key)
+	folder := f.folders[c.Key]
+	delete(f.folders, c.Key)
 	f.mu.Unlock()
 	if folder != nil {
-		f.shut(c, folder)
+		f.releaseFolder(c, folder)
 	}
 }
 
@@ -132,7 +132,7 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	if c == nil {
 		return func() {}, nil
 	}
-	place, err = f.stage(j, c, o, changes, mayRerun)
+	place, err = f.stageCarried(j, c, o, changes, mayRerun)
 	if conflict := new(carry.ConflictError); mayRerun && errors.As(err, &conflict) {
 		f.log.Info("restarting a command on this machine, because its results conflict with changes here", "job", j.ID, "task", o.Index, "reason", conflict)
 		return nil, &home.Discarded{Reason: conflict.Error()}
@@ -142,13 +142,13 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	}
 	full := journal.IsFull(err)
 	f.mu.Lock()
-	_, was := f.cramped[j]
-	if delete(f.cramped, j); full && !j.Cancellation().Accepted {
-		f.cramped[j] = fmt.Sprintf("the disk of %s has no room for the result files of task %d: free up space there", f.snapshots.name, o.Index)
+	_, was := f.diskFullReasons[j]
+	if delete(f.diskFullReasons, j); full && !j.Cancellation().Accepted {
+		f.diskFullReasons[j] = fmt.Sprintf("the disk of %s has no room for the result files of task %d: free up space there", f.snapshots.nodeName, o.Index)
 	}
 	f.mu.Unlock()
 	if was != full {
-		f.steer()
+		f.waitsChanged()
 	}
 	if full {
 		err = home.ErrNoRoom // the machine that could start the job again may be off
@@ -156,16 +156,16 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 	return place, err
 }
 
-// stage is Stage for a job that carries c.
-func (f *Files) stage(j *home.Job, c *command.Carry, o home.Outcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
+// stageCarried is Stage for a job that carries c.
+func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
 	none := func() {}
 	folder := f.Folder(c.Key)
 	if folder == nil {
 		return none, fmt.Errorf("cannot save the command's result files: %s no longer exists", c.Root)
 	}
-	copied := len(j.Files()) > 0
-	if copied {
-		if err := f.snapshots.copyGrown(j, c.Away.Snapshot, folder); err != nil {
+	replicated := len(j.Files()) > 0
+	if replicated {
+		if err := f.snapshots.replicateAddedFiles(j, c.Away.Snapshot, folder); err != nil {
 			return none, fmt.Errorf("cannot replicate the files that the command read: %w", err)
 		}
 	}
@@ -174,62 +174,62 @@ func (f *Files) stage(j *home.Job, c *command.Carry, o home.Outcome, changes ste
 	}
 	v, err := folder.Validate(changes.Reader, mayRerun)
 	if err != nil {
-		return none, notSaved(err)
+		return none, wrapSaveError(err)
 	}
 	// No later start of the node knows a job that is not durable. A command that uses locks expects other writers, so
 	// there must be no gap between the check of its files and their replacement. If the node dies before the outcome
 	// is recorded, such a command runs again, like one that was running on this node.
-	if f.dir == "" || !j.Durable() || v.CannotWait() {
+	if f.resultsDir == "" || !j.Durable() || v.CannotWait() {
 		defer v.Release()
 		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
-		f.tell(&t)
-		return none, cmp.Or(notSaved(err), t.Err())
+		f.logWithheldSecrets(&t)
+		return none, cmp.Or(wrapSaveError(err), t.Err())
 	}
 	v.Release()
-	conflicts, comes, err := folder.Conflicts(v.Changes())
-	if err == nil && f.await(comes) {
+	conflicts, paths, err := folder.Conflicts(v.Changes())
+	if err == nil && f.awaitPendingPaths(paths) {
 		conflicts, _, err = folder.Conflicts(v.Changes())
 	}
 	if err != nil {
-		return none, notSaved(err)
+		return none, wrapSaveError(err)
 	}
 	failure := (&carry.Taken{Conflict: conflicts}).Err()
 	if c.Away == nil && (mayRerun || failure == nil) {
-		if failure = notSaved(v.Check(o.State == task.Done)); mayRerun && failure != nil {
+		if failure = wrapSaveError(v.Check(o.State == task.Done)); mayRerun && failure != nil {
 			return none, failure
 		}
 	}
-	file := filepath.Join(f.dir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, o.State))
-	err = os.MkdirAll(f.dir, 0o700)
-	if err == nil && copied {
-		err = f.snapshots.copyResult(j, c.Away.Snapshot, o, changes, file)
+	file := filepath.Join(f.resultsDir, fmt.Sprintf("%d-%d-%d-%d", j.ID.Seq, o.Index, o.Attempt, o.State))
+	err = os.MkdirAll(f.resultsDir, 0o700)
+	if err == nil && replicated {
+		err = f.snapshots.replicateResult(j, c.Away.Snapshot, o, changes, file)
 	} else if err == nil {
 		err = durable.Replace(file, v.Changes())
 	}
 	if err != nil {
-		return none, notSaved(err)
+		return none, wrapSaveError(err)
 	}
-	placed := f.markComing(comes)
+	placed := f.markPendingPaths(paths)
 	return func() {
-		f.place(folder, unplaced{file: file, of: c, job: j, done: o.State == task.Done, name: fmt.Sprint(o.Index)})
+		f.place(folder, unplacedResult{file: file, carry: c, job: j, succeeded: o.State == task.Done, taskName: fmt.Sprint(o.Index)})
 		placed()
 	}, failure
 }
 
-// notSaved returns the failure of a task whose result files were not applied because of err, which may be nil.
-func notSaved(err error) error {
+// wrapSaveError returns the failure of a task whose result files were not applied because of err, which may be nil.
+func wrapSaveError(err error) error {
 	if err == nil || errors.As(err, new(*carry.ConflictError)) {
 		return err
 	}
 	return fmt.Errorf("cannot save the command's result files: %w", carry.PrintableError(err))
 }
 
-// await returns when none of these files is on its way into its folder; false: none was.
-func (f *Files) await(files []string) (waited bool) {
-	late := time.After(placePatience)
+// awaitPendingPaths returns when none of these files is on its way into its folder; false: none was.
+func (f *Files) awaitPendingPaths(files []string) (waited bool) {
+	late := time.After(placeWaitTimeout)
 	for _, path := range files {
 		f.mu.Lock()
-		placed := f.coming[path]
+		placed := f.pendingPaths[path]
 		f.mu.Unlock()
 		if placed == nil {
 			continue
@@ -244,47 +244,47 @@ func (f *Files) await(files []string) (waited bool) {
 	return waited
 }
 
-// markComing has await wait for files until placed is called.
-func (f *Files) markComing(files []string) (placed func()) {
+// markPendingPaths has await wait for files until placed is called.
+func (f *Files) markPendingPaths(files []string) (placed func()) {
 	over := make(chan struct{})
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, path := range files {
-		f.coming[path] = over
+		f.pendingPaths[path] = over
 	}
 	return func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		for _, path := range files {
-			if f.coming[path] == over {
-				delete(f.coming, path)
+			if f.pendingPaths[path] == over {
+				delete(f.pendingPaths, path)
 			}
 		}
 		close(over)
 	}
 }
 
-// tell logs which results do not come back.
-func (f *Files) tell(t *carry.Taken) {
+// logWithheldSecrets logs which results do not come back.
+func (f *Files) logWithheldSecrets(t *carry.Taken) {
 	if len(t.Secret) > 0 {
 		f.log.Warn("some files that may contain secrets were not copied back from other nodes: to get them, list them with --fetch when you submit the job", "files", t.Secret)
 	}
 }
 
-// A stagedName is the name of a result in the data directory.
-type stagedName struct {
+// A stagedResult is the name of a result in the data directory.
+type stagedResult struct {
 	file       string
 	job, index uint64 // job is core.JobID.Seq
 	attempt    uint32
 	state      task.State
 }
 
-// staged returns the results in the data directory, by their jobs. Those that were not written whole have the job 0.
-func (f *Files) staged() map[uint64][]stagedName {
-	all := make(map[uint64][]stagedName)
-	files, _ := os.ReadDir(f.dir)
+// listStaged returns the results in the data directory, by their jobs. Those that were not written whole have the job 0.
+func (f *Files) listStaged() map[uint64][]stagedResult {
+	all := make(map[uint64][]stagedResult)
+	files, _ := os.ReadDir(f.resultsDir)
 	for _, d := range files {
-		s := stagedName{file: filepath.Join(f.dir, d.Name())}
+		s := stagedResult{file: filepath.Join(f.resultsDir, d.Name())}
 		if _, err := fmt.Sscanf(d.Name(), "%d-%d-%d-%d", &s.job, &s.index, &s.attempt, &s.state); err != nil || strings.Contains(d.Name(), durable.Unfinished) {
 			s.job = 0
 		}
@@ -293,14 +293,14 @@ func (f *Files) staged() map[uint64][]stagedName {
 	return all
 }
 
-// resume opens the folders of jobs of earlier starts, and brings home what these have recorded and not placed. Results of the jobs in later stay: these are read later.
-func (f *Files) resume(jobs []*home.Job, later []uint64) {
-	if f.dir == "" {
+// restoreStaged opens the folders of jobs of earlier starts, and brings home what these have recorded and not placed. Results of the jobs in later stay: these are read later.
+func (f *Files) restoreStaged(jobs []*home.Job, later []uint64) {
+	if f.resultsDir == "" {
 		return
 	}
-	staged := f.staged()
+	staged := f.listStaged()
 	for _, j := range jobs {
-		f.resumeJob(j, staged[j.ID.Seq])
+		f.restoreJob(j, staged[j.ID.Seq])
 		delete(staged, j.ID.Seq)
 	}
 	for _, seq := range later {
@@ -313,8 +313,8 @@ func (f *Files) resume(jobs []*home.Job, later []uint64) {
 	}
 }
 
-// resumeJob is resume for one job.
-func (f *Files) resumeJob(j *home.Job, staged []stagedName) {
+// restoreJob is resume for one job.
+func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 	open := j.Ended().IsZero()
 	if !open && len(staged) == 0 {
 		return
@@ -323,19 +323,19 @@ func (f *Files) resumeJob(j *home.Job, staged []stagedName) {
 	if c == nil {
 		return
 	}
-	gone := f.Open(c, j.Submitted)
-	if gone != nil {
-		f.log.Warn("cannot open a job's directory: this node will try again when results arrive", "job", j.ID, "err", gone)
+	openErr := f.Open(c, j.Submitted)
+	if openErr != nil {
+		f.log.Warn("cannot open a job's directory: this node will try again when results arrive", "job", j.ID, "err", openErr)
 	}
 	for _, s := range staged {
-		u := unplaced{file: s.file, of: c, job: j, done: s.state == task.Done, name: fmt.Sprint(s.index)}
+		u := unplacedResult{file: s.file, carry: c, job: j, succeeded: s.state == task.Done, taskName: fmt.Sprint(s.index)}
 		switch o, err := j.Outcome(int(s.index)); {
 		case err != nil || o.State == 0 || o.Attempt != s.attempt: // its task runs again
 			os.Remove(s.file)
-		case gone == nil:
+		case openErr == nil:
 			f.place(f.Folder(c.Key), u)
 		default:
-			f.wait(u, gone)
+			f.queueRetry(u, openErr)
 		}
 	}
 	if !open {

@@ -26,10 +26,10 @@ import (
 const originProtocol = "/filch/origin/1"
 
 const (
-	// maxPassed is how many commands may wait for their turn. Further ones are passed on again later.
-	maxPassed = 256
-	// passedFor is how long a command may wait and run.
-	passedFor = 30 * 24 * time.Hour
+	// maxForwardedCommands is how many commands may wait for their turn. Further ones are passed on again later.
+	maxForwardedCommands = 256
+	// forwardedCommandTimeout is how long a command may wait and run.
+	forwardedCommandTimeout = 30 * 24 * time.Hour
 )
 
 // PassToOrigin implements command.PassOn.
@@ -46,7 +46,7 @@ func (l *RemoteJobs) PassToOrigin(ctx context.Context, t *core.Terms, to *comman
 		here, there := pipeStreams()
 		defer context.AfterFunc(ctx, func() { here.Reset() })()
 		answered := make(chan error, 1)
-		go func() { answered <- l.answer(ctx, core.PeerID(to.Node), there) }()
+		go func() { answered <- l.handleForwarded(ctx, core.PeerID(to.Node), there) }()
 		err := talk(here)
 		here.Reset()
 		<-answered
@@ -66,13 +66,13 @@ func pipeStreams() (a, b pipeStream) {
 func (p pipeStream) CloseWrite() error { return errors.ErrUnsupported }
 func (p pipeStream) Reset() error      { return p.Close() }
 
-// serve runs the commands that homes pass on, until ctx is done.
-func (l *RemoteJobs) serve(ctx context.Context) {
-	steal.Serve(ctx, l.node.Network, originProtocol, maxPassed, passedFor, l.answer)
+// serveForwarded runs the commands that homes pass on, until ctx is done.
+func (l *RemoteJobs) serveForwarded(ctx context.Context) {
+	steal.Serve(ctx, l.node.Network, originProtocol, maxForwardedCommands, forwardedCommandTimeout, l.handleForwarded)
 }
 
-// answer runs one of them.
-func (l *RemoteJobs) answer(ctx context.Context, from core.PeerID, s steal.Stream) error {
+// handleForwarded runs one of them.
+func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s steal.Stream) error {
 	defer s.Reset()
 	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
 		j := l.find(func(j *remoteJob) bool { return j.header != nil && j.header.Carry.Key == p.Key })
@@ -80,32 +80,32 @@ func (l *RemoteJobs) answer(ctx context.Context, from core.PeerID, s steal.Strea
 			return proc.Result{}, fmt.Errorf("the command needs files that only %s has, but that node no longer has a record of the job: submit the job again", l.node.Name)
 		}
 		select {
-		case l.turn <- struct{}{}:
-			defer func() { <-l.turn }()
+		case l.runSlot <- struct{}{}:
+			defer func() { <-l.runSlot }()
 		case <-ctx.Done():
 			return proc.Result{}, ctx.Err()
 		}
-		j.fetching.Lock() // results that came meanwhile would count as changes of the command
-		defer j.fetching.Unlock()
-		if err := l.update(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.now()) != string(from) { // the command may need what others have made
+		j.fetchMu.Lock() // results that came meanwhile would count as changes of the command
+		defer j.fetchMu.Unlock()
+		if err := l.poll(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.currentID()) != string(from) { // the command may need what others have made
 			l.node.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
 			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
 		}
-		return l.runPassed(ctx, j, p, changes)
+		return l.runForwarded(ctx, j, p, changes)
 	})
 }
 
-// runPassed runs a command if this node has submitted it. The caller holds j.fetching.
-func (l *RemoteJobs) runPassed(ctx context.Context, j *remoteJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
+// runForwarded runs a command if this node has submitted it. The caller holds j.fetching.
+func (l *RemoteJobs) runForwarded(ctx context.Context, j *remoteJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
 	b, err := command.DecodeBody(p.Body)
 	if err != nil {
 		return res, err
 	}
-	of, err := l.submitted(j, &b)
+	of, err := l.findSubmission(j, &b)
 	if err != nil {
 		return res, fmt.Errorf("%s refused to run the command: %w", l.node.Name, err)
 	}
-	folder, err := l.folderOf(j)
+	folder, err := l.ensureFolder(j)
 	if err != nil {
 		return res, err
 	}
@@ -117,19 +117,19 @@ func (l *RemoteJobs) runPassed(ctx context.Context, j *remoteJob, p *command.Pas
 	h := *j.header
 	h.Job, h.Umask, h.Nice = of.Title, of.Umask, of.Nice
 	l.node.Log.Info("a job submitted with --home is running one of its commands on this machine, because the command needs files that only this machine has", "job", j.id, "task", b.Seq-1)
-	l.setRuns(j, true)
-	defer l.setRuns(j, false)
+	l.setRunningLocally(j, true)
+	defer l.setRunningLocally(j, false)
 	if err := folder.Observe(changes, func() { res = h.RunPassed(ctx, runner, p, &b) }); err != nil {
 		return res, fmt.Errorf("cannot send the command's result files from %s: %w", l.node.Name, err)
 	}
 	if res.State != task.Cancelled {
-		l.record(j, func(r *remoteRecord) { r.Fetched.RanHere++ })
+		l.updateRecord(j, func(r *remoteRecord) { r.Fetched.RanHere++ })
 	}
 	return res, nil
 }
 
-func (l *RemoteJobs) setRuns(j *remoteJob, runs bool) {
+func (l *RemoteJobs) setRunningLocally(j *remoteJob, runs bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	j.runs = runs
+	j.runningLocally = runs
 }

@@ -30,7 +30,7 @@ func TestAMachineRunsOnlyWhatItHasSubmitted(t *testing.T) {
 		{&array, command.Body{Seq: 3, Line: "sign 7"}, false},
 		{&array, command.Body{Line: "sign 4"}, false},
 	} {
-		if got := c.of.has(&c.body); got != c.has {
+		if got := c.of.contains(&c.body); got != c.has {
 			t.Errorf("%+v: %v", c.body, got)
 		}
 	}

@@ -26,28 +26,28 @@ import (
 
 // This file keeps what commands have made in snapshots, and gives it out to the machines that have submitted them.
 
-// resultName is the file of a result: its number, its task, 1 if the command has succeeded, and its ID.
-func resultName(number uint64, u *unplaced) string {
+// resultFileName is the file of a result: its number, its task, 1 if the command has succeeded, and its ID.
+func resultFileName(number uint64, u *unplacedResult) string {
 	done := 0
-	if u.done {
+	if u.succeeded {
 		done = 1
 	}
-	sum := sha256.Sum256(append(u.of.Key[:], u.name...)) // the key stays when the job gets another home, and with it another name
-	return fmt.Sprintf("%016d-%s-%d-%d", number, u.name, done, binary.LittleEndian.Uint64(sum[:]))
+	sum := sha256.Sum256(append(u.carry.Key[:], u.taskName...)) // the key stays when the job gets another home, and with it another name
+	return fmt.Sprintf("%016d-%s-%d-%d", number, u.taskName, done, binary.LittleEndian.Uint64(sum[:]))
 }
 
-func readResultName(name string) (r control.Result, ok bool) {
+func parseResultFileName(name string) (r control.Result, ok bool) {
 	var done int
 	n, _ := fmt.Sscanf(name, "%d-%d-%d-%d", &r.Number, &r.Task, &done, &r.ID)
 	r.Done = done == 1
 	return r, n >= 3 // it may have no ID
 }
 
-// keep has a result wait that was laid over its snapshot. The caller holds placing of the snapshot.
-func (s *snapshots) keep(u *unplaced) error {
+// storeResult has a result wait that was laid over its snapshot. The caller holds placing of the snapshot.
+func (s *snapshotStore) storeResult(u *unplacedResult) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.by[u.of.Away.Snapshot]
+	k := s.byID[u.carry.Away.Snapshot]
 	if k == nil { // the job was cancelled
 		return os.Remove(u.file)
 	}
@@ -55,21 +55,21 @@ func (s *snapshots) keep(u *unplaced) error {
 	if err != nil {
 		return err
 	}
-	dir, name := filepath.Join(s.dir, u.of.Away.Snapshot, dirKept), resultName(k.next, u)
+	dir, name := filepath.Join(s.dir, u.carry.Away.Snapshot, dirSnapshotResults), resultFileName(k.nextResult, u)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	if err := os.Rename(u.file, filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	k.next++
-	k.results = append(k.results, name)
+	k.nextResult++
+	k.resultFiles = append(k.resultFiles, name)
 	k.size += 2 * info.Size() // once more in the snapshot
 	return nil
 }
 
-// complete has a result need no files of its folder, which may be others when it is fetched.
-func complete(folder *carry.Folder, file string) error {
+// makeSelfContained has a result need no files of its folder, which may be others when it is fetched.
+func makeSelfContained(folder *carry.Folder, file string) error {
 	r, err := os.Open(file)
 	if err != nil {
 		return err
@@ -91,14 +91,14 @@ func complete(folder *carry.Folder, file string) error {
 	return err
 }
 
-// results returns how many results wait in a snapshot, how many a cancel has deleted, and whether the snapshot is still here.
-func (s *snapshots) results(id string) (waiting, deleted int, here bool) {
+// resultCounts returns how many results wait in a snapshot, how many a cancel has deleted, and whether the snapshot is still here.
+func (s *snapshotStore) resultCounts(id string) (waiting, deleted int, exists bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.by[id]; k != nil {
-		waiting, here = len(k.results), true
+	if k := s.byID[id]; k != nil {
+		waiting, exists = len(k.resultFiles), true
 	}
-	return waiting, s.deleted[id], here
+	return waiting, s.deletedResults[id], exists
 }
 
 // BeginCancel notes that a job is being cancelled. Its records no longer wait for members to take its files.
@@ -107,11 +107,11 @@ func (f *Files) BeginCancel(j *home.Job) {
 	if c == nil || c.Away == nil {
 		return
 	}
-	s.change(c.Away.Snapshot, func(k *kept) {
-		if k.givenUp == nil {
-			k.givenUp = make(map[*home.Job]bool)
+	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
+		if k.cancelled == nil {
+			k.cancelled = make(map[*home.Job]bool)
 		}
-		k.givenUp[j] = true
+		k.cancelled[j] = true
 	})
 	if feed := s.feedOf(c.Away.Snapshot); feed != nil {
 		feed.Close()
@@ -124,12 +124,12 @@ func (f *Files) FinishCancel(j *home.Job) {
 	if c == nil || c.Away == nil {
 		return
 	}
-	s.change(c.Away.Snapshot, func(k *kept) {
-		if len(k.results) > 0 && !k.runs() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
+	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
+		if len(k.resultFiles) > 0 && !k.hasUnfinishedJob() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.cancelled[j] && j.Counts().Cancelled == 0 }) {
 			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeleted)
-			s.deleted[id], k.results = len(k.results), nil
+			s.deletedResults[id], k.resultFiles = len(k.resultFiles), nil
 			if os.MkdirAll(dir, 0o700) == nil {
-				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deleted[id])), nil, 0o600) // else only this process says so
+				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deletedResults[id])), nil, 0o600) // else only this process says so
 			}
 		}
 	})
@@ -138,27 +138,27 @@ func (f *Files) FinishCancel(j *home.Job) {
 // dirDeleted is in the data directory. It has an empty file SNAPSHOT-COUNT for each entry of snapshots.deleted.
 const dirDeleted = "deleted"
 
-// resumeDeleted reads these, of the snapshots that a job remembers.
-func (s *snapshots) resumeDeleted(remembered func(id string) bool) {
+// restoreDeletedCounts reads these, of the snapshots that a job remembers.
+func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
 	dir := filepath.Join(filepath.Dir(s.dir), dirDeleted)
 	found, _ := os.ReadDir(dir)
 	for _, d := range found {
 		id, count, _ := strings.Cut(d.Name(), "-")
 		if n, err := strconv.Atoi(count); err == nil && remembered(id) {
-			s.deleted[id] = n
+			s.deletedResults[id] = n
 		} else {
 			_ = os.Remove(filepath.Join(dir, d.Name())) // it takes no room
 		}
 	}
 }
 
-// snapshotOf returns the snapshot of a job if the sender has submitted that.
-func snapshotOf(j *home.Job, to control.Sender) (id string, err error) {
+// authorizedSnapshot returns the snapshot of a job if the sender has submitted that.
+func authorizedSnapshot(j *home.Job, sender control.Sender) (id string, err error) {
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil || h.Carry == nil || h.Carry.Away == nil {
 		return "", &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " does not use files from another machine", Reason: control.ReasonRefused}
 	}
-	if h.Carry.Away.Node != to.Node || h.By != to.User {
+	if h.Carry.Away.Node != sender.Node || h.By != sender.User {
 		return "", &control.Error{Status: http.StatusForbidden, Message: "job " + j.ID.String() + " was submitted by another user or from another machine", Reason: control.ReasonForbidden, Hint: "its results can be fetched only on " + h.Carry.Away.Name}
 	}
 	return h.Carry.Away.Snapshot, nil
@@ -166,30 +166,30 @@ func snapshotOf(j *home.Job, to control.Sender) (id string, err error) {
 
 // SendResults passes the results that wait in the snapshot of a job to send, the oldest first. Only the submitter gets them.
 func (f *Files) SendResults(ctx context.Context, j *home.Job, to control.Sender, send func(control.Result, io.Reader) error) error {
-	id, err := snapshotOf(j, to)
+	id, err := authorizedSnapshot(j, to)
 	if err != nil {
 		return err
 	}
 	s := f.snapshots
 	s.mu.Lock()
 	var all []string
-	if k := s.by[id]; k != nil {
-		all = slices.Clone(k.results)
+	if k := s.byID[id]; k != nil {
+		all = slices.Clone(k.resultFiles)
 	}
 	s.mu.Unlock()
 	for _, name := range all {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := s.sendOne(id, name, send); err != nil {
+		if err := s.sendResult(id, name, send); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *snapshots) sendOne(id, name string, send func(control.Result, io.Reader) error) error {
-	f, err := os.Open(filepath.Join(s.dir, id, dirKept, name))
+func (s *snapshotStore) sendResult(id, name string, send func(control.Result, io.Reader) error) error {
+	f, err := os.Open(filepath.Join(s.dir, id, dirSnapshotResults, name))
 	if err != nil {
 		return err
 	}
@@ -198,22 +198,22 @@ func (s *snapshots) sendOne(id, name string, send func(control.Result, io.Reader
 	if err != nil {
 		return err
 	}
-	r, _ := readResultName(name)
+	r, _ := parseResultFileName(name)
 	r.Bytes = info.Size()
 	return send(r, f)
 }
 
 // DeleteResults deletes the results of a job up to the given number, because its submitter has fetched them.
 func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error {
-	id, err := snapshotOf(j, by)
+	id, err := authorizedSnapshot(j, by)
 	if err != nil {
 		return err
 	}
 	s := f.snapshots
-	s.change(id, func(k *kept) {
-		for len(k.results) > 0 {
-			file := filepath.Join(s.dir, id, dirKept, k.results[0])
-			if r, _ := readResultName(k.results[0]); r.Number > upTo {
+	s.update(id, func(k *storedSnapshot) {
+		for len(k.resultFiles) > 0 {
+			file := filepath.Join(s.dir, id, dirSnapshotResults, k.resultFiles[0])
+			if r, _ := parseResultFileName(k.resultFiles[0]); r.Number > upTo {
 				break
 			}
 			if info, bad := os.Stat(file); bad == nil {
@@ -222,9 +222,9 @@ func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error
 			if err = os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				break
 			}
-			k.results, err = k.results[1:], nil
+			k.resultFiles, err = k.resultFiles[1:], nil
 		}
 	})
-	s.steer()
+	s.waitsChanged()
 	return err
 }

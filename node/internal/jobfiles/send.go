@@ -31,7 +31,7 @@ type Received struct {
 }
 
 // Send leaves jobs with another node. Nothing is submitted if ctx ends before that has all files.
-func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
+func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (j control.Submitted, err error) {
 	way, err := l.node.Homes.Way(home)
 	if err == nil && way == nil {
 		err = apierr.From(errors.New("--home names the node that you are submitting from, so there is no need to send the files: remove --home"))
@@ -42,7 +42,7 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 	if err != nil {
 		return j, err
 	}
-	h, err := l.offer(all)
+	h, err := l.shareFiles(all)
 	if err != nil {
 		return j, apierr.From(err)
 	}
@@ -51,7 +51,7 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 		s = control.Submission{Together: all}
 	}
 	s.Files = &control.SentFiles{Key: h.Carry.Key[:]}
-	j, err = control.SendOver(ctx, way, s, tell)
+	j, err = control.SendOver(ctx, way, s, report)
 	if refusal := new(control.Error); errors.As(err, &refusal) && strings.HasPrefix(refusal.Message, control.OtherPath) {
 		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
 	}
@@ -64,8 +64,8 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 	return j, err
 }
 
-// offer has members get the files of jobs, and changes these so that they run on machines like this one. The caller closes the files.
-func (l *RemoteJobs) offer(all []control.Submission) (*command.Header, error) {
+// shareFiles has members get the files of jobs, and changes these so that they run on machines like this one. The caller closes the files.
+func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, error) {
 	dir := all[0].Dir
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real // links on the way to it do not travel
@@ -108,26 +108,26 @@ func (f *Files) Expect(s *control.Submission) (*Received, error) {
 	switch {
 	case s.Files == nil || len(s.Files.Key) != len(files.Key):
 		return nil, errors.New("another machine sent a malformed job submission: the ID of the job's files is missing or invalid")
-	case f.dir == "":
+	case f.resultsDir == "":
 		return nil, errors.New("this node has no data directory, so it cannot store files for other nodes")
 	}
 	copy(files.Key[:], s.Files.Key)
-	if why := f.snapshots.full(0); why != "" {
-		return nil, noRoom(why)
+	if why := f.snapshots.noSpaceReason(0); why != "" {
+		return nil, noSpaceError(why)
 	}
 	return files, nil
 }
 
 // Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then calls
 // submit. It reports its progress to tell. If any step fails, the snapshot is deleted.
-func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, tell func(control.Sent), submit func() error) (err error) {
+func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, report func(control.Sent), submit func() error) (err error) {
 	var progress control.Sent
 	for _, m := range files.Keepers {
 		progress.Keepers = append(progress.Keepers, f.node.NameOf(m))
 	}
-	id, stock, err := f.snapshots.take(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
+	id, stock, err := f.snapshots.create(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
 		progress.Size, progress.Done = c.Size, c.Done
-		tell(progress)
+		report(progress)
 	})
 	if err != nil {
 		return apierr.From(err)
@@ -138,12 +138,12 @@ func (f *Files) Receive(ctx context.Context, files *Received, all []control.Subm
 			f.snapshots.drop(id)
 			return
 		}
-		f.node.Go(func() { stock(); f.snapshots.shut(id) })
+		f.node.Go(func() { stock(); f.snapshots.release(id) })
 	}()
 	if files.Keepers != nil {
-		files.Parts, err = f.snapshots.copyAll(ctx, id, files.Keepers, func(bytes int64) {
+		files.Parts, err = f.snapshots.replicateNew(ctx, id, files.Keepers, func(bytes int64) {
 			progress.Done, progress.Copied = progress.Size, bytes
-			tell(progress)
+			report(progress)
 		})
 		if err != nil {
 			return apierr.From(fmt.Errorf("copies: %w", err))

@@ -29,100 +29,100 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// snapshots are the files of jobs that other machines have left here, and what their commands have made: see node/snapshot. All of it stays until the machine that has submitted the
+// snapshotStore are the files of jobs that other machines have left here, and what their commands have made: see node/snapshot. All of it stays until the machine that has submitted the
 // job has the results, or the job is cancelled.
-type snapshots struct {
-	node  *Config
-	dir   string // in the data directory; "": there is none
-	most  int64  // bytes that all may take; 0: a part of the disk
-	name  string // of this node
-	boxes *carry.Sandboxes
-	log   *slog.Logger
-	steer func()         // is called when full may say something else
-	logs  *copies.Copies // of jobs with copies; nil: this node keeps none
-	parts *parts.Store   // of jobs with copies, of this node and others; nil: it has no such jobs
+type snapshotStore struct {
+	node            *Config
+	dir             string // in the data directory; "": there is none
+	configuredLimit int64  // bytes that all may take; 0: a part of the disk
+	nodeName        string // of this node
+	sandboxes       *carry.Sandboxes
+	log             *slog.Logger
+	waitsChanged    func()         // is called when full may say something else
+	replicaLogs     *copies.Copies // of jobs with copies; nil: this node keeps none
+	parts           *parts.Store   // of jobs with copies, of this node and others; nil: it has no such jobs
 
-	mu      sync.Mutex // guards the rest
-	by      map[string]*kept
-	deleted map[string]int // how many results a cancel has deleted, by snapshot: their machine is to learn that
+	mu             sync.Mutex // guards the rest
+	byID           map[string]*storedSnapshot
+	deletedResults map[string]int // how many results a cancel has deleted, by snapshot: their machine is to learn that
 }
 
 // A kept snapshot is on the disk.
-type kept struct {
-	placing sync.Mutex // held while a result is laid over it, so that they wait in the order in which they were
+type storedSnapshot struct {
+	placeMu sync.Mutex // held while a result is laid over it, so that they wait in the order in which they were
 
-	jobs    []*home.Job // that have it; each is remembered for as long
-	folder  *carry.Folder
-	users   int                // of folder
-	pending int                // results that could not be laid over it yet
-	size    int64              // bytes, with the results
-	results []string           // names in the order of their numbers: see resultName
-	next    uint64             // number of the next one
-	givenUp map[*home.Job]bool // jobs that were cancelled
+	jobs          []*home.Job // that have it; each is remembered for as long
+	folder        *carry.Folder
+	refs          int                // of folder
+	unplacedCount int                // results that could not be laid over it yet
+	size          int64              // bytes, with the results
+	resultFiles   []string           // names in the order of their numbers: see resultFileName
+	nextResult    uint64             // number of the next one
+	cancelled     map[*home.Job]bool // jobs that were cancelled
 
-	withCopies
+	replicaState
 }
 
 const (
-	dirSnapshots = "snapshots"
-	dirKept      = "results" // in a snapshot's folder
+	dirSnapshots       = "snapshots"
+	dirSnapshotResults = "results" // in a snapshot's folder
 
-	// snapshotShare is the part of its disk that they may take, one in so many, unless Config.Snapshots says something else; spareShare is what has to stay free.
-	snapshotShare, spareShare = 4, 20
+	// diskLimitDivisor is the part of its disk that they may take, one in so many, unless Config.Snapshots says something else; diskReserveDivisor is what has to stay free.
+	diskLimitDivisor, diskReserveDivisor = 4, 20
 )
 
-func newSnapshots(n *Config) *snapshots {
-	s := &snapshots{node: n, most: n.Limit, name: n.Name, boxes: n.Sandboxes, log: n.Log, steer: n.Table.Steer, by: make(map[string]*kept), deleted: make(map[string]int)}
+func newSnapshotStore(n *Config) *snapshotStore {
+	s := &snapshotStore{node: n, configuredLimit: n.Limit, nodeName: n.Name, sandboxes: n.Sandboxes, log: n.Log, waitsChanged: n.Table.Steer, byID: make(map[string]*storedSnapshot), deletedResults: make(map[string]int)}
 	if n.Dir != "" {
 		s.dir = filepath.Join(n.Dir, dirSnapshots)
 	}
 	return s
 }
 
-// room returns how much all may take by the settings, how much of that the disk has room for, and how much they do take, bytes.
-func (s *snapshots) room() (limit, most, taken int64, err error) {
+// diskUsage returns how much all may take by the settings, how much of that the disk has room for, and how much they do take, bytes.
+func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
 	if err != nil {
 		return 0, 0, 0, err
 	}
-	taken = s.parts.Size()
+	used = s.parts.Size()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, k := range s.by {
-		taken += k.size
+	for _, k := range s.byID {
+		used += k.size
 	}
-	limit = cmp.Or(s.most, total/snapshotShare)
-	return limit, min(limit, taken+max(0, free-total/spareShare)), taken, nil
+	limit = cmp.Or(s.configuredLimit, total/diskLimitDivisor)
+	return limit, min(limit, used+max(0, free-total/diskReserveDivisor)), used, nil
 }
 
-// isUnused reports whether there are none.
-func (s *snapshots) isUnused() bool {
+// isEmpty reports whether there are none.
+func (s *snapshotStore) isEmpty() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.by) == 0
+	return len(s.byID) == 0
 }
 
-// full returns why no more comes here; "": there is room for so many bytes.
-func (s *snapshots) full(need int64) string {
-	limit, most, taken, err := s.room()
+// noSpaceReason returns why no more comes here; "": there is room for so many bytes.
+func (s *snapshotStore) noSpaceReason(need int64) string {
+	limit, usable, used, err := s.diskUsage()
 	switch {
 	case err != nil:
 		return err.Error()
-	case taken+need < most:
-	case most < limit:
-		return fmt.Sprintf("the disk of %s is nearly full: free up space there%s", s.name, s.fetchAdvice())
+	case used+need < usable:
+	case usable < limit:
+		return fmt.Sprintf("the disk of %s is nearly full: free up space there%s", s.nodeName, s.fetchAdvice())
 	default:
-		return fmt.Sprintf("%s stores at most %d MB of files and results for other machines (filch up --snapshots), but needs %d MB: raise the limit, or cancel a job%s", s.name, most/1e6, (taken+need)/1e6, s.fetchAdvice())
+		return fmt.Sprintf("%s stores at most %d MB of files and results for other machines (filch up --snapshots), but needs %d MB: raise the limit, or cancel a job%s", s.nodeName, usable/1e6, (used+need)/1e6, s.fetchAdvice())
 	}
 	return ""
 }
 
 // fetchAdvice returns the advice to fetch results, if that makes room here.
-func (s *snapshots) fetchAdvice() string {
+func (s *snapshotStore) fetchAdvice() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, k := range s.by {
-		if len(k.results) > 0 {
+	for _, k := range s.byID {
+		if len(k.resultFiles) > 0 {
 			return `; running "filch fetch" on the machines that submitted jobs also frees space`
 		}
 	}
@@ -131,23 +131,23 @@ func (s *snapshots) fetchAdvice() string {
 
 // FreeSpace returns how many more bytes of files this node can store for other machines.
 func (f *Files) FreeSpace() int64 {
-	if f.dir == "" {
+	if f.resultsDir == "" {
 		return 0
 	}
-	_, most, taken, err := f.snapshots.room()
+	_, usable, used, err := f.snapshots.diskUsage()
 	if err != nil {
 		return 0
 	}
-	return max(0, most-taken)
+	return max(0, usable-used)
 }
 
-// take makes a snapshot of the machine that sends jobs, and returns its name. With copied there has to be room for it twice. The caller calls stock (see
+// create makes a snapshot of the machine that sends jobs, and returns its name. With copied there has to be room for it twice. The caller calls stock (see
 // carry.Sandboxes.Snapshot), and then shut.
-func (s *snapshots) take(ctx context.Context, jobs []control.Submission, from carry.Place, copied bool, tell func(carry.Copying)) (id string, stock func(), err error) {
+func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, from carry.Place, replicated bool, report func(carry.Copying)) (id string, stock func(), err error) {
 	id = rand.Text()
 	var programs []string
 	for _, j := range jobs {
-		for _, c := range j.Commands[:min(len(j.Commands), maxPrograms)] {
+		for _, c := range j.Commands[:min(len(j.Commands), maxScannedCommands)] {
 			for _, p := range carry.Programs(c.Argv, c.Line) {
 				if !slices.Contains(programs, p) {
 					programs = append(programs, p)
@@ -155,21 +155,21 @@ func (s *snapshots) take(ctx context.Context, jobs []control.Submission, from ca
 			}
 		}
 	}
-	k := &kept{users: 1} // so that it stays until the job has it
+	k := &storedSnapshot{refs: 1} // so that it stays until the job has it
 	s.mu.Lock()
-	s.by[id] = k
+	s.byID[id] = k
 	s.mu.Unlock()
-	stock, err = s.boxes.Snapshot(ctx, from, programs, filepath.Join(s.dir, id), func(c carry.Copying) error {
+	stock, err = s.sandboxes.Snapshot(ctx, from, programs, filepath.Join(s.dir, id), func(c carry.Copying) error {
 		s.mu.Lock()
 		known, more := k.size > 0, int64(0)
-		if k.size = c.Size; copied {
+		if k.size = c.Size; replicated {
 			more = c.Size
 		}
 		s.mu.Unlock()
-		if why := s.full(more); !known && why != "" {
-			return noRoom(why)
+		if why := s.noSpaceReason(more); !known && why != "" {
+			return noSpaceError(why)
 		}
-		tell(c)
+		report(c)
 		return nil
 	})
 	if err != nil {
@@ -179,18 +179,18 @@ func (s *snapshots) take(ctx context.Context, jobs []control.Submission, from ca
 	return id, stock, nil
 }
 
-func noRoom(why string) error {
+func noSpaceError(why string) error {
 	return &control.Error{Status: http.StatusInsufficientStorage, Message: why, Reason: control.ReasonBusy}
 }
 
-// maxPrograms is in how many commands of a job programs are looked for: most start the same.
-const maxPrograms = 1000
+// maxScannedCommands is in how many commands of a job programs are looked for: most start the same.
+const maxScannedCommands = 1000
 
 // drop deletes a snapshot, with all results that wait in it.
-func (s *snapshots) drop(id string) {
+func (s *snapshotStore) drop(id string) {
 	s.mu.Lock()
-	k := s.by[id]
-	delete(s.by, id)
+	k := s.byID[id]
+	delete(s.byID, id)
 	if k != nil && k.folder != nil { // its job goes on elsewhere, or was not accepted
 		k.folder.Close()
 	}
@@ -212,137 +212,137 @@ func (s *snapshots) drop(id string) {
 	for _, j := range k.jobs {
 		j.Hold(-1)
 	}
-	s.steer()
+	s.waitsChanged()
 }
 
-var errDropped = errors.New("this node no longer has the job's files: submit the job again")
+var errSnapshotDropped = errors.New("this node no longer has the job's files: submit the job again")
 
-// open returns the folder of a job in its snapshot. The caller closes it with shut.
-func (s *snapshots) open(c *command.Carry, at time.Time) (*carry.Folder, error) {
+// openFolder returns the folder of a job in its snapshot. The caller closes it with shut.
+func (s *snapshotStore) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.by[c.Away.Snapshot]
+	k := s.byID[c.Away.Snapshot]
 	if k == nil {
-		return nil, fmt.Errorf("%s: %w", c.Root, errDropped)
+		return nil, fmt.Errorf("%s: %w", c.Root, errSnapshotDropped)
 	}
 	if k.folder == nil {
 		from := carry.Place{Home: c.Away.Node, Key: c.Away.Key}
-		folder, err := s.boxes.OpenSnapshot(filepath.Join(s.dir, c.Away.Snapshot), filepath.Join(c.Root, c.Dir), at, from)
+		folder, err := s.sandboxes.OpenSnapshot(filepath.Join(s.dir, c.Away.Snapshot), filepath.Join(c.Root, c.Dir), at, from)
 		if err != nil {
 			return nil, err
 		}
 		k.folder = folder
 	}
-	k.users++
+	k.refs++
 	return k.folder, nil
 }
 
-// change calls f with a snapshot and the lock, if the snapshot is there. Then it drops the snapshot if no job or machine needs it.
-func (s *snapshots) change(id string, f func(*kept)) {
+// update calls f with a snapshot and the lock, if the snapshot is there. Then it drops the snapshot if no job or machine needs it.
+func (s *snapshotStore) update(id string, f func(*storedSnapshot)) {
 	s.mu.Lock()
-	k := s.by[id]
+	k := s.byID[id]
 	if k != nil {
 		f(k)
 	}
-	over := k != nil && k.isOver()
+	over := k != nil && k.isUnneeded()
 	s.mu.Unlock()
 	if over {
 		s.drop(id)
 	}
 }
 
-// isOver reports whether a snapshot can go. The lock of snapshots is held.
-func (k *kept) isOver() bool {
-	unread := k.log != "" && len(k.jobs) == 0
-	return !unread && k.users == 0 && k.pending == 0 && len(k.results) == 0 && !k.runs()
+// isUnneeded reports whether a snapshot can go. The lock of snapshots is held.
+func (k *storedSnapshot) isUnneeded() bool {
+	unread := k.replicatedJob != "" && len(k.jobs) == 0
+	return !unread && k.refs == 0 && k.unplacedCount == 0 && len(k.resultFiles) == 0 && !k.hasUnfinishedJob()
 }
 
-// runs reports whether a job that has a snapshot has not ended. The lock of snapshots is held.
-func (k *kept) runs() bool {
+// hasUnfinishedJob reports whether a job that has a snapshot has not ended. The lock of snapshots is held.
+func (k *storedSnapshot) hasUnfinishedJob() bool {
 	return slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return j.Ended().IsZero() })
 }
 
-// shut ends the use of a folder.
-func (s *snapshots) shut(id string) {
-	s.change(id, func(k *kept) {
-		if k.users--; k.users == 0 && k.folder != nil {
+// release ends the use of a folder.
+func (s *snapshotStore) release(id string) {
+	s.update(id, func(k *storedSnapshot) {
+		if k.refs--; k.refs == 0 && k.folder != nil {
 			k.folder.Close()
 			k.folder = nil
 		}
 	})
 }
 
-// pend counts results that are not in their snapshot yet.
-func (s *snapshots) pend(c *command.Carry, n int) {
+// addUnplaced counts results that are not in their snapshot yet.
+func (s *snapshotStore) addUnplaced(c *command.Carry, n int) {
 	if c.Away != nil {
-		s.change(c.Away.Snapshot, func(k *kept) { k.pending += n })
+		s.update(c.Away.Snapshot, func(k *storedSnapshot) { k.unplacedCount += n })
 	}
 }
 
-// belongs notes that a job has a snapshot.
-func (s *snapshots) belongs(id string, j *home.Job) {
+// attachJob notes that a job has a snapshot.
+func (s *snapshotStore) attachJob(id string, j *home.Job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.by[id]; k != nil {
+	if k := s.byID[id]; k != nil {
 		j.Hold(1)
 		k.jobs = append(k.jobs, j)
 	}
 }
 
-// placing returns what is locked while a result is laid over a snapshot.
-func (s *snapshots) placing(id string) sync.Locker {
+// placeLock returns what is locked while a result is laid over a snapshot.
+func (s *snapshotStore) placeLock(id string) sync.Locker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.by[id]; k != nil {
-		return &k.placing
+	if k := s.byID[id]; k != nil {
+		return &k.placeMu
 	}
 	return new(sync.Mutex)
 }
 
-// resume takes up what earlier processes have left. logs are those of jobs with copies, by their snapshots. Of a snapshot without a job only results stay. None goes before
+// restore takes up what earlier processes have left. logs are those of jobs with copies, by their snapshots. Of a snapshot without a job only results stay. None goes before
 // done is called: results of its job may be on their way into it.
-func (s *snapshots) resume(jobs []*home.Job, logs map[string]string) (done func()) {
+func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done func()) {
 	of := make(map[string][]*home.Job)
 	for _, j := range jobs {
 		if c := apiview.CarriedBy(j); c != nil && c.Away != nil {
 			of[c.Away.Snapshot] = append(of[c.Away.Snapshot], j)
 		}
 	}
-	s.resumeDeleted(func(id string) bool { return len(of[id]) > 0 || logs[id] != "" })
+	s.restoreDeletedCounts(func(id string) bool { return len(of[id]) > 0 || logs[id] != "" })
 	found, _ := os.ReadDir(s.dir)
 	for _, d := range found {
 		dir := filepath.Join(s.dir, d.Name())
-		k := &kept{jobs: of[d.Name()], withCopies: withCopies{log: logs[d.Name()]}, users: 1}
-		waiting, _ := os.ReadDir(filepath.Join(dir, dirKept))
+		k := &storedSnapshot{jobs: of[d.Name()], replicaState: replicaState{replicatedJob: logs[d.Name()]}, refs: 1}
+		waiting, _ := os.ReadDir(filepath.Join(dir, dirSnapshotResults))
 		for _, r := range waiting {
-			if is, ok := readResultName(r.Name()); ok {
-				k.results, k.next = append(k.results, r.Name()), is.Number+1
+			if is, ok := parseResultFileName(r.Name()); ok {
+				k.resultFiles, k.nextResult = append(k.resultFiles, r.Name()), is.Number+1
 			}
 		}
-		lost := len(k.jobs) == 0 && k.log == ""
-		if strings.HasSuffix(d.Name(), ".gone") || lost && (len(k.results) == 0 || isInherited(dir)) {
+		lost := len(k.jobs) == 0 && k.replicatedJob == ""
+		if strings.HasSuffix(d.Name(), ".gone") || lost && (len(k.resultFiles) == 0 || isInherited(dir)) {
 			_ = os.RemoveAll(dir)
 			continue
 		}
 		if lost {
 			s.log.Warn("found result files of a job that this node no longer has a record of: they were never fetched, so they are kept in this directory", "dir", dir)
 		}
-		k.size = sizeOf(dir)
-		s.by[d.Name()] = k
+		k.size = dirSize(dir)
+		s.byID[d.Name()] = k
 		for _, j := range k.jobs {
 			j.Hold(1)
 		}
 	}
-	all := slices.Collect(maps.Keys(s.by))
+	all := slices.Collect(maps.Keys(s.byID))
 	return func() {
 		for _, id := range all {
-			s.shut(id)
+			s.release(id)
 		}
 	}
 }
 
-// sizeOf returns how many bytes the files in a folder have.
-func sizeOf(dir string) (size int64) {
+// dirSize returns how many bytes the files in a folder have.
+func dirSize(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
 			if info, err := d.Info(); err == nil {
@@ -354,54 +354,54 @@ func sizeOf(dir string) (size int64) {
 	return size
 }
 
-// supply has tasks start again that need what is not in their snapshot, while the machine is there that has it, until ctx is done. It also drops the snapshots of
+// maintain has tasks start again that need what is not in their snapshot, while the machine is there that has it, until ctx is done. It also drops the snapshots of
 // jobs that have another home.
-func (s *snapshots) supply(ctx context.Context) {
+func (s *snapshotStore) maintain(ctx context.Context) {
 	for {
 		select {
-		case <-time.After(supplyEvery):
+		case <-time.After(maintainInterval):
 		case <-ctx.Done():
 			return
 		}
-		if s.isUnused() {
+		if s.isEmpty() {
 			continue
 		}
-		s.dropMoved(s.logs)
-		there := make(map[string]bool)
+		s.dropMoved(s.replicaLogs)
+		alive := make(map[string]bool)
 		for _, m := range s.node.Members() {
-			there[m.ID] = m.State == control.StateAlive
+			alive[m.ID] = m.State == control.StateAlive
 		}
 		s.mu.Lock()
-		var back []core.Event
-		for _, k := range s.by {
+		var events []core.Event
+		for _, k := range s.byID {
 			for _, j := range k.jobs {
-				if c := apiview.CarriedBy(j); c != nil && j.Ended().IsZero() && there[c.Away.Node] {
-					back = append(back, core.Supply{Job: j.ID}) // which does nothing if no task waits so
+				if c := apiview.CarriedBy(j); c != nil && j.Ended().IsZero() && alive[c.Away.Node] {
+					events = append(events, core.Supply{Job: j.ID}) // which does nothing if no task waits so
 				}
 			}
 		}
 		s.mu.Unlock()
-		if len(back) > 0 && s.node.Tell(back...) != nil {
+		if len(events) > 0 && s.node.Tell(events...) != nil {
 			return // it has ended
 		}
 	}
 }
 
-// supplyEvery is how often a node looks whether such a machine is there. It is longer than carry waits before it asks that again.
-const supplyEvery = 3 * time.Second
+// maintainInterval is how often a node looks whether such a machine is there. It is longer than carry waits before it asks that again.
+const maintainInterval = 3 * time.Second
 
 // problem returns what filch doctor reports of results that wait for other machines; "": nothing.
-func (s *snapshots) problem() string {
+func (s *snapshotStore) problem() string {
 	if s.dir == "" {
 		return ""
 	}
 	s.mu.Lock()
-	jobs := len(s.by)
+	jobs := len(s.byID)
 	s.mu.Unlock()
 	if jobs == 0 {
 		return ""
 	}
-	if why := s.full(0); why != "" {
+	if why := s.noSpaceReason(0); why != "" {
 		return "jobs from other machines (" + strconv.Itoa(jobs) + "): no tasks can start: " + why
 	}
 	return ""

@@ -24,13 +24,13 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 		f := New(Config{Log: slog.New(slog.DiscardHandler), Table: home.New(nil)})
 		ctx, end := context.WithCancel(t.Context())
 		over := make(chan struct{})
-		go func() { f.placeLater(ctx); close(over) }()
+		go func() { f.retryLoop(ctx); close(over) }()
 		for _, text := range []string{"one", "two"} {
 			file := filepath.Join(kept, text)
 			if err := os.WriteFile(file, newResult(text, text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			f.wait(unplaced{file: file, job: new(home.Job), of: &command.Carry{Root: dir}, done: true, name: "1"}, fs.ErrNotExist)
+			f.queueRetry(unplacedResult{file: file, job: new(home.Job), carry: &command.Carry{Root: dir}, succeeded: true, taskName: "1"}, fs.ErrNotExist)
 		}
 		time.Sleep(time.Hour)
 		if p := f.problem(); !strings.Contains(p, "2 commands") || !strings.Contains(p, dir) {
@@ -39,7 +39,7 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(placeAgainMax + time.Second)
+		time.Sleep(maxPlaceRetryDelay + time.Second)
 		for _, text := range []string{"one", "two"} {
 			if got, err := os.ReadFile(filepath.Join(dir, text)); string(got) != text {
 				t.Errorf("%s: %q, %v", text, got, err)

@@ -18,8 +18,8 @@ import (
 // MaxBytes is the size of an answer after which no further task is added to it.
 const MaxBytes = 1 << 20
 
-// askedTogether is how many holders are asked at a time: each may answer with MaxBytes.
-const askedTogether = 8
+// maxConcurrentRequests is how many holders are asked at a time: each may answer with MaxBytes.
+const maxConcurrentRequests = 8
 
 // A Reader reads the output of running commands. Its fields are set before its first use.
 type Reader struct {
@@ -44,12 +44,12 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 	}
 	ctx, cancel := context.WithTimeout(ctx, story.Patience)
 	defer cancel()
-	asks, rest := l.holders(ctx, j, wanted, seen)
+	asks, rest := l.planRequests(ctx, j, wanted, seen)
 	seen.Tasks, seen.More = rest, false
 	size := 0
 	var served []control.SeenTask
 	for len(asks) > 0 {
-		some := asks[:min(len(asks), askedTogether)]
+		some := asks[:min(len(asks), maxConcurrentRequests)]
 		if asks = asks[len(some):]; size >= MaxBytes {
 			for _, a := range some {
 				seen.Tasks = append(seen.Tasks, a.seen.Tasks...)
@@ -57,7 +57,7 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 			seen.More = true
 			continue
 		}
-		control.AtOnce(len(some), askedTogether, func(i int) { some[i].ask(ctx, l, j.ID) })
+		control.AtOnce(len(some), maxConcurrentRequests, func(i int) { some[i].send(ctx, l, j.ID) })
 		for _, a := range some {
 			for _, o := range a.printed {
 				if k := slices.IndexFunc(a.tasks, func(t control.Task) bool { return t.Index == o.Index }); k >= 0 {
@@ -76,16 +76,16 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 	return all
 }
 
-// A holderAsk is a question for a node that runs tasks.
-type holderAsk struct {
+// A holderRequest is a question for a node that runs tasks.
+type holderRequest struct {
 	node    string
 	tasks   []control.Task
 	seen    control.Seen // of these tasks
 	printed []control.Output
 }
 
-// holders returns the questions for the nodes that run wanted tasks: all that are in seen, and others as long as there is room. rest is what runs nowhere now.
-func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (asks []*holderAsk, rest []control.SeenTask) {
+// planRequests returns the questions for the nodes that run wanted tasks: all that are in seen, and others as long as there is room. rest is what runs nowhere now.
+func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (asks []*holderRequest, rest []control.SeenTask) {
 	first, last := 0, j.N-1
 	if len(wanted) > 0 {
 		first, last = wanted[0].First, min(last, wanted[len(wanted)-1].Last)
@@ -93,10 +93,10 @@ func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks,
 	places := slices.DeleteFunc(l.FindTasks(ctx, j.ID, uint64(first), uint64(last)+1), func(p control.Place) bool { return !p.Running })
 	members := l.Members()
 	add := func(t control.SeenTask, p control.Place) {
-		k := slices.IndexFunc(asks, func(a *holderAsk) bool { return a.node == p.NodeID })
+		k := slices.IndexFunc(asks, func(a *holderRequest) bool { return a.node == p.NodeID })
 		if k < 0 {
 			k = len(asks)
-			asks = append(asks, &holderAsk{node: p.NodeID})
+			asks = append(asks, &holderRequest{node: p.NodeID})
 		}
 		v := l.ViewTask(j, home.Outcome{Index: t.Index})
 		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.NameAmong(members, p.NodeID), p.RanSeconds, p.FrozenFor
@@ -122,8 +122,8 @@ func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks,
 	return asks, rest
 }
 
-// ask has the node answer. If it does not, a.seen stays as it is.
-func (a *holderAsk) ask(ctx context.Context, l *Reader, job core.JobID) {
+// send has the node answer. If it does not, a.seen stays as it is.
+func (a *holderRequest) send(ctx context.Context, l *Reader, job core.JobID) {
 	if a.node == l.ID {
 		a.printed = l.ReadLocal(job, &a.seen).Running
 		return
@@ -153,7 +153,7 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 			waiting, seen.More = append(waiting, t), true
 			continue
 		}
-		o, more := l.readOn(job, &t)
+		o, more := l.readUnseen(job, &t)
 		if len(o.Stdout)+len(o.Stderr) > 0 || o.Again {
 			all.Running = append(all.Running, o)
 		}
@@ -165,8 +165,8 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 	return all
 }
 
-// readOn returns what the command of a task has printed behind what was seen, and moves t. more: it has printed more than that.
-func (l *Reader) readOn(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
+// readUnseen returns what the command of a task has printed behind what was seen, and moves t. more: it has printed more than that.
+func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
 	b := l.Begun(job, uint64(t.Index))
 	if b == nil {
 		return o, false

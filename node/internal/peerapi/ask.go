@@ -15,32 +15,32 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// slowAnswer is after how long without an answer a node looks whether the asked member's process has ended: that is known
+// probeDelay is after how long without an answer a node looks whether the asked member's process has ended: that is known
 // seconds before the cluster takes the member for failed.
-const slowAnswer = 300 * time.Millisecond
+const probeDelay = 300 * time.Millisecond
 
 // Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is known
 // to be gone. The error is a *control.Error that names the member.
 func (p *Peers) Ask(ctx context.Context, to core.PeerID, protocol string, talk func(steal.Stream) error) error {
-	ctx, end := p.asking(ctx, to)
+	ctx, end := p.requestContext(ctx, to)
 	defer end()
 	if err := steal.Ask(ctx, p.Streams, to, protocol, talk); err != nil {
-		return p.unanswered(ctx, to, err)
+		return p.requestError(ctx, to, err)
 	}
 	return nil
 }
 
-// asking returns a context for a question to a member. It ends as soon as no answer can come, because the member has left
+// requestContext returns a context for a question to a member. It ends as soon as no answer can come, because the member has left
 // or failed: its cause says so. The caller calls end.
-func (p *Peers) asking(ctx context.Context, id core.PeerID) (asked context.Context, end func()) {
+func (p *Peers) requestContext(ctx context.Context, id core.PeerID) (asked context.Context, end func()) {
 	asked, cancel := context.WithCancelCause(ctx)
 	changes := p.Cluster.Watch(asked)
-	if err := p.gone(id); err != nil {
+	if err := p.checkPresent(id); err != nil {
 		cancel(err)
 		return asked, func() {}
 	}
 	go func() {
-		look := time.NewTimer(slowAnswer)
+		look := time.NewTimer(probeDelay)
 		defer look.Stop()
 		for {
 			select {
@@ -52,7 +52,7 @@ func (p *Peers) asking(ctx context.Context, id core.PeerID) (asked context.Conte
 				if !more {
 					return
 				}
-				if err := p.gone(id); err != nil {
+				if err := p.checkPresent(id); err != nil {
 					cancel(err)
 				}
 			}
@@ -61,8 +61,8 @@ func (p *Peers) asking(ctx context.Context, id core.PeerID) (asked context.Conte
 	return asked, func() { cancel(nil) }
 }
 
-// gone returns the error of a question to a member that has left or failed; nil: it may answer.
-func (p *Peers) gone(id core.PeerID) error {
+// checkPresent returns the error of a question to a member that has left or failed; nil: it may answer.
+func (p *Peers) checkPresent(id core.PeerID) error {
 	member, err := peer.Decode(string(id))
 	if err != nil {
 		return nil
@@ -84,8 +84,8 @@ func (p *Peers) NoAnswer(id core.PeerID, why string) error {
 	}
 }
 
-// unanswered returns the error of a question to a member, in words for people. asked is its context.
-func (p *Peers) unanswered(asked context.Context, id core.PeerID, err error) error {
+// requestError returns the error of a question to a member, in words for people. asked is its context.
+func (p *Peers) requestError(asked context.Context, id core.PeerID, err error) error {
 	if refusal := new(control.Error); errors.As(context.Cause(asked), &refusal) || errors.As(err, &refusal) {
 		return refusal
 	}
@@ -96,16 +96,16 @@ func (p *Peers) unanswered(asked context.Context, id core.PeerID, err error) err
 	return p.NoAnswer(id, "the connection failed or was lost")
 }
 
-// A memberWay carries requests to a member.
-type memberWay struct {
+// A memberTransport carries requests to a member.
+type memberTransport struct {
 	*http.Transport
 	peers *Peers
 	to    core.PeerID
 }
 
 // RoundTrip implements http.RoundTripper.
-func (w memberWay) RoundTrip(r *http.Request) (*http.Response, error) {
-	asked, end := w.peers.asking(r.Context(), w.to)
+func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	asked, end := w.peers.requestContext(r.Context(), w.to)
 	resp, err := w.Transport.RoundTrip(r.WithContext(asked))
 	if err != nil {
 		defer end()
@@ -115,9 +115,9 @@ func (w memberWay) RoundTrip(r *http.Request) (*http.Response, error) {
 		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.peers.isFirstRelease(w.to) { // it refuses the protocol only after the request is sent
 			return nil, w.peers.NoAnswer(w.to, "it runs an older release of filch, which cannot answer requests from other nodes")
 		}
-		return nil, w.peers.unanswered(asked, w.to, err)
+		return nil, w.peers.requestError(asked, w.to, err)
 	}
-	resp.Body = answerBody{resp.Body, end}
+	resp.Body = cancelOnCloseBody{resp.Body, end}
 	return resp, nil
 }
 
@@ -128,11 +128,11 @@ func (p *Peers) isFirstRelease(id core.PeerID) bool {
 	return known && m.Record != nil && m.Record.Stealing == (gossipcore.VersionRange{})
 }
 
-// An answerBody ends the question when it is closed.
-type answerBody struct {
+// An cancelOnCloseBody ends the question when it is closed.
+type cancelOnCloseBody struct {
 	io.ReadCloser
-	end func()
+	cancel func()
 }
 
 // Close implements io.Closer.
-func (b answerBody) Close() error { defer b.end(); return b.ReadCloser.Close() }
+func (b cancelOnCloseBody) Close() error { defer b.cancel(); return b.ReadCloser.Close() }

@@ -43,11 +43,11 @@ type Cluster interface {
 // Way returns a transport for requests to the control API of another member.
 func (p *Peers) Way(id core.PeerID) http.RoundTripper {
 	name := p.NameOf(string(id))
-	return forSubmitter{memberWay{peers: p, to: id, Transport: &http.Transport{
+	return submitterTransport{memberTransport{peers: p, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 			defer cancel()
-			s, err := p.openAPI(ctx, string(id))
+			s, err := p.dialAPI(ctx, string(id))
 			if err != nil && strings.Contains(err.Error(), "protocols not supported") {
 				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an older release of filch, which cannot answer requests from other nodes", Reason: control.ReasonUnreachable, Hint: "run the command on that machine, or upgrade filch there"}
 			}
@@ -59,11 +59,11 @@ func (p *Peers) Way(id core.PeerID) http.RoundTripper {
 
 // Serve has server answer the requests of other members until ctx is done.
 func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *control.Guard) error {
-	l := &memberListener{some: make(chan net.Conn), over: make(chan struct{})}
+	l := &memberListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	p.Network.HandleStreams(apiProtocol, func(s gossip.Stream) {
 		select {
-		case l.some <- memberConn{s}:
-		case <-l.over:
+		case l.conns <- memberConn{s}:
+		case <-l.closed:
 			s.Reset()
 		}
 	})
@@ -74,17 +74,17 @@ func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *contro
 // apiProtocol carries the control API, a connection of HTTP per stream.
 const apiProtocol protocol.ID = "/filch/api/1"
 
-// forSubmitter names this process's user in requests to members: a job that is left with another node runs as that user.
-type forSubmitter struct{ http.RoundTripper }
+// submitterTransport names this process's user in requests to members: a job that is left with another node runs as that user.
+type submitterTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (t forSubmitter) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t submitterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set(control.ForSubmitter, command.Submitter())
 	return t.RoundTripper.RoundTrip(r)
 }
 
-func (p *Peers) openAPI(ctx context.Context, id string) (net.Conn, error) {
+func (p *Peers) dialAPI(ctx context.Context, id string) (net.Conn, error) {
 	to, err := peer.Decode(id)
 	if err != nil {
 		return nil, err
@@ -114,22 +114,22 @@ func (a memberAddr) String() string { return string(a) }
 
 // A memberListener gets its connections from the cluster.
 type memberListener struct {
-	some chan net.Conn
-	over chan struct{} // closed by Close, which is called once
+	conns  chan net.Conn
+	closed chan struct{} // closed by Close, which is called once
 }
 
 // Accept implements net.Listener.
 func (l *memberListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-l.some:
+	case c := <-l.conns:
 		return c, nil
-	case <-l.over:
+	case <-l.closed:
 		return nil, fmt.Errorf("this node no longer accepts control API requests from other nodes: %w", io.EOF)
 	}
 }
 
 // Close implements net.Listener.
-func (l *memberListener) Close() error { close(l.over); return nil }
+func (l *memberListener) Close() error { close(l.closed); return nil }
 
 // Addr implements net.Listener.
 func (*memberListener) Addr() net.Addr { return memberAddr("cluster") }

@@ -17,28 +17,28 @@ import (
 // This file records each piece that ends at the node, whatever its home: for the history of a day, the use by tenant, and the node's speed.
 
 // A past is what a node has executed. Tally.mu guards it.
-type past struct {
-	day      history.Day
-	accounts history.Accounts
-	timer    gauge.Timer
-	held     float64 // core-seconds that this process has charged
+type ledger struct {
+	day         history.Day
+	accounts    history.Accounts
+	timer       gauge.Timer
+	coreSeconds float64 // core-seconds that this process has charged
 }
 
-// since1970 is a time as package history has it.
-func since1970(t time.Time) time.Duration { return time.Duration(t.UnixNano()) }
+// sinceUnixEpoch is a time as package history has it.
+func sinceUnixEpoch(t time.Time) time.Duration { return time.Duration(t.UnixNano()) }
 
-func timeOf(since1970 time.Duration) time.Time { return time.Unix(0, int64(since1970)) }
+func fromUnixEpoch(since1970 time.Duration) time.Time { return time.Unix(0, int64(since1970)) }
 
 // charge adds what a piece has held since it was charged last to the account of its tenant, with the tasks that have ended. now is on the clock of
 // the history.Log, wall since 1970.
-func (p *past) charge(r *history.Running, now, wall time.Duration, tasks, failed uint64) {
+func (p *ledger) charge(r *history.Running, now, wall time.Duration, tasks, failed uint64) {
 	seconds := (now - r.Charged).Seconds()
 	u := history.Use{Payer: history.Payer{Tenant: r.Job.Tenant, User: r.Job.User}, Cores: seconds * r.Cores, GPUs: seconds * r.GPUs, Tasks: tasks, Failed: failed}
 	if r.Job.Runs == control.Private {
 		u.Payer = history.Payer{Tenant: control.Private}
 	}
 	p.accounts.Add(wall, u)
-	r.Charged, p.held = now, p.held+u.Cores
+	r.Charged, p.coreSeconds = now, p.coreSeconds+u.Cores
 }
 
 // spanOf returns the span of a piece that has run until now. Of a private job it has no index.
@@ -51,8 +51,8 @@ func spanOf(r *history.Running, now, wall time.Duration) history.Span {
 	return s
 }
 
-// ended records the end of a piece. Tasks that failed among others get a span of their own, with their share of the time.
-func (p *past) ended(r *history.Running, e *steal.End, now, wall time.Duration) {
+// recordEnd records the end of a piece. Tasks that failed among others get a span of their own, with their share of the time.
+func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Duration) {
 	s := spanOf(r, now, wall)
 	s.Tasks, s.State = e.Piece.Len(), history.Done
 	bad := history.Span{Start: s.Start, End: s.End, State: history.Failed}
@@ -85,13 +85,13 @@ func exitByte(exit int32) uint8 { return uint8(min(max(exit, 0), math.MaxUint8))
 // chargeRunning charges all pieces that run, so that a long task counts on each of its days, and a crash loses little. x.mu is held.
 func (x *Tally) chargeRunning() {
 	at := time.Now()
-	x.recent.Each(func(r *history.Running) { x.past.charge(r, at.Sub(x.epoch), since1970(at), 0, 0) })
+	x.recent.Each(func(r *history.Running) { x.ledger.charge(r, at.Sub(x.epoch), sinceUnixEpoch(at), 0, 0) })
 }
 
-// unfinished returns what runs. x.mu is held.
-func (x *Tally) unfinished() *history.Sheet {
+// runningSheet returns what runs. x.mu is held.
+func (x *Tally) runningSheet() *history.Sheet {
 	at, all := time.Now(), new(history.Sheet)
-	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), since1970(at))) })
+	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), sinceUnixEpoch(at))) })
 	return all
 }
 
@@ -103,17 +103,17 @@ var spanStates = map[history.State]string{
 const secondsPerDay = 24 * 60 * 60
 
 // Usage returns what tenants have used on the days from first to last. lacks says why the rows are incomplete, if they are.
-func (r *Recorder) Usage(first, last time.Time) (used []control.Used, lacks string) {
+func (r *Recorder) Usage(first, last time.Time) (used []control.Used, incomplete string) {
 	x := r.node.Tally
 	x.mu.Lock()
 	x.chargeRunning()
-	rows, missing := x.past.accounts.Between(first.Unix()/secondsPerDay, last.Unix()/secondsPerDay)
+	rows, missing := x.ledger.accounts.Between(first.Unix()/secondsPerDay, last.Unix()/secondsPerDay)
 	x.mu.Unlock()
-	lacks = r.foreign
+	incomplete = r.loadProblem
 	if missing >= 0 {
-		lacks = cmp.Or(lacks, "its usage record for "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that a node keeps")
+		incomplete = cmp.Or(incomplete, "its usage record for "+time.Unix(missing*secondsPerDay, 0).UTC().Format(time.DateOnly)+" is damaged, or older than the 62 days that a node keeps")
 	}
-	return viewUses(rows), lacks
+	return viewUses(rows), incomplete
 }
 
 // UsedSinceStart returns what tasks have held at this node since its process started, by tenant and user: at most 257 rows. No sum ever falls.
@@ -121,7 +121,7 @@ func (x *Tally) UsedSinceStart() []control.Used {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.chargeRunning()
-	return viewUses(x.past.accounts.Added())
+	return viewUses(x.ledger.accounts.Added())
 }
 
 func viewUses(rows []history.Use) []control.Used {
@@ -136,21 +136,21 @@ func viewUses(rows []history.Use) []control.Used {
 // names if that is an ID. The caller fills in the node and the jobs of the answer.
 func (r *Recorder) History(q control.HistoryQuery, id core.JobID) (control.History, []history.Job) {
 	x, from := r.node.Tally, time.Duration(0)
-	if q.From.After(timeOf(0)) {
-		from = q.From.Sub(timeOf(0))
+	if q.From.After(fromUnixEpoch(0)) {
+		from = q.From.Sub(fromUnixEpoch(0))
 	}
 	x.mu.Lock()
-	sheets, since := append(x.past.day.Sheets(from), x.unfinished()), x.past.day.Since()
+	sheets, since := append(x.ledger.day.Sheets(from), x.runningSheet()), x.ledger.day.Since()
 	x.mu.Unlock()
 	found, more := history.Select(sheets, func(j *history.Job, s *history.Span) bool {
-		return s.End >= from && (q.To.IsZero() || !timeOf(s.Start).After(q.To)) && (q.Job == "" || control.NameOrProgram(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)
+		return s.End >= from && (q.To.IsZero() || !fromUnixEpoch(s.Start).After(q.To)) && (q.Job == "" || control.NameOrProgram(j.Name, j.Runs) == q.Job || s.Job >= 0 && j.ID == id)
 	}, q.Limit)
 
-	h := control.History{Since: timeOf(max(since, since1970(r.begun))), Spans: make([]control.Span, 0, len(found.Spans)), More: more}
+	h := control.History{Since: fromUnixEpoch(max(since, sinceUnixEpoch(r.historyStart))), Spans: make([]control.Span, 0, len(found.Spans)), More: more}
 	const perSecond = 1e6 // more digits only make the answer longer
 	for _, s := range found.Spans {
 		h.Spans = append(h.Spans, control.Span{
-			Job: s.Job, Task: s.Task, Tasks: s.Tasks, Start: timeOf(s.Start.Round(time.Microsecond)), State: spanStates[s.State], Exit: int(s.Exit),
+			Job: s.Job, Task: s.Task, Tasks: s.Tasks, Start: fromUnixEpoch(s.Start.Round(time.Microsecond)), State: spanStates[s.State], Exit: int(s.Exit),
 			Seconds: math.Round((s.End-s.Start).Seconds()*perSecond) / perSecond, CoreSeconds: math.Round(s.Held*perSecond) / perSecond,
 		})
 	}

@@ -20,16 +20,16 @@ import (
 // This file remembers for a day which jobs and runs of this home had failures, also when the home has forgotten them, or was restarted.
 
 const (
-	failedFor    = 24 * time.Hour
-	maxDescribed = 100  // of failed jobs, the latest
-	maxFailed    = 4096 // that are counted
-	maxReason    = 200  // bytes
+	failureTTL       = 24 * time.Hour
+	maxDescribedJobs = 100  // of failed jobs, the latest
+	maxFailedJobs    = 4096 // that are counted
+	maxReasonBytes   = 200  // bytes
 )
 
 // failedJobs are those of a home. It is safe for concurrent use.
 type failedJobs struct {
 	mu      sync.Mutex
-	by      map[string]*FailedJob // by the ID of the job or run; guarded by mu, like changed
+	byKey   map[string]*FailedJob // by the ID of the job or run; guarded by mu, like changed
 	changed bool                  // since it was stored
 }
 
@@ -41,22 +41,22 @@ type FailedJob struct {
 	By   string             `json:"by,omitempty"`  // its submitter
 	View *control.FailedJob `json:"job,omitempty"` // never changed; nil: it is only counted
 
-	earlier *control.FailedJob // View as an earlier process of the node left it
+	restoredView *control.FailedJob // View as an earlier process of the node left it
 }
 
 // restore adds stored ones. Those that the home still has get their true state with the next refresh.
 func (f *failedJobs) restore(stored []FailedJob) {
-	f.by = make(map[string]*FailedJob)
+	f.byKey = make(map[string]*FailedJob)
 	for _, j := range stored {
-		if j.earlier = j.View; j.View != nil && j.View.Ended == nil {
+		if j.restoredView = j.View; j.View != nil && j.View.Ended == nil {
 			j.View.State = control.JobLost
 		}
-		f.by[j.Key] = &j
+		f.byKey[j.Key] = &j
 	}
 }
 
 // A failing is a job or run of the home with failures.
-type failing struct {
+type liveFailure struct {
 	failed   int
 	ended    bool
 	describe func(*FailedJob) *control.FailedJob
@@ -66,20 +66,20 @@ type failing struct {
 func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.by == nil {
-		f.by = make(map[string]*FailedJob)
+	if f.byKey == nil {
+		f.byKey = make(map[string]*FailedJob)
 	}
-	live := f.failing(ctx, n)
-	all := slices.SortedFunc(maps.Values(f.by), func(a, b *FailedJob) int { return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Key, b.Key)) })
+	live := f.collectLive(ctx, n)
+	all := slices.SortedFunc(maps.Values(f.byKey), func(a, b *FailedJob) int { return cmp.Or(b.Last.Compare(a.Last), cmp.Compare(a.Key, b.Key)) })
 	var kept []FailedJob
 	for k, j := range all {
 		switch is, ok := live[j.Key]; {
-		case k >= maxFailed || time.Since(j.Last) >= failedFor || n.HasMoved(j.Key):
-			delete(f.by, j.Key)
+		case k >= maxFailedJobs || time.Since(j.Last) >= failureTTL || n.HasMoved(j.Key):
+			delete(f.byKey, j.Key)
 			f.changed = true
 			continue
-		case k >= maxDescribed:
-			j.View, j.earlier = nil, nil
+		case k >= maxDescribedJobs:
+			j.View, j.restoredView = nil, nil
 		case ok && (j.View == nil || j.View.Ended == nil || j.View.State == control.JobLost || !is.ended || j.View.Failed < is.failed):
 			v := is.describe(j)
 			f.changed = f.changed || j.View == nil || j.View.Failed != v.Failed || j.View.State != v.State
@@ -90,38 +90,38 @@ func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 	return kept
 }
 
-// failing returns the jobs and runs with a failure in the last day that the home has now, and enters them in f. f.mu is held.
-func (f *failedJobs) failing(ctx context.Context, n *Config) map[string]failing {
-	live := make(map[string]failing)
-	enter := func(key string, id core.JobID, last time.Time, is failing) {
-		if time.Since(last) >= failedFor || n.HasMoved(key) {
+// collectLive returns the jobs and runs with a failure in the last day that the home has now, and enters them in f. f.mu is held.
+func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]liveFailure {
+	live := make(map[string]liveFailure)
+	enter := func(key string, id core.JobID, last time.Time, is liveFailure) {
+		if time.Since(last) >= failureTTL || n.HasMoved(key) {
 			return
 		}
-		if f.by[key] == nil {
-			f.by[key], f.changed = &FailedJob{Key: key}, true
+		if f.byKey[key] == nil {
+			f.byKey[key], f.changed = &FailedJob{Key: key}, true
 		}
-		f.by[key].Seq, f.by[key].Last, live[key] = id.Seq, apiview.ByClock(last), is
+		f.byKey[key].Seq, f.byKey[key].Last, live[key] = id.Seq, apiview.ByClock(last), is
 	}
 	for _, j := range n.Table.Jobs() {
 		if failed := j.Counts().Failed; failed > 0 {
 			_, last := j.Failures()
-			enter(j.ID.String(), j.ID, last, failing{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *FailedJob) *control.FailedJob { return n.failedJob(j, was) }})
+			enter(j.ID.String(), j.ID, last, liveFailure{failed: failed, ended: !j.Ended().IsZero(), describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedJob(j, was) }})
 		}
 	}
 	for _, k := range n.Runs.All() {
 		is := k.Outcomes()
-		if was := f.by[k.ID]; was != nil && is.Counts.Failed == 0 { // it has come back to its home
+		if was := f.byKey[k.ID]; was != nil && is.Counts.Failed == 0 { // it has come back to its home
 			is.FailedAt = was.Last
 		}
 		if !is.FailedAt.IsZero() {
-			enter(k.ID, k.JobID, is.FailedAt, failing{failed: is.Counts.Failed, ended: k.Ended != nil, describe: func(was *FailedJob) *control.FailedJob { return n.failedRun(ctx, &k, was) }})
+			enter(k.ID, k.JobID, is.FailedAt, liveFailure{failed: is.Counts.Failed, ended: k.Ended != nil, describe: func(was *FailedJob) *control.FailedJob { return n.describeFailedRun(ctx, &k, was) }})
 		}
 	}
 	return live
 }
 
-// failedJob describes a job with failures, and sets was.By.
-func (n *Config) failedJob(j *home.Job, was *FailedJob) *control.FailedJob {
+// describeFailedJob describes a job with failures, and sets was.By.
+func (n *Config) describeFailedJob(j *home.Job, was *FailedJob) *control.FailedJob {
 	v := &control.FailedJob{Job: n.ViewJob(j)}
 	v.Name, v.Runs, v.Waits, v.Paused = task.Clip(v.Name, apiview.MaxLine), task.Clip(v.Runs, apiview.MaxLine), "", ""
 	if h := apiview.HeaderOf(j); h != nil {
@@ -133,22 +133,22 @@ func (n *Config) failedJob(j *home.Job, was *FailedJob) *control.FailedJob {
 		return v
 	}
 	for _, o := range first {
-		v.First = append(v.First, clipped(n.ViewTask(j, o)))
+		v.First = append(v.First, clipTask(n.ViewTask(j, o)))
 	}
 	return v
 }
 
-// failedRun describes a run with failures, and sets was.By. The home counts anew after a restart, so it adds what it had before.
-func (n *Config) failedRun(ctx context.Context, k *runlist.Run, was *FailedJob) *control.FailedJob {
+// describeFailedRun describes a run with failures, and sets was.By. The home counts anew after a restart, so it adds what it had before.
+func (n *Config) describeFailedRun(ctx context.Context, k *runlist.Run, was *FailedJob) *control.FailedJob {
 	v := &control.FailedJob{Job: k.AsJob(ctx, n.Ask), Run: k.ID}
 	was.By = command.Submitter()
-	if before := was.earlier; before != nil {
+	if before := was.restoredView; before != nil {
 		v.Failed, v.First = v.Failed+before.Failed, slices.Clone(before.First)
 		v.Done = max(v.Done-before.Failed, before.Done)
 	}
 	first := k.Outcomes().Failed
 	for _, o := range first[:min(len(first), max(0, home.FirstFailed-len(v.First)))] {
-		v.First = append(v.First, clipped(k.ViewTask(o, n.NameOf)))
+		v.First = append(v.First, clipTask(k.ViewTask(o, n.NameOf)))
 	}
 	if was.View != nil && was.View.Failed > v.Failed { // the run has connected anew
 		v.Failed, v.First = was.View.Failed, was.View.First
@@ -156,17 +156,17 @@ func (n *Config) failedRun(ctx context.Context, k *runlist.Run, was *FailedJob) 
 	return v
 }
 
-func clipped(t control.Task) control.Task {
-	t.Runs, t.Reason = task.Clip(t.Runs, apiview.MaxLine), task.Clip(t.Reason, maxReason)
+func clipTask(t control.Task) control.Task {
+	t.Runs, t.Reason = task.Clip(t.Runs, apiview.MaxLine), task.Clip(t.Reason, maxReasonBytes)
 	return t
 }
 
-// stored returns what is to be stored; ok is false if that has not changed since the last call.
-func (f *failedJobs) stored() (all []FailedJob, ok bool) {
+// takeChanges returns what is to be stored; ok is false if that has not changed since the last call.
+func (f *failedJobs) takeChanges() (all []FailedJob, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if ok, f.changed = f.changed, false; ok {
-		for _, j := range f.by {
+		for _, j := range f.byKey {
 			all = append(all, *j)
 		}
 	}

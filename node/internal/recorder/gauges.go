@@ -20,21 +20,21 @@ import (
 // This file measures what a node announces as its gauge, and reads those of the members: see package gauge.
 
 // A meter measures the gauge of a node. Only the recorder's goroutine uses it, but for latest.
-type meter struct {
-	latest atomic.Pointer[measured] // nil until the first
+type gaugeMeter struct {
+	latest atomic.Pointer[timedReading] // nil until the first
 
-	cpus    proc.CPUMeter
-	loads   gauge.Loads
-	disks   map[string]*gauge.Disk // by path
-	at      time.Duration          // of the last call of share, on the clock of the tally
-	held    float64                // past.held by then
-	devices map[pieceKey][]string  // of what ran at the last look
+	cpus            proc.CPUMeter
+	loads           gauge.Loads
+	disks           map[string]*gauge.Disk // by path
+	lastSample      time.Duration          // of the last call of share, on the clock of the tally
+	lastCoreSeconds float64                // past.held by then
+	devices         map[pieceKey][]string  // of what ran at the last look
 
-	announced measured
+	announced timedReading
 }
 
 // A measured is a reading with its time.
-type measured struct {
+type timedReading struct {
 	gauge.Reading
 	at time.Time
 }
@@ -46,38 +46,38 @@ type pieceKey struct {
 	start time.Duration
 }
 
-// share returns how much of the cores tasks have held since it was called last, from 0 to 1, and records that.
-func (m *meter) share(n *Config) (share float64) {
+// sampleCoreUse returns how much of the cores tasks have held since it was called last, from 0 to 1, and records that.
+func (m *gaugeMeter) sampleCoreUse(n *Config) (share float64) {
 	x := n.Tally
 	x.mu.Lock()
 	x.chargeRunning()
-	now, held := time.Since(x.epoch), x.past.held
+	now, held := time.Since(x.epoch), x.ledger.coreSeconds
 	x.mu.Unlock()
-	if now > m.at {
-		share = min(1, (held-m.held)/(now-m.at).Seconds()/float64(n.Tally.NodeCores()))
+	if now > m.lastSample {
+		share = min(1, (held-m.lastCoreSeconds)/(now-m.lastSample).Seconds()/float64(n.Tally.NodeCores()))
 	}
 	m.loads.Add(now, share)
-	m.at, m.held = now, held
+	m.lastSample, m.lastCoreSeconds = now, held
 	return share
 }
 
-// look measures, and announces the reading if that is due.
-func (m *meter) look(ctx context.Context, n *Config, failed []FailedJob) {
+// measure measures, and announces the reading if that is due.
+func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob) {
 	x := n.Tally
-	r := gauge.Reading{Busy: int(math.Round(100 * m.share(n))), Past: m.loads.Past(), CPU: -1, Held: m.holders(n)}
+	r := gauge.Reading{Busy: int(math.Round(100 * m.sampleCoreUse(n))), Past: m.loads.Past(), CPU: -1, Held: m.deviceHolders(n)}
 	if busy := x.BusyCores(); busy >= n.Tally.NodeCores() && r.Busy >= 90 {
 		r.Busy = 100
 	} else if busy > 0 {
 		r.Busy = max(r.Busy, 1)
 	}
 	x.mu.Lock()
-	r.Times = x.past.timer.Times(m.at, x.self)
+	r.Times = x.ledger.timer.Times(m.lastSample, x.self)
 	x.mu.Unlock()
 	if !n.InMemory { // nodes in memory have no machine, nor its time
-		m.machine(n, &r)
+		m.measureMachine(n, &r)
 	}
 	n.addJobs(ctx, &r, failed)
-	is := measured{r, time.Now()}
+	is := timedReading{r, time.Now()}
 	m.latest.Store(&is)
 	if n.Cluster != nil && (m.announced.at.IsZero() || gauge.Due(&m.announced.Reading, &r, is.at.Sub(m.announced.at), n.Cluster.Stats().Present)) {
 		if n.HideNames {
@@ -88,8 +88,8 @@ func (m *meter) look(ctx context.Context, n *Config, failed []FailedJob) {
 	}
 }
 
-// machine adds CPU, memory and the disk that needs attention first.
-func (m *meter) machine(n *Config, r *gauge.Reading) {
+// measureMachine adds CPU, memory and the disk that needs attention first.
+func (m *gaugeMeter) measureMachine(n *Config, r *gauge.Reading) {
 	if percent, ok := m.cpus.SinceLast(); ok {
 		r.CPU = int(percent)
 	}
@@ -99,11 +99,11 @@ func (m *meter) machine(n *Config, r *gauge.Reading) {
 	if m.disks == nil {
 		m.disks = make(map[string]*gauge.Disk)
 	}
-	for _, d := range disks(n.Dir) {
+	for _, d := range measureDisks(n.Dir) {
 		if m.disks[d.Path] == nil {
 			m.disks[d.Path] = new(gauge.Disk)
 		}
-		this := gauge.Reading{DiskFree: d.FreeBytes, DiskSize: d.SizeBytes, FullIn: m.disks[d.Path].Add(m.at, d.FreeBytes)}
+		this := gauge.Reading{DiskFree: d.FreeBytes, DiskSize: d.SizeBytes, FullIn: m.disks[d.Path].Add(m.lastSample, d.FreeBytes)}
 		fuller := float64(this.DiskFree)*float64(r.DiskSize) < float64(r.DiskFree)*float64(this.DiskSize)
 		if r.DiskSize == 0 || this.Filling() && !r.Filling() || this.Filling() == r.Filling() && fuller {
 			r.DiskFree, r.DiskSize, r.FullIn = this.DiskFree, this.DiskSize, this.FullIn
@@ -121,8 +121,8 @@ func deviceNames(has []task.Supply) (all []string) {
 	return all[:min(len(all), gauge.MaxDevices)]
 }
 
-// holders returns the devices that tasks have, by job. A run is asked once for those of each task.
-func (m *meter) holders(n *Config) (all []gauge.Held) {
+// deviceHolders returns the devices that tasks have, by job. A run is asked once for those of each task.
+func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
 	names := deviceNames(n.Supplies)
 	if len(names) == 0 {
 		return nil
@@ -197,11 +197,11 @@ func (n *Config) addJobs(ctx context.Context, r *gauge.Reading, failed []FailedJ
 
 // AddGauges adds to members what they have announced, and to this node what it has measured last.
 func (r *Recorder) AddGauges(members []control.Member) {
-	n, readings := r.node, make(map[string]measured)
+	n, readings := r.node, make(map[string]timedReading)
 	if n.Cluster != nil {
 		for _, m := range n.Cluster.Members() {
 			if reading, ok := gauge.Decode(m.Gauge); ok {
-				readings[m.ID.String()] = measured{reading, time.Now().Add(-m.GaugeAge)}
+				readings[m.ID.String()] = timedReading{reading, time.Now().Add(-m.GaugeAge)}
 			}
 		}
 	}
@@ -229,7 +229,7 @@ func (r *Recorder) OwnGauges(members []control.Member) *control.Gauges {
 	return members[k].Gauges
 }
 
-func viewGauges(r *measured, of *control.Member, speed gauge.Speed) *control.Gauges {
+func viewGauges(r *timedReading, of *control.Member, speed gauge.Speed) *control.Gauges {
 	age := time.Since(r.at)
 	g := &control.Gauges{
 		AgeSeconds: math.Round(age.Seconds()), Busy: r.History(age), StepSeconds: gauge.Step.Seconds(), MemoryBytes: r.MemoryUsed, MemoryFreeBytes: r.MemoryFree,

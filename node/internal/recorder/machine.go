@@ -14,7 +14,7 @@ import (
 
 // MachineUse returns what is in use now, with all devices still without the tasks that have them.
 func (r *Recorder) MachineUse(ctx context.Context) *control.Use {
-	u := &control.Use{CPUPercent: r.cpus.Percent(ctx), Disks: disks(r.node.Dir), Devices: []control.Device{}}
+	u := &control.Use{CPUPercent: r.cpus.Percent(ctx), Disks: measureDisks(r.node.Dir), Devices: []control.Device{}}
 	if all, free := proc.MachineMemory(); all > 0 {
 		u.MemoryBytes, u.MemoryFreeBytes = all-free, free
 	}
@@ -26,8 +26,8 @@ func (r *Recorder) MachineUse(ctx context.Context) *control.Use {
 	return u
 }
 
-// disks returns those that the node and the commands on it write to.
-func disks(dataDir string) []control.Disk {
+// measureDisks returns those that the node and the commands on it write to.
+func measureDisks(dataDir string) []control.Disk {
 	all := []control.Disk{}
 	for _, d := range []control.Disk{{For: control.DiskOfNode, Path: dataDir}, {For: control.DiskOfTasks, Path: os.TempDir()}} {
 		var err error

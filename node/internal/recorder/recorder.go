@@ -25,12 +25,12 @@ import (
 // This file has the goroutine that looks after what a node remembers of its past, and stores it. No task waits for it.
 
 const (
-	lookPeriod = 2 * time.Second  // while anything runs or changes
-	restPeriod = 20 * time.Second // else: other programs use the machine, too
-	// While tasks run, the files are written every storePeriod. A crash loses that much. Failures, members, and the end of the work are stored
-	// after storeGap.
-	storePeriod = 30 * time.Second
-	storeGap    = 3 * time.Second
+	activeInterval = 2 * time.Second  // while anything runs or changes
+	idleInterval   = 20 * time.Second // else: other programs use the machine, too
+	// While tasks run, the files are written every storeInterval. A crash loses that much. Failures, members, and the end of the work are stored
+	// after minStoreInterval.
+	storeInterval    = 30 * time.Second
+	minStoreInterval = 3 * time.Second
 )
 
 // The files in the folder dirHistory of the data directory.
@@ -52,18 +52,18 @@ type Recorder struct {
 	cpus   proc.CPUMeter // for MachineUse
 	failed failedJobs
 	roster roster
-	meter  meter
+	meter  gaugeMeter
 
 	// Set before run.
-	node    *Config
-	begun   time.Time
-	foreign string       // why the stored history is not used; "": it is
-	shelf   *shelf.Shelf // nil: nothing is stored
+	node         *Config
+	historyStart time.Time
+	loadProblem  string       // why the stored history is not used; "": it is
+	shelf        *shelf.Shelf // nil: nothing is stored
 
 	// Only run uses these, and close after it.
-	pending    map[string]any // pages that are to be written; nil: removed
-	stored     time.Time
-	wasRunning bool // pageRunning has spans
+	pendingPages   map[string]any // pages that are to be written; nil: removed
+	lastStored     time.Time
+	hasRunningPage bool // pageRunning has spans
 }
 
 // Config lists what a Recorder needs from its node.
@@ -111,7 +111,7 @@ type Problems interface {
 
 // New returns a Recorder. The caller calls Restore before any task starts, then Run, and finally Close.
 func New(c Config) *Recorder {
-	return &Recorder{signal: NewSignal(), node: &c, begun: time.Now(), pending: make(map[string]any)}
+	return &Recorder{signal: NewSignal(), node: &c, historyStart: time.Now(), pendingPages: make(map[string]any)}
 }
 
 // Stir tells the Recorder that something has begun or ended. It does not block.
@@ -119,40 +119,40 @@ func (r *Recorder) Stir() { r.signal.Stir() }
 
 // Restore reads what earlier processes have stored, before anything runs. A node starts whatever is wrong with that.
 func (r *Recorder) Restore() {
-	n, p := r.node, &r.node.Tally.past
+	n, p := r.node, &r.node.Tally.ledger
 	if n.Dir == "" {
 		return
 	}
 	s := shelf.At(filepath.Join(n.Dir, dirHistory), historyVersion)
 	pages, err := s.Read()
 	if err != nil {
-		r.foreign = "the node cannot store its history: " + err.Error()
+		r.loadProblem = "the node cannot store its history: " + err.Error()
 		n.Problems.Note(dirHistory, "cannot be saved: "+err.Error())
 		return
 	}
-	running, started := history.Sheet{}, r.begun
+	running, started := history.Sheet{}, r.historyStart
 	for _, page := range pages {
 		if err := r.restorePage(p, page, &running); err != nil {
 			n.Log.Warn("skipping a damaged part of the node's task history", "file", page.Path, "err", err)
 			if !strings.HasPrefix(page.Name, pageDay) { // that stays, and marks the sums as incomplete
-				r.pending[page.Name] = nil
+				r.pendingPages[page.Name] = nil
 			}
 		}
 	}
-	if r.shelf, r.wasRunning = s, len(running.Spans) > 0; r.wasRunning {
+	if r.shelf, r.hasRunningPage = s, len(running.Spans) > 0; r.hasRunningPage {
 		p.day.AddLost(&running)
 	}
-	if r.begun.Equal(started) { // none was stored
-		r.pending[pageBegun] = r.begun
+	if r.historyStart.Equal(started) { // none was stored
+		r.pendingPages[pageBegun] = r.historyStart
 	}
 }
 
-func (r *Recorder) restorePage(p *past, page shelf.Page, running *history.Sheet) (err error) {
+func (r *Recorder) restorePage(p *ledger, page shelf.Page, running *history.Sheet) (err error) {
 	kind, suffix, _ := strings.Cut(page.Name, "-")
 	number, _ := strconv.ParseInt(suffix, 10, 32)
 	switch kind {
 	case pageBegun:
-		r.begun, err = shelf.Decode(page, r.begun)
+		r.historyStart, err = shelf.Decode(page, r.historyStart)
 	case pageRunning:
 		*running, err = shelf.Decode(page, history.Sheet{})
 	case pageFailures:
@@ -179,16 +179,16 @@ func (r *Recorder) restorePage(p *past, page shelf.Page, running *history.Sheet)
 // Run looks at the node until ctx is done: often while anything happens, else rarely.
 func (r *Recorder) Run(ctx context.Context) error {
 	n := r.node
-	pause := time.NewTimer(lookPeriod)
+	pause := time.NewTimer(activeInterval)
 	defer pause.Stop()
 	for {
-		still := !r.signal.Clear() && n.Tally.BusyCores() == 0
-		r.meter.look(ctx, n, r.failed.refresh(ctx, n))
-		wake, period := (<-chan struct{})(nil), lookPeriod
-		if r.store(still) && still {
-			wake, period = r.signal.Wake, restPeriod
+		idle := !r.signal.Clear() && n.Tally.BusyCores() == 0
+		r.meter.measure(ctx, n, r.failed.refresh(ctx, n))
+		wake, period := (<-chan struct{})(nil), activeInterval
+		if r.storeIfDue(idle) && idle {
+			wake, period = r.signal.Wake, idleInterval
 		}
-		for due := false; !due; wake, period = nil, lookPeriod {
+		for due := false; !due; wake, period = nil, activeInterval {
 			pause.Reset(period)
 			select {
 			case <-ctx.Done():
@@ -196,56 +196,56 @@ func (r *Recorder) Run(ctx context.Context) error {
 			case <-pause.C:
 				due = true
 			case <-wake:
-				r.meter.share(n) // the rest ends here
+				r.meter.sampleCoreUse(n) // the rest ends here
 			}
 		}
 	}
 }
 
-// store writes the pages that have changed, if that is due, and reports whether it was. still: nothing runs, and nothing has changed lately.
-func (r *Recorder) store(still bool) bool {
-	ago := time.Since(r.stored)
-	if r.shelf == nil || ago < storeGap {
+// storeIfDue writes the pages that have changed, if that is due, and reports whether it was. still: nothing runs, and nothing has changed lately.
+func (r *Recorder) storeIfDue(idle bool) bool {
+	ago := time.Since(r.lastStored)
+	if r.shelf == nil || ago < minStoreInterval {
 		return r.shelf == nil
 	}
-	r.write(still || ago >= storePeriod)
+	r.writeChanges(idle || ago >= storeInterval)
 	return true
 }
 
-// write writes what has changed. Without all it does so only for a change of failures or members. What it cannot write stays pending.
-func (r *Recorder) write(all bool) {
-	if failed, ok := r.failed.stored(); ok {
-		r.pending[pageFailures], all = failed, true
+// writeChanges writes what has changed. Without all it does so only for a change of failures or members. What it cannot write stays pending.
+func (r *Recorder) writeChanges(all bool) {
+	if failed, ok := r.failed.takeChanges(); ok {
+		r.pendingPages[pageFailures], all = failed, true
 	}
-	if members, ok := r.roster.stored(); ok {
-		r.pending[pageMembers], all = members, true
+	if members, ok := r.roster.takeChanges(); ok {
+		r.pendingPages[pageMembers], all = members, true
 	}
 	if !all {
 		return
 	}
 	x := r.node.Tally
 	x.mu.Lock()
-	hours, days, running := x.past.day.Changes(), x.past.accounts.Changes(), x.unfinished()
+	hours, days, running := x.ledger.day.Changes(), x.ledger.accounts.Changes(), x.runningSheet()
 	x.mu.Unlock()
-	addPages(r.pending, pageHour, hours)
-	addPages(r.pending, pageDay, days)
+	addPages(r.pendingPages, pageHour, hours)
+	addPages(r.pendingPages, pageDay, days)
 	if len(running.Spans) > 0 {
-		r.pending[pageRunning] = running
-	} else if r.wasRunning {
-		r.pending[pageRunning] = nil
+		r.pendingPages[pageRunning] = running
+	} else if r.hasRunningPage {
+		r.pendingPages[pageRunning] = nil
 	}
-	if r.wasRunning = len(running.Spans) > 0; len(r.pending) == 0 {
+	if r.hasRunningPage = len(running.Spans) > 0; len(r.pendingPages) == 0 {
 		return
 	}
 	var failure error
-	for name, page := range r.pending {
+	for name, page := range r.pendingPages {
 		if err := r.shelf.Write(name, page); err != nil {
 			failure = err
 		} else {
-			delete(r.pending, name)
+			delete(r.pendingPages, name)
 		}
 	}
-	if r.stored = time.Now(); failure == nil {
+	if r.lastStored = time.Now(); failure == nil {
 		r.node.Problems.Solve(dirHistory)
 	} else {
 		r.node.Problems.Note(dirHistory, fmt.Sprintf("cannot save the latest entries, so they would be lost on restart: %v", failure))
@@ -269,6 +269,6 @@ func (r *Recorder) Close() {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel() // no question reaches the driver any more
 	r.failed.refresh(ended, r.node)
-	r.meter.share(r.node)
-	r.write(true)
+	r.meter.sampleCoreUse(r.node)
+	r.writeChanges(true)
 }

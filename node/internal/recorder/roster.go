@@ -19,15 +19,15 @@ import (
 // This file remembers members for longer than gossip does, and over restarts: which ones were lost, and which ones a sum over the cluster lacks.
 
 const (
-	maxFormer = 4096 // members that are gone; those gone longest are forgotten first
-	maxLost   = 1024 // losses of the last day, the latest
-	formerFor = history.Days * 24 * time.Hour
+	maxFormerMembers = 4096 // members that are gone; those gone longest are forgotten first
+	maxLostNodes     = 1024 // losses of the last day, the latest
+	formerMemberTTL  = history.Days * 24 * time.Hour
 )
 
 // A roster has the other members that a node has seen. It is safe for concurrent use.
 type roster struct {
 	mu      sync.Mutex
-	by      map[string]control.Acquaintance // by ID; guarded by mu, like what follows
+	byID    map[string]control.Acquaintance // by ID; guarded by mu, like what follows
 	lost    []control.LostNode              // the oldest first
 	changed bool                            // since it was stored
 }
@@ -40,12 +40,12 @@ type storedRoster struct {
 
 // restore adds what an earlier process has stored. The members that it saw present count as gone from now on, until they are seen again.
 func (r *roster) restore(s storedRoster, now time.Time) {
-	r.by, r.lost = make(map[string]control.Acquaintance), s.Lost
+	r.byID, r.lost = make(map[string]control.Acquaintance), s.Lost
 	for _, m := range s.Members {
 		if m.Gone.IsZero() {
 			m.Gone = now
 		}
-		r.by[m.ID] = m
+		r.byID[m.ID] = m
 	}
 }
 
@@ -53,7 +53,7 @@ func (r *roster) restore(s storedRoster, now time.Time) {
 func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 	changes := c.Watch(ctx)
 	for _, m := range c.Members() {
-		r.saw(&m, time.Now())
+		r.observe(&m, time.Now())
 	}
 	for change := range changes {
 		if change.What&(gossipcore.ChangedState|gossipcore.ChangedRecord) == 0 {
@@ -63,18 +63,18 @@ func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 		if !ok { // expelled, or forgotten
 			m = gossip.Member{ID: change.ID}
 		}
-		r.saw(&m, time.Now())
+		r.observe(&m, time.Now())
 		changed()
 	}
 	return nil
 }
 
-// saw records the state of a member; no state: gossip has forgotten it.
-func (r *roster) saw(m *gossip.Member, now time.Time) {
+// observe records the state of a member; no state: gossip has forgotten it.
+func (r *roster) observe(m *gossip.Member, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	id := m.ID.String()
-	was, known := r.by[id]
+	was, known := r.byID[id]
 	if m.Self || !known && m.State == 0 {
 		return
 	}
@@ -86,10 +86,10 @@ func (r *roster) saw(m *gossip.Member, now time.Time) {
 		reading, ok := gauge.Decode(m.Gauge)
 		is.Clean = len(m.Gauge) == 0 || ok && reading.Failed == 0 // without a gauge it was a member for seconds, or for one run
 	}
-	if r.by == nil {
-		r.by = make(map[string]control.Acquaintance)
+	if r.byID == nil {
+		r.byID = make(map[string]control.Acquaintance)
 	}
-	r.by[id], r.changed = is, r.changed || is != was
+	r.byID[id], r.changed = is, r.changed || is != was
 	switch open := slices.IndexFunc(r.lost, func(l control.LostNode) bool { return l.NodeID == id && l.Back == nil }); {
 	case open < 0 && m.State == gossipcore.Failed:
 		r.lost, r.changed = append(r.lost, lostNode(m, is, now)), true
@@ -122,23 +122,23 @@ func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.
 
 // forgetOld keeps the roster within its limits. r.mu is held.
 func (r *roster) forgetOld(now time.Time) {
-	r.lost = slices.DeleteFunc(r.lost, func(l control.LostNode) bool { return now.Sub(*cmp.Or(l.Back, &l.At)) >= failedFor })
-	r.lost = r.lost[max(0, len(r.lost)-maxLost):]
+	r.lost = slices.DeleteFunc(r.lost, func(l control.LostNode) bool { return now.Sub(*cmp.Or(l.Back, &l.At)) >= failureTTL })
+	r.lost = r.lost[max(0, len(r.lost)-maxLostNodes):]
 	var longest control.Acquaintance
 	gone := 0
-	for _, m := range r.by {
+	for _, m := range r.byID {
 		switch {
 		case m.Gone.IsZero():
-		case now.Sub(m.Gone) >= formerFor:
-			delete(r.by, m.ID)
+		case now.Sub(m.Gone) >= formerMemberTTL:
+			delete(r.byID, m.ID)
 		default:
 			if gone++; gone == 1 || m.Gone.Before(longest.Gone) {
 				longest = m
 			}
 		}
 	}
-	if gone > maxFormer { // each call follows one more
-		delete(r.by, longest.ID)
+	if gone > maxFormerMembers { // each call follows one more
+		delete(r.byID, longest.ID)
 	}
 }
 
@@ -146,23 +146,23 @@ func (r *roster) forgetOld(now time.Time) {
 func (r *roster) name(id string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.by[id].Name
+	return r.byID[id].Name
 }
 
-// list returns a copy of all.
-func (r *roster) list() storedRoster {
+// snapshot returns a copy of all.
+func (r *roster) snapshot() storedRoster {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return storedRoster{slices.Collect(maps.Values(r.by)), slices.Clone(r.lost)}
+	return storedRoster{slices.Collect(maps.Values(r.byID)), slices.Clone(r.lost)}
 }
 
-// stored returns what is to be stored; ok is false if that has not changed since the last call.
-func (r *roster) stored() (s storedRoster, ok bool) {
+// takeChanges returns what is to be stored; ok is false if that has not changed since the last call.
+func (r *roster) takeChanges() (s storedRoster, ok bool) {
 	r.mu.Lock()
 	ok, r.changed = r.changed, false
 	r.mu.Unlock()
 	if ok {
-		s = r.list()
+		s = r.snapshot()
 	}
 	return s, ok
 }
@@ -174,7 +174,7 @@ func (r *Recorder) FollowMembers(ctx context.Context) error {
 
 // KnownMembers returns the other members that the node has seen, and those that were lost in the last day.
 func (r *Recorder) KnownMembers() ([]control.Acquaintance, []control.LostNode) {
-	s := r.roster.list()
+	s := r.roster.snapshot()
 	return s.Members, s.Lost
 }
 

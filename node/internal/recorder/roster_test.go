@@ -19,29 +19,29 @@ func TestARosterRemembersLossesAndFormerMembers(t *testing.T) {
 	see := func(name string, states ...gossipcore.State) {
 		for _, s := range states {
 			now = now.Add(time.Minute)
-			r.saw(&gossip.Member{ID: peer.ID(name), Name: name, State: s}, now)
+			r.observe(&gossip.Member{ID: peer.ID(name), Name: name, State: s}, now)
 		}
 	}
 	see("rebooted", gossipcore.Alive, gossipcore.Failed, gossipcore.Failed, gossipcore.Alive)
 	see("left", gossipcore.Alive, gossipcore.Failed, gossipcore.Left)
 	see("dead", gossipcore.Alive, gossipcore.Suspect, gossipcore.Failed, 0)
 	var back roster
-	back.restore(r.list(), now)
-	if l := back.list().Lost; len(l) != 2 || l[0].Node != "rebooted" || l[0].Back.Sub(l[0].At) != 2*time.Minute || l[1].Node != "dead" || l[1].Back != nil {
+	back.restore(r.snapshot(), now)
+	if l := back.snapshot().Lost; len(l) != 2 || l[0].Node != "rebooted" || l[0].Back.Sub(l[0].At) != 2*time.Minute || l[1].Node != "dead" || l[1].Back != nil {
 		t.Errorf("%+v", l)
 	}
 	if got := back.name(peer.ID("dead").String()); got != "dead" {
 		t.Errorf("a forgotten member is called %q", got)
 	}
-	for k := range maxLost + 1 {
-		r.saw(&gossip.Member{ID: peer.ID(fmt.Sprint(k)), State: gossipcore.Failed}, now)
+	for k := range maxLostNodes + 1 {
+		r.observe(&gossip.Member{ID: peer.ID(fmt.Sprint(k)), State: gossipcore.Failed}, now)
 	}
-	if n := len(r.list().Lost); n != maxLost {
+	if n := len(r.snapshot().Lost); n != maxLostNodes {
 		t.Errorf("%d losses", n)
 	}
-	now = now.Add(formerFor)
-	if see("last", gossipcore.Left); len(r.list().Members) != 2 || len(r.list().Lost) != 0 {
-		t.Errorf("two months later: %+v", r.list())
+	now = now.Add(formerMemberTTL)
+	if see("last", gossipcore.Left); len(r.snapshot().Members) != 2 || len(r.snapshot().Lost) != 0 {
+		t.Errorf("two months later: %+v", r.snapshot())
 	}
 }
 
@@ -50,9 +50,9 @@ func TestARosterRemembersWhichMembersLeftWithFailures(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for failed, clean := range []bool{true, false} {
 		var r roster
-		r.saw(&gossip.Member{ID: "laptop", State: gossipcore.Left, Gauge: gauge.Reading{Failed: failed}.Encode()}, now)
-		r.saw(&gossip.Member{ID: "laptop"}, now)
-		if all := r.list().Members; len(all) != 1 || all[0].Clean != clean {
+		r.observe(&gossip.Member{ID: "laptop", State: gossipcore.Left, Gauge: gauge.Reading{Failed: failed}.Encode()}, now)
+		r.observe(&gossip.Member{ID: "laptop"}, now)
+		if all := r.snapshot().Members; len(all) != 1 || all[0].Clean != clean {
 			t.Errorf("a member has left with %d failed jobs: %+v", failed, all)
 		}
 	}

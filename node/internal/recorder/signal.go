@@ -4,8 +4,8 @@ import "sync/atomic"
 
 // A Signal wakes a goroutine that looks at the node. That goroutine calls Clear before it looks.
 type Signal struct {
-	stirred atomic.Bool
-	Wake    chan struct{} // has a value after Stir
+	isSet atomic.Bool
+	Wake  chan struct{} // has a value after Stir
 }
 
 // NewSignal returns a Signal that is not set.
@@ -13,7 +13,7 @@ func NewSignal() Signal { return Signal{Wake: make(chan struct{}, 1)} }
 
 // Stir notifies the goroutine of a change. It costs one atomic load when that is awake.
 func (l *Signal) Stir() {
-	if l.stirred.Load() || l.stirred.Swap(true) {
+	if l.isSet.Load() || l.isSet.Swap(true) {
 		return
 	}
 	select {
@@ -23,4 +23,4 @@ func (l *Signal) Stir() {
 }
 
 // Clear reports whether Stir was called since the last call of Clear.
-func (l *Signal) Clear() bool { return l.stirred.Swap(false) }
+func (l *Signal) Clear() bool { return l.isSet.Swap(false) }

@@ -24,24 +24,24 @@ import (
 // that execute their own tasks included.
 type Tally struct {
 	steal.Executor
-	self core.PeerID
-	stir func() // something began or ended; must not block
+	self     core.PeerID
+	onChange func() // something began or ended; must not block
 
-	cores     atomic.Int64               // that runs hold
-	calls     atomic.Int64               // the part of cores that functions hold
-	NodeCores func() int                 // cores of the node; set before the first Start
-	Runs      *runlist.List              // of this machine; set before the first Start
-	OwnJob    func(core.JobID) *home.Job // of this home, or nil; likewise
-	epoch     time.Time                  // from which recent counts
+	busyCores     atomic.Int64               // that runs hold
+	functionCores atomic.Int64               // the part of cores that functions hold
+	NodeCores     func() int                 // cores of the node; set before the first Start
+	Runs          *runlist.List              // of this machine; set before the first Start
+	OwnJob        func(core.JobID) *home.Job // of this home, or nil; likewise
+	epoch         time.Time                  // from which recent counts
 
-	mu     sync.Mutex
-	woken  chan struct{}       // see NextStart; nil: nothing waits; guarded by mu
-	recent history.Log         // guarded by mu
-	past   past                // guarded by mu
-	tasks  map[task.Kind]int64 // that run; guarded by mu
-	ended  map[EndKey]uint64   // guarded by mu
-	taken  map[Source]*Stolen  // guarded by mu; at most maxTaken, and othersTaken
-	took   uint64              // ends of tasks of other homes; guarded by mu
+	mu            sync.Mutex
+	nextStart     chan struct{}       // see NextStart; nil: nothing waits; guarded by mu
+	recent        history.Log         // guarded by mu
+	ledger        ledger              // guarded by mu
+	runningByKind map[task.Kind]int64 // that run; guarded by mu
+	endCounts     map[EndKey]uint64   // guarded by mu
+	stolen        map[Source]*Stolen  // guarded by mu; at most maxSources, and overflowSource
+	stolenSeq     uint64              // ends of tasks of other homes; guarded by mu
 }
 
 // An EndKey is a kind of task and the state in which it ended here, for tasks of any home.
@@ -58,17 +58,17 @@ type Source struct{ Home, From core.PeerID }
 type Stolen struct {
 	Tasks, Failed uint64
 	Ran           time.Duration
-	last          uint64     // when, counted in ends
-	of            core.JobID // the last one
+	lastSeq       uint64     // when, counted in ends
+	lastJob       core.JobID // the last one
 	Job, Runs     string     // what people call it, and what it runs
 	Direct        bool       // it came from its home, or from the node of the run that is
 }
 
-// maxTaken bounds the homes that are told apart: each run of a command line is one of its own. What was run for
-// those that gave no work for longest is kept as one sum, under othersTaken.
-const maxTaken = 256
+// maxSources bounds the homes that are told apart: each run of a command line is one of its own. What was run for
+// those that gave no work for longest is kept as one sum, under overflowSource.
+const maxSources = 256
 
-var othersTaken = Source{}
+var overflowSource = Source{}
 
 var _ steal.Executor = (*Tally)(nil)
 
@@ -76,8 +76,8 @@ var _ steal.Executor = (*Tally)(nil)
 // piece begins or ends.
 func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 	return &Tally{
-		Executor: to, self: self, stir: stir, NodeCores: func() int { return 1 }, Runs: new(runlist.List), OwnJob: func(core.JobID) *home.Job { return nil }, epoch: time.Now(),
-		tasks: make(map[task.Kind]int64), ended: make(map[EndKey]uint64), taken: make(map[Source]*Stolen),
+		Executor: to, self: self, onChange: stir, NodeCores: func() int { return 1 }, Runs: new(runlist.List), OwnJob: func(core.JobID) *home.Job { return nil }, epoch: time.Now(),
+		runningByKind: make(map[task.Kind]int64), endCounts: make(map[EndKey]uint64), stolen: make(map[Source]*Stolen),
 	}
 }
 
@@ -85,71 +85,71 @@ func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 func (x *Tally) NextStart() <-chan struct{} {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.woken == nil {
-		x.woken = make(chan struct{})
+	if x.nextStart == nil {
+		x.nextStart = make(chan struct{})
 	}
-	return x.woken
+	return x.nextStart
 }
 
 // Start implements steal.Executor.
 func (x *Tally) Start(r steal.Run, end func(steal.End)) {
 	kind, cores, n := r.Terms.Kind, int64(r.Terms.Needs.CoresOrOne()), int64(r.Piece.Len())
-	first := x.cores.Add(cores) == cores
+	first := x.busyCores.Add(cores) == cores
 	if kind == task.KindFunc {
-		x.calls.Add(cores)
+		x.functionCores.Add(cores)
 	}
 	x.mu.Lock()
-	if first && x.woken != nil {
-		close(x.woken)
-		x.woken = nil
+	if first && x.nextStart != nil {
+		close(x.nextStart)
+		x.nextStart = nil
 	}
-	x.tasks[kind] += n
-	running := x.begins(&r)
+	x.runningByKind[kind] += n
+	running := x.recordStart(&r)
 	x.mu.Unlock()
-	x.stir()
+	x.onChange()
 	x.Executor.Start(r, func(e steal.End) {
-		x.cores.Add(-cores)
+		x.busyCores.Add(-cores)
 		if kind == task.KindFunc {
-			x.calls.Add(-cores)
+			x.functionCores.Add(-cores)
 		}
-		x.count(&r, &e, running)
+		x.countEnd(&r, &e, running)
 		end(e)
-		x.stir()
+		x.onChange()
 	})
 }
 
-// count takes in the end of a run, which may be of fewer tasks than were started.
-func (x *Tally) count(r *steal.Run, e *steal.End, running *history.Running) {
+// countEnd takes in the end of a run, which may be of fewer tasks than were started.
+func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
 	kind := r.Terms.Kind
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.ends(running, e)
-	x.tasks[kind] -= int64(r.Piece.Len())
+	x.recordEnd(running, e)
+	x.runningByKind[kind] -= int64(r.Piece.Len())
 	n, failed := e.Piece.Len(), uint64(len(e.Exceptions))
 	if e.State == task.Failed {
 		failed = n
 	}
 	if e.State == task.Cancelled {
-		x.ended[EndKey{kind, task.Cancelled}] += n
+		x.endCounts[EndKey{kind, task.Cancelled}] += n
 		return
 	}
-	x.ended[EndKey{kind, task.Failed}] += failed
-	x.ended[EndKey{kind, task.Done}] += n - failed
+	x.endCounts[EndKey{kind, task.Failed}] += failed
+	x.endCounts[EndKey{kind, task.Done}] += n - failed
 	if home := e.Piece.Job.Home; home != x.self {
-		t := x.takenFrom(Source{home, r.From})
+		t := x.touchSource(Source{home, r.From})
 		t.Tasks += n
 		t.Failed += failed
 		t.Ran += e.Ran
 		t.Direct = r.Depth <= 1 || session.IsRun(home) && r.Depth == 2
-		if t.Runs = r.Terms.Name; t.of != e.Piece.Job {
-			t.of, t.Job = e.Piece.Job, jobOf(r)
+		if t.Runs = r.Terms.Name; t.lastJob != e.Piece.Job {
+			t.lastJob, t.Job = e.Piece.Job, jobName(r)
 		}
 	}
 }
 
-// jobOf is what people call the job of a run; "" if it is not told. It takes the header apart, so it is
+// jobName is what people call the job of a run; "" if it is not told. It takes the header apart, so it is
 // asked once a job, or little more.
-func jobOf(r *steal.Run) string {
+func jobName(r *steal.Run) string {
 	if r.Terms.Kind != task.KindProc {
 		return ""
 	}
@@ -160,49 +160,49 @@ func jobOf(r *steal.Run) string {
 	return h.Job
 }
 
-// takenFrom is the count of a key. x.mu is held.
-func (x *Tally) takenFrom(k Source) *Stolen {
-	t := x.taken[k]
+// touchSource is the count of a key. x.mu is held.
+func (x *Tally) touchSource(k Source) *Stolen {
+	t := x.stolen[k]
 	if t == nil {
-		if len(x.taken) >= maxTaken {
-			x.sumUpOldest()
+		if len(x.stolen) >= maxSources {
+			x.evictOldestSource()
 		}
 		t = new(Stolen)
-		x.taken[k] = t
+		x.stolen[k] = t
 	}
-	x.took++
-	t.last = x.took
+	x.stolenSeq++
+	t.lastSeq = x.stolenSeq
 	return t
 }
 
-// sumUpOldest adds the home that gave no work for longest to othersTaken. x.mu is held.
-func (x *Tally) sumUpOldest() {
-	oldest := othersTaken
-	for k, t := range x.taken {
-		if k != othersTaken && (oldest == othersTaken || t.last < x.taken[oldest].last) {
+// evictOldestSource adds the home that gave no work for longest to overflowSource. x.mu is held.
+func (x *Tally) evictOldestSource() {
+	oldest := overflowSource
+	for k, t := range x.stolen {
+		if k != overflowSource && (oldest == overflowSource || t.lastSeq < x.stolen[oldest].lastSeq) {
 			oldest = k
 		}
 	}
-	sum, t := x.taken[othersTaken], x.taken[oldest]
+	sum, t := x.stolen[overflowSource], x.stolen[oldest]
 	if sum == nil {
 		sum = new(Stolen)
-		x.taken[othersTaken] = sum
+		x.stolen[overflowSource] = sum
 	}
 	sum.Tasks += t.Tasks
 	sum.Failed += t.Failed
 	sum.Ran += t.Ran
-	delete(x.taken, oldest)
+	delete(x.stolen, oldest)
 }
 
 // BusyCores is how many cores runs hold. A part of one counts as one.
-func (x *Tally) BusyCores() int { return task.Amount(x.cores.Load()).Ceil() }
+func (x *Tally) BusyCores() int { return task.Amount(x.busyCores.Load()).Ceil() }
 
 // Stolen is what was run here for others.
 func (x *Tally) Stolen() map[Source]Stolen {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	all := make(map[Source]Stolen, len(x.taken))
-	for k, t := range x.taken {
+	all := make(map[Source]Stolen, len(x.stolen))
+	for k, t := range x.stolen {
 		all[k] = *t
 	}
 	return all
@@ -219,21 +219,21 @@ func (x *Tally) Counts() (running map[task.Kind]int64, ended map[EndKey]uint64) 
 			ended[EndKey{k, s}] = 0
 		}
 	}
-	maps.Copy(running, x.tasks)
-	maps.Copy(ended, x.ended)
+	maps.Copy(running, x.runningByKind)
+	maps.Copy(ended, x.endCounts)
 	return running, ended
 }
 
 // FunctionCores is how many cores functions hold. A part of one counts as one.
-func (x *Tally) FunctionCores() int { return task.Amount(x.calls.Load()).Ceil() }
+func (x *Tally) FunctionCores() int { return task.Amount(x.functionCores.Load()).Ceil() }
 
 // maxAttempts is how many finished attempts one answer has. With their columns they take about 8 KiB.
 const maxAttempts = 256
 
-// begins records the start of a piece. x.mu is held.
-func (x *Tally) begins(r *steal.Run) *history.Running {
+// recordStart records the start of a piece. x.mu is held.
+func (x *Tally) recordStart(r *steal.Run) *history.Running {
 	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // the name that a run gives its terms
-	about := func() history.Job { return x.about(r, runs) }
+	about := func() history.Job { return x.describeJob(r, runs) }
 	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.NodeCores())
 	needs := &r.Terms.Needs
 	running.Cores, running.GPUs, running.Named = float64(needs.CoresOrOne())/float64(task.One), float64(needs.Of(task.GPU).Ceil()), len(needs.Named) > 0
@@ -243,8 +243,8 @@ func (x *Tally) begins(r *steal.Run) *history.Running {
 	return running
 }
 
-// about describes the job of a run to the history. Of a private one that is the name.
-func (x *Tally) about(r *steal.Run, runs string) history.Job {
+// describeJob describes the job of a run to the history. Of a private one that is the name.
+func (x *Tally) describeJob(r *steal.Run, runs string) history.Job {
 	j := history.Job{Runs: runs}
 	if r.Terms.Kind == task.KindProc && r.Header != nil {
 		if h, err := command.DecodeHeader(r.Header); err == nil {
@@ -261,8 +261,8 @@ func (x *Tally) about(r *steal.Run, runs string) history.Job {
 	return j
 }
 
-// ends records the end of a piece. x.mu is held.
-func (x *Tally) ends(running *history.Running, e *steal.End) {
+// recordEnd records the end of a piece. x.mu is held.
+func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 	state, exit := e.State, int(e.Exit)
 	for _, one := range e.Exceptions {
 		if one.State == task.Failed {
@@ -270,7 +270,7 @@ func (x *Tally) ends(running *history.Running, e *steal.End) {
 		}
 	}
 	at := time.Now()
-	x.past.ended(running, e, at.Sub(x.epoch), since1970(at))
+	x.ledger.recordEnd(running, e, at.Sub(x.epoch), sinceUnixEpoch(at))
 	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
 }
 

@@ -15,17 +15,17 @@ func TestHomesTakenAreBounded(t *testing.T) {
 	x := NewTally("self", nil, func() {})
 	end := func(home core.PeerID) {
 		r := &steal.Run{Run: core.Run{Terms: core.Terms{Kind: task.KindProc}, From: "peer"}}
-		x.count(r, &steal.End{Finished: core.Finished{
+		x.countEnd(r, &steal.End{Finished: core.Finished{
 			Piece: core.Piece{Job: core.JobID{Home: home, Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}, State: task.Done, Ran: time.Second,
-		}}, x.begins(r))
+		}}, x.recordStart(r))
 	}
-	const runs = 5 * maxTaken
+	const runs = 5 * maxSources
 	for k := range runs {
 		end("always")
 		end(core.PeerID(fmt.Sprint("run-", k)))
 	}
 	all := x.Stolen()
-	if len(all) > maxTaken+1 {
+	if len(all) > maxSources+1 {
 		t.Errorf("%d homes are told apart", len(all))
 	}
 	tasks, ran := uint64(0), time.Duration(0)
@@ -45,10 +45,10 @@ func TestHomesTakenAreBounded(t *testing.T) {
 func BenchmarkRecordingAPiece(b *testing.B) {
 	x := NewTally("self", nil, func() {})
 	piece := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}
-	running := x.begins(&steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: task.KindFunc, As: "lab"}}})
-	end, wall := steal.End{Finished: core.Finished{Piece: piece, State: task.Done, Ran: time.Microsecond}}, since1970(time.Now())
+	running := x.recordStart(&steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: task.KindFunc, As: "lab"}}})
+	end, wall := steal.End{Finished: core.Finished{Piece: piece, State: task.Done, Ran: time.Microsecond}}, sinceUnixEpoch(time.Now())
 	for b.Loop() {
 		running.Start += 5 * time.Microsecond
-		x.past.ended(running, &end, running.Start+time.Microsecond, wall+running.Start)
+		x.ledger.recordEnd(running, &end, running.Start+time.Microsecond, wall+running.Start)
 	}
 }

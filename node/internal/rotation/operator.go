@@ -13,8 +13,8 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// askedAtOnce is how many members this node exchanges secrets with at one time.
-const askedAtOnce = 32
+// maxConcurrentExchanges is how many members this node exchanges secrets with at one time.
+const maxConcurrentExchanges = 32
 
 // Rotate adopts the new secret that an operator has signed. A refusal is a *control.Error.
 func (r *Rotator) Rotate(to control.Rotation) error {
@@ -29,7 +29,7 @@ func (r *Rotator) Rotate(to control.Rotation) error {
 	if err != nil {
 		return refused(err, "use \"filch secret rotate\" to change the cluster's secret")
 	}
-	_, err = r.take(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
+	_, err = r.updateKeyring(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
 	switch {
 	case errors.Is(err, identity.ErrOperator):
 		return refused(err, "use the operator key that was created when the cluster's secret was first rotated")
@@ -47,7 +47,7 @@ func refused(err error, hint string) error {
 func (r *Rotator) Survey(ctx context.Context) control.Secret {
 	members := r.cluster.Members()
 	has := make([]string, len(members))
-	control.AtOnce(len(members), askedAtOnce, func(i int) {
+	control.AtOnce(len(members), maxConcurrentExchanges, func(i int) {
 		m := members[i]
 		has[i] = control.LacksSecret
 		if m.Self {
@@ -58,7 +58,7 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 		}
 		if _, err := r.exchange(ctx, m.ID); err == nil {
 			has[i] = control.HasSecret
-		} else if w, ok := r.node.Network.(speaks); ok {
+		} else if w, ok := r.node.Network.(protocolProber); ok {
 			if knows, err := w.Speaks(ctx, m.ID, secretProtocol); err == nil && !knows {
 				has[i] = control.CannotRotate
 			}

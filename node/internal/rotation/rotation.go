@@ -21,20 +21,20 @@ import (
 const secretProtocol protocol.ID = "/filch/secret/1"
 
 const (
-	maxLetter  = 48 << 20         // bytes; base64 makes a keyring longer
-	letterTime = 10 * time.Second // for a whole exchange
+	maxLetterBytes  = 48 << 20         // bytes; base64 makes a keyring longer
+	exchangeTimeout = 10 * time.Second // for a whole exchange
 	// The pause between two exchanges because of messages that do not open. It doubles while they find nothing: strangers can send such messages, too.
-	strangePause, maxStrangePause = time.Second, 2 * time.Minute
-	// enoughKnow is how many members in a row have to have the secret already before a node stops to pass it on. That misses a member with a probability of
+	minUndecryptableDelay, maxUndecryptableDelay = time.Second, 2 * time.Minute
+	// maxUpToDateStreak is how many members in a row have to have the secret already before a node stops to pass it on. That misses a member with a probability of
 	// about one in a thousand, and the messages that it cannot open make it ask.
-	enoughKnow = 8
+	maxUpToDateStreak = 8
 )
 
 // A rekeys is a wire whose connections are admitted with the cluster's secrets.
-type rekeys interface{ Rekey(identity.Keys) }
+type rekeyer interface{ Rekey(identity.Keys) }
 
 // A speaks is a wire that can ask whether a peer knows a protocol: one of an earlier release may not.
-type speaks interface {
+type protocolProber interface {
 	Speaks(context.Context, peer.ID, protocol.ID) (bool, error)
 }
 
@@ -60,19 +60,19 @@ type Rotator struct {
 	node    Config
 	cluster Cluster
 
-	mu   sync.Mutex
-	turn identity.Turnover // guarded by mu
+	mu       sync.Mutex
+	turnover identity.Turnover // guarded by mu
 
-	changed chan struct{} // has a value when the keys may have changed
-	news    chan struct{} // has a value when members may lack the secret
-	strange chan peer.ID  // senders of messages that did not open; "" if unknown
+	keysChanged   chan struct{} // has a value when the keys may have changed
+	newSecret     chan struct{} // has a value when members may lack the secret
+	undecryptable chan peer.ID  // senders of messages that did not open; "" if unknown
 }
 
 // New returns a Rotator. The caller calls SetCluster before the cluster or the Rotator runs.
 func New(c Config) *Rotator {
 	return &Rotator{
-		node: c, turn: identity.NewTurnover(c.Keyring, time.Now()),
-		changed: make(chan struct{}, 1), news: make(chan struct{}, 1), strange: make(chan peer.ID, 1),
+		node: c, turnover: identity.NewTurnover(c.Keyring, time.Now()),
+		keysChanged: make(chan struct{}, 1), newSecret: make(chan struct{}, 1), undecryptable: make(chan peer.ID, 1),
 	}
 }
 
@@ -83,23 +83,23 @@ func (r *Rotator) SetCluster(c Cluster) { r.cluster = c }
 func (r *Rotator) Keyring() *identity.Keyring {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.turn.Ring()
+	return r.turnover.Ring()
 }
 
 // Doubt is called for each message that does not open.
 func (r *Rotator) Doubt(from peer.ID) {
 	select {
-	case r.strange <- from:
+	case r.undecryptable <- from:
 	default:
 	}
 }
 
 // Run applies the keys, and changes them when it is time.
 func (r *Rotator) Run(ctx context.Context) error {
-	r.node.Network.HandleStreams(secretProtocol, r.serve)
+	r.node.Network.HandleStreams(secretProtocol, r.handleStream)
 	defer r.node.Network.HandleStreams(secretProtocol, nil)
 	for {
-		next, err := r.apply()
+		next, err := r.applyKeys()
 		if err != nil {
 			return err
 		}
@@ -109,28 +109,28 @@ func (r *Rotator) Run(ctx context.Context) error {
 		}
 		select {
 		case <-timer:
-		case <-r.changed:
+		case <-r.keysChanged:
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// apply gives the present keys to the host and to the cluster. It returns the time until they change.
-func (r *Rotator) apply() (next time.Duration, err error) {
+// applyKeys gives the present keys to the host and to the cluster. It returns the time until they change.
+func (r *Rotator) applyKeys() (next time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	keys, next := r.turn.Keys(time.Now())
-	if w, ok := r.node.Network.(rekeys); ok {
+	keys, next := r.turnover.Keys(time.Now())
+	if w, ok := r.node.Network.(rekeyer); ok {
 		w.Rekey(keys)
 	}
 	return next, r.cluster.Rekey(keys)
 }
 
-// take replaces the keyring by what change makes of it, and returns whether the cluster's secret is another one now. It is on the disk then, and in use.
-func (r *Rotator) take(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
+// updateKeyring replaces the keyring by what change makes of it, and returns whether the cluster's secret is another one now. It is on the disk then, and in use.
+func (r *Rotator) updateKeyring(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
 	r.mu.Lock()
-	before := r.turn.Ring()
+	before := r.turnover.Ring()
 	ring, err := change(before)
 	if err == nil && ring != before && r.node.Save != nil {
 		err = r.node.Save(ring)
@@ -139,15 +139,15 @@ func (r *Rotator) take(settled bool, change func(*identity.Keyring) (*identity.K
 		r.mu.Unlock()
 		return false, err
 	}
-	r.turn.Take(ring, settled, time.Now())
+	r.turnover.Take(ring, settled, time.Now())
 	r.mu.Unlock()
 	another := ring.Cluster() != before.Cluster()
 	if another {
 		r.node.Log.Info("the cluster has a new secret", "cluster", ring.Cluster().ID())
-		wake(r.news)
+		wake(r.newSecret)
 	}
-	wake(r.changed)
-	_, err = r.apply()
+	wake(r.keysChanged)
+	_, err = r.applyKeys()
 	return another, err
 }
 
@@ -160,20 +160,20 @@ func wake(c chan struct{}) {
 
 // Distribute passes a new secret on, and asks for one that this node may have missed.
 func (r *Rotator) Distribute(ctx context.Context) error {
-	pause := strangePause
+	pause := minUndecryptableDelay
 	for {
 		select {
-		case <-r.news:
-			r.passOn(ctx)
-		case from := <-r.strange:
-			if pause = min(2*pause, maxStrangePause); r.askAbout(ctx, from) {
-				pause = strangePause
+		case <-r.newSecret:
+			r.spreadSecret(ctx)
+		case from := <-r.undecryptable:
+			if pause = min(2*pause, maxUndecryptableDelay); r.exchangeWithSender(ctx, from) {
+				pause = minUndecryptableDelay
 			}
 			select {
 			case <-time.After(pause):
-			case <-r.news:
-				wake(r.news)
-				pause = strangePause
+			case <-r.newSecret:
+				wake(r.newSecret)
+				pause = minUndecryptableDelay
 			case <-ctx.Done():
 			}
 		case <-ctx.Done():
@@ -182,13 +182,13 @@ func (r *Rotator) Distribute(ctx context.Context) error {
 	}
 }
 
-// passOn exchanges secrets with random members until enough of them in a row have had the present one.
-func (r *Rotator) passOn(ctx context.Context) {
-	members := r.present()
+// spreadSecret exchanges secrets with random members until enough of them in a row have had the present one.
+func (r *Rotator) spreadSecret(ctx context.Context) {
+	members := r.presentPeers()
 	rand.Shuffle(len(members), func(i, k int) { members[i], members[k] = members[k], members[i] })
 	know := 0
 	for _, id := range members {
-		if ctx.Err() != nil || know == enoughKnow {
+		if ctx.Err() != nil || know == maxUpToDateStreak {
 			return
 		}
 		switch lacked, err := r.exchange(ctx, id); {
@@ -202,8 +202,8 @@ func (r *Rotator) passOn(ctx context.Context) {
 	}
 }
 
-// present returns the other members that are there.
-func (r *Rotator) present() (all []peer.ID) {
+// presentPeers returns the other members that are there.
+func (r *Rotator) presentPeers() (all []peer.ID) {
 	for _, m := range r.cluster.Members() {
 		if !m.Self && m.State.Present() {
 			all = append(all, m.ID)
@@ -212,11 +212,11 @@ func (r *Rotator) present() (all []peer.ID) {
 	return all
 }
 
-// askAbout exchanges secrets with the sender of a message that did not open, or with any member if the sender is unknown. It returns
+// exchangeWithSender exchanges secrets with the sender of a message that did not open, or with any member if the sender is unknown. It returns
 // whether they differed.
-func (r *Rotator) askAbout(ctx context.Context, from peer.ID) bool {
+func (r *Rotator) exchangeWithSender(ctx context.Context, from peer.ID) bool {
 	if from == "" {
-		members := r.present()
+		members := r.presentPeers()
 		if len(members) == 0 {
 			return false
 		}
@@ -236,7 +236,7 @@ func (r *Rotator) Meet(ctx context.Context, id peer.ID) bool {
 
 // exchange brings this node's and a member's secrets to the same state. It returns whether they differed.
 func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, letterTime)
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	s, err := r.node.Network.OpenStream(ctx, id, secretProtocol)
 	if err != nil {
@@ -266,10 +266,10 @@ func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err 
 	return got.Keyring != nil || reply.Keyring != nil, nil
 }
 
-// serve answers an exchange.
-func (r *Rotator) serve(s gossip.Stream) {
-	s.SetDeadline(time.Now().Add(letterTime))
-	if err := r.answer(s); err != nil {
+// handleStream answers an exchange.
+func (r *Rotator) handleStream(s gossip.Stream) {
+	s.SetDeadline(time.Now().Add(exchangeTimeout))
+	if err := r.answerExchange(s); err != nil {
 		r.node.Log.Debug("cannot answer a node that compares cluster secrets", "member", s.Peer(), "err", err)
 		s.Reset()
 		return
@@ -277,7 +277,7 @@ func (r *Rotator) serve(s gossip.Stream) {
 	s.Close()
 }
 
-func (r *Rotator) answer(s gossip.Stream) error {
+func (r *Rotator) answerExchange(s gossip.Stream) error {
 	ask, err := readLetter(s)
 	if err != nil {
 		return err
@@ -300,20 +300,20 @@ func (r *Rotator) answer(s gossip.Stream) error {
 func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := r.turn.Ring().Reply(r.node.Self, to, got, time.Now())
-	l.Settled = r.turn.Settled()
+	l := r.turnover.Ring().Reply(r.node.Self, to, got, time.Now())
+	l.Settled = r.turnover.Settled()
 	return l
 }
 
 // receive takes the secrets in a letter.
 func (r *Rotator) receive(from peer.ID, got identity.Letter) (bool, error) {
-	return r.take(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
+	return r.updateKeyring(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }
 
 func writeLetter(w io.Writer, l identity.Letter) error { return steal.WriteFrame(w, l.Marshal()) }
 
 func readLetter(r io.Reader) (l identity.Letter, err error) {
-	b, err := steal.ReadFrame(r, maxLetter)
+	b, err := steal.ReadFrame(r, maxLetterBytes)
 	if err != nil {
 		return l, err
 	}

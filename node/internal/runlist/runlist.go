@@ -16,19 +16,19 @@ import (
 // A List holds the "filch run"s that have their home at this node, or had it lately. It is safe for
 // concurrent use.
 type List struct {
-	mu    sync.Mutex
-	by    map[core.PeerID]*Run
-	order []*Run // as they came
-	told  int    // of them have a story, and have ended
+	mu              sync.Mutex
+	byID            map[core.PeerID]*Run
+	order           []*Run // as they came
+	endedWithEvents int    // of them have a story, and have ended
 }
 
 // A Run is what a node knows about one "filch run".
 type Run struct {
 	control.Run
-	JobID  core.JobID
-	Stream *home.Stream    // nil: its story is forgotten
-	left   Outcomes        // of Stream, when that was forgotten
-	report *session.Report // of its latest connection
+	JobID         core.JobID
+	Stream        *home.Stream    // nil: its story is forgotten
+	finalOutcomes Outcomes        // of Stream, when that was forgotten
+	report        *session.Report // of its latest connection
 }
 
 // Outcomes are what became of the tasks of a run, since this process is its home.
@@ -41,7 +41,7 @@ type Outcomes struct {
 // Outcomes returns what became of the tasks of the run.
 func (k *Run) Outcomes() Outcomes {
 	if k.Stream == nil {
-		return k.left
+		return k.finalOutcomes
 	}
 	is := Outcomes{Counts: k.Stream.Counts()}
 	if is.Counts.Failed > 0 {
@@ -51,33 +51,33 @@ func (k *Run) Outcomes() Outcomes {
 }
 
 const (
-	maxRuns    = 1024 // that are remembered, the oldest that ended are forgotten first
-	maxStories = 32   // of runs that have ended
+	maxRuns            = 1024 // that are remembered, the oldest that ended are forgotten first
+	maxEndedWithEvents = 32   // of runs that have ended
 )
 
 // Add adds a run that has connected, or updates a run that has connected again.
 func (r *List) Add(about session.About, job *home.Stream, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.by == nil {
-		r.by = make(map[core.PeerID]*Run)
+	if r.byID == nil {
+		r.byID = make(map[core.PeerID]*Run)
 	}
 	if len(r.order) >= maxRuns {
 		if k := slices.IndexFunc(r.order, func(x *Run) bool { return x.Ended != nil }); k >= 0 {
-			r.forgetStory(r.order[k])
-			delete(r.by, core.PeerID(r.order[k].ID))
+			r.forgetEvents(r.order[k])
+			delete(r.byID, core.PeerID(r.order[k].ID))
 			r.order = slices.Delete(r.order, k, k+1)
 		}
 	}
-	if old := r.by[about.ID]; old != nil { // it had lost its home here, and has come back
+	if old := r.byID[about.ID]; old != nil { // it had lost its home here, and has come back
 		if old.Ended != nil {
-			r.forgetStory(old)
+			r.forgetEvents(old)
 		}
 		old.Ended, old.JobID, old.Stream, old.report = nil, job.ID, job, about.Report
 		return
 	}
 	k := &Run{Run: control.Run{ID: string(about.ID), Name: about.Job, Runs: about.Runs, Started: at, User: command.NameOf(command.Submitter()), Tenant: about.Tenant}, JobID: job.ID, Stream: job, report: about.Report}
-	r.by[about.ID] = k
+	r.byID[about.ID] = k
 	r.order = append(r.order, k)
 }
 
@@ -85,26 +85,26 @@ func (r *List) Add(about session.About, job *home.Stream, at time.Time) {
 func (r *List) End(id core.PeerID, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	k := r.by[id]
+	k := r.byID[id]
 	if k == nil || k.Ended != nil {
 		return
 	}
 	k.Ended = &at
-	r.told++
-	for i := 0; r.told > maxStories && i < len(r.order); i++ {
+	r.endedWithEvents++
+	for i := 0; r.endedWithEvents > maxEndedWithEvents && i < len(r.order); i++ {
 		if o := r.order[i]; o != k && o.Ended != nil {
-			r.forgetStory(o)
+			r.forgetEvents(o)
 		}
 	}
 }
 
-// forgetStory forgets that of a run that has ended. r.mu is held.
-func (r *List) forgetStory(k *Run) {
+// forgetEvents forgets that of a run that has ended. r.mu is held.
+func (r *List) forgetEvents(k *Run) {
 	if k.Stream != nil {
-		k.left = k.Outcomes()
+		k.finalOutcomes = k.Outcomes()
 		k.Stream.Forget()
 		k.Stream = nil
-		r.told--
+		r.endedWithEvents--
 	}
 }
 

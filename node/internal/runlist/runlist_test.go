@@ -46,12 +46,12 @@ func TestRunsAreBounded(t *testing.T) {
 			left++
 		}
 	}
-	newest := r.by[runID(3*maxRuns-1)]
-	if len(all) != maxRuns || len(r.by) != maxRuns || left != maxStories || r.told != left || all[0].Name != "lives" || newest.Stream == nil {
-		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.told)
+	newest := r.byID[runID(3*maxRuns-1)]
+	if len(all) != maxRuns || len(r.byID) != maxRuns || left != maxEndedWithEvents || r.endedWithEvents != left || all[0].Name != "lives" || newest.Stream == nil {
+		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.endedWithEvents)
 	}
 	jobs = slices.DeleteFunc(jobs, func(id core.JobID) bool { return table.StreamOf(id) == nil })
-	if len(jobs) != maxStories+1 {
+	if len(jobs) != maxEndedWithEvents+1 {
 		t.Errorf("the table remembers the jobs of %d", len(jobs))
 	}
 }

@@ -85,20 +85,20 @@ func (k *Run) TaskLine(ctx context.Context, number uint64, ask func(context.Cont
 	case k.Stream == nil:
 		return "", &control.Error{
 			Status: http.StatusNotFound, Message: fmt.Sprintf("%s has finished, and this node no longer has the events of its task %d", k.ID, number),
-			Reason: control.ReasonNotFound, Hint: fmt.Sprintf("a node keeps the events of its last %d runs", maxStories),
+			Reason: control.ReasonNotFound, Hint: fmt.Sprintf("a node keeps the events of its last %d runs", maxEndedWithEvents),
 		}
 	case number > tasks:
-		return "", noTask(k, tasks, number)
+		return "", noTaskError(k, tasks, number)
 	case k.report.Command(number-1) != "":
 		return k.report.Command(number - 1), nil
 	case k.Ended == nil:
-		return cmp.Or(lineOf(k.Stream, number-1), k.Runs), nil
+		return cmp.Or(commandLine(k.Stream, number-1), k.Runs), nil
 	}
 	return k.Runs, nil
 }
 
-// lineOf is what a task of a run executes; "" if the run does not say.
-func lineOf(job *home.Stream, index uint64) string {
+// commandLine is what a task of a run executes; "" if the run does not say.
+func commandLine(job *home.Stream, index uint64) string {
 	body, err := job.Describe(index)
 	if err != nil {
 		return ""
@@ -106,7 +106,7 @@ func lineOf(job *home.Stream, index uint64) string {
 	return command.Show(body)
 }
 
-func noTask(k *Run, tasks, number uint64) error {
+func noTaskError(k *Run, tasks, number uint64) error {
 	has, yet := "no tasks", ""
 	if tasks > 0 {
 		has = fmt.Sprintf("tasks 1 to %d", tasks)

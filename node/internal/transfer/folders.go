@@ -34,42 +34,42 @@ import (
 const filesProtocol protocol.ID = "/filch/files/1"
 
 const (
-	// runPatience is how long a run may take to be ready for the next stream.
-	runPatience = 5 * time.Second
-	// keyPatience is how long a peer or run may take to say its key.
-	keyPatience = 5 * time.Second
+	// handoverTimeout is how long a run may take to be ready for the next stream.
+	handoverTimeout = 5 * time.Second
+	// keyReadTimeout is how long a peer or run may take to say its key.
+	keyReadTimeout = 5 * time.Second
 )
 
-// handovers pass streams of peers to the runs whose folders they are about.
-type handovers struct {
-	mu sync.Mutex
-	by map[carry.Key]*handover
+// handoverTable pass streams of peers to the runs whose folders they are about.
+type handoverTable struct {
+	mu    sync.Mutex
+	byKey map[carry.Key]*handover
 
-	moved movedBytes
+	traffic byteCounters
 }
 
 type handover struct {
 	streams chan io.ReadWriteCloser
-	users   int // that wait at it; guarded by handovers.mu
+	refs    int // that wait at it; guarded by handovers.mu
 }
 
-// at returns the place of a key. The caller leaves it.
-func (h *handovers) at(key carry.Key) (x *handover, leave func()) {
+// acquire returns the place of a key. The caller leaves it.
+func (h *handoverTable) acquire(key carry.Key) (x *handover, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.by == nil {
-		h.by = make(map[carry.Key]*handover)
+	if h.byKey == nil {
+		h.byKey = make(map[carry.Key]*handover)
 	}
-	if x = h.by[key]; x == nil {
+	if x = h.byKey[key]; x == nil {
 		x = &handover{streams: make(chan io.ReadWriteCloser)}
-		h.by[key] = x
+		h.byKey[key] = x
 	}
-	x.users++
+	x.refs++
 	return x, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if x.users--; x.users == 0 {
-			delete(h.by, key)
+		if x.refs--; x.refs == 0 {
+			delete(h.byKey, key)
 		}
 	}
 }
@@ -79,12 +79,12 @@ func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	var key carry.Key
-	_ = conn.SetReadDeadline(time.Now().Add(keyPatience))
+	_ = conn.SetReadDeadline(time.Now().Add(keyReadTimeout))
 	if _, err := io.ReadFull(conn, key[:]); err != nil {
 		return err
 	}
 	_ = conn.SetReadDeadline(time.Time{})
-	at, leave := t.handovers.at(key)
+	at, leave := t.handovers.acquire(key)
 	gone := make(chan error, 1)
 	go func() { // the run answers only, so all that can come is its end
 		_, err := conn.Read(make([]byte, 1))
@@ -99,7 +99,7 @@ func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 			return err
 		}
 		_ = conn.SetReadDeadline(time.Time{})
-		join(conn, s)
+		proxy(conn, s)
 		return nil
 	case err := <-gone:
 		leave()
@@ -110,8 +110,8 @@ func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 	}
 }
 
-// join passes on what two sides say until one of them has ended.
-func join(a, b io.ReadWriteCloser) {
+// proxy passes on what two sides say until one of them has ended.
+func proxy(a, b io.ReadWriteCloser) {
 	done := make(chan struct{}, 2)
 	for _, way := range [][2]io.ReadWriteCloser{{a, b}, {b, a}} {
 		go func() {
@@ -131,21 +131,21 @@ func (t *Transfers) Serve(ctx context.Context) error {
 	defer t.node.Network.HandleStreams(piecesProtocol, nil)
 	t.node.Network.HandleStreams(filesProtocol, func(s gossip.Stream) {
 		var key carry.Key
-		_ = s.SetReadDeadline(time.Now().Add(keyPatience))
+		_ = s.SetReadDeadline(time.Now().Add(keyReadTimeout))
 		if _, err := io.ReadFull(s, key[:]); err != nil {
 			s.Reset()
 			return
 		}
 		_ = s.SetReadDeadline(time.Time{})
-		files := t.filesTo(s)
+		files := t.meteredStream(s)
 		if folder := t.node.Folder(key); folder != nil {
 			_ = folder.Serve(files) // until the peer has all, or the job has ended
 			files.Close()
 			return
 		}
-		at, leave := t.handovers.at(key)
+		at, leave := t.handovers.acquire(key)
 		defer leave()
-		late := time.NewTimer(runPatience)
+		late := time.NewTimer(handoverTimeout)
 		defer late.Stop()
 		select {
 		case at.streams <- files:
@@ -163,40 +163,40 @@ func (t *Transfers) Serve(ctx context.Context) error {
 // A filesStream ends both ways with Close, and is counted.
 type filesStream struct {
 	gossip.Stream
-	moved *movedBytes
-	line  *fileLine // nil: the peer sends the files
+	traffic *byteCounters
+	meter   *speedMeter // nil: the peer sends the files
 }
 
-// movedBytes counts what was sent and received about files.
-type movedBytes struct{ in, out atomic.Uint64 }
+// byteCounters counts what was sent and received about files.
+type byteCounters struct{ in, out atomic.Uint64 }
 
-// filesTo is for a stream on which a peer asks for files.
-func (t *Transfers) filesTo(s gossip.Stream) filesStream {
+// meteredStream is for a stream on which a peer asks for files.
+func (t *Transfers) meteredStream(s gossip.Stream) filesStream {
 	to := core.PeerID(s.Peer().String())
-	return filesStream{s, &t.handovers.moved, &fileLine{tell: func(bytes int64, took time.Duration) {
+	return filesStream{s, &t.handovers.traffic, &speedMeter{report: func(bytes int64, took time.Duration) {
 		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // which fails when the node ends
 	}}}
 }
 
 func (s filesStream) Close() error {
-	if s.line != nil {
-		s.line.end()
+	if s.meter != nil {
+		s.meter.flush()
 	}
 	return s.Reset()
 }
 
 func (s filesStream) Read(b []byte) (int, error) {
 	size, err := s.Stream.Read(b)
-	s.moved.in.Add(uint64(size))
+	s.traffic.in.Add(uint64(size))
 	return size, err
 }
 
 func (s filesStream) Write(b []byte) (int, error) {
 	from := time.Now()
 	size, err := s.Stream.Write(b)
-	s.moved.out.Add(uint64(size))
-	if s.line != nil {
-		s.line.wrote(size, from, time.Now())
+	s.traffic.out.Add(uint64(size))
+	if s.meter != nil {
+		s.meter.recordWrite(size, from, time.Now())
 	}
 	return size, err
 }
@@ -204,7 +204,7 @@ func (s filesStream) Write(b []byte) (int, error) {
 // dialFiles opens a stream to the folder of a key.
 func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (io.ReadWriteCloser, error) {
 	if home == t.node.ID { // a job of its own with files of another machine
-		return t.ownFiles(key)
+		return t.dialLocalFiles(key)
 	}
 	if t.node.Network == nil {
 		return nil, apierr.ErrStandalone
@@ -221,25 +221,25 @@ func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (
 		s.Reset()
 		return nil, err
 	}
-	return filesStream{Stream: s, moved: &t.handovers.moved}, nil
+	return filesStream{Stream: s, traffic: &t.handovers.traffic}, nil
 }
 
-// ownFiles is dialFiles for a folder of this node.
-func (t *Transfers) ownFiles(key carry.Key) (io.ReadWriteCloser, error) {
+// dialLocalFiles is dialFiles for a folder of this node.
+func (t *Transfers) dialLocalFiles(key carry.Key) (io.ReadWriteCloser, error) {
 	folder := t.node.Folder(key)
 	if folder == nil {
 		return nil, errors.New("this node no longer has the job's files")
 	}
 	here, there := net.Pipe()
-	t.serving.Go(func() {
+	t.localServers.Go(func() {
 		_ = folder.Serve(there) // until commands, or those that may follow, need no more
 		there.Close()
 	})
 	return here, nil
 }
 
-// fetchNear is for carry.Sandboxes.
-func (t *Transfers) fetchNear(ctx context.Context, home string, key carry.Key, f store.File, others []string) {
+// fetchFromNearby is for carry.Sandboxes.
+func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.Key, f store.File, others []string) {
 	if t.node.Network == nil {
 		return
 	}
@@ -249,8 +249,8 @@ func (t *Transfers) fetchNear(ctx context.Context, home string, key carry.Key, f
 	}
 	near := slices.DeleteFunc(slices.Clone(others), func(id string) bool {
 		m, ok := at[id]
-		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || !t.reached.Can(ctx, id, func() error {
-			ctx, cancel := context.WithTimeout(ctx, reachPatience)
+		return !ok || m.State != gossipcore.Alive || isFarther(m, at[home]) || !t.reachability.Can(ctx, id, func() error {
+			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 			defer cancel()
 			s, err := t.dialPieces(ctx, id)
 			if err == nil {
@@ -267,15 +267,15 @@ func (t *Transfers) fetchNear(ctx context.Context, home string, key carry.Key, f
 // A Reachability knows members that take no stream from here: two of them behind address translation have no way to each other. The home sends a file at once that such a
 // member has, too. The zero value is ready, and safe for concurrent use.
 type Reachability struct {
-	mu  sync.Mutex
-	not map[string]time.Time // since when
+	mu       sync.Mutex
+	failedAt map[string]time.Time // since when
 }
 
 const (
-	// reachPatience is how long a member may take to accept a stream before the home is asked instead.
-	reachPatience = 2 * time.Second
-	// reachAgain is after what time such a member is tried again.
-	reachAgain = time.Minute
+	// probeTimeout is how long a member may take to accept a stream before the home is asked instead.
+	probeTimeout = 2 * time.Second
+	// probeRetryDelay is after what time such a member is tried again.
+	probeRetryDelay = time.Minute
 )
 
 // Can reports whether open, which opens a stream to a member, has no error. Of a member that had one a short time ago it does not call open. An error after the end of
@@ -290,13 +290,13 @@ func (r *Reachability) Can(ctx context.Context, member string, open func() error
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if delete(r.not, member); err == nil {
+	if delete(r.failedAt, member); err == nil {
 		return true
 	}
-	if r.not == nil {
-		r.not = make(map[string]time.Time)
+	if r.failedAt == nil {
+		r.failedAt = make(map[string]time.Time)
 	}
-	r.not[member] = time.Now()
+	r.failedAt[member] = time.Now()
 	return false
 }
 
@@ -304,8 +304,8 @@ func (r *Reachability) Can(ctx context.Context, member string, open func() error
 func (r *Reachability) Failed(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	since, failed := r.not[member]
-	return failed && time.Since(since) < reachAgain
+	since, failed := r.failedAt[member]
+	return failed && time.Since(since) < probeRetryDelay
 }
 
 // isFarther reports whether bytes take a longer way from a than from b. Two that are about as far away share the work. Round trips differ by
@@ -320,7 +320,7 @@ func isFarther(a, b gossip.Member) bool {
 // NewSandboxes returns where commands run that have the files of other nodes: below the temporary directory, or, if its file system is not fit for
 // that, in the data directory.
 func (t *Transfers) NewSandboxes() *carry.Sandboxes {
-	s := &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchNear, Notice: func(what string, why error) {
+	s := &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchFromNearby, Notice: func(what string, why error) {
 		t.node.Log.Info(what, "why", why)
 	}, Rooms: []func() (string, func(), error){command.Scratch}}
 	if dir := t.node.Dir; dir != "" {

@@ -70,10 +70,10 @@ func (t *Transfers) dialPieces(ctx context.Context, member string) (gossip.Strea
 }
 
 const (
-	// nearerAsked is how many members are asked for a file before the one that is known to have it, because they are nearer.
-	nearerAsked = 4
-	// othersAsked is how many are asked when that one does not send it.
-	othersAsked = 8
+	// maxNearerSources is how many members are asked for a file before the one that is known to have it, because they are nearer.
+	maxNearerSources = 4
+	// maxFallbackSources is how many are asked when that one does not send it.
+	maxFallbackSources = 8
 )
 
 // SourcesOf returns the members to ask for a file that one of them is known to have: those that are nearer, that one, and some others in case it is gone.
@@ -91,9 +91,9 @@ func (t *Transfers) SourcesOf(known string) []pieces.Member {
 	for _, m := range all {
 		switch {
 		case m.Self || !m.State.Present() || m.ID.String() == known:
-		case m.Level < level && len(nearer) < nearerAsked:
+		case m.Level < level && len(nearer) < maxNearerSources:
 			nearer = append(nearer, m.ID.String())
-		case len(others) < othersAsked:
+		case len(others) < maxFallbackSources:
 			others = append(others, m.ID.String())
 		}
 	}

@@ -32,7 +32,7 @@ func TestAMemberOutOfReachIsAskedOnce(t *testing.T) {
 		if twice() != 0 || asked != 1 {
 			t.Errorf("it was asked %d times", asked)
 		}
-		time.Sleep(reachAgain)
+		time.Sleep(probeRetryDelay)
 		if err = nil; twice() != 2 || asked != 3 {
 			t.Errorf("it is in reach again, and was asked %d times", asked)
 		}

@@ -9,10 +9,10 @@ import (
 func TestALineIsMeasuredWhileItIsBusy(t *testing.T) {
 	var bytes int64
 	var took time.Duration
-	l := fileLine{tell: func(n int64, d time.Duration) { bytes, took = bytes+n, took+d }}
+	l := speedMeter{report: func(n int64, d time.Duration) { bytes, took = bytes+n, took+d }}
 	at := time.Unix(1000, 0)
 	write := func(n int, d time.Duration) {
-		l.wrote(n, at, at.Add(d))
+		l.recordWrite(n, at, at.Add(d))
 		at = at.Add(d)
 	}
 	for range 2 {
@@ -23,7 +23,7 @@ func TestALineIsMeasuredWhileItIsBusy(t *testing.T) {
 		write(1000, 0)
 		at = at.Add(time.Second)
 	}
-	l.end()
+	l.flush()
 	if bytes != 8<<20 || took != 640*time.Millisecond {
 		t.Errorf("%d bytes in %v", bytes, took)
 	}

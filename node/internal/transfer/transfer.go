@@ -32,10 +32,10 @@ type Transfers struct {
 	// Pieces shares the contents of the node's store with other members, and fetches contents from them.
 	Pieces *pieces.Exchange
 
-	node      Config
-	handovers handovers
-	reached   Reachability   // by streams for pieces of files
-	serving   sync.WaitGroup // gives files of this node to commands here
+	node         Config
+	handovers    handoverTable
+	reachability Reachability   // by streams for pieces of files
+	localServers sync.WaitGroup // gives files of this node to commands here
 }
 
 // New returns the Transfers of a node. A node with a network also calls Serve.
@@ -47,8 +47,8 @@ func New(c Config) *Transfers {
 
 // FolderBytes returns how many bytes the node has received and sent on streams about folders.
 func (t *Transfers) FolderBytes() (in, out uint64) {
-	return t.handovers.moved.in.Load(), t.handovers.moved.out.Load()
+	return t.handovers.traffic.in.Load(), t.handovers.traffic.out.Load()
 }
 
 // Wait returns when no folder is being served to a command on this node. The node calls it after its commands have ended.
-func (t *Transfers) Wait() { t.serving.Wait() }
+func (t *Transfers) Wait() { t.localServers.Wait() }

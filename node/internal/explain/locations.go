@@ -10,22 +10,22 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// maxAskedPlaces is how many peers are asked where tasks are. What others have counts as running there.
-const maxAskedPlaces = 64
+// maxAskedPeers is how many peers are asked where tasks are. What others have counts as running there.
+const maxAskedPeers = 64
 
-// places is what this node's state machine knows of where the tasks from to to of a job are.
-func (x *Explainer) places(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
+// localPlaces is what this node's state machine knows of where the tasks from to to of a job are.
+func (x *Explainer) localPlaces(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
 	all := []control.Place{}
 	err := x.Ask(ctx, func(c *core.Core) {
 		for _, w := range c.Whereabouts(id, core.Span{Lo: from, Hi: to}) {
 			all = append(all, control.Place{From: w.Tasks.Lo, To: w.Tasks.Hi, NodeID: string(w.Peer), Running: w.Running, FrozenFor: w.Frozen})
 		}
 	})
-	return x.timed(id, all), err
+	return x.addRunTimes(id, all), err
 }
 
-// timed adds for how long commands have run here. A place of several tasks is divided, since their commands run one after the other.
-func (x *Explainer) timed(id core.JobID, all []control.Place) []control.Place {
+// addRunTimes adds for how long commands have run here. A place of several tasks is divided, since their commands run one after the other.
+func (x *Explainer) addRunTimes(id core.JobID, all []control.Place) []control.Place {
 	self := x.ID
 	timed := make([]control.Place, 0, len(all))
 	for _, p := range all {
@@ -51,9 +51,9 @@ func (x *Explainer) timed(id core.JobID, all []control.Place) []control.Place {
 // FindTasks returns where the tasks from to to of a job of this node are. A peer that has some of them is asked, since it
 // alone knows whether they run there, wait, or were lent on. If it does not answer in time they count as running there.
 func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
-	ctx, cancel := context.WithTimeout(ctx, heldPatience)
+	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 	defer cancel()
-	open, err := x.places(ctx, id, from, to)
+	open, err := x.localPlaces(ctx, id, from, to)
 	if err != nil {
 		return nil
 	}
@@ -93,13 +93,13 @@ func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.
 	var next []string
 	for _, p := range open {
 		if _, asked := answers[p.NodeID]; !asked {
-			if answers[p.NodeID] = nil; len(answers) <= maxAskedPlaces && x.Peers != nil {
+			if answers[p.NodeID] = nil; len(answers) <= maxAskedPeers && x.Peers != nil {
 				next = append(next, p.NodeID)
 			}
 		}
 	}
 	found := make([][]control.Place, len(next))
-	control.AtOnce(len(next), maxAskedPlaces, func(i int) {
+	control.AtOnce(len(next), maxAskedPeers, func(i int) {
 		if a, err := x.askPeer(ctx, core.PeerID(next[i]), control.Explaining{Task: task, Held: true, To: to}); err == nil {
 			found[i] = a.Places
 		}
