@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// From turns an error of the Go API into one of the control API.
+// From converts an error of the Go API to a *control.Error with a suitable status, reason and hint.
 func From(err error) error {
 	var refusal *fit.Refusal
 	switch {
@@ -35,10 +35,10 @@ func Refused(message, hint string) error {
 	return &control.Error{Status: http.StatusConflict, Message: message, Reason: control.ReasonRefused, Hint: hint}
 }
 
-// Clip shortens a text from a request, so that an error can repeat it.
+// Clip shortens a string from a request, so that an error message can quote it.
 func Clip(s string) string { return task.Clip(s, 60) }
 
-// Private returns the refusal to tell more about a private job or run. node is the name of its home node.
+// Private returns the error for a request for details of a private job or run. node is the name of its home node.
 func Private(what, node string) error {
 	return &control.Error{
 		Status: http.StatusForbidden, Message: what + " is private: other users and nodes can see only its name and how many tasks have finished", Reason: control.ReasonForbidden,
@@ -49,5 +49,5 @@ func Private(what, node string) error {
 // ErrStandalone is the error of a standalone node that is asked to reach another node.
 var ErrStandalone = errors.New("this node runs standalone, without a network connection to other nodes")
 
-// ErrNoJobID tells a user how jobs are named.
+// ErrNoJobID is the error for a malformed job ID. Its message explains the format.
 var ErrNoJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")

@@ -13,15 +13,15 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// MaxLine is how many bytes of a command or name an answer shows.
+// MaxLine is how many bytes of a command or name an API answer shows.
 const MaxLine = 120
 
-// TaskState is how a task has ended, in the API's words.
+// TaskState returns the API's name for the final state of a task, or "" if s is not final.
 func TaskState(s task.State) string {
 	return map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}[s]
 }
 
-// TimeLeft returns an estimate as the API has it.
+// TimeLeft converts an estimate of the remaining time to the API's likely value and range. Both are nil if ok is false.
 func TimeLeft(l home.Left, ok bool) (*float64, *[2]float64) {
 	if !ok {
 		return nil, nil
@@ -46,7 +46,7 @@ func NameAmong(all []control.Member, id string) string {
 	return all[i].Name
 }
 
-// ListSome joins the first few names with commas, and says how many more there are.
+// ListSome joins the first five names with commas, and appends the number of remaining names.
 func ListSome(names []string) string {
 	const maxNames = 5
 	if len(names) > maxNames {
@@ -55,7 +55,8 @@ func ListSome(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// WithCompetitor puts a job's competitor in front of the other reasons why its tasks wait, if there are any.
+// WithCompetitor prepends the message about a competing job from share to the reasons why a job's tasks wait. It adds
+// nothing if reasons is empty.
 func WithCompetitor(share *control.Share, reasons []string) []string {
 	if share.Waits() == "" || len(reasons) == 0 {
 		return reasons
@@ -63,20 +64,21 @@ func WithCompetitor(share *control.Share, reasons []string) []string {
 	return append([]string{share.Waits()}, reasons...)
 }
 
-// ByClock is when something happened in this process, as the clock has it now: many machines boot with a wrong one, and ages are
-// counted from what is told here.
+// ByClock converts a time that this process recorded to the current wall clock. Many machines boot with a wrong clock
+// that is corrected later, and clients compute ages from the times in API answers.
 func ByClock(at time.Time) time.Time { return adjustForClockChange(time.Since(at), at, time.Now()) }
 
-// adjustForClockChange is the time so long before now, which is at unless the clock was set meanwhile.
+// adjustForClockChange returns the time that lies age before now. That is at, unless the wall clock has been changed by
+// a second or more since then.
 func adjustForClockChange(age time.Duration, at, now time.Time) time.Time {
 	set := now.Add(-age).Round(0)
 	if set.Sub(at.Round(0)).Abs() < time.Second {
-		return at // to the nanosecond the same each time
+		return at // avoid jitter, so that repeated answers are identical
 	}
 	return set.Round(time.Second)
 }
 
-// ParseSeq reads START.NUMBER.
+// ParseSeq parses the START.NUMBER part of a job ID, and returns it in the form of core.JobID.Seq.
 func ParseSeq(s string) (seq uint64, ok bool) {
 	start, number, ok := strings.Cut(s, ".")
 	inc, bad1 := strconv.ParseUint(start, 10, 32)
@@ -84,7 +86,8 @@ func ParseSeq(s string) (seq uint64, ok bool) {
 	return inc<<32 | num, ok && bad1 == nil && bad2 == nil
 }
 
-// HeaderOf returns what the commands of a job have in common; nil: it has none.
+// HeaderOf returns the header that all commands of a job share. It returns nil if the job does not run commands, or if
+// the header cannot be decoded.
 func HeaderOf(j *home.Job) *command.Header {
 	if j.Kind != task.KindProc {
 		return nil
@@ -96,7 +99,7 @@ func HeaderOf(j *home.Job) *command.Header {
 	return &h
 }
 
-// CarriedBy returns what a job carries; nil: nothing.
+// CarriedBy returns the description of a job's carried files, or nil if the job was not submitted with --carry.
 func CarriedBy(j *home.Job) *command.Carry {
 	if h := HeaderOf(j); h != nil {
 		return h.Carry

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestAgesAreRightAfterTheClockWasSet, as a machine does that boots with the time of its last shutdown.
+// TestAgesAreRightAfterTheClockWasSet covers a machine that boots with the time of its last shutdown, and corrects its
+// clock later.
 func TestAgesAreRightAfterTheClockWasSet(t *testing.T) {
 	boot := time.Date(1970, 1, 1, 0, 0, 5, 1, time.UTC)
 	if got := adjustForClockChange(time.Minute, boot, boot.Add(time.Minute+time.Millisecond)); got != boot {

@@ -8,9 +8,10 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// Private jobs and runs are reduced to their names and counts for other users and nodes. control.Private in place of a program's name marks them.
+// Other users and nodes see only the name and task counts of a private job or run. A job is private if it has
+// control.Private in place of its program's name.
 
-// HidesJob reports whether a request gets only the name and counts of a job.
+// HidesJob reports whether the request with the context ctx may see only the name and counts of a job.
 func HidesJob(ctx context.Context, j *home.Job) bool {
 	if j.Name != control.Private {
 		return false
@@ -19,7 +20,7 @@ func HidesJob(ctx context.Context, j *home.Job) bool {
 	return err != nil || !control.SeesPrivate(ctx, h.By)
 }
 
-// Redact returns what a request gets of the view of a job.
+// Redact returns v, reduced to its name and counts if the job is hidden from the request.
 func Redact(ctx context.Context, j *home.Job, v control.Job) control.Job {
 	if !HidesJob(ctx, j) {
 		return v
@@ -27,7 +28,7 @@ func Redact(ctx context.Context, j *home.Job, v control.Job) control.Job {
 	return NameAndCounts(v)
 }
 
-// NameAndCounts returns what all may see of a private job.
+// NameAndCounts returns the fields of v that are visible to all users even if the job is private.
 func NameAndCounts(v control.Job) control.Job {
 	return control.Job{
 		ID: v.ID, Name: v.Name, Runs: v.Runs, Kind: v.Kind, State: v.State, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed, Cancelled: v.Cancelled,

@@ -18,43 +18,44 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Executor runs commands. Runners are made when they are needed: a node that never runs a command opens no
-// file and has no supervisor for them.
+// An Executor runs the commands of a node. It creates runners on demand, so a node that never runs a command opens no
+// files and starts no supervisor for them.
 //
-// Each job that has commands here now has a crew of its own, so that what its commands leave in the background ends with the
-// last of them: an orphan tells no more than which supervisor it is below. A crew without work takes the next job; of those only
-// maxIdleCrews stay, because each has a supervisor, a process of its own.
+// Each job with running commands has its own crew, so that the job's background processes can be killed when its last
+// command ends. This needs a supervisor per job, because an orphaned process can be traced only to its supervisor. An
+// idle crew is reused for the next job. At most maxIdleCrews are retained, because each supervisor is a process.
 type Executor struct {
 	Log         *slog.Logger
-	Name        string // of this node
+	Name        string // the node's name
 	Sandboxes   *carry.Sandboxes
-	Has         []task.Supply // of this node
+	Has         []task.Supply // the node's named resources, such as GPUs
 	Users       *command.Users
-	Confinement *command.Confinement // of commands of others; nil: none
+	Confinement *command.Confinement // restricts commands from other nodes; nil for no restrictions
 	Names       func([]core.PeerID) []string
 	PassOn      command.PassOn
 	Peaks       *peaks.Peaks // nil without a data directory
 
-	retiring sync.WaitGroup // crews that are not in crews any more and end their supervisors
+	retiring sync.WaitGroup // counts the crews that were removed from crews and are still stopping
 
 	mu            sync.Mutex
-	closed        bool                     // guarded by mu, like what follows
-	crews         []*crew                  // one for each job that is here, and idle ones
-	leashes       map[uint64]time.Duration // of the driver; those that are over are forgotten
-	limitsChecked bool                     // the log has what the kernel does not enforce
+	closed        bool                     // guarded by mu, like the fields below
+	crews         []*crew                  // one for each job with running commands, and the idle crews
+	leashes       map[uint64]time.Duration // deadlines by key, as set by Leash, which also removes expired entries
+	limitsChecked bool                     // whether the kernel's support for limits was checked and logged
 }
 
-// maxIdleCrews is how many crews wait for the next job.
+// maxIdleCrews is how many idle crews are retained for later jobs.
 const maxIdleCrews = 4
 
-// A crew runs the commands of one job. The fields below to are guarded by commands.mu.
+// A crew is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu guards job,
+// activePieces and cleaning.
 type crew struct {
 	runner   *proc.Runner
 	executor *command.Executor
 
 	job          core.JobID
-	activePieces int  // pieces that have not ended
-	cleaning     bool // it ends what the job left behind, and takes nothing
+	activePieces int  // pieces that have started and not ended
+	cleaning     bool // the crew is killing the job's leftover processes, and accepts no work
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -76,7 +77,8 @@ func (c *Executor) Start(r steal.Run, end func(steal.End)) {
 	})
 }
 
-// acquireCrew returns the crew of a job for one more run.
+// acquireCrew returns the crew for the job of r, and counts one more active piece. It reuses an idle crew or creates a
+// new one if the job has none.
 func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,8 +109,9 @@ func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 	return w, nil
 }
 
-// releaseCrew is called when a run has ended. After the last one of its job nothing that the job started here is left. The caller
-// calls retire when it has reported the end of the run: that ends the crew if there are enough idle ones.
+// releaseCrew records that a piece has ended. After the job's last piece, it kills all processes that the job left
+// running. The caller must call retire after it has reported the end of the piece. retire stops the crew if there are
+// more than maxIdleCrews idle crews.
 func (c *Executor) releaseCrew(w *crew) (retire func()) {
 	c.mu.Lock()
 	w.cleaning = w.activePieces == 1
@@ -155,7 +158,7 @@ func (c *Executor) Order(p core.Piece, o steal.Order) {
 	}
 }
 
-// Leash implements steal.Executor. What is leashed before the first command counts, too.
+// Leash implements steal.Executor. The deadline also applies to crews that are created later.
 func (c *Executor) Leash(key uint64, until time.Duration) {
 	if key == 0 {
 		return
@@ -173,7 +176,7 @@ func (c *Executor) Leash(key uint64, until time.Duration) {
 	}
 }
 
-// Begun returns the command of a task; nil: it does not run here.
+// Begun returns the command of a task, or nil if it has not started on this node or has ended.
 func (c *Executor) Begun(job core.JobID, index uint64) (b *command.Begun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -185,8 +188,8 @@ func (c *Executor) Begun(job core.JobID, index uint64) (b *command.Begun) {
 	return b
 }
 
-// Waiting returns how many commands of a job wait here for what other programs of this machine have, and for what one
-// of them does.
+// Waiting returns how many commands of a job are waiting for resources that other programs on this machine use, and the
+// reason for one of them.
 func (c *Executor) Waiting(job core.JobID) (n int, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,7 +201,7 @@ func (c *Executor) Waiting(job core.JobID) (n int, why string) {
 	return n, why
 }
 
-// Close ends what runs and what it left behind, and returns when it has ended.
+// Close kills all running commands and their leftover processes, and waits for them to exit.
 func (c *Executor) Close() (err error) {
 	c.mu.Lock()
 	c.closed = true

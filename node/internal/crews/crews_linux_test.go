@@ -36,8 +36,8 @@ func startLine(t *testing.T, c *Executor, dir string, job, index uint64, line st
 	return ended
 }
 
-// What the commands of a job leave in the background ends with the last of them that runs here, and not before, whatever other
-// jobs do.
+// The background processes of a job are killed when its last command on this node ends, and not before, regardless of
+// other jobs.
 func TestLeftoversEndWithTheirJob(t *testing.T) {
 	c := &Executor{Log: slog.New(slog.DiscardHandler)}
 	defer c.Close()
@@ -77,7 +77,7 @@ func TestLeftoversEndWithTheirJob(t *testing.T) {
 	}
 }
 
-// After many jobs at a time few supervisors stay.
+// After many concurrent jobs have ended, only a few supervisors remain.
 func TestFewIdleSupervisorsStay(t *testing.T) {
 	c := &Executor{Log: slog.New(slog.DiscardHandler)}
 	defer c.Close()
@@ -104,7 +104,7 @@ func TestFewIdleSupervisorsStay(t *testing.T) {
 	}
 }
 
-// childProcesses counts the child processes of this one.
+// childProcesses counts the children of the test process.
 func childProcesses(t *testing.T) (n int) {
 	t.Helper()
 	lists, err := filepath.Glob("/proc/self/task/*/children")

@@ -1,3 +1,3 @@
-// Package crews executes the commands of a node. It gives each job a supervisor process of its own, and reuses idle
-// supervisors for later jobs.
+// Package crews executes the commands of a node. It gives each job a crew, which is a runner with its own supervisor
+// process, and reuses idle crews for later jobs.
 package crews

@@ -19,35 +19,35 @@ import (
 	"github.com/filchsched/filch/node/usertext"
 )
 
-// The files of a data directory. Each is written under another name, synced and renamed,
-// so that it is there whole or not at all.
+// These are the files of a data directory. They are replaced atomically, by writing a temporary file, syncing it and
+// renaming it.
 const (
-	fileLock        = "lock"          // locked while a node runs, like the directory itself; contains its process number
+	fileLock        = "lock"          // locked while a node runs, like the directory; contains the process ID
 	fileIdentity    = "identity"      // the node's private key
 	fileSecret      = "secret"        // the cluster's secret
-	fileCordoned    = "cordoned"      // it is there while the node starts nothing
-	fileIncarnation = "incarnation"   // how often a node has started here
-	fileStarts      = "starts"        // the same, in case one of the two is damaged
-	fileToken       = "control-token" // for the control API on TCP
-	fileTaskKey     = "task-key"      // signs what is granted to others
-	PeersFile       = "peers"         // members seen lately; written by the host
-	AcceptedFile    = "accepted"      // the submitted jobs, by name, in case the journal loses some
+	fileCordoned    = "cordoned"      // exists while the node is cordoned
+	fileIncarnation = "incarnation"   // how many times a node has started in this directory
+	fileStarts      = "starts"        // a second copy of that count, in case one file is damaged
+	fileToken       = "control-token" // the bearer token for the control API over TCP
+	fileTaskKey     = "task-key"      // the key that signs grants to other nodes
+	PeersFile       = "peers"         // recently seen members; written by package gossip/host
+	AcceptedFile    = "accepted"      // lists the accepted jobs, to detect if the journal loses any
 )
 
-// maxSmallFileBytes bounds what is read of a file here: each has one line.
+// maxSmallFileBytes limits the size of the files above that have only one line.
 const maxSmallFileBytes = 4 << 10
 
-// ErrInUse is wrapped by the error for a data directory that another node has.
+// ErrInUse is wrapped by the error that Open returns if another node has locked the directory.
 var ErrInUse = errors.New("another node is using this directory")
 
-// A Dir is a data directory that this process has to itself.
+// A Dir is a data directory that this process has locked.
 type Dir struct {
 	Path      string
 	lockFile  *os.File
-	dirHandle *os.File // locked; nil: the file system does not lock folders
+	dirHandle *os.File // the locked directory; nil if the file system cannot lock directories
 }
 
-// Open makes the directory if it is missing and takes it for this process.
+// Open creates the directory if it is missing, and locks it for this process.
 func Open(path string) (*Dir, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -68,20 +68,20 @@ func Open(path string) (*Dir, error) {
 	return d, nil
 }
 
-// acquireLock locks the directory for this process: the folder, since its lock stays when files are deleted, and the file that
-// earlier releases lock.
+// acquireLock takes two locks. It locks the directory itself, because that lock survives the deletion of files. It also
+// locks fileLock, which is the lock that earlier releases use.
 func (d *Dir) acquireLock() (err error) {
 	if d.dirHandle, err = os.Open(d.Path); err != nil {
 		return err
 	}
 	inUse := control.TryLock(d.dirHandle)
-	if inUse != nil && !errors.Is(inUse, control.ErrLocked) { // Windows and NFS lock no folders
+	if inUse != nil && !errors.Is(inUse, control.ErrLocked) { // Windows and NFS cannot lock directories
 		d.dirHandle.Close()
 		d.dirHandle, inUse = nil, nil
 	}
 	flags := os.O_RDWR | os.O_CREATE
 	if inUse != nil {
-		flags = os.O_RDONLY // its owner may have lost the file, and then has no use for another one
+		flags = os.O_RDONLY // do not recreate the lock file if it was deleted under the running node
 	}
 	if d.lockFile, err = os.OpenFile(d.File(fileLock), flags, 0o600); err == nil && inUse == nil {
 		inUse = control.TryLock(d.lockFile)
@@ -98,11 +98,10 @@ func (d *Dir) acquireLock() (err error) {
 	return retryOnFullDisk(d.Path, func() error { return control.WriteOwner(d.lockFile) })
 }
 
-// removeTempFiles removes what a node that was killed while it wrote has left: files under names
-// that were not yet the right ones, some of them with a part of a secret. The directory is
-// this process's alone.
+// removeTempFiles removes the temporary files of a node that was killed while writing. Some may contain part of a
+// secret. No other node can be writing, because this process holds the lock.
 func (d *Dir) removeTempFiles() {
-	entries, _ := os.ReadDir(d.Path) // what cannot be read stays: it does no harm
+	entries, _ := os.ReadDir(d.Path) // leftover files do no harm if the directory cannot be listed
 	for _, entry := range entries {
 		if name, _, isTemp := strings.Cut(entry.Name(), ".new"); isTemp && slices.Contains(replacedFiles, name) {
 			_ = os.Remove(d.File(entry.Name()))
@@ -110,13 +109,14 @@ func (d *Dir) removeTempFiles() {
 	}
 }
 
-// replacedFiles are the files that are replaced by new ones.
+// replacedFiles lists the files that are written through a temporary file.
 var replacedFiles = []string{
 	fileIdentity, fileSecret, fileIncarnation, fileStarts, fileToken, fileTaskKey, PeersFile, fileCordoned, fileRotations, AcceptedFile,
 }
 
-// firstLine returns what a small file says: its first line. A later filch may append lines, which are skipped. A format that this one cannot
-// read has its number in the first line: "format 2". The files of the first release have none.
+// firstLine returns the first line of a small file. It ignores further lines, which later releases may add. It returns
+// an error if the line is a format marker such as "format 2", which denotes an incompatible format. Files of format 1
+// have no marker.
 func firstLine(path string, text []byte) (string, error) {
 	first, _, _ := strings.Cut(strings.TrimSpace(string(text)), "\n")
 	first = strings.TrimSpace(first)
@@ -126,8 +126,8 @@ func firstLine(path string, text []byte) (string, error) {
 	return first, nil
 }
 
-// checkPrivate returns an error if users that are meant to know nothing of a path may read or
-// change it. Windows keeps permissions elsewhere.
+// checkPrivate returns an error if path has any of the forbidden permission bits. It ignores the bits on Windows, which
+// uses access control lists.
 func checkPrivate(path string, forbidden fs.FileMode) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -139,9 +139,9 @@ func checkPrivate(path string, forbidden fs.FileMode) error {
 	return nil
 }
 
-// checkDirOwnership returns an error if other users may change what is in a directory: they could replace the secret's file. That
-// others may list it does no harm, since every secret file in it has mode 0600; volumes and mkdir make such
-// directories.
+// checkDirOwnership returns an error if other users can modify a directory, because they could replace the file with
+// the secret. Other users may list the directory, since every secret file in it has mode 0600. Container volumes and
+// mkdir create such directories by default.
 func checkDirOwnership(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -156,7 +156,8 @@ func checkDirOwnership(path string) error {
 	return nil
 }
 
-// Close gives the directory up. A process that is being forked has the files open for a moment longer.
+// Close unlocks the directory. It unlocks explicitly, because a child process that is being forked briefly holds the
+// files open.
 func (d *Dir) Close() (err error) {
 	for _, f := range []*os.File{d.dirHandle, d.lockFile} {
 		if f != nil {
@@ -170,8 +171,8 @@ func (d *Dir) Close() (err error) {
 // File returns the path of a file in the directory.
 func (d *Dir) File(name string) string { return filepath.Join(d.Path, name) }
 
-// readPrivate returns the contents of a file that only the owner may read. ok is false if there
-// is none.
+// readPrivate returns the contents of a file, and an error if other users can access it. ok is false if the file does
+// not exist.
 func (d *Dir) readPrivate(name string) (text []byte, ok bool, err error) {
 	path := d.File(name)
 	text, err = ReadFile(path, maxSmallFileBytes)
@@ -184,12 +185,13 @@ func (d *Dir) readPrivate(name string) (text []byte, ok bool, err error) {
 	return text, true, checkPrivate(path, 0o077)
 }
 
-// write replaces a file, and returns when it is on the disk.
+// write replaces a file atomically and syncs it to disk.
 func (d *Dir) write(name string, text []byte) error {
 	return retryOnFullDisk(d.Path, func() error { return durable.Replace(d.File(name), bytes.NewReader(text)) })
 }
 
-// retryOnFullDisk writes to a data directory. On a full disk a part of the journal's reserve makes room, so that a node with jobs starts there, too.
+// retryOnFullDisk calls write. If the disk is full, it frees part of the journal's reserved space and tries once more,
+// so that a node with jobs can still start.
 func retryOnFullDisk(dir string, write func() error) error {
 	err := write()
 	if journal.IsFull(err) && journal.GiveUp(filepath.Join(dir, JournalDir)) {
@@ -198,10 +200,10 @@ func retryOnFullDisk(dir string, write func() error) error {
 	return err
 }
 
-// ForgetSecret undoes what a first start with a wrong join string has remembered.
+// ForgetSecret deletes the stored secret. It undoes a first start with a wrong join string.
 func ForgetSecret(dir string) { _ = os.Remove(filepath.Join(dir, fileSecret)) }
 
-// readAtMost reads what r has, which may be at most so many bytes.
+// readAtMost reads r to its end and decodes it as text. It returns an error if r has more than limit bytes.
 func readAtMost(r io.Reader, path string, limit int64) ([]byte, error) {
 	text, err := io.ReadAll(io.LimitReader(r, limit+1))
 	switch {
@@ -216,7 +218,7 @@ func readAtMost(r io.Reader, path string, limit int64) ([]byte, error) {
 // JournalDir is the journal's directory in the data directory.
 const JournalDir = "journal"
 
-// ReadFile reads a whole file that may have at most so many bytes.
+// ReadFile reads a whole text file. It returns an error if the file has more than limit bytes.
 func ReadFile(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

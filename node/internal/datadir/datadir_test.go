@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestADataDirectoryOfTheFirstRelease opens as what it was, also if a later filch has appended to its files; a later format is
-// refused with what to do, and nothing is changed.
+// TestADataDirectoryOfTheFirstRelease checks that such a directory loads with its original state, even if a later
+// release has appended to its files. A later format is refused with a remedy, and nothing is changed.
 func TestADataDirectoryOfTheFirstRelease(t *testing.T) {
 	const id, cluster = "12D3KooWHWMDcknyvo34gNT8sNpSim74tCGJXQcLu1962Tc9Dg9V", "hemwlna6c4vy6k5b"
 	appended := func(string) string { return "since: 2030\n" }
@@ -42,7 +42,7 @@ func TestADataDirectoryOfTheFirstRelease(t *testing.T) {
 	}
 }
 
-// oldDataDir is a copy of testdata/first, which a node of the first release has written, with its files changed.
+// oldDataDir returns a modified copy of testdata/first, which a node of the first release wrote.
 func oldDataDir(t *testing.T, change func(file, text string) string) *Dir {
 	t.Helper()
 	dir := t.TempDir()
@@ -66,8 +66,7 @@ func oldDataDir(t *testing.T, change func(file, text string) string) *Dir {
 	return d
 }
 
-// TestDataDirIsSwept: what was left half written by a node that was killed does not gather,
-// and nothing else is touched.
+// TestDataDirIsSwept checks that Open removes the temporary files of a killed node, and no other files.
 func TestDataDirIsSwept(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a [b]*")
 	if err := os.Mkdir(path, 0o700); err != nil {
@@ -96,8 +95,8 @@ func TestDataDirIsSwept(t *testing.T) {
 	}
 }
 
-// TestDeletedLocksLetNoSecondNodeIn: whatever is deleted in the directory of a node, no other one starts there, and one
-// that has ended gives it up.
+// TestDeletedLocksLetNoSecondNodeIn checks that deleting files from a node's directory does not let a second node start
+// in it, and that closing the directory releases the lock.
 func TestDeletedLocksLetNoSecondNodeIn(t *testing.T) {
 	path := t.TempDir()
 	for _, deleted := range []bool{false, true} {
@@ -119,8 +118,8 @@ func TestDeletedLocksLetNoSecondNodeIn(t *testing.T) {
 	}
 }
 
-// TestStartsAreCountedTwice: no start has the number of an earlier one, whatever one of the two files holds. Without
-// both the number is higher than any count.
+// TestStartsAreCountedTwice checks that an incarnation is never reused, even if one of its two files is damaged.
+// Without either file, the incarnation is higher than any real count.
 func TestStartsAreCountedTwice(t *testing.T) {
 	for what, damage := range map[string]func(path string) error{
 		"deleted": os.Remove,
@@ -155,7 +154,8 @@ func TestStartsAreCountedTwice(t *testing.T) {
 	}
 }
 
-// TestAnEarlierReleaseIsNoticed: it counts its starts in one file only.
+// TestAnEarlierReleaseIsNoticed checks that a start of an earlier release is detected, because it updates only one of
+// the two files.
 func TestAnEarlierReleaseIsNoticed(t *testing.T) {
 	d := oldDataDir(t, func(_, text string) string { return text })
 	for start, older := range []bool{false, false, true, false} {

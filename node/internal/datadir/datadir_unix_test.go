@@ -12,8 +12,8 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// TestDataDir: a node keeps its identity across restarts, and a directory that contradicts the configuration is refused
-// with what to do.
+// TestDataDir checks that a node keeps its identity across restarts, and that a directory that contradicts the
+// configuration is refused with a remedy.
 func TestDataDir(t *testing.T) {
 	open := func(t *testing.T, path string, invited *identity.Secret) (State, error) {
 		t.Helper()
@@ -70,8 +70,8 @@ func TestDataDir(t *testing.T) {
 	}
 }
 
-// TestDataDirOfOthers: a directory that others may only list is taken as it is; one that they
-// may write to, or that another user owns, is refused with what to do.
+// TestDataDirOfOthers checks that a directory is accepted if other users can only list it. If they can write to it, or
+// another user owns it, it is refused with a remedy.
 func TestDataDirOfOthers(t *testing.T) {
 	for mode, says := range map[os.FileMode]string{
 		0o700: "", 0o750: "", 0o755: "", 0o770: "chmod go-w ", 0o702: "chmod go-w ", 0o777: "chmod go-w ",

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// fileOwner returns the owner of a file, and whether that is this process's user, or root, which
-// can change everything anyway.
+// fileOwner returns the owner of a file. trusted is true if that is this process's user, or root, which can change any
+// file anyway.
 func fileOwner(info fs.FileInfo) (uid uint32, trusted bool) {
 	s, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {

@@ -2,5 +2,5 @@ package datadir
 
 import "io/fs"
 
-// fileOwner is not looked at here: Windows keeps permissions elsewhere.
+// fileOwner accepts every file, because Windows uses access control lists, which filch does not check.
 func fileOwner(fs.FileInfo) (uid uint32, trusted bool) { return 0, true }

@@ -9,16 +9,19 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// fileRotations has the older secrets of a cluster beside the present one, and the rotations that led to it. It is missing where the secret was never
-// rotated. fileSecret always has the present secret alone, so that an earlier release can use the directory.
+// fileRotations stores the whole keyring: the current secret, the older secrets, and the rotations between them. It
+// does not exist if the secret was never rotated. fileSecret always contains just the current secret, so that earlier
+// releases can use the directory.
 const fileRotations = "rotations"
 
-// maxRotationsBytes bounds what is read of it, in bytes.
+// maxRotationsBytes limits the size of fileRotations.
 const maxRotationsBytes = 32 << 20
 
-// loadKeyring returns the cluster's secrets: those that are remembered, else the one that was invited with, else a new one. An invitation to
-// another cluster than the remembered one is refused: a node that moves by accident leaves its old cluster's work behind.
-// One with an older secret of the same cluster is as good as the present one for a node that was a member.
+// loadKeyring returns the cluster's stored secrets. If there are none, it stores the secret invited from the join
+// string, or a new secret if invited is nil.
+//
+// It refuses a join string for a different cluster, because a node that moves by accident abandons the work of its old
+// cluster. An existing member may use a join string with an older secret of its own cluster.
 func (d *Dir) loadKeyring(invited *identity.Secret) (*identity.Keyring, error) {
 	text, ok, err := d.readPrivate(fileSecret)
 	if err != nil {
@@ -42,14 +45,14 @@ func (d *Dir) loadKeyring(invited *identity.Secret) (*identity.Keyring, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w; restore it from a backup, or delete it and join the cluster again", d.File(fileSecret), err)
 	}
-	if ring == nil || !ring.Had(s) { // the secret was replaced by another cluster's
+	if ring == nil || !ring.Had(s) { // no rotations, or fileSecret now belongs to another cluster
 		ring = identity.NewKeyring(s)
 	}
 	if invited != nil && !ring.Had(*invited) {
 		return nil, fmt.Errorf("the join string is for cluster %s, but data directory %s belongs to cluster %s: use another --data-dir, or delete %s to move this node to the new cluster",
 			invited.Cluster().ID(), d.Path, ring.Cluster().ID(), d.File(fileSecret))
 	}
-	if !ring.Secret().Equal(s) { // the node ended between the two files
+	if !ring.Secret().Equal(s) { // the node crashed between writing the two files
 		return ring, d.SaveKeyring(ring)
 	}
 	return ring, nil
@@ -73,7 +76,7 @@ func ChangeOver(path string) (end func(joins bool) error, err error) {
 	}, nil
 }
 
-// readRotations reads the file of that name; nil if there is none.
+// readRotations reads fileRotations. It returns nil if the file does not exist.
 func (d *Dir) readRotations() (*identity.Keyring, error) {
 	path := d.File(fileRotations)
 	text, err := ReadFile(path, maxRotationsBytes)
@@ -93,8 +96,8 @@ func (d *Dir) readRotations() (*identity.Keyring, error) {
 	return ring, nil
 }
 
-// SaveKeyring stores a keyring, and returns when it is on the disk. The rotations come first: whichever file a crash
-// leaves old, the node has the present secret when it starts again.
+// SaveKeyring writes a keyring and syncs it to disk. It writes the rotations first, so that after a crash between the
+// two files the node still starts with the current secret.
 func (d *Dir) SaveKeyring(ring *identity.Keyring) error {
 	if len(ring.Rotations()) > 0 {
 		if err := d.write(fileRotations, ring.Marshal()); err != nil {

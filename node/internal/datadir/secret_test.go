@@ -8,8 +8,8 @@ import (
 	"github.com/filchsched/filch/gossip/identity"
 )
 
-// TestADataDirectoryHasTheSecret whichever of its files a crash leaves old; a former join string is as good as the present one; and another cluster's
-// secret makes the rotations void.
+// TestADataDirectoryHasTheSecret checks that the current secret survives a crash between writing its two files, that an
+// older join string is still accepted, and that another cluster's secret invalidates the rotations.
 func TestADataDirectoryHasTheSecret(t *testing.T) {
 	d := oldDataDir(t, func(_, text string) string { return text })
 	old, err := d.loadKeyring(nil)
@@ -31,7 +31,7 @@ func TestADataDirectoryHasTheSecret(t *testing.T) {
 	if err := d.SaveKeyring(ring); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.write(fileSecret, []byte(before.Encode()+"\n")); err != nil { // as if the node had ended between both
+	if err := d.write(fileSecret, []byte(before.Encode()+"\n")); err != nil { // simulate a crash between the two writes
 		t.Fatal(err)
 	}
 	for _, invited := range []*identity.Secret{nil, &before, &next} {

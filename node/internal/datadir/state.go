@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// A State is what a node reads from its data directory when it starts.
+// A State holds the values that a node reads from its data directory when it starts.
 type State struct {
 	Identity    identity.Identity
 	Keyring     *identity.Keyring
@@ -30,8 +30,8 @@ type State struct {
 	AfterOlderRelease bool // the previous process in this directory was of an earlier release
 }
 
-// Load reads the state of the node, creates what is missing, and counts one more start. The secret comes first: a join
-// string for another cluster is refused before anything is made or counted.
+// Load reads the state of the node, creates any missing files, and increments the incarnation. It checks the secret
+// first, so that a join string for another cluster is refused before anything is created or counted.
 func (d *Dir) Load(invited *identity.Secret) (s State, err error) {
 	if s.Fresh, err = d.isMissing(fileSecret); err != nil {
 		return s, err
@@ -49,7 +49,7 @@ func (d *Dir) Load(invited *identity.Secret) (s State, err error) {
 	return s, err
 }
 
-// isMissing reports whether there is no such file.
+// isMissing reports whether the named file does not exist.
 func (d *Dir) isMissing(name string) (bool, error) {
 	_, err := os.Lstat(d.File(name))
 	if errors.Is(err, os.ErrNotExist) {
@@ -58,7 +58,7 @@ func (d *Dir) isMissing(name string) (bool, error) {
 	return false, err
 }
 
-// loadIdentity returns the node's identity; a new one in a directory without.
+// loadIdentity returns the node's identity, and creates one if the directory has none.
 func (d *Dir) loadIdentity() (identity.Identity, error) {
 	text, ok, err := d.readPrivate(fileIdentity)
 	if err != nil {
@@ -72,7 +72,7 @@ func (d *Dir) loadIdentity() (identity.Identity, error) {
 		}
 		return id, nil
 	}
-	if d.isNew() { // the count is there first: a node that lacks it jumps ahead
+	if d.isNew() { // write the count first, because an identity without a count makes the incarnation jump ahead
 		if err := d.write(fileIncarnation, []byte("0\n")); err != nil {
 			return identity.Identity{}, err
 		}
@@ -81,7 +81,7 @@ func (d *Dir) loadIdentity() (identity.Identity, error) {
 	return id, d.write(fileIdentity, id.Marshal())
 }
 
-// isNew reports whether no node has started here.
+// isNew reports whether no node has ever started in this directory.
 func (d *Dir) isNew() bool {
 	return !slices.ContainsFunc([]string{fileIdentity, fileIncarnation, fileStarts, JournalDir}, func(name string) bool {
 		lacks, err := d.isMissing(name)
@@ -89,11 +89,11 @@ func (d *Dir) isNew() bool {
 	})
 }
 
-// nextIncarnation counts one more start, and returns when that is on the disk. What this number fences must never see
-// it twice, and jobs have it in their names. So there are two files with it, of which the higher number counts, and
-// without either the node jumps to a number that no count reaches.
+// nextIncarnation increments the incarnation and syncs it to disk. An incarnation must never be reused, because it
+// fences off old attempts and is part of job IDs. So it is stored in two files, and the higher number wins. If neither
+// file has a valid number, the node uses the Unix time, which no real count reaches.
 //
-// older reports that the last process here was of a release that does not write the second file.
+// older reports whether the previous process was of a release that does not write the second file.
 func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	last, known := uint64(0), false
 	for _, name := range []string{fileIncarnation, fileStarts} {
@@ -117,14 +117,13 @@ func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	return next, older, err
 }
 
-// RaiseIncarnation counts one more start than the given number, and returns when that is on
-// the disk.
+// RaiseIncarnation sets the incarnation to above+1, syncs it to disk, and returns it.
 func (d *Dir) RaiseIncarnation(above uint64) (uint64, error) {
 	text := []byte(strconv.FormatUint(above+1, 10) + "\n")
 	return above + 1, errors.Join(d.write(fileStarts, text), d.write(fileIncarnation, text))
 }
 
-// ControlToken returns the bearer token for the control API on TCP, made when first asked for.
+// ControlToken returns the bearer token for the control API over TCP. It creates the token on first use.
 func (d *Dir) ControlToken() (string, error) {
 	text, ok, err := d.readPrivate(fileToken)
 	if err != nil {
@@ -141,8 +140,8 @@ func (d *Dir) ControlToken() (string, error) {
 	return t, d.write(fileToken, []byte(t+"\n"))
 }
 
-// loadTaskKey returns the key under which this node's grants are signed, made when first asked
-// for. Outcomes of what an earlier start granted are believed by it.
+// loadTaskKey returns the key that signs this node's grants, and creates it on first use. The key lets the node verify
+// outcomes of tasks that it granted before a restart.
 func (d *Dir) loadTaskKey() (key [32]byte, err error) {
 	text, ok, err := d.readPrivate(fileTaskKey)
 	if err != nil {
@@ -164,8 +163,9 @@ func (d *Dir) loadTaskKey() (key [32]byte, err error) {
 	return key, nil
 }
 
-// clockIncarnations numbers the lives of nodes that have an identity and no disk: a peer that comes back has to have a higher number
-// than before. Seconds fit into the 32 bits that a number has, until 2106.
+// clockIncarnations generates incarnations for nodes that have an identity but no stored count. A node that restarts
+// needs a higher incarnation than before, so the Unix time in seconds is used. It fits into the 32 bits of an
+// incarnation until 2106.
 var clockIncarnations clockCounter
 
 type clockCounter struct {
@@ -192,7 +192,7 @@ func ResetIdentityCommand(dir string) string {
 	return strings.Join(remove, " ")
 }
 
-// shellQuote quotes a path for a shell, where it needs that.
+// shellQuote quotes a path for a POSIX shell if it contains special characters.
 func shellQuote(path string) string {
 	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
 		return path

@@ -1,5 +1,6 @@
-// Package explain finds out where a task is and what has happened to it.
+// Package explain finds out where a task is and what has happened to it, for filch explain.
 //
-// The home node of the task gives its own account, and asks each node that has held the task for another one. Package story
-// puts the accounts into words. A node that is asked about another node's task passes the question to that task's home node.
+// An account is one node's record of the events of a task. The task's home node gives its own account, and collects one
+// from each node that has held the task. Package story puts the accounts into words. A node that is asked about another
+// node's task forwards the question to that task's home node.
 package explain

@@ -22,13 +22,13 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Limits of it. An account has at most some thousand lines.
+// These limits bound the work for one explanation. An account has at most a few thousand lines.
 const (
-	maxConcurrentAnswers  = 8           // that this node answers; more are told to ask again
-	maxExplainedPeers     = 32          // in an answer
-	maxAccounts           = 16          // of others that had a task
-	holderTimeout         = time.Second // for those: one that is gone is no reason to wait for long
-	maxSearchedMembers    = 256         // members that are asked for a run
+	maxConcurrentAnswers  = 8           // requests from peers; further peers have to retry
+	maxExplainedPeers     = 32          // peers that one explanation describes
+	maxAccounts           = 16          // nodes that are asked for an account
+	holderTimeout         = time.Second // short, so that a departed holder does not delay the answer
+	maxSearchedMembers    = 256         // members that are asked when searching for a run
 	maxConcurrentSearches = 16
 )
 
@@ -56,7 +56,8 @@ type Explainer struct {
 	Share    func(context.Context, []control.Member, core.JobID) *control.Share
 }
 
-// Explain returns what happened to a task, JOB/INDEX, and why, wherever it was submitted.
+// Explain returns what happened to a task and why, whichever node is its home. which is JOB/INDEX, RUN/NUMBER or
+// NODE/RUN/NUMBER.
 func (x *Explainer) Explain(ctx context.Context, which string) (control.Explanation, error) {
 	t, err := x.parseTask(which)
 	if err != nil {
@@ -80,7 +81,7 @@ func (x *Explainer) Explain(ctx context.Context, which string) (control.Explanat
 	return x.searchRun(ctx, t)
 }
 
-// noRunPrefix begins the answer of a node that knows no run of a name.
+// noRunPrefix begins the error message for an unknown run. searchRun recognizes the error by this prefix.
 const noRunPrefix = "no run is called"
 
 func noRunError(name, where string) error {
@@ -90,7 +91,7 @@ func noRunError(name, where string) error {
 	}
 }
 
-// explainLocalJob is the story of a task of this node's.
+// explainLocalJob explains a task of a job that has its home on this node.
 func (x *Explainer) explainLocalJob(ctx context.Context, id core.JobID, index uint64) (control.Explanation, error) {
 	e := control.Explanation{Task: fmt.Sprintf("%v/%d", id, index), Home: x.Name, State: control.TaskWaiting}
 	name, kind, ok := x.Table.Owns(id)
@@ -123,7 +124,8 @@ func (x *Explainer) explainLocalJob(ctx context.Context, id core.JobID, index ui
 	return e, err
 }
 
-// localAccount is what this node's state machine knows of a task, whosever it is.
+// localAccount returns this node's account of a task and the task's state, whichever node is its home. If fromOne is
+// true, tasks are numbered from 1, as in a run.
 func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint64, fromOne bool) (
 	a control.Account, state string, err error,
 ) {
@@ -161,8 +163,8 @@ func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint6
 	return story.Of(self, &s, c), story.State(&s), nil
 }
 
-// addAccounts adds the accounts of this node and of those that had the task from it, and puts all into words
-// for people: names of nodes, and what is known of these.
+// addAccounts completes e with the accounts of this node and of the task's holders. It then replaces node IDs with
+// names, describes the nodes that are mentioned, and renders the accounts as text.
 func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id core.JobID, index uint64) error {
 	own, state, err := x.localAccount(ctx, id, index, e.Run != nil)
 	if err != nil {
@@ -185,7 +187,7 @@ func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id 
 		e.State = state
 	}
 	if e.State == control.TaskWaiting {
-		_ = x.Ask(ctx, func(c *core.Core) { e.NotBegun = c.WaitsToBegin(id) }) // the story is complete without it
+		_ = x.Ask(ctx, func(c *core.Core) { e.NotBegun = c.WaitsToBegin(id) }) // this detail is optional
 	}
 	all := x.Members()
 	x.addUnableNodes(ctx, e, id, all)
@@ -210,7 +212,7 @@ func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id 
 	return nil
 }
 
-// reportsRunning reports whether an account says that the task runs.
+// reportsRunning reports whether the task is running according to an account.
 func reportsRunning(a control.Account) bool {
 	return slices.ContainsFunc(a.Holders, func(h control.Holder) bool { return h.State == "running" || h.State == "started" })
 }
@@ -222,7 +224,7 @@ func mentionsNode(a *control.Account, id string) bool {
 		slices.ContainsFunc(a.Refusals, func(r control.Refusal) bool { return r.NodeID == id })
 }
 
-// explainRun is the story of a task of a run that this node knows: of its input of that number.
+// explainRun explains a task of a run on this node. number counts the run's inputs from 1.
 func (x *Explainer) explainRun(ctx context.Context, k *runlist.Run, number uint64) (control.Explanation, error) {
 	run := k.View(x.Name, x.ID)
 	e := control.Explanation{
@@ -239,7 +241,7 @@ func (x *Explainer) explainRun(ctx context.Context, k *runlist.Run, number uint6
 	return e, x.addAccounts(ctx, &e, k.Stream.ID, number-1)
 }
 
-// addUnableNodes adds what keeps idle nodes from a task that waits.
+// addUnableNodes adds to e the reasons why idle nodes cannot take a waiting task.
 func (x *Explainer) addUnableNodes(ctx context.Context, e *control.Explanation, id core.JobID, members []control.Member) {
 	e.Unable = []control.Unable{}
 	if e.State != control.TaskWaiting {

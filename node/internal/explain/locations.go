@@ -10,10 +10,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// maxAskedPeers is how many peers are asked where tasks are. What others have counts as running there.
+// maxAskedPeers limits how many peers FindTasks queries. Tasks that further peers hold are assumed to be running.
 const maxAskedPeers = 64
 
-// localPlaces is what this node's state machine knows of where the tasks from to to of a job are.
+// localPlaces returns the locations of a job's tasks with indices in [from, to), as far as this node's scheduler knows
+// them.
 func (x *Explainer) localPlaces(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
 	all := []control.Place{}
 	err := x.Ask(ctx, func(c *core.Core) {
@@ -24,7 +25,8 @@ func (x *Explainer) localPlaces(ctx context.Context, id core.JobID, from, to uin
 	return x.addRunTimes(id, all), err
 }
 
-// addRunTimes adds for how long commands have run here. A place of several tasks is divided, since their commands run one after the other.
+// addRunTimes adds how long each command on this node has been running. It splits a place with several tasks, because
+// their commands run one after another.
 func (x *Explainer) addRunTimes(id core.JobID, all []control.Place) []control.Place {
 	self := x.ID
 	timed := make([]control.Place, 0, len(all))
@@ -48,8 +50,9 @@ func (x *Explainer) addRunTimes(id core.JobID, all []control.Place) []control.Pl
 	return timed
 }
 
-// FindTasks returns where the tasks from to to of a job of this node are. A peer that has some of them is asked, since it
-// alone knows whether they run there, wait, or were lent on. If it does not answer in time they count as running there.
+// FindTasks returns the locations of the tasks with indices in [from, to) of one of this node's jobs. It queries each
+// holder, because only the holder knows whether its tasks are running, are queued, or were granted to another node. If
+// a holder does not answer in time, its tasks are assumed to be running.
 func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
 	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 	defer cancel()
@@ -75,7 +78,7 @@ func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint6
 					if q.From, q.To = max(q.From, p.From), min(q.To, p.To); q.From >= q.To {
 						continue
 					}
-					if _, asked := answers[q.NodeID]; asked { // also where two nodes name each other
+					if _, asked := answers[q.NodeID]; asked { // this also stops a cycle of nodes that name each other
 						found = append(found, q)
 					} else {
 						further = append(further, q)
@@ -88,7 +91,8 @@ func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint6
 	return found
 }
 
-// askPlaces adds the answers of the nodes in open that were not asked before; that of a node that does not answer is nil.
+// askPlaces queries the nodes in open that have not been queried yet, and adds their replies to answers. The entry is
+// nil for a node that does not answer.
 func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
 	var next []string
 	for _, p := range open {
@@ -109,7 +113,7 @@ func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.
 	}
 }
 
-// MarkRunning marks those tasks of a page that run, and says where.
+// MarkRunning changes the state of the tasks in page that are running, and sets their host and run time.
 func (x *Explainer) MarkRunning(ctx context.Context, id core.JobID, page []control.Task) {
 	var first, last *control.Task
 	for k := range page {

@@ -16,8 +16,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// askHolders requests the accounts of the nodes that had the task, and of those that had it from them. It leaves out a
-// node that does not answer in time.
+// askHolders adds the accounts of the nodes that have held the task, following the chain of grants from node to node.
+// It omits any node that does not answer in time.
 func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task string) {
 	if x.Peers == nil {
 		return
@@ -47,14 +47,14 @@ func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task
 		})
 		for k, a := range answers {
 			if a != nil && !story.Empty(a) {
-				a.ByID, a.Home = next[k], false // whatever it says it is
+				a.ByID, a.Home = next[k], false // do not trust the peer's claims about its identity
 				e.Accounts = append(e.Accounts, *a)
 			}
 		}
 	}
 }
 
-// askPeer asks a member.
+// askPeer sends one question to a member and returns its answer.
 func (x *Explainer) askPeer(ctx context.Context, to core.PeerID, q control.Explaining) (a control.Explained, err error) {
 	err = x.Peers.Ask(ctx, to, story.Protocol, func(s steal.Stream) (err error) {
 		a, err = story.Ask(s, q)
@@ -63,7 +63,7 @@ func (x *Explainer) askPeer(ctx context.Context, to core.PeerID, q control.Expla
 	return a, err
 }
 
-// askHome asks the node where the task's job or run is.
+// askHome forwards the question to the home node of the task's job or run.
 func (x *Explainer) askHome(ctx context.Context, home core.PeerID, task string) (e control.Explanation, err error) {
 	if x.Peers == nil {
 		return e, &control.Error{
@@ -89,7 +89,8 @@ func (x *Explainer) askHome(ctx context.Context, home core.PeerID, task string) 
 	return e, x.Peers.NoAnswer(home, "it sent an empty reply")
 }
 
-// searchRun asks the members for a run that is a guest of one of them.
+// searchRun asks the other members to explain a task of a run that this node does not know. It returns an error unless
+// exactly one member has the run.
 func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanation, error) {
 	none := noRunError(t.run, "on any reachable node")
 	if x.Peers == nil {
@@ -100,7 +101,7 @@ func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanat
 	var (
 		mu      sync.Mutex
 		found   []control.Explanation
-		taskErr error // what was wrong with the index
+		taskErr error // from a member that has the run but cannot explain the task
 	)
 	members := slices.DeleteFunc(x.Members(), func(m control.Member) bool { return m.Self || m.State != control.StateAlive })
 	control.AtOnce(min(len(members), maxSearchedMembers), maxConcurrentSearches, func(i int) {
@@ -144,7 +145,8 @@ func (x *Explainer) Serve(ctx context.Context) error {
 	return nil
 }
 
-// answerLocally answers from this node's records. It asks no other node, so that no question goes round.
+// answerLocally answers a peer from this node's records. It never forwards the question to a home node, so that
+// questions cannot loop.
 func (x *Explainer) answerLocally(ctx context.Context, q control.Explaining) (a control.Explained) {
 	if q.Held {
 		id, index, ok := parseCanonicalTask(q.Task)

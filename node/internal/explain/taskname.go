@@ -10,17 +10,17 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A taskName is what people call a task: of a job, or of a run that this node or another one knows.
+// A taskName is a parsed reference to a task of a job or run, as a user typed it.
 type taskName struct {
 	job   core.JobID
-	run   string      // ID, the beginning of one, or name; "": it is of a job
-	node  core.PeerID // where the run is; "": not said
-	index uint64      // of a run: the input's number, from 1
+	run   string      // the run's ID, ID prefix or name; "" for a task of a job
+	node  core.PeerID // the run's home node; "" if not given
+	index uint64      // counted from 0 for a job, and from 1 for a run
 }
 
-// withoutChildren returns the task's name without the numbers of children (INDEX.CHILD…). A child is part of its
-// parent's account: it belongs to the parent's attempt, and no other node has a record of one that did not leave the
-// parent's node.
+// withoutChildren strips the child numbers from a task name of the form …/INDEX.CHILD. A child task is explained in its
+// parent's account, because it belongs to the parent's attempt, and no other node has a record of a child that stayed
+// on the parent's node.
 func withoutChildren(s string) string {
 	head, last := "", s
 	if k := strings.LastIndexByte(s, '/'); k >= 0 {
@@ -33,7 +33,7 @@ func withoutChildren(s string) string {
 	return head + index
 }
 
-// parseTask reads JOB/INDEX (see Explainer.ParseTask), RUN/NUMBER or NODE/RUN/NUMBER.
+// parseTask parses JOB/INDEX (see Explainer.ParseTask), RUN/NUMBER or NODE/RUN/NUMBER.
 func (x *Explainer) parseTask(s string) (t taskName, err error) {
 	s = withoutChildren(s)
 	parts := strings.Split(s, "/")
@@ -49,9 +49,9 @@ func (x *Explainer) parseTask(s string) (t taskName, err error) {
 	t.index = index
 	parts = parts[:last]
 	numbered := isJobNumber(parts[last-1])
-	if numbered && strings.HasPrefix(parts[0], "run-") && len(parts) > 1 { // as logs call it
+	if numbered && strings.HasPrefix(parts[0], "run-") && len(parts) > 1 { // the form that logs use
 		parts, numbered = parts[:len(parts)-1], false
-		t.index++ // they count all tasks from 0
+		t.index++ // logs count tasks from 0
 	}
 	switch {
 	case numbered || len(parts) > 2:
@@ -72,7 +72,7 @@ func isJobNumber(s string) bool {
 	return ok && digits(start) && digits(number)
 }
 
-// parseCanonicalTask reads HOME/START.NUMBER/INDEX, where HOME is an ID and nothing else.
+// parseCanonicalTask parses HOME/START.NUMBER/INDEX, the form that nodes send to each other. HOME must be a peer ID.
 func parseCanonicalTask(s string) (id core.JobID, index uint64, ok bool) {
 	parts := strings.Split(s, "/")
 	if len(parts) != 3 || !isJobNumber(parts[1]) {

@@ -2,7 +2,7 @@ package explain
 
 import "testing"
 
-// TestAChildIsExplainedByItsParent: the name without the numbers of children is that of the task with the account.
+// TestAChildIsExplainedByItsParent checks that stripping the child numbers gives the name of the parent task.
 func TestAChildIsExplainedByItsParent(t *testing.T) {
 	for name, want := range map[string]string{
 		"home/1.2/3": "home/1.2/3", "home/1.2/3.4": "home/1.2/3", "home/1.2/3.4.5": "home/1.2/3",

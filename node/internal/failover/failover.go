@@ -20,9 +20,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Replicas is a node's part in jobs with replicas. Its fields are set before its first use.
+// Replicas submits, supervises and takes over the replicated jobs of a node. Set its fields before the first use.
 type Replicas struct {
-	ID, Name string // of the node
+	ID, Name string // the node's peer ID and name
 	Log      *slog.Logger
 
 	Logs  *copies.Copies // nil if the node has no data directory or no network
@@ -38,35 +38,38 @@ type Replicas struct {
 	Ready func() error
 	// Describe completes a submission that was read from a log. See home.Journal.
 	Describe func(*home.Submission)
-	// ProveAgain makes a new proof of a restored job's directory and enters it in Where. It returns nil if there is none.
+	// ProveAgain creates a new proof file for a restored job's directory and enters it in Where. Peers read that file
+	// to show that they share the directory. ProveAgain returns nil if there is no proof.
 	ProveAgain func(*home.Job, *core.Where) *steal.Proof
 	// Go starts a goroutine that the node waits for when it closes.
 	Go func(func())
 }
 
-// maxReplicas bounds the copies of a job. More survive more nodes at once, and each costs the home a message a second.
+// maxReplicas limits the replicas of a job. More replicas tolerate more simultaneous failures, but each costs the home
+// node one message per second.
 const maxReplicas = 6
 
-// Resume goes on with the jobs that earlier processes have left.
+// Resume resumes the replicated jobs that earlier processes of this node stored.
 func (f *Replicas) Resume() {
 	for _, l := range f.Logs.Own() {
 		f.superviseJob(l, nil)
 	}
 }
 
-// Submit submits a job of which the given number of other members keep replicas. dir is the directory that a node needs
-// in order to take the job over, or "" if the job runs anywhere. files is nil unless another machine has sent the job's files.
+// Submit submits a job with the given number of replicas on other members. dir is the directory that a node needs in
+// order to take the job over, or "" if the job runs anywhere. files is nil unless another machine has sent the job's
+// files.
 func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, replicas int, files *jobfiles.Received) (j *home.Job, err error) {
 	head := copies.Head{Title: s.Title, Runs: s.Terms.Name, Tasks: s.Len(), Submitted: time.Now(), Dir: dir}
 	if files != nil {
 		head.Members, head.Files, s.Files = files.Keepers, files.Snapshot, files.Parts
-		head.Dir = command.NoDir // so a node of an earlier release does not take the job
+		head.Dir = command.NoDir // keeps nodes of earlier releases from taking the job over
 	} else if head.Members, err = f.ChooseKeepers(&s.Terms, replicas, ""); err != nil {
 		return nil, err
 	}
 	journal, log := f.newJournal(head)
 	s.Apart = journal
-	s.Terms.Idempotent = false // else other nodes would run its commands to their end although another home has taken the job
+	s.Terms.Idempotent = false // otherwise holders would finish its commands even after a takeover
 	if j, err = f.Table.Submit(ctx, s); err != nil {
 		return nil, err
 	}
@@ -76,7 +79,8 @@ func (f *Replicas) Submit(ctx context.Context, s home.Submission, dir string, re
 	return j, nil
 }
 
-// ChooseKeepers chooses the members that keep the copies of a job. sender is the node that has sent the job's files, and is to be switched off; "": none.
+// ChooseKeepers chooses the k members that store the replicas of a job. sender is the node that sent the job's files,
+// or "". It is never chosen, because it is expected to be switched off.
 func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string, error) {
 	switch {
 	case k < 0 || k > maxReplicas:
@@ -91,7 +95,8 @@ func (f *Replicas) ChooseKeepers(t *core.Terms, k int, sender string) ([]string,
 	return group, err
 }
 
-// newJournal returns the journal of a new job with copies, and where its log will be.
+// newJournal returns a function that creates the journal of a new replicated job. *log is set when that journal is
+// opened.
 func (f *Replicas) newJournal(head copies.Head) (journal func(core.JobID) home.Journal, log **copies.Log) {
 	log = new(*copies.Log)
 	return func(id core.JobID) home.Journal {
@@ -103,7 +108,8 @@ func (f *Replicas) newJournal(head copies.Head) (journal func(core.JobID) home.J
 	}, log
 }
 
-// journalForLog is the journal of a job with copies. open passes its records on, and sets the log.
+// journalForLog returns a home.Journal that writes to the replicated log *log. open must pass the existing records to
+// record, and set *log if it is not set yet.
 func (f *Replicas) journalForLog(log **copies.Log, open func(record func([]byte), lost func(error)) error) home.Journal {
 	return home.Journal{
 		Home: core.PeerID(f.ID), Describe: f.Describe,
@@ -128,7 +134,8 @@ func (f *Replicas) journalForLog(log **copies.Log, open func(record func([]byte)
 	}
 }
 
-// superviseJob runs a job for as long as its log allows. j is nil if the log has the job.
+// superviseJob starts a goroutine that suspends, resumes or removes a job as the state of its log changes. If j is nil,
+// the job is first restored from the log. The returned channel is closed once the log is ready and the job is restored.
 func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}) {
 	ready = make(chan struct{})
 	f.Go(func() {
@@ -170,7 +177,7 @@ func (f *Replicas) superviseJob(l *copies.Log, j *home.Job) (ready chan struct{}
 	return ready
 }
 
-// restoreJob takes up the job that a log has; nil: there is none.
+// restoreJob reads a job from its log and adds it to the job table. It returns nil if that fails.
 func (f *Replicas) restoreJob(l *copies.Log) *home.Job {
 	j, err := f.Table.RestoreApart(f.journalForLog(&l, l.Read))
 	if err == nil {
@@ -198,7 +205,8 @@ func (f *Replicas) restoreJob(l *copies.Log) *home.Job {
 	return nil
 }
 
-// UnlistedJobs returns the jobs with copies that had their home here and go on elsewhere, and those that wait for other nodes since this one has started.
+// UnlistedJobs returns this node's replicated jobs that are not in its job table. These are the jobs that another node
+// has taken over, and the jobs that have been waiting for their replicas since this node started.
 func (f *Replicas) UnlistedJobs() (all []control.Job) {
 	if f.Logs == nil {
 		return nil
@@ -218,7 +226,7 @@ func (f *Replicas) UnlistedJobs() (all []control.Job) {
 	return all
 }
 
-// Count returns how many other nodes keep a job.
+// Count returns how many other nodes store replicas of a job.
 func (f *Replicas) Count(j *home.Job) int {
 	if f.Logs == nil {
 		return 0

@@ -45,7 +45,7 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 			from, err = f.Logs.Take(ctx, head, true)
 		}
 		if t.Job != "" && errors.Is(err, copies.ErrHomeAnswers) {
-			return t, nil // another node was first
+			return t, nil // another node has already taken the job over
 		} else if err != nil {
 			return t, f.takeoverError(head, err)
 		}
@@ -59,14 +59,15 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 		if t.Job, err = from.Propose(ctx, nil); err != nil {
 			return t, apierr.Refused(err.Error(), "try again")
 		}
-		if head, err = f.Logs.Find(ctx, t.Job, members); err != nil { // its node may be gone as well: then its name is all that is known
+		// Follow the job to its successor. If no member has the successor's log, report just its ID.
+		if head, err = f.Logs.Find(ctx, t.Job, members); err != nil {
 			return t, nil
 		}
 	}
 	return t, nil
 }
 
-// findHead returns what is known of a job with copies, by its ID or as NODE/NAME.
+// findHead returns the log head of a replicated job, given its ID or NODE/NAME.
 func (f *Replicas) findHead(ctx context.Context, name string, members []string) (head copies.Head, err error) {
 	id, err := f.ParseJob(name)
 	job := id.String()
@@ -96,7 +97,7 @@ func noReplicaError(job string) error {
 	}
 }
 
-// takeoverError says why a job is not taken.
+// takeoverError turns the error of a failed takeover into a refusal with a hint for the user.
 func (f *Replicas) takeoverError(head copies.Head, err error) error {
 	var missing *copies.MissingError
 	switch {
@@ -112,7 +113,8 @@ func (f *Replicas) takeoverError(head copies.Head, err error) error {
 	return apierr.Refused(err.Error(), "try again")
 }
 
-// becomeSuccessor makes a job of this node's of one that it has ended.
+// becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes the new
+// job as the successor.
 func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
 	source := f.journalForLog(new(*copies.Log), func(record func([]byte), _ func(error)) error {
 		for _, r := range from.Records {
@@ -120,7 +122,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 		}
 		return nil
 	})
-	oldJob, err := f.Table.RestoreApart(source) // it says which nodes may have copies
+	oldJob, err := f.Table.RestoreApart(source) // its terms determine which nodes may store replicas
 	if err != nil {
 		return apierr.Refused(fmt.Sprintf("cannot read the replica of job %s: %v", of.Job, err), "try again")
 	}
@@ -137,7 +139,8 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 		}
 		defer done()
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), copies.TakeTimeout) // the files have taken as long as they had to
+		// Copying the files may have taken arbitrarily long, so the remaining steps get a new timeout.
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), copies.TakeTimeout)
 		defer cancel()
 	}
 	journal, log := f.newJournal(head)
@@ -153,7 +156,7 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 		l.Conclude()
 		return apierr.Refused(fmt.Sprintf("it is not known yet whether this node has taken over job %s: %v", of.Job, err), "if the takeover has succeeded, the job will appear in \"filch jobs\"")
 	}
-	if t.Job != j.ID.String() { // another node was first
+	if t.Job != j.ID.String() { // another node's proposal has won
 		l.Forget()
 		return nil
 	}
@@ -165,8 +168,9 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 	return nil
 }
 
-// chooseSuccessorKeepers chooses the members that keep copies of a job that this node takes: as many as before. If fewer are there, former ones that do not answer
-// make up for them, as long as more than half of the group are there.
+// chooseSuccessorKeepers chooses the members that store the replicas of a job that this node takes over. It aims for as
+// many as before. If too few are available, it adds former keepers even if they are unreachable, as long as a majority
+// of the new group remains reachable.
 func (f *Replicas) chooseSuccessorKeepers(t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
 		group, _ = f.ChooseKeepers(t, k, sender)

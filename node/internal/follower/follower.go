@@ -16,26 +16,25 @@ import (
 )
 
 const (
-	// batchDelay is how long changes of the membership are collected before they are told:
-	// a rack that boots is one change. Telling them takes longer in a larger cluster, so more are collected there.
+	// Membership changes are collected for batchDelay before they are reported, so that a booting rack counts as one
+	// change. A report costs more in a larger cluster, so the delay grows with the members, up to maxBatchDelay.
 	batchDelay          = 50 * time.Millisecond
 	batchDelayPerMember = 10 * time.Millisecond
 	maxBatchDelay       = 2 * time.Second
-	// refreshInterval is how often news of those that have work are told again while there are
-	// any: they change all the time and their change is no event, and what is too old is
-	// not believed.
+	// refreshInterval is how often candidates and tenant use are reported again while there are any. Their values
+	// change constantly without a gossip event, and the scheduler ignores stale values.
 	refreshInterval = 2 * time.Second
-	// scanDelayPerMember is the least time between two looks at the members, for each of them. A look takes some microseconds for each, and
-	// in a large cluster there is always news.
+	// scanDelayPerMember, times the number of members, is the minimum time between two scans of the members. A scan
+	// takes a few microseconds per member, and a large cluster always has changes.
 	scanDelayPerMember = 100 * time.Microsecond
 )
 
-// Run reports to the driver which members there are, where, and which of them have work to give away.
+// Run reports the members, their distances and their surplus work to the scheduler until ctx is done.
 func (f *follower) Run(ctx context.Context) error {
 	changes := f.cluster.Watch(ctx)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	stopped := true // the timer is
+	stopped := true // whether timer is stopped
 	var at time.Time
 	sooner := func(after time.Duration) {
 		now := time.Now()
@@ -81,21 +80,21 @@ func (f *follower) Run(ctx context.Context) error {
 	}
 }
 
-// A follower turns members into events.
+// A follower turns changes of the cluster's members into scheduler events.
 type follower struct {
 	cluster  Cluster
 	send     func(...core.Event) error
 	onChange func()
 
-	departed      map[peer.ID]bool         // that were told to have left
-	known         map[peer.ID]cachedMember // as told last
-	hadCandidates bool                     // the last look found members with work to give away
-	hadUses       bool                     // the driver was told of some
-	nextScan      time.Time                // when the next look may be
+	departed      map[peer.ID]bool         // members that were reported as having left
+	known         map[peer.ID]cachedMember // the members in the last report
+	hadCandidates bool                     // the last scan found members with surplus work
+	hadUses       bool                     // the last scan found tenant use on other nodes
+	nextScan      time.Time                // the earliest time for the next scan
 	settling      settling
 }
 
-// Cluster is the part of a gossip.Cluster that a Follower reads.
+// Cluster is the part of a gossip.Cluster that a follower reads.
 type Cluster interface {
 	Members() []gossip.Member
 	Member(peer.ID) (gossip.Member, bool)
@@ -103,19 +102,20 @@ type Cluster interface {
 	Watch(context.Context) <-chan gossip.Change
 }
 
-// New returns a Follower that passes its events to tell. It calls changed, which must not block, whenever the
-// state, record or distance of a member changes.
+// New returns a follower that passes its events to tell. It calls changed, which must not block, whenever the state,
+// record or distance of a member changes.
 func New(c Cluster, tell func(...core.Event) error, changed func()) *follower {
 	return &follower{cluster: c, send: tell, onChange: changed, departed: make(map[peer.ID]bool)}
 }
 
-// An announcer is a member with what follows from its announcement.
+// A cachedMember is the scheduler's description of a member, together with the gossip record from which it was derived.
 type cachedMember struct {
 	record *gossipcore.Record
 	core.Member
 }
 
-// report reports to the driver what has changed. It returns whether the news have to be told again after a while.
+// report sends the candidates and tenant use to the scheduler, and the member list too if members is true. It returns
+// true if the report has to be repeated after refreshInterval.
 func (f *follower) report(members bool) bool {
 	all := f.cluster.Members()
 	if members {
@@ -127,7 +127,8 @@ func (f *follower) report(members bool) bool {
 	return candidates || uses
 }
 
-// concernsWork reports whether a change may mean that work has appeared or gone, which the driver should learn at once.
+// concernsWork reports whether a change may mean that work has appeared or disappeared, which the scheduler should
+// learn at once.
 func (f *follower) concernsWork(c gossip.Change) bool {
 	if c.What&gossipcore.ChangedUses != 0 {
 		return true
@@ -139,8 +140,8 @@ func (f *follower) concernsWork(c gossip.Change) bool {
 	return f.hadCandidates || m.News.Standing&gossipcore.Surplus != 0
 }
 
-// reportDeparture reports a member that has left to the driver, once. One that failed may come back with
-// all it had.
+// reportDeparture notifies the scheduler once when a member has left the cluster. It does not report a failed member,
+// which may come back with all of its tasks.
 func (f *follower) reportDeparture(c gossip.Change) {
 	m, ok := f.cluster.Member(c.ID)
 	switch {
@@ -154,13 +155,13 @@ func (f *follower) reportDeparture(c gossip.Change) {
 	}
 }
 
-// reportMembers reports the members to the driver, this node included.
+// reportMembers sends the list of members, including this node, to the scheduler.
 func (f *follower) reportMembers(all []gossip.Member) {
 	list, known := make([]core.Member, 0, len(all)), make(map[peer.ID]cachedMember, len(all))
-	changed := false // a member has come or moved
+	changed := false // whether a member has joined or changed its location
 	for _, m := range all {
 		if !m.State.Present() && !m.Self || Conflict(m.Record) != "" {
-			continue // no tasks can go there
+			continue // this member cannot take tasks
 		}
 		a, ok := f.known[m.ID]
 		if !ok || a.record != m.Record {
@@ -187,7 +188,7 @@ func (f *follower) reportMembers(all []gossip.Member) {
 	_ = f.send(core.Members{List: list})
 }
 
-// reportCandidates reports the members that have work to give away to the driver, the latest news first, and returns
+// reportCandidates sends the members that have surplus work to the scheduler, freshest announcement first. It reports
 // whether there are any.
 func (f *follower) reportCandidates(all []gossip.Member) bool {
 	var list []core.Candidate
@@ -208,7 +209,8 @@ func (f *follower) reportCandidates(all []gossip.Member) bool {
 	return true
 }
 
-// reportTenantUse reports to the driver what other nodes' jobs hold below ceilings of tenants, and returns whether there is any.
+// reportTenantUse sends the scheduler how much the jobs of other nodes use of each tenant's cluster-wide limits. It
+// reports whether there is any such use.
 func (f *follower) reportTenantUse() bool {
 	var list []core.HomeUse
 	for _, u := range f.cluster.Uses() {
@@ -222,7 +224,7 @@ func (f *follower) reportTenantUse() bool {
 	return f.hadUses
 }
 
-// placeOf is where a member sits: zone, rack and host, as far as it says so.
+// placeOf returns the location of a member as ZONE/RACK/HOST. Parts that the member has not announced are empty.
 func placeOf(m gossip.Member) string {
 	host := ""
 	if m.Record != nil {
@@ -234,11 +236,11 @@ func placeOf(m gossip.Member) string {
 	return m.Labels["zone"] + "/" + m.Labels["rack"] + "/" + host
 }
 
-// firstReleaseVersions are the versions of members that announce none: those of the first release.
+// firstReleaseVersions are the protocol versions of the first release, which does not announce any.
 var firstReleaseVersions = stealing.Versions{Oldest: 2, Newest: 2}
 
-// VersionsOf returns the versions of the stealing protocol that a member has announced; r is nil for one that has announced
-// nothing yet.
+// VersionsOf returns the versions of the stealing protocol that a member has announced. It returns the zero value if r
+// is nil, which means that the member has announced nothing yet.
 func VersionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
 	switch {
 	case r == nil:
@@ -249,7 +251,8 @@ func VersionsOf(r *gossipcore.Record) (unknown stealing.Versions) {
 	return stealing.Versions(r.Stealing)
 }
 
-// Conflict returns why this node and a member cannot take tasks from each other: there is no version that both speak; "" if there is.
+// Conflict explains why this node cannot exchange tasks with a member that shares no protocol version with it. It
+// returns "" if they share a version.
 func Conflict(r *gossipcore.Record) string {
 	if _, err := stealing.Spoken.With(VersionsOf(r)); err != nil {
 		return err.Error()

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Every member that comes or goes shifts the peers at which an idle node leaves its offers (its lifelines), and each
-// new lifeline costs a handshake. So in a cluster of more than maxSmallCluster members, a node chooses them anew only when
-// the list has been stable for settleDelay, or at the latest after maxSettleDelay. A random time of up to settleJitterPerMember is
-// added for each member, so that nodes do not dial at the same moment.
+// Every member that joins or leaves changes the peers at which an idle node places its offers (its lifelines), and each
+// new lifeline costs a handshake. So in a cluster of more than maxSmallCluster members, a node chooses new lifelines
+// only when the member list has been stable for settleDelay, or at the latest after maxSettleDelay. A random delay of
+// up to settleJitterPerMember is added for each member, so that nodes do not all dial at once.
 const (
 	maxSmallCluster       = 16
 	settleDelay           = 2 * time.Second

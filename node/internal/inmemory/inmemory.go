@@ -1,5 +1,5 @@
-// Package inmemory lets package nodetest put nodes on a network in memory, which users of
-// package node need not see.
+// Package inmemory lets package nodetest connect nodes to an in-memory network, without adding to the public API of
+// package node.
 package inmemory
 
 import (
@@ -10,14 +10,15 @@ import (
 	"github.com/filchsched/filch/gossip"
 )
 
-// Use has a node of config, a *node.Config, open its network by a function instead of a port. Package node sets
-// it.
+// Use configures a node to get its network from open instead of listening on a port. config must be a *node.Config.
+// Package node sets this variable.
 var Use func(config any, open func(peer.ID) Network)
 
-// ErrKilled as the cause of a node's context ends the node at once: it does not wait for its work, and notifies no other.
+// ErrKilled simulates a crash. If it is the cause of the cancellation of a node's context, the node stops at once,
+// without waiting for its work or notifying other nodes.
 var ErrKilled = errors.New("killed")
 
-// A Network is that of one node. Close takes the node off it.
+// A Network is one node's connection to the in-memory network. Close disconnects the node.
 type Network interface {
 	gossip.Network
 	Close()

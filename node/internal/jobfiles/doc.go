@@ -1,15 +1,17 @@
 // Package jobfiles manages the files of jobs that were submitted with --carry.
 //
-// It covers three cases:
+// A result is the set of file changes that one command made. To place a result is to write these changes to the job's
+// directory, which this package accesses through a carry.Folder. The package covers three cases:
 //
-//   - The job's home node has the directory. [Files] opens the directory for other nodes, stores the result files of each
-//     command until its outcome is recorded, and then writes them to the directory (folders.go, unplaced.go).
-//   - Another machine has sent the job here with --home. This node keeps a snapshot of the directory, and the results,
-//     until that machine fetches them (snapshots.go, results.go). If the job has replicas, other members keep the
-//     parts of the snapshot (replicas.go).
-//   - This machine has sent a job to another node. [RemoteJobs] records the job, fetches its results, and runs the commands
-//     that need files which must not leave this machine (send.go, remote.go, remoterecord.go, origin.go).
+//   - The job's home node has the directory. [Files] shares the directory with other nodes, stores each result until
+//     the command's outcome is recorded, and then places it (folders.go, unplaced.go).
+//   - Another machine has sent the job to this node with --home. This node stores a snapshot of the directory, and the
+//     results, until that machine fetches them (snapshots.go, results.go). If the job has replicas, other members store
+//     the parts of the snapshot (replicas.go).
+//   - This machine has sent a job to another node. [RemoteJobs] records the job, fetches its results, and runs the
+//     commands that need files which must not leave this machine (send.go, remote.go, remoterecord.go, origin.go).
 //
-// A node calls [New], [Files.Restore] and [Files.Run]. For each new job it calls [Files.Open] before it submits the job, and
-// then [Files.Attach], or [Files.Close] if the submission has failed. Package carry moves the files themselves.
+// A node calls [New], [Files.Restore] and [Files.Run]. For each new job it calls [Files.Open] before it submits the
+// job, and then [Files.Attach], or [Files.Close] if the submission has failed. Package carry moves the files
+// themselves.
 package jobfiles

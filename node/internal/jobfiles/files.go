@@ -18,35 +18,37 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Files are the folders of submitted jobs that carry them, and the results of their commands on the way home.
+// Files manages the directories of jobs that were submitted with --carry, and writes the results of their commands to
+// these directories.
 //
-// A command must not run again on files that it has changed. So results are put into the data directory first, then the outcome is recorded, and then they are
-// brought to the folder. A node that dies in between does the last step after its restart, once more if it has done some of it (resume).
+// A command must not run again on files that it has already changed. So a result is first staged in the data directory,
+// then the outcome is recorded, and only then is the result written to the job's directory. If the node crashes in
+// between, restoreStaged performs the last step after the restart, even if part of it was already done.
 type Files struct {
 	node       *Config
-	dataDir    string // the data directory, which does not travel; "": there is none
-	resultsDir string // in it, for results of durable jobs; others are brought home at once
+	dataDir    string // the node's data directory, which is never shared; "" if there is none
+	resultsDir string // where results of durable jobs are staged; other results are placed at once
 	log        *slog.Logger
-	retryWake  chan struct{} // has something in it when there are more unplaced
+	retryWake  chan struct{} // wakes retryLoop when a result is added to unplaced
 
-	waitsChanged func() // is called when Waits has changed
+	waitsChanged func() // called when Waits may return a different answer
 
-	snapshots *snapshotStore // of jobs from other machines
-	Remote    *RemoteJobs    // jobs that this machine has left with other nodes
-	restored  []*home.Job    // unfinished jobs with files, from Restore until Run
+	snapshots *snapshotStore // snapshots of jobs that other machines have sent to this node
+	Remote    *RemoteJobs    // jobs that this machine has sent to other nodes
+	restored  []*home.Job    // unfinished jobs with files, which Restore passes to Run
 
-	mu              sync.Mutex // guards the rest
+	mu              sync.Mutex // guards the fields below
 	folders         map[carry.Key]*carry.Folder
-	unplaced        []unplacedResult         // results of recorded outcomes, in order; only retryUnplaced removes some
-	diskFullReasons map[*home.Job]string     // why outcomes of a job with a snapshot wait
-	pendingPaths    map[string]chan struct{} // files of which the outcome is being recorded, by path; closed when they are in their folder
+	unplaced        []unplacedResult         // results to retry, in order; only retryUnplaced removes entries
+	diskFullReasons map[*home.Job]string     // why a job with a snapshot cannot record outcomes
+	pendingPaths    map[string]chan struct{} // by path; closed once the staged result for that path is placed
 }
 
 // Config lists what this package needs from its node.
 type Config struct {
-	ID, Name string // of the node
+	ID, Name string // the node's peer ID and name
 	Dir      string // the data directory, or "" if the node has none
-	Limit    int64  // bytes for all snapshots; 0 means a quarter of the disk
+	Limit    int64  // the most bytes that all snapshots may use; 0 means a quarter of the disk
 	Log      *slog.Logger
 
 	Table     *home.Table
@@ -60,8 +62,8 @@ type Config struct {
 	Go      func(func())              // starts a goroutine that the node waits for when it closes
 }
 
-// Homes is the part of the control API with which a node asks the home node of a job. Way reaches another member. It
-// returns nil for this node, which answers through the other methods.
+// Homes is the part of the control API that a node uses to query the home node of a job. Way returns a transport to
+// another member. For the local node it returns nil, and the caller uses the other methods instead.
 type Homes interface {
 	Way(member string) (http.RoundTripper, error)
 	Job(ctx context.Context, name string, from, limit int) (control.JobDetail, error)
@@ -89,8 +91,8 @@ func New(c Config) *Files {
 	return f
 }
 
-// Restore takes up what earlier processes have left in the data directory. jobs are those that the journal had.
-// Snapshots come first, because results that were not placed before the restart may belong in one.
+// Restore loads the state that earlier processes stored in the data directory. jobs are the jobs that were read from
+// the journal. Snapshots are restored first, because results that were not placed before the restart may belong in one.
 func (f *Files) Restore(jobs []*home.Job) {
 	logs, later := f.snapshots.replicatedJobs()
 	resumed := f.snapshots.restore(jobs, logs)
@@ -104,8 +106,8 @@ func (f *Files) Restore(jobs []*home.Job) {
 	}
 }
 
-// Run does the background work until ctx is done: it places results that had to wait, follows remote jobs, and
-// maintains snapshots and their replicas.
+// Run does the background work until ctx is done: it retries unplaced results, polls remote jobs, and maintains
+// snapshots and their replicas.
 func (f *Files) Run(ctx context.Context) error {
 	for _, j := range f.restored {
 		f.closeWhenDone(j, apiview.CarriedBy(j))
@@ -123,8 +125,8 @@ func (f *Files) Run(ctx context.Context) error {
 	return f.snapshots.parts.Run(ctx)
 }
 
-// Attach hands the files that Open has opened over to the job that was submitted with them. They are closed when the job
-// ends.
+// Attach passes ownership of the files that Open has opened to the job that was submitted with them. They are closed
+// when the job ends.
 func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 	if c.Away != nil {
 		f.snapshots.attachJob(c.Away.Snapshot, j)
@@ -133,7 +135,7 @@ func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 	f.closeWhenDone(j, c)
 }
 
-// closeWhenDone frees what is kept for the files of a job when the job has ended.
+// closeWhenDone starts a goroutine that releases a job's files when the job ends.
 func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 	f.node.Go(func() {
 		<-j.Done()
@@ -144,7 +146,7 @@ func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 	})
 }
 
-// Describe adds the state of a job's files to its view. The view's Ended field must be set already.
+// Describe adds the state of a job's files to its API description v. The caller must have set v.Ended.
 func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 	if c.Away != nil {
 		v.Sender = c.Away.Name
@@ -155,7 +157,7 @@ func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 	}
 }
 
-// Problems returns what filch doctor should report about results and snapshots.
+// Problems returns the messages about results and snapshots that filch doctor should report.
 func (f *Files) Problems() []string {
 	return slices.DeleteFunc([]string{f.problem(), f.snapshots.problem()}, func(p string) bool { return p == "" })
 }

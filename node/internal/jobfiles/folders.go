@@ -21,13 +21,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// placeWaitTimeout is how long a result waits for another one with the same files to be in the folder. It takes a disk some milliseconds.
+// placeWaitTimeout is how long a result waits for an earlier result with the same files to be placed. Placing normally
+// takes a few milliseconds.
 const placeWaitTimeout = 2 * time.Second
 
-// dirResults is a directory in the data directory.
+// dirResults is the subdirectory of the data directory in which results are staged.
 const dirResults = "results"
 
-// Open has peers get the files of a job, which was submitted at a time, until close. It says in c where they are.
+// Open makes the files of a job available to peers until Close is called. at is the job's submission time. Open sets
+// c.Root and c.Dir to the location of the files.
 func (f *Files) Open(c *command.Carry, at time.Time) error {
 	folder, err := f.openFolder(c, at)
 	if err != nil {
@@ -40,7 +42,8 @@ func (f *Files) Open(c *command.Carry, at time.Time) error {
 	return nil
 }
 
-// openFolder returns the folder of a job that was submitted at a time. The caller closes it with shut.
+// openFolder opens the directory of a job, or its snapshot if another machine sent the job. at is the job's submission
+// time. The caller must call releaseFolder.
 func (f *Files) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error) {
 	if c.Away != nil {
 		return f.snapshots.openFolder(c, at)
@@ -61,7 +64,7 @@ func (f *Files) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error
 	return folder, nil
 }
 
-// releaseFolder ends the use of the folder of a job.
+// releaseFolder releases a folder that openFolder returned.
 func (f *Files) releaseFolder(c *command.Carry, folder *carry.Folder) {
 	if c.Away != nil {
 		f.snapshots.release(c.Away.Snapshot)
@@ -70,8 +73,9 @@ func (f *Files) releaseFolder(c *command.Carry, folder *carry.Folder) {
 	folder.Close()
 }
 
-// ExposeMachine has the commands of a job see this machine elsewhere, if its environment asks for that, it chooses no files, and this node has the rights of
-// its submitter.
+// ExposeMachine sets up h so that the job's commands get a view of this whole machine when they run on other nodes. It
+// does nothing if env turns views off, if the job lists its files with --send or --fetch, or if the node runs as a
+// different user than the submitter.
 func (f *Files) ExposeMachine(h *command.Header, env []string, all []Command, show []string) error {
 	c := h.Carry
 	if !carry.Views(env) || len(c.Choice.Send)+len(c.Choice.Fetch) > 0 || h.By != command.Submitter() {
@@ -96,13 +100,14 @@ func (f *Files) Folder(key carry.Key) *carry.Folder {
 	return f.folders[key]
 }
 
-// reportFileLocations has the commands of a job go where their files are.
+// reportFileLocations tells the scheduler which files each command of a job names and where they are, so that it can
+// run the commands near their files.
 func (f *Files) reportFileLocations(t *home.Table, id core.JobID, c *command.Carry, all []Command) {
 	folder := f.Folder(c.Key)
 	if folder == nil {
-		return // it has ended
+		return // the job has already ended
 	}
-	l := folder.Locate(func(all []core.Files) { _ = t.Reads(id, all) }) // an error means that this node ends
+	l := folder.Locate(func(all []core.Files) { _ = t.Reads(id, all) }) // fails only during shutdown
 	for i, one := range all {
 		words := one.Argv
 		if len(words) == 0 {
@@ -151,12 +156,12 @@ func (f *Files) Stage(j *home.Job, o home.Outcome, changes steal.Blob, mayRerun 
 		f.waitsChanged()
 	}
 	if full {
-		err = home.ErrNoRoom // the machine that could start the job again may be off
+		err = home.ErrNoRoom // wait instead of failing, since the submitting machine may be off and unable to resubmit
 	}
 	return place, err
 }
 
-// stageCarried is Stage for a job that carries c.
+// stageCarried does the work of Stage for a job with the carried files c.
 func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, changes steal.Blob, mayRerun bool) (place func(), err error) {
 	none := func() {}
 	folder := f.Folder(c.Key)
@@ -176,9 +181,10 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	if err != nil {
 		return none, wrapSaveError(err)
 	}
-	// No later start of the node knows a job that is not durable. A command that uses locks expects other writers, so
-	// there must be no gap between the check of its files and their replacement. If the node dies before the outcome
-	// is recorded, such a command runs again, like one that was running on this node.
+	// In two cases the result is applied at once instead of being staged. A job that is not durable does not survive a
+	// restart, so staging would gain nothing. A command that uses locks expects other writers, so there must be no gap
+	// between the check of its files and their replacement. If the node crashes before the outcome is recorded, such a
+	// command runs again, like one that was running on this node.
 	if f.resultsDir == "" || !j.Durable() || v.CannotWait() {
 		defer v.Release()
 		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
@@ -216,7 +222,8 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	}, failure
 }
 
-// wrapSaveError returns the failure of a task whose result files were not applied because of err, which may be nil.
+// wrapSaveError turns an error from applying result files into the task's failure. It returns nil and conflict errors
+// unchanged.
 func wrapSaveError(err error) error {
 	if err == nil || errors.As(err, new(*carry.ConflictError)) {
 		return err
@@ -224,7 +231,8 @@ func wrapSaveError(err error) error {
 	return fmt.Errorf("cannot save the command's result files: %w", carry.PrintableError(err))
 }
 
-// awaitPendingPaths returns when none of these files is on its way into its folder; false: none was.
+// awaitPendingPaths waits until no staged result is about to write any of the given files, or for at most
+// placeWaitTimeout. It reports whether it had to wait.
 func (f *Files) awaitPendingPaths(files []string) (waited bool) {
 	late := time.After(placeWaitTimeout)
 	for _, path := range files {
@@ -244,7 +252,7 @@ func (f *Files) awaitPendingPaths(files []string) (waited bool) {
 	return waited
 }
 
-// markPendingPaths has await wait for files until placed is called.
+// markPendingPaths makes awaitPendingPaths wait for the given files until placed is called.
 func (f *Files) markPendingPaths(files []string) (placed func()) {
 	over := make(chan struct{})
 	f.mu.Lock()
@@ -264,14 +272,14 @@ func (f *Files) markPendingPaths(files []string) (placed func()) {
 	}
 }
 
-// logWithheldSecrets logs which results do not come back.
+// logWithheldSecrets warns about result files that were not copied back because they may contain secrets.
 func (f *Files) logWithheldSecrets(t *carry.Taken) {
 	if len(t.Secret) > 0 {
 		f.log.Warn("some files that may contain secrets were not copied back from other nodes: to get them, list them with --fetch when you submit the job", "files", t.Secret)
 	}
 }
 
-// A stagedResult is the name of a result in the data directory.
+// A stagedResult is a result file in the data directory, with the fields that are encoded in its name.
 type stagedResult struct {
 	file       string
 	job, index uint64 // job is core.JobID.Seq
@@ -279,7 +287,7 @@ type stagedResult struct {
 	state      task.State
 }
 
-// listStaged returns the results in the data directory, by their jobs. Those that were not written whole have the job 0.
+// listStaged returns the staged results by their job's sequence number. Incomplete files are listed under 0.
 func (f *Files) listStaged() map[uint64][]stagedResult {
 	all := make(map[uint64][]stagedResult)
 	files, _ := os.ReadDir(f.resultsDir)
@@ -293,7 +301,9 @@ func (f *Files) listStaged() map[uint64][]stagedResult {
 	return all
 }
 
-// restoreStaged opens the folders of jobs of earlier starts, and brings home what these have recorded and not placed. Results of the jobs in later stay: these are read later.
+// restoreStaged reopens the directories of restored jobs, and places the results that were recorded but not placed
+// before the restart. It deletes the staged results of unknown jobs, except for the jobs with the sequence numbers in
+// later, which will be restored from their replicated logs.
 func (f *Files) restoreStaged(jobs []*home.Job, later []uint64) {
 	if f.resultsDir == "" {
 		return
@@ -313,7 +323,7 @@ func (f *Files) restoreStaged(jobs []*home.Job, later []uint64) {
 	}
 }
 
-// restoreJob is resume for one job.
+// restoreJob does the work of restoreStaged for one job.
 func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 	open := j.Ended().IsZero()
 	if !open && len(staged) == 0 {
@@ -330,7 +340,7 @@ func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 	for _, s := range staged {
 		u := unplacedResult{file: s.file, carry: c, job: j, succeeded: s.state == task.Done, taskName: fmt.Sprint(s.index)}
 		switch o, err := j.Outcome(int(s.index)); {
-		case err != nil || o.State == 0 || o.Attempt != s.attempt: // its task runs again
+		case err != nil || o.State == 0 || o.Attempt != s.attempt: // not recorded, so the task runs again
 			os.Remove(s.file)
 		case openErr == nil:
 			f.place(f.Folder(c.Key), u)

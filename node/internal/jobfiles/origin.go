@@ -19,20 +19,23 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file runs commands of a job that was left with another node on the machine that has left it, if they need what may not leave that machine. The machine need not accept
-// commands: it runs only those that it has submitted itself, for the job's home.
+// This file handles forwarded commands. If a command of a remote job needs files that must not leave the submitting
+// machine (the origin), the job's home node forwards the command to that machine. The origin does not have to accept
+// work from the cluster: it runs only commands that it submitted itself, and only at the request of the job's home
+// node.
 
-// originProtocol carries one such command: see command.Passed.
+// originProtocol carries one forwarded command per stream. See command.Passed.
 const originProtocol = "/filch/origin/1"
 
 const (
-	// maxForwardedCommands is how many commands may wait for their turn. Further ones are passed on again later.
+	// maxForwardedCommands is how many forwarded commands may wait for their turn. Any further commands are forwarded
+	// again later.
 	maxForwardedCommands = 256
-	// forwardedCommandTimeout is how long a command may wait and run.
+	// forwardedCommandTimeout limits the total time that a forwarded command may wait and run.
 	forwardedCommandTimeout = 30 * 24 * time.Hour
 )
 
-// PassToOrigin implements command.PassOn.
+// PassToOrigin forwards a command to the machine that submitted its job. It implements command.PassOn.
 func (l *RemoteJobs) PassToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
 	members := l.node.Members()
 	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
@@ -42,7 +45,7 @@ func (l *RemoteJobs) PassToOrigin(ctx context.Context, t *core.Terms, to *comman
 	if why := fit.KeepsFromOrigin(t, &members[i]); why != "" {
 		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
 	}
-	if members[i].Self { // it has taken the job
+	if members[i].Self { // the origin has taken the job over
 		here, there := pipeStreams()
 		defer context.AfterFunc(ctx, func() { here.Reset() })()
 		answered := make(chan error, 1)
@@ -66,12 +69,12 @@ func pipeStreams() (a, b pipeStream) {
 func (p pipeStream) CloseWrite() error { return errors.ErrUnsupported }
 func (p pipeStream) Reset() error      { return p.Close() }
 
-// serveForwarded runs the commands that homes pass on, until ctx is done.
+// serveForwarded runs the commands that home nodes forward to this machine, until ctx is done.
 func (l *RemoteJobs) serveForwarded(ctx context.Context) {
 	steal.Serve(ctx, l.node.Network, originProtocol, maxForwardedCommands, forwardedCommandTimeout, l.handleForwarded)
 }
 
-// handleForwarded runs one of them.
+// handleForwarded reads one forwarded command from s, runs it, and sends its outcome and file changes back.
 func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s steal.Stream) error {
 	defer s.Reset()
 	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
@@ -85,9 +88,10 @@ func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s st
 		case <-ctx.Done():
 			return proc.Result{}, ctx.Err()
 		}
-		j.fetchMu.Lock() // results that came meanwhile would count as changes of the command
+		j.fetchMu.Lock() // results that arrived during the command would be mistaken for its changes
 		defer j.fetchMu.Unlock()
-		if err := l.poll(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.currentID()) != string(from) { // the command may need what others have made
+		// Fetch all waiting results first, because the command may need the output files of earlier commands.
+		if err := l.poll(ctx, j, true); err != nil || j.header == nil || copies.HomeOf(j.currentID()) != string(from) {
 			l.node.Log.Info("a command cannot start until this machine has fetched the result files of the job's earlier commands", "job", j.id, "err", err)
 			return proc.Result{Outcome: task.Outcome{State: task.Cancelled}}, nil
 		}
@@ -95,7 +99,7 @@ func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s st
 	})
 }
 
-// runForwarded runs a command if this node has submitted it. The caller holds j.fetching.
+// runForwarded runs a forwarded command after verifying that this node submitted it. The caller must hold j.fetchMu.
 func (l *RemoteJobs) runForwarded(ctx context.Context, j *remoteJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
 	b, err := command.DecodeBody(p.Body)
 	if err != nil {

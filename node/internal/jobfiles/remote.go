@@ -19,38 +19,40 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// RemoteJobs are the jobs that this machine has left with other nodes, together with their files. This node gives out what their snapshots lack, and brings back what their commands make,
-// from whichever node is their home by then.
+// RemoteJobs tracks the jobs that this machine has sent to other nodes together with their files. It serves the files
+// that their snapshots lack, and fetches their results from each job's current home node.
 type RemoteJobs struct {
 	node    *Config
 	files   *Files
-	dir     string        // in the data directory; "": there is none
-	runSlot chan struct{} // has a value while a command runs here: changes of two at once could not be told apart
+	dir     string        // where the jobs are recorded; "" without a data directory
+	runSlot chan struct{} // admits one forwarded command at a time, so that file changes can be attributed to it
 
-	mu   sync.Mutex   // guards all, and what a remoteJob says of it
-	jobs []*remoteJob // the oldest first
+	mu   sync.Mutex   // guards jobs, and the fields of remoteJob that mention it
+	jobs []*remoteJob // oldest first
 }
 
-// A remoteJob is one of them, or several that have the same snapshot.
+// A remoteJob is a job that was sent to another node, or several jobs that were sent together and share a snapshot.
 type remoteJob struct {
-	id string // its first name
+	id string // the ID at submission, which names the job's files in RemoteJobs.dir
 
-	fetchMu             sync.Mutex       // held while results are taken, or a command runs here; guards what follows
-	fetchedIDs          map[uint64]bool  // control.Result.ID of what is here, and hashes of its paths; nil: not read yet
-	commands            []storedCommands // likewise
-	replicaNodes        []string         // the nodes that have copies of it; nil: not known
-	lastSuccessorSearch time.Time        // when these were asked for a successor
+	// fetchMu is held while results are fetched or a forwarded command runs. It guards the next four fields.
+	fetchMu             sync.Mutex
+	fetchedIDs          map[uint64]bool  // IDs of fetched results and hashes of their paths; nil until loaded
+	commands            []storedCommands // the submitted commands; nil until loaded
+	replicaNodes        []string         // the nodes that have replicas of the job; nil if unknown
+	lastSuccessorSearch time.Time        // when findSuccessor last queried them
 
-	// Writers of the rest hold both fetching and RemoteJobs.mu, readers one of them.
+	// To write the fields below, hold both fetchMu and RemoteJobs.mu. To read them, hold either.
 	remoteRecord
-	header         *command.Header // nil: all results are here
-	statuses       []control.Job   // as their home has said last
-	runningLocally bool            // a command of it runs here
-	pollError      string          // why the home says nothing; "": it does
+	header         *command.Header // nil once all results have been fetched
+	statuses       []control.Job   // the latest status of each job, as reported by its home node
+	runningLocally bool            // a forwarded command of the job is running on this machine
+	pollError      string          // why the last poll failed; "" if it succeeded
 }
 
 const (
-	// pollInterval is how often the homes of such jobs are asked for news, and successorSearchInterval how often other nodes are asked for the successor of one that does not answer.
+	// pollInterval is how often the home nodes of remote jobs are polled. successorSearchInterval is how often other
+	// nodes are asked whether they have taken over a job from an unresponsive home node.
 	pollInterval, successorSearchInterval = 2 * time.Second, 10 * time.Second
 )
 
@@ -62,7 +64,7 @@ func newRemoteJobs(n *Config, files *Files) *RemoteJobs {
 	return l
 }
 
-// find returns the first job that is so; nil: there is none. is is called with l.mu held.
+// find returns the first job for which match returns true, or nil. It calls match with l.mu held.
 func (l *RemoteJobs) find(match func(*remoteJob) bool) *remoteJob {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,10 +74,10 @@ func (l *RemoteJobs) find(match func(*remoteJob) bool) *remoteJob {
 	return nil
 }
 
-// currentID returns the name by which the home of a job is asked.
+// currentID returns the latest ID of the job, which is used to query its home node.
 func (r *remoteRecord) currentID() string { return r.Names[len(r.Names)-1] }
 
-// currentIDs returns the present names of the jobs that were submitted together.
+// currentIDs returns the current IDs of the jobs that were submitted together.
 func (r *remoteRecord) currentIDs() []string {
 	if r.Copies > 0 {
 		return []string{r.currentID()}
@@ -83,7 +85,8 @@ func (r *remoteRecord) currentIDs() []string {
 	return r.Names
 }
 
-// Successor returns the job that goes on with one that was left with another node; "": none.
+// Successor returns the current ID of a remote job that another node has taken over. It returns "" if id is current or
+// unknown.
 func (l *RemoteJobs) Successor(id string) (next string) {
 	l.find(func(j *remoteJob) bool {
 		if j.Copies > 0 && slices.Contains(j.Names, id) && j.currentID() != id {
@@ -94,7 +97,7 @@ func (l *RemoteJobs) Successor(id string) (next string) {
 	return next
 }
 
-// pollLoop asks the homes of left jobs for news, and brings their results, until ctx is done.
+// pollLoop polls the home nodes of remote jobs and fetches their results until ctx is done.
 func (l *RemoteJobs) pollLoop(ctx context.Context) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -104,11 +107,12 @@ func (l *RemoteJobs) pollLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		l.find(func(j *remoteJob) bool { // a home that is gone, or has much to give, does not hold up the others
+		// Each job is polled in its own goroutine, so that a slow or unreachable home node does not delay other jobs.
+		l.find(func(j *remoteJob) bool {
 			if j.header != nil && j.fetchMu.TryLock() {
 				asking.Go(func() {
 					defer j.fetchMu.Unlock()
-					_ = l.poll(ctx, j, false) // the job shows the error
+					_ = l.poll(ctx, j, false) // the error is recorded in j.pollError
 				})
 			}
 			return false
@@ -116,7 +120,8 @@ func (l *RemoteJobs) pollLoop(ctx context.Context) {
 	}
 }
 
-// A homeClient is the node that has a job and its results: another member, or this node if it has taken the job.
+// A homeClient queries the home node of a remote job. That is another member, or this node if it has taken the job
+// over.
 type homeClient struct {
 	job         func(ctx context.Context, id string) (control.JobDetail, error)
 	results     func(ctx context.Context, take func(control.Result, io.Reader) error) error
@@ -146,7 +151,8 @@ func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
 	return h, nil
 }
 
-// poll asks the home of a job how it stands, and takes what waits there. With urgent it looks for a successor without delay. The caller holds j.fetching.
+// poll updates the status of a job from its home node and fetches any waiting results. If urgent is true, it searches
+// for a successor regardless of successorSearchInterval. The caller must hold j.fetchMu.
 func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err error) {
 	if j.header == nil {
 		return nil
@@ -163,7 +169,7 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 	for i := range len(all) - 1 {
 		if err == nil && all[i].Ended == nil {
 			var other control.JobDetail
-			if other, err = home.job(ctx, all[i].ID); isJobUnknown(err) { // it has ended long ago
+			if other, err = home.job(ctx, all[i].ID); isJobUnknown(err) { // the job ended long ago
 				err = nil
 			} else {
 				all[i] = other.Job
@@ -191,13 +197,14 @@ func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err e
 
 var errJobUnknown = errors.New("the job's home node does not know the job")
 
-// isJobUnknown reports whether a home has answered that it has no such job.
+// isJobUnknown reports whether err is a home node's answer that it has no such job.
 func isJobUnknown(err error) bool {
 	refusal := new(control.Error)
 	return errors.As(err, &refusal) && refusal.Status == http.StatusNotFound && refusal.Reason == control.ReasonNotFound
 }
 
-// queryHome returns the home of a job, and how the job stands there. If the job has copies and its home does not have it, ask looks for the node that has taken it.
+// queryHome returns a client for the job's home node and the job's status. If the job has replicas and its home node is
+// unreachable or no longer has it, queryHome searches for the node that has taken it over.
 func (l *RemoteJobs) queryHome(ctx context.Context, j *remoteJob, urgent bool) (home homeClient, d control.JobDetail, err error) {
 	for range copies.MaxMoves {
 		members := l.node.Members()
@@ -224,7 +231,8 @@ func (l *RemoteJobs) queryHome(ctx context.Context, j *remoteJob, urgent bool) (
 	return home, d, err
 }
 
-// findSuccessor asks members which job goes on with one that has copies, and reports whether there is one.
+// findSuccessor asks the members whether a replicated job has been taken over. If so, it records the job's new ID and
+// returns true.
 func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []control.Member) bool {
 	logs := l.files.snapshots.replicaLogs
 	if j.Copies == 0 || logs == nil {
@@ -245,10 +253,10 @@ func (l *RemoteJobs) findSuccessor(ctx context.Context, j *remoteJob, members []
 	return true
 }
 
-// ensureFolder returns the folder of a job. The caller holds j.fetching.
+// ensureFolder returns the local directory of a job, and opens it if necessary. The caller must hold j.fetchMu.
 func (l *RemoteJobs) ensureFolder(j *remoteJob) (*carry.Folder, error) {
 	c := j.header.Carry
-	if l.files.Folder(c.Key) == nil { // it was not there when this node started
+	if l.files.Folder(c.Key) == nil { // the directory was missing when this node started
 		if err := l.files.Open(c, time.Now()); err != nil {
 			return nil, err
 		}
@@ -256,7 +264,8 @@ func (l *RemoteJobs) ensureFolder(j *remoteJob) (*carry.Folder, error) {
 	return l.files.Folder(c.Key), nil
 }
 
-// fetchResults brings what waits at the home of a job into its folder, each result once. The caller holds j.fetching.
+// fetchResults applies the results that are waiting at the job's home node to the local directory, and skips any that
+// were applied before. The caller must hold j.fetchMu.
 func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeClient) error {
 	folder, err := l.ensureFolder(j)
 	if err != nil {
@@ -274,20 +283,21 @@ func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeCl
 			if err != nil {
 				return err
 			}
-			_, _ = taken.Write(l.recordFetched(j, r.ID, &t)) // on a full disk the home still learns that it is here
+			_, _ = taken.Write(l.recordFetched(j, r.ID, &t)) // even on a full disk, the result is acknowledged
 		}
 		last = &r.Number
 		return nil
 	})
 	if last != nil {
-		_ = taken.Sync() // likewise
+		_ = taken.Sync() // a failure must not prevent the acknowledgement
 		l.updateRecord(j, func(*remoteRecord) {})
 		err = errors.Join(err, home.acknowledge(context.WithoutCancel(ctx), *last))
 	}
 	return err
 }
 
-// recordFetched records the trouble that a result has had, and counts the result. It returns the entries that say that the result is here.
+// recordFetched counts a fetched result and records its conflicts and refused files. It returns the entries to append
+// to the fetch log.
 func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (entries []byte) {
 	if len(t.Conflict)+len(t.Refused) > 0 {
 		l.node.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
@@ -306,7 +316,7 @@ func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (ent
 	return j.markFetched(entries, entryResult, id)
 }
 
-// mergePaths returns a list of files with some more, each once, and maxListedPaths at the most.
+// mergePaths returns the sorted union of two lists of paths, truncated to maxListedPaths.
 func mergePaths(all, more []string) []string {
 	all = slices.Concat(all, more)
 	slices.Sort(all)
@@ -314,16 +324,17 @@ func mergePaths(all, more []string) []string {
 	return all[:min(len(all), maxListedPaths)]
 }
 
-// Fetch brings the waiting results of the job with the given ID to this machine, and reports what has arrived so far.
+// Fetch fetches the waiting results of the job with the given ID, and returns a summary of all results fetched so far.
 func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, err error) {
 	j := l.find(func(j *remoteJob) bool { return slices.Contains(j.Names, id) })
-	if j == nil { // this node may not know the name yet that another home has given it
+	if j == nil { // id may come from a takeover that this node has not noticed yet
 		j = l.findBySuccessorID(ctx, id)
 	}
 	if j == nil {
 		return f, &control.Error{Status: http.StatusNotFound, Message: "no results of job " + id + " are waiting for this machine", Reason: control.ReasonNotFound, Hint: "results can be fetched only on the machine that submitted the job with --carry and --home"}
 	}
-	if l.find(func(o *remoteJob) bool { return o == j && j.runningLocally }) == nil { // else that may take hours
+	// Skip the poll while a forwarded command runs, because that command may hold fetchMu for hours.
+	if l.find(func(o *remoteJob) bool { return o == j && j.runningLocally }) == nil {
 		j.fetchMu.Lock()
 		defer j.fetchMu.Unlock()
 		if err := l.poll(ctx, j, true); err != nil {
@@ -346,7 +357,8 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 	return f, nil
 }
 
-// findBySuccessorID returns the job with copies that goes on under a name; nil: none does.
+// findBySuccessorID searches for the successors of all replicated jobs, and returns the job that now has the given ID,
+// or nil.
 func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJob {
 	l.mu.Lock()
 	all := slices.DeleteFunc(slices.Clone(l.jobs), func(j *remoteJob) bool { return j.header == nil || j.Copies == 0 || j.runningLocally })
@@ -363,7 +375,7 @@ func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJo
 	return nil
 }
 
-// unreachableReason says why no results of a job come.
+// unreachableReason explains to the user why the results of a job cannot be fetched.
 func (l *RemoteJobs) unreachableReason(j *remoteJob) string {
 	why := l.node.NameOf(copies.HomeOf(j.currentID())) + " holds the job and its results: " + j.pollError
 	if j.Copies > 0 {
@@ -372,7 +384,8 @@ func (l *RemoteJobs) unreachableReason(j *remoteJob) string {
 	return why
 }
 
-// List returns the jobs as filch jobs shows them. A job with all results here is listed until filch fetch has named what needs a look.
+// List returns the remote jobs for filch jobs. A job that has been fetched completely remains listed until filch fetch
+// has shown its problems to the user.
 func (l *RemoteJobs) List() (all []control.Job) {
 	l.find(func(j *remoteJob) bool {
 		if j.header == nil && !j.Untold {

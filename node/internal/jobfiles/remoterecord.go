@@ -24,34 +24,37 @@ import (
 	"github.com/filchsched/filch/node/machine"
 )
 
-// This file has what a node writes down of the jobs that it has left with others, in dirRemoteJobs. The name of each file begins with the job's:
+// This file stores the state of remote jobs in dirRemoteJobs. The name of each file begins with the job's first ID:
 //
-//	JOB            the header with its files. It goes when all results are here
-//	JOB+record     a leftRecord, in JSON. It stays, for filch fetch
-//	JOB+commands   a list of leftCommands, in MessagePack
-//	JOB+taken      leftJob.taken, each behind a byte that says what it is: a new home offers all results again
-//	JOB+appends    an appended, in JSON, for the result that was being taken last
+//	JOB            the command header, which describes the job's files; deleted once all results are fetched
+//	JOB+record     a remoteRecord in JSON; retained afterwards for filch fetch
+//	JOB+commands   a list of storedCommands in MessagePack
+//	JOB+taken      the fetch log, which stores remoteJob.fetchedIDs, because a new home node offers all results again
+//	JOB+appends    a sizesBeforeAppend in JSON, for the latest result that appended to files
 const (
 	dirRemoteJobs = "left"
 
 	suffixRecord, suffixCommands, suffixFetched, suffixAppends = "+record", "+commands", "+taken", "+appends"
 	remoteRecordFormat                                         = 1
 
-	// maxFinishedRecords is of how many jobs the record stays when all results are here, and maxListedPaths how many files a record names in one list.
+	// maxFinishedRecords is how many records of completely fetched jobs are retained. maxListedPaths limits each list
+	// of files in a record.
 	maxFinishedRecords, maxListedPaths = 64, 1000
 )
 
-// A remoteRecord is how a job stands that was left with another node.
+// A remoteRecord is the stored status of a remote job.
 type remoteRecord struct {
-	Format    int             `json:"format"`
-	Names     []string        `json:"names"` // of the jobs that were submitted together, and of those that go on with them: the last one is asked
+	Format int `json:"format"`
+	// Names has the IDs of the jobs that were submitted together, followed by those of their successors. The last ID is
+	// the one to query.
+	Names     []string        `json:"names"`
 	Copies    int             `json:"copies,omitempty"`
 	Submitted time.Time       `json:"submitted"`
 	Fetched   control.Fetched `json:"fetched"`
-	Untold    bool            `json:"untold,omitempty"` // Fetched has trouble that no user has been shown yet
+	Untold    bool            `json:"untold,omitempty"` // Fetched has problems that the user has not seen yet
 }
 
-// storedCommands are those of one job, as they were submitted.
+// storedCommands holds the commands of one job as they were submitted.
 type storedCommands struct {
 	Title       string
 	Umask, Nice int
@@ -59,10 +62,10 @@ type storedCommands struct {
 	Array       *control.Array
 }
 
-// basePath is where a job is recorded.
+// basePath returns the path of a job's header file. The paths of its other files add a suffix to it.
 func (l *RemoteJobs) basePath(id string) string { return filepath.Join(l.dir, url.PathEscape(id)) }
 
-// add records jobs that were left together.
+// add records jobs that were sent to another node together.
 func (l *RemoteJobs) add(h *command.Header, all []control.Submission, submitted control.Submitted) error {
 	j := &remoteJob{id: submitted.ID, header: h, statuses: []control.Job{submitted.Job}}
 	if len(submitted.Together) > 0 {
@@ -103,7 +106,7 @@ func (l *RemoteJobs) writeRecord(id string, r *remoteRecord) error {
 	return durable.Replace(l.basePath(id)+suffixRecord, bytes.NewReader(b))
 }
 
-// updateRecord changes the record of a job. The caller holds j.fetching.
+// updateRecord applies change to the record of a job and saves it. The caller must hold j.fetchMu.
 func (l *RemoteJobs) updateRecord(j *remoteJob, change func(*remoteRecord)) {
 	l.mu.Lock()
 	change(&j.remoteRecord)
@@ -114,7 +117,7 @@ func (l *RemoteJobs) updateRecord(j *remoteJob, change func(*remoteRecord)) {
 	}
 }
 
-// restore takes up the jobs of earlier processes.
+// restore loads the remote jobs that earlier processes recorded.
 func (l *RemoteJobs) restore() {
 	found, _ := os.ReadDir(l.dir)
 	seen := make(map[string]bool)
@@ -140,7 +143,8 @@ func (l *RemoteJobs) restore() {
 	slices.SortFunc(l.jobs, func(a, b *remoteJob) int { return a.Submitted.Compare(b.Submitted) })
 }
 
-// loadJob returns a job as it was written down. Without a record its home is asked by its first name, and the members for a successor.
+// loadJob reads a job from its files. If the record is missing or damaged, loadJob uses the job's first ID and assumes
+// that the job has replicas, so that the members are asked for a successor.
 func (l *RemoteJobs) loadJob(id string) (*remoteJob, error) {
 	j := &remoteJob{id: id}
 	b, err := os.ReadFile(l.basePath(id) + suffixRecord)
@@ -180,14 +184,15 @@ func (l *RemoteJobs) loadJob(id string) (*remoteJob, error) {
 	return j, nil
 }
 
-// finish ends what this node does for a job: all of its results are here. The caller holds j.fetching.
+// finish releases the files and state of a job after all of its results have been fetched. The caller must hold
+// j.fetchMu.
 func (l *RemoteJobs) finish(j *remoteJob) {
 	l.updateRecord(j, func(r *remoteRecord) {
 		f := &r.Fetched
 		f.Over, r.Untold = true, r.Untold || f.Lost || f.Failed+f.Deleted > 0
 	})
 	for _, end := range []string{"", suffixCommands, suffixFetched, suffixAppends} {
-		_ = os.Remove(l.basePath(j.id) + end) // else the next process finds out again
+		_ = os.Remove(l.basePath(j.id) + end) // on failure, the next process polls the job and finishes it again
 	}
 	l.files.Close(j.header.Carry)
 	l.mu.Lock()
@@ -199,16 +204,17 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 			continue
 		}
 		if fetched++; fetched > maxFinishedRecords {
-			_ = os.Remove(l.basePath(old.id) + suffixRecord) // likewise
+			_ = os.Remove(l.basePath(old.id) + suffixRecord) // on failure, the next process tries again
 			l.jobs = slices.Delete(l.jobs, i, i+1)
 		}
 	}
 }
 
-// What an entry of the file with suffixFetched is. Eight bytes follow.
+// An entry of the fetch log is one of these kind bytes, followed by an eight-byte result ID or path hash.
 const entryResult, entryNewFile, entryChangedFile, fetchLogEntrySize = 'r', 'n', 'o', 9
 
-// openFetchLog reads which results of a job are here, and returns the file to which others are added. The caller holds j.fetching.
+// openFetchLog loads j.fetchedIDs from the fetch log if necessary, and opens the log for appending. The caller must
+// hold j.fetchMu.
 func (l *RemoteJobs) openFetchLog(j *remoteJob) (*os.File, error) {
 	name := l.basePath(j.id) + suffixFetched
 	if j.fetchedIDs == nil {
@@ -216,8 +222,8 @@ func (l *RemoteJobs) openFetchLog(j *remoteJob) (*os.File, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		if rest := len(b) % fetchLogEntrySize; rest > 0 { // the disk was full
-			_ = os.Truncate(name, int64(len(b)-rest)) // else later results may be taken twice
+		if rest := len(b) % fetchLogEntrySize; rest > 0 { // a full disk has left a partial entry
+			_ = os.Truncate(name, int64(len(b)-rest)) // if this fails, later results may be applied twice
 		}
 		l.mu.Lock()
 		j.fetchedIDs, j.Fetched.Results, j.Fetched.Changed, j.Fetched.New = make(map[uint64]bool), 0, 0, 0
@@ -229,7 +235,8 @@ func (l *RemoteJobs) openFetchLog(j *remoteJob) (*os.File, error) {
 	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 
-// markFetched counts a result or a file once, and appends the entry for it to b. The caller holds j.fetching and RemoteJobs.mu.
+// markFetched counts a result or file unless it was counted before, and appends its fetch log entry to b. The caller
+// must hold j.fetchMu and RemoteJobs.mu.
 func (j *remoteJob) markFetched(b []byte, kind byte, id uint64) []byte {
 	if j.fetchedIDs[id] && id != 0 {
 		return b
@@ -247,13 +254,15 @@ func (j *remoteJob) markFetched(b []byte, kind byte, id uint64) []byte {
 	return binary.LittleEndian.AppendUint64(append(b, kind), id)
 }
 
-// sizesBeforeAppend has the sizes that files had before a result was appended to them, by the hashes of their paths.
+// sizesBeforeAppend holds the sizes that files had before a result appended to them, keyed by the hash of their path.
 type sizesBeforeAppend struct {
 	Result uint64           `json:"result"`
 	Sizes  map[uint64]int64 `json:"sizes"`
 }
 
-// appendRecorder returns what records these for a result. The record outlasts the process, and perhaps not a power failure. The caller holds j.fetching.
+// appendRecorder returns a function that saves the sizesBeforeAppend of a result, so that applying the result again
+// does not append twice. The record survives a crash of the process, but not necessarily a power failure. The caller
+// must hold j.fetchMu.
 func (l *RemoteJobs) appendRecorder(j *remoteJob, result uint64) carry.Appending {
 	var is sizesBeforeAppend
 	return func(path string, size int64) int64 {
@@ -268,13 +277,14 @@ func (l *RemoteJobs) appendRecorder(j *remoteJob, result uint64) carry.Appending
 		}
 		is.Sizes[machine.HashName(path)] = size
 		if b, err := json.Marshal(is); err == nil && os.WriteFile(name+durable.Unfinished, b, 0o600) == nil {
-			_ = os.Rename(name+durable.Unfinished, name) // else a process that is killed now appends twice
+			_ = os.Rename(name+durable.Unfinished, name) // if this fails, a crash now may cause a second append
 		}
 		return size
 	}
 }
 
-// findSubmission returns the job in which this node has submitted a command. The caller holds j.fetching.
+// findSubmission returns the submitted job that contains the command b, or an error if there is none. The caller must
+// hold j.fetchMu.
 func (l *RemoteJobs) findSubmission(j *remoteJob, b *command.Body) (*storedCommands, error) {
 	if j.commands == nil {
 		packed, err := os.ReadFile(l.basePath(j.id) + suffixCommands)
@@ -293,7 +303,7 @@ func (l *RemoteJobs) findSubmission(j *remoteJob, b *command.Body) (*storedComma
 	return nil, errors.New("the command does not belong to a job that this machine submitted")
 }
 
-// contains reports whether a command is the one of its number.
+// contains reports whether b equals the submitted command with the same sequence number.
 func (of *storedCommands) contains(b *command.Body) bool {
 	var is Command
 	switch i := b.Seq - 1; {

@@ -10,7 +10,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// TestAMachineRunsOnlyWhatItHasSubmitted: a home that passes on another command, or one of another number, is refused.
+// TestAMachineRunsOnlyWhatItHasSubmitted checks that a forwarded command is refused if its text or its sequence number
+// differs from the submission.
 func TestAMachineRunsOnlyWhatItHasSubmitted(t *testing.T) {
 	list := storedCommands{Commands: []Command{{Argv: []string{"sign", "a"}, Line: "sign a"}, {Line: "sign b"}}}
 	array := storedCommands{Commands: []Command{{Line: "sign \x00"}}, Array: &control.Array{First: 5, Last: 6}}

@@ -27,23 +27,27 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// This file has snapshots of jobs with copies. Members keep what a snapshot is made of, as parts that never change (package parts): the files that were sent, those that came
-// later, and each result. The job's log names the parts. A node that takes the job unpacks the files, and lays the results of recorded outcomes over them, in their order.
+// This file replicates the snapshots of jobs that have replicas. Members store a snapshot as immutable parts (see
+// package parts): one for the files that were sent first, one for each batch of files that was fetched later, and one
+// for each result. The job's log lists the parts. A node that takes the job over unpacks the files, and then applies
+// the results of the recorded outcomes in order.
 
-// replicaState is what a kept snapshot has if its job has copies. It is guarded by snapshots.mu.
+// replicaState holds the fields of a storedSnapshot that only replicated jobs use. snapshotStore.mu guards it.
 type replicaState struct {
-	replicatedJob string      // the job's name; the snapshot goes when that job has another home
-	feed          *parts.Feed // nil: the job has not been read yet
-	packedOffset  int64       // how much of what came later is in parts: see snapshot.Grown
-	inheriting    bool        // this node takes the job
+	replicatedJob string      // the job's ID; the snapshot is dropped when another node takes it over
+	feed          *parts.Feed // sends parts to the members; nil until the job is read from its log
+	packedOffset  int64       // added files up to this offset are in parts; see snapshot.Snapshot.Grown
+	inheriting    bool        // this node is taking the job over
 }
 
-// A partRecord is what the log of a job says of a part.
+// A partRecord is the entry for a part in a job's log.
 type partRecord struct {
 	Part  parts.Part `msgpack:"p"`
-	Grown int64      `msgpack:"g,omitempty"` // of files: replicaState.grown with this part
+	Grown int64      `msgpack:"g,omitempty"` // for added files, replicaState.packedOffset after this part
 
-	// A result has an Attempt. It counts if its task has an outcome of this attempt that took as long: numbers of attempts repeat at another home.
+	// The remaining fields are set only for a result, which has a nonzero Attempt. The result is valid if its task's
+	// outcome has the same attempt number and run time. The number alone is not enough, because a new home node reuses
+	// attempt numbers.
 	Task    int           `msgpack:"t,omitempty"`
 	Attempt uint32        `msgpack:"a,omitempty"`
 	Ran     time.Duration `msgpack:"r,omitempty"`
@@ -55,7 +59,8 @@ func (p *partRecord) encode() home.KeptFile {
 	return home.KeptFile{Record: b}
 }
 
-// validParts returns the parts of a job that count, in order.
+// validParts returns the records and parts of a job in log order, without the results that match no recorded outcome.
+// grown is the highest offset of added files among them.
 func validParts(j *home.Job) (named []partRecord, all []parts.Part, grown int64, err error) {
 	for _, f := range j.Files() {
 		var p partRecord
@@ -72,11 +77,11 @@ func validParts(j *home.Job) (named []partRecord, all []parts.Part, grown int64,
 	return named, all, grown, nil
 }
 
-// dirParts is a directory in the data directory.
+// dirParts is the subdirectory of the data directory in which parts are stored.
 const dirParts = "parts"
 
-// UseReplicas opens the parts that this node has, of its own jobs and of others. A node that keeps the logs of jobs with
-// replicas calls it before Restore.
+// UseReplicas opens the store of parts, which serves both this node's jobs and those of other nodes. A node that stores
+// the logs of replicated jobs calls it before Restore.
 func (f *Files) UseReplicas(logs *copies.Copies) {
 	n, s := f.node, f.snapshots
 	s.replicaLogs = logs
@@ -102,10 +107,12 @@ func (f *Files) UseReplicas(logs *copies.Copies) {
 	})
 }
 
-// orphanPartsTTL is how long parts are kept without a log, for a home that does not answer: it was lost while it submitted the job, or the log has expired.
+// orphanPartsTTL is how long parts without a log are retained when their home node does not answer. That happens if the
+// home node was lost during the submission, or if the log has expired.
 const orphanPartsTTL = 24 * time.Hour
 
-// replicateNew brings a new snapshot to all members that keep the copies of its job, and returns what the job's log has to name. tell learns how many bytes have gone.
+// replicateNew sends a new snapshot to all keepers, and returns the records to put in the job's log. It periodically
+// calls report with the number of bytes sent.
 func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []string, report func(bytes int64)) ([]home.KeptFile, error) {
 	dir := filepath.Join(s.dir, id)
 	p, err := s.parts.Add(id, func(w io.Writer) error { return carry.PackSnapshot(dir, w) })
@@ -128,14 +135,14 @@ func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []s
 	}
 }
 
-// startFeed has members get the parts of a snapshot from now on.
+// startFeed starts sending the parts of a snapshot to the given members, including parts that are added later.
 func (s *snapshotStore) startFeed(id string, members []string, all []parts.Part, grown int64) *parts.Feed {
 	feed := s.parts.Feed(id, members, all)
 	s.update(id, func(k *storedSnapshot) { k.feed, k.packedOffset = feed, grown })
 	return feed
 }
 
-// feedOf returns the feed of a snapshot; nil: it has none.
+// feedOf returns the feed of a snapshot, or nil if it has none.
 func (s *snapshotStore) feedOf(id string) *parts.Feed {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,12 +152,13 @@ func (s *snapshotStore) feedOf(id string) *parts.Feed {
 	return nil
 }
 
-// SetReplicatedJob notes which job with copies has a snapshot.
+// SetReplicatedJob records the ID of the replicated job that uses a snapshot.
 func (f *Files) SetReplicatedJob(snapshot, job string) {
 	f.snapshots.update(snapshot, func(k *storedSnapshot) { k.replicatedJob = job })
 }
 
-// underReplicatedReason returns why outcomes of a snapshot's job cannot be recorded; "": they can.
+// underReplicatedReason explains why too few members have the parts of a snapshot, which keeps its job from recording
+// outcomes. It returns "" if enough members have them.
 func (s *snapshotStore) underReplicatedReason(id string) string {
 	if feed := s.feedOf(id); feed != nil {
 		if why := feed.Lacks(); why != "" {
@@ -160,7 +168,7 @@ func (s *snapshotStore) underReplicatedReason(id string) string {
 	return ""
 }
 
-// publishPart has members get a part, and then the log of its job name it.
+// publishPart queues a part for the members, and then adds its record to the job's log.
 func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) {
 	if feed := s.feedOf(id); feed != nil {
 		feed.Add(p.Part)
@@ -168,7 +176,8 @@ func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) {
 	j.NameFiles(p.encode())
 }
 
-// replicateAddedFiles makes a part of what a snapshot has got from its machine since the last call. It comes before a result may change these files.
+// replicateAddedFiles publishes a part with the files that the snapshot has fetched from the submitting machine since
+// the last call. It must be called before a result can change these files.
 func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carry.Folder) error {
 	var from int64
 	s.update(id, func(k *storedSnapshot) { from = k.packedOffset })
@@ -187,7 +196,7 @@ func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carr
 	return nil
 }
 
-// replicateResult makes a part of what a task has changed, which gets a second name in file.
+// replicateResult publishes a task's file changes as a part, and stages the result by hard-linking the part to file.
 func (s *snapshotStore) replicateResult(j *home.Job, id string, o home.Outcome, changes steal.Blob, file string) error {
 	p, err := s.parts.Add(id, func(w io.Writer) error {
 		_, err := io.Copy(w, changes.Reader())
@@ -205,13 +214,14 @@ func (s *snapshotStore) replicateResult(j *home.Job, id string, o home.Outcome, 
 	return err
 }
 
-// partsFirstLog is the log of a job with a snapshot: a record is written when more than half of the job's nodes have all parts that it may name.
+// A partsFirstLog is the log of a replicated job with a snapshot. It writes a record only when a majority of the job's
+// nodes have all parts that the record may refer to.
 type partsFirstLog struct {
 	*copies.Log
 	snapshots *snapshotStore
 }
 
-// WrapLog returns a log that writes a record only when the files that it may name are replicated.
+// WrapLog returns a log that writes a record only when the files that it may refer to are replicated.
 func (f *Files) WrapLog(l *copies.Log) home.Log { return partsFirstLog{l, f.snapshots} }
 
 // Append implements home.Log.
@@ -229,7 +239,8 @@ func (l partsFirstLog) AppendReserved(record []byte, apply func()) error {
 	return l.Append(record, apply)
 }
 
-// replicatedJobs returns the jobs with copies that have, or had, their home here: their names by their snapshots, and core.JobID.Seq of those that are read when their members answer.
+// replicatedJobs describes the replicated jobs of which this node is or was the home. logs maps snapshot IDs to job
+// IDs. later has the sequence numbers of the jobs that will be read from their logs once their members answer.
 func (s *snapshotStore) replicatedJobs() (logs map[string]string, later []uint64) {
 	if s.replicaLogs == nil {
 		return nil, nil
@@ -247,17 +258,18 @@ func (s *snapshotStore) replicatedJobs() (logs map[string]string, later []uint64
 	return logs, later
 }
 
-// RestoreReplicated joins a job that was read from its log with its snapshot, and has members keep the parts.
+// RestoreReplicated attaches a job that was read from its log to its snapshot, and resumes sending the parts to
+// members.
 func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []string) {
 	s, id := f.snapshots, c.Away.Snapshot
 	exists := false
 	s.update(id, func(k *storedSnapshot) { k.refs, exists = k.refs+1, true })
-	if !exists { // its results were fetched
+	if !exists { // all results were fetched, so the snapshot is gone
 		return
 	}
 	defer s.release(id)
 	s.attachJob(id, j)
-	_ = os.Remove(filepath.Join(s.dir, id, fileInherited)) // which counts without a log only
+	_ = os.Remove(filepath.Join(s.dir, id, fileInherited)) // the marker matters only while there is no log
 	if _, all, grown, err := validParts(j); err != nil {
 		s.log.Warn("cannot keep the replicas of a job's files up to date", "job", j.ID, "err", err)
 	} else if s.feedOf(id) == nil {
@@ -268,7 +280,7 @@ func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []strin
 	}
 }
 
-// dropMoved drops the snapshots of jobs that go on at another node, or that this node has tried to take in vain.
+// dropMoved drops the snapshots of jobs that another node has taken over, or that this node has failed to take over.
 func (s *snapshotStore) dropMoved(logs *copies.Copies) {
 	var moved []string
 	s.mu.Lock()
@@ -283,7 +295,9 @@ func (s *snapshotStore) dropMoved(logs *copies.Copies) {
 	}
 }
 
-// replaceForTakeover ends the use of a snapshot by an earlier life of its job on this node, and has k take its place. The job has no outcomes here any more: its log has ended.
+// replaceForTakeover installs k as the snapshot with the given ID. If this node was the job's home before, it first
+// removes the old job and waits until the old snapshot is unused. The old job records no more outcomes, because its log
+// has ended.
 func (s *snapshotStore) replaceForTakeover(ctx context.Context, id string, k *storedSnapshot) error {
 	var former []*home.Job
 	var feed *parts.Feed
@@ -316,7 +330,8 @@ func (s *snapshotStore) replaceForTakeover(ctx context.Context, id string, k *st
 	return nil
 }
 
-// fileInherited is in the folder of a snapshot that was made of parts, until its job has begun. Other nodes have the results in it.
+// fileInherited is a marker file in a snapshot that was rebuilt from parts. It is removed when the job starts on this
+// node. While it exists, the snapshot's results can safely be deleted, because other nodes have them too.
 const fileInherited = "inherited"
 
 func isInherited(dir string) bool {
@@ -324,8 +339,9 @@ func isInherited(dir string) bool {
 	return err == nil
 }
 
-// Inherit makes the snapshot of a job that this node takes, from the parts that other nodes have, and brings these to more than half of its new keepers. The caller calls done
-// when it has made the job's log, or has failed to.
+// Inherit rebuilds the snapshot of a job that this node is taking over. It gathers the parts from other nodes, and
+// replicates them until a majority of the job's new group has them. The caller must call done after it has created the
+// job's log, or has failed to.
 func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry, from *copies.Taking, keepers []string) (done func(), err error) {
 	n, s, id, terms := f.node, f.snapshots, c.Away.Snapshot, oldJob.Terms()
 	if err := fit.MayKeepFiles(&terms, n.Members()); err != nil && c.Away.Node != n.ID {
@@ -345,7 +361,8 @@ func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry,
 	group := append(slices.Clone(from.Head.Members), copies.HomeOf(from.Head.Job))
 	majorityAnswered := 2*len(from.Silent) < len(group)
 	err = s.parts.Gather(ctx, id, all, slices.DeleteFunc(group, func(m string) bool { return m == n.ID || slices.Contains(from.Silent, m) }))
-	if errors.Is(err, parts.ErrNone) && majorityAnswered && oldJob.Counts().Ended() == oldJob.N { // its results were fetched, or deleted: the job goes on for its outcomes
+	// If the job has finished and its results were fetched or deleted, only its outcomes are taken over.
+	if errors.Is(err, parts.ErrNone) && majorityAnswered && oldJob.Counts().Ended() == oldJob.N {
 		s.drop(id)
 		return func() {}, nil
 	}
@@ -366,7 +383,7 @@ func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry,
 	return done, nil
 }
 
-// rebuildSnapshot makes a snapshot of its parts, which are here.
+// rebuildSnapshot creates a snapshot from its parts, which must already be in the local store.
 func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []partRecord, grown int64) error {
 	s, id := f.snapshots, c.Away.Snapshot
 	dir, size := filepath.Join(s.dir, id), int64(0)
@@ -412,5 +429,5 @@ func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []part
 			return fmt.Errorf("cannot restore the result files of task %d: %w", p.Task, err)
 		}
 	}
-	return snapshot.Track(dir, grown) // once more, for the names of the results to be on the disk
+	return snapshot.Track(dir, grown) // called again to sync the names of the results to disk
 }

@@ -24,15 +24,15 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// This file keeps what commands have made in snapshots, and gives it out to the machines that have submitted them.
+// This file stores the results of jobs that run from a snapshot, and serves them to the submitting machine.
 
-// resultFileName is the file of a result: its number, its task, 1 if the command has succeeded, and its ID.
+// resultFileName returns the file name NUMBER-TASK-DONE-ID for a result. DONE is 1 if the command succeeded.
 func resultFileName(number uint64, u *unplacedResult) string {
 	done := 0
 	if u.succeeded {
 		done = 1
 	}
-	sum := sha256.Sum256(append(u.carry.Key[:], u.taskName...)) // the key stays when the job gets another home, and with it another name
+	sum := sha256.Sum256(append(u.carry.Key[:], u.taskName...)) // unlike the job's ID, the key survives a takeover
 	return fmt.Sprintf("%016d-%s-%d-%d", number, u.taskName, done, binary.LittleEndian.Uint64(sum[:]))
 }
 
@@ -40,10 +40,11 @@ func parseResultFileName(name string) (r control.Result, ok bool) {
 	var done int
 	n, _ := fmt.Sscanf(name, "%d-%d-%d-%d", &r.Number, &r.Task, &done, &r.ID)
 	r.Done = done == 1
-	return r, n >= 3 // it may have no ID
+	return r, n >= 3 // the ID is optional
 }
 
-// storeResult has a result wait that was laid over its snapshot. The caller holds placing of the snapshot.
+// storeResult moves a result that was applied to its snapshot into the queue of results to be fetched. The caller must
+// hold the snapshot's placeLock.
 func (s *snapshotStore) storeResult(u *unplacedResult) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,11 +65,12 @@ func (s *snapshotStore) storeResult(u *unplacedResult) error {
 	}
 	k.nextResult++
 	k.resultFiles = append(k.resultFiles, name)
-	k.size += 2 * info.Size() // once more in the snapshot
+	k.size += 2 * info.Size() // the data is in both the result file and the snapshot
 	return nil
 }
 
-// makeSelfContained has a result need no files of its folder, which may be others when it is fetched.
+// makeSelfContained rewrites a result file so that it includes any contents that it refers to in folder. Those contents
+// may have changed by the time the result is fetched.
 func makeSelfContained(folder *carry.Folder, file string) error {
 	r, err := os.Open(file)
 	if err != nil {
@@ -91,7 +93,8 @@ func makeSelfContained(folder *carry.Folder, file string) error {
 	return err
 }
 
-// resultCounts returns how many results wait in a snapshot, how many a cancel has deleted, and whether the snapshot is still here.
+// resultCounts returns how many results of a snapshot await fetching, how many a cancellation has deleted, and whether
+// the snapshot still exists.
 func (s *snapshotStore) resultCounts(id string) (waiting, deleted int, exists bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +104,8 @@ func (s *snapshotStore) resultCounts(id string) (waiting, deleted int, exists bo
 	return waiting, s.deletedResults[id], exists
 }
 
-// BeginCancel notes that a job is being cancelled. Its records no longer wait for members to take its files.
+// BeginCancel records that a job is being cancelled. From then on, its log records no longer wait for its files to be
+// replicated.
 func (f *Files) BeginCancel(j *home.Job) {
 	s, c := f.snapshots, apiview.CarriedBy(j)
 	if c == nil || c.Away == nil {
@@ -118,7 +122,8 @@ func (f *Files) BeginCancel(j *home.Job) {
 	}
 }
 
-// FinishCancel deletes what waits in the snapshot of a job, when all jobs that have it were cancelled and nothing of them runs any more.
+// FinishCancel deletes the unfetched results in a job's snapshot, provided that all jobs that share the snapshot were
+// cancelled and have ended.
 func (f *Files) FinishCancel(j *home.Job) {
 	s, c := f.snapshots, apiview.CarriedBy(j)
 	if c == nil || c.Away == nil {
@@ -129,16 +134,19 @@ func (f *Files) FinishCancel(j *home.Job) {
 			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeleted)
 			s.deletedResults[id], k.resultFiles = len(k.resultFiles), nil
 			if os.MkdirAll(dir, 0o700) == nil {
-				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deletedResults[id])), nil, 0o600) // else only this process says so
+				// If this write fails, the count is merely lost on restart.
+				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deletedResults[id])), nil, 0o600)
 			}
 		}
 	})
 }
 
-// dirDeleted is in the data directory. It has an empty file SNAPSHOT-COUNT for each entry of snapshots.deleted.
+// dirDeleted is a subdirectory of the data directory. It has an empty file named SNAPSHOT-COUNT for each entry of
+// snapshotStore.deletedResults.
 const dirDeleted = "deleted"
 
-// restoreDeletedCounts reads these, of the snapshots that a job remembers.
+// restoreDeletedCounts loads s.deletedResults from dirDeleted, and removes the files of snapshots for which remembered
+// returns false.
 func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
 	dir := filepath.Join(filepath.Dir(s.dir), dirDeleted)
 	found, _ := os.ReadDir(dir)
@@ -147,12 +155,13 @@ func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
 		if n, err := strconv.Atoi(count); err == nil && remembered(id) {
 			s.deletedResults[id] = n
 		} else {
-			_ = os.Remove(filepath.Join(dir, d.Name())) // it takes no room
+			_ = os.Remove(filepath.Join(dir, d.Name())) // a leftover empty file does no harm
 		}
 	}
 }
 
-// authorizedSnapshot returns the snapshot of a job if the sender has submitted that.
+// authorizedSnapshot returns the ID of a job's snapshot. It returns an error if the job has none, or if sender did not
+// submit the job.
 func authorizedSnapshot(j *home.Job, sender control.Sender) (id string, err error) {
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil || h.Carry == nil || h.Carry.Away == nil {
@@ -164,7 +173,8 @@ func authorizedSnapshot(j *home.Job, sender control.Sender) (id string, err erro
 	return h.Carry.Away.Snapshot, nil
 }
 
-// SendResults passes the results that wait in the snapshot of a job to send, the oldest first. Only the submitter gets them.
+// SendResults calls send for each unfetched result of a job, oldest first. It returns an error unless to is the job's
+// submitter.
 func (f *Files) SendResults(ctx context.Context, j *home.Job, to control.Sender, send func(control.Result, io.Reader) error) error {
 	id, err := authorizedSnapshot(j, to)
 	if err != nil {

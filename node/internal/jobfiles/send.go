@@ -21,16 +21,17 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// This file leaves jobs with another node together with their files: both ends of that.
+// This file implements both sides of sending jobs to another node together with their files.
 
-// Received are the files of jobs that another machine has sent here.
+// Received describes the files of jobs that another machine has sent to this node.
 type Received struct {
 	command.Away
-	Keepers []string        // members that have a copy of them; nil: the job has no copies
-	Parts   []home.KeptFile // of that copy
+	Keepers []string        // the members that store replicas of the files; nil without replicas
+	Parts   []home.KeptFile // the records of the replicated parts, for the job's log
 }
 
-// Send leaves jobs with another node. Nothing is submitted if ctx ends before that has all files.
+// Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted
+// if ctx is done before that node has all files.
 func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (j control.Submitted, err error) {
 	way, err := l.node.Homes.Way(home)
 	if err == nil && way == nil {
@@ -64,11 +65,12 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 	return j, err
 }
 
-// shareFiles has members get the files of jobs, and changes these so that they run on machines like this one. The caller closes the files.
+// shareFiles makes the files of the jobs available to other members, and restricts the jobs to machines with this
+// operating system and architecture. The caller must close the files with Files.Close.
 func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, error) {
 	dir := all[0].Dir
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = real // links on the way to it do not travel
+		dir = real // symbolic links in the path are not part of the snapshot
 	}
 	h := &command.Header{Dir: command.NoDir, Umask: -1, Job: all[len(all)-1].Title, By: command.Submitter(), Carry: &command.Carry{Root: dir}}
 	var commands []Command
@@ -85,7 +87,7 @@ func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, erro
 		show, choice.Send, choice.Fetch = append(show, s.Show...), append(choice.Send, s.Send...), append(choice.Fetch, s.Fetch...)
 		s.Dir, s.Require = dir, append(s.Require, "arch="+runtime.GOARCH, "os="+runtime.GOOS)
 		s.Env = slices.DeleteFunc(slices.Clone(s.Env), func(kv string) bool {
-			return strings.HasPrefix(kv, "PWD=") || strings.HasPrefix(kv, "OLDPWD=") || strings.HasPrefix(kv, "=") // shells look whether the former is there
+			return strings.HasPrefix(kv, "PWD=") || strings.HasPrefix(kv, "OLDPWD=") || strings.HasPrefix(kv, "=") // shells check that PWD exists
 		})
 	}
 	if err := l.files.ExposeMachine(h, all[0].Env, commands, show); err != nil {
@@ -102,7 +104,8 @@ func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, erro
 	return h, nil
 }
 
-// Expect returns where the files of a submission from another member come from, or why this node cannot store them.
+// Expect validates a submission from another member and returns the source of its files. It returns an error if this
+// node cannot store them.
 func (f *Files) Expect(s *control.Submission) (*Received, error) {
 	files := &Received{Away: command.Away{Node: s.From, Name: f.node.NameOf(s.From)}}
 	switch {
@@ -118,8 +121,8 @@ func (f *Files) Expect(s *control.Submission) (*Received, error) {
 	return files, nil
 }
 
-// Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then calls
-// submit. It reports its progress to tell. If any step fails, the snapshot is deleted.
+// Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then
+// calls submit. It passes its progress to report. If any step fails, the snapshot is deleted.
 func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, report func(control.Sent), submit func() error) (err error) {
 	var progress control.Sent
 	for _, m := range files.Keepers {

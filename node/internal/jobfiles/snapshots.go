@@ -29,35 +29,36 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// snapshotStore are the files of jobs that other machines have left here, and what their commands have made: see node/snapshot. All of it stays until the machine that has submitted the
-// job has the results, or the job is cancelled.
+// A snapshotStore holds the snapshots (see package snapshot) of jobs that other machines have sent to this node, and
+// the results of their commands. A snapshot is retained until the submitting machine has fetched the results or the job
+// is cancelled.
 type snapshotStore struct {
 	node            *Config
-	dir             string // in the data directory; "": there is none
-	configuredLimit int64  // bytes that all may take; 0: a part of the disk
-	nodeName        string // of this node
+	dir             string // where snapshots are stored; "" without a data directory
+	configuredLimit int64  // bytes for all snapshots; 0 selects the default share of the disk
+	nodeName        string
 	sandboxes       *carry.Sandboxes
 	log             *slog.Logger
-	waitsChanged    func()         // is called when full may say something else
-	replicaLogs     *copies.Copies // of jobs with copies; nil: this node keeps none
-	parts           *parts.Store   // of jobs with copies, of this node and others; nil: it has no such jobs
+	waitsChanged    func()         // called when noSpaceReason may return a different answer
+	replicaLogs     *copies.Copies // logs of replicated jobs; nil if this node stores none
+	parts           *parts.Store   // file parts of replicated jobs of any node; nil if replicaLogs is nil
 
-	mu             sync.Mutex // guards the rest
+	mu             sync.Mutex // guards the fields below
 	byID           map[string]*storedSnapshot
-	deletedResults map[string]int // how many results a cancel has deleted, by snapshot: their machine is to learn that
+	deletedResults map[string]int // by snapshot, how many results a cancellation deleted; shown to the submitter
 }
 
-// A kept snapshot is on the disk.
+// A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards all fields but placeMu.
 type storedSnapshot struct {
-	placeMu sync.Mutex // held while a result is laid over it, so that they wait in the order in which they were
+	placeMu sync.Mutex // held while a result is applied, so that results are numbered in the order of application
 
-	jobs          []*home.Job // that have it; each is remembered for as long
+	jobs          []*home.Job // the jobs that use the snapshot; they are pinned in the table while it exists
 	folder        *carry.Folder
-	refs          int                // of folder
-	unplacedCount int                // results that could not be laid over it yet
-	size          int64              // bytes, with the results
-	resultFiles   []string           // names in the order of their numbers: see resultFileName
-	nextResult    uint64             // number of the next one
+	refs          int                // references that release has yet to drop; folder is closed at 0
+	unplacedCount int                // results that could not be applied to the snapshot yet
+	size          int64              // bytes on disk, including the results
+	resultFiles   []string           // results that await fetching, oldest first; see resultFileName
+	nextResult    uint64             // the number of the next result
 	cancelled     map[*home.Job]bool // jobs that were cancelled
 
 	replicaState
@@ -65,9 +66,10 @@ type storedSnapshot struct {
 
 const (
 	dirSnapshots       = "snapshots"
-	dirSnapshotResults = "results" // in a snapshot's folder
+	dirSnapshotResults = "results" // a subdirectory of each snapshot
 
-	// diskLimitDivisor is the part of its disk that they may take, one in so many, unless Config.Snapshots says something else; diskReserveDivisor is what has to stay free.
+	// Unless Config.Limit is set, snapshots may use 1/diskLimitDivisor of the disk. They always leave
+	// 1/diskReserveDivisor of the disk free.
 	diskLimitDivisor, diskReserveDivisor = 4, 20
 )
 
@@ -79,7 +81,8 @@ func newSnapshotStore(n *Config) *snapshotStore {
 	return s
 }
 
-// diskUsage returns how much all may take by the settings, how much of that the disk has room for, and how much they do take, bytes.
+// diskUsage returns three sizes in bytes: the configured limit for all snapshots, the effective limit given the free
+// disk space, and the space in use.
 func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
 	total, free, err := store.DiskOf(filepath.Dir(s.dir))
 	if err != nil {
@@ -95,14 +98,14 @@ func (s *snapshotStore) diskUsage() (limit, usable, used int64, err error) {
 	return limit, min(limit, used+max(0, free-total/diskReserveDivisor)), used, nil
 }
 
-// isEmpty reports whether there are none.
+// isEmpty reports whether there are no snapshots.
 func (s *snapshotStore) isEmpty() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.byID) == 0
 }
 
-// noSpaceReason returns why no more comes here; "": there is room for so many bytes.
+// noSpaceReason explains why the store cannot take need more bytes. It returns "" if there is enough space.
 func (s *snapshotStore) noSpaceReason(need int64) string {
 	limit, usable, used, err := s.diskUsage()
 	switch {
@@ -117,7 +120,7 @@ func (s *snapshotStore) noSpaceReason(need int64) string {
 	return ""
 }
 
-// fetchAdvice returns the advice to fetch results, if that makes room here.
+// fetchAdvice returns a hint to run filch fetch if that would free space on this node, and "" otherwise.
 func (s *snapshotStore) fetchAdvice() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,8 +144,9 @@ func (f *Files) FreeSpace() int64 {
 	return max(0, usable-used)
 }
 
-// create makes a snapshot of the machine that sends jobs, and returns its name. With copied there has to be room for it twice. The caller calls stock (see
-// carry.Sandboxes.Snapshot), and then shut.
+// create copies the files of jobs from the submitting machine into a new snapshot, and returns the snapshot's ID. If
+// replicated is true, the job has replicas, and the snapshot needs twice the space. The caller must call stock (see
+// carry.Sandboxes.Snapshot) and then release.
 func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, from carry.Place, replicated bool, report func(carry.Copying)) (id string, stock func(), err error) {
 	id = rand.Text()
 	var programs []string
@@ -155,7 +159,7 @@ func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, f
 			}
 		}
 	}
-	k := &storedSnapshot{refs: 1} // so that it stays until the job has it
+	k := &storedSnapshot{refs: 1} // this reference retains the snapshot until a job is attached
 	s.mu.Lock()
 	s.byID[id] = k
 	s.mu.Unlock()
@@ -183,15 +187,16 @@ func noSpaceError(why string) error {
 	return &control.Error{Status: http.StatusInsufficientStorage, Message: why, Reason: control.ReasonBusy}
 }
 
-// maxScannedCommands is in how many commands of a job programs are looked for: most start the same.
+// maxScannedCommands is how many commands of a job are searched for programs to include in the snapshot. Most commands
+// of a job run the same program.
 const maxScannedCommands = 1000
 
-// drop deletes a snapshot, with all results that wait in it.
+// drop deletes a snapshot and all of its unfetched results.
 func (s *snapshotStore) drop(id string) {
 	s.mu.Lock()
 	k := s.byID[id]
 	delete(s.byID, id)
-	if k != nil && k.folder != nil { // its job goes on elsewhere, or was not accepted
+	if k != nil && k.folder != nil { // the job has moved to another node, or was not accepted
 		k.folder.Close()
 	}
 	s.mu.Unlock()
@@ -202,7 +207,7 @@ func (s *snapshotStore) drop(id string) {
 		k.feed.Close()
 	}
 	dir := filepath.Join(s.dir, id)
-	gone := dir + ".gone" // at once, also if this process is killed meanwhile
+	gone := dir + ".gone" // renaming makes the deletion atomic, even if the process is killed
 	if os.Rename(dir, gone) == nil {
 		dir = gone
 	}
@@ -217,7 +222,7 @@ func (s *snapshotStore) drop(id string) {
 
 var errSnapshotDropped = errors.New("this node no longer has the job's files: submit the job again")
 
-// openFolder returns the folder of a job in its snapshot. The caller closes it with shut.
+// openFolder returns the job's directory within its snapshot. The caller must call release.
 func (s *snapshotStore) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -237,7 +242,8 @@ func (s *snapshotStore) openFolder(c *command.Carry, at time.Time) (*carry.Folde
 	return k.folder, nil
 }
 
-// update calls f with a snapshot and the lock, if the snapshot is there. Then it drops the snapshot if no job or machine needs it.
+// update calls f on the snapshot with the given ID while holding s.mu, and then drops the snapshot if it is no longer
+// needed. It does nothing if the snapshot does not exist.
 func (s *snapshotStore) update(id string, f func(*storedSnapshot)) {
 	s.mu.Lock()
 	k := s.byID[id]
@@ -251,18 +257,18 @@ func (s *snapshotStore) update(id string, f func(*storedSnapshot)) {
 	}
 }
 
-// isUnneeded reports whether a snapshot can go. The lock of snapshots is held.
+// isUnneeded reports whether the snapshot can be deleted. The caller must hold snapshotStore.mu.
 func (k *storedSnapshot) isUnneeded() bool {
 	unread := k.replicatedJob != "" && len(k.jobs) == 0
 	return !unread && k.refs == 0 && k.unplacedCount == 0 && len(k.resultFiles) == 0 && !k.hasUnfinishedJob()
 }
 
-// hasUnfinishedJob reports whether a job that has a snapshot has not ended. The lock of snapshots is held.
+// hasUnfinishedJob reports whether an unfinished job uses the snapshot. The caller must hold snapshotStore.mu.
 func (k *storedSnapshot) hasUnfinishedJob() bool {
 	return slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return j.Ended().IsZero() })
 }
 
-// release ends the use of a folder.
+// release drops one reference to a snapshot, and closes its folder after the last one.
 func (s *snapshotStore) release(id string) {
 	s.update(id, func(k *storedSnapshot) {
 		if k.refs--; k.refs == 0 && k.folder != nil {
@@ -272,14 +278,14 @@ func (s *snapshotStore) release(id string) {
 	})
 }
 
-// addUnplaced counts results that are not in their snapshot yet.
+// addUnplaced adds n to the number of results that have yet to be applied to the snapshot of c, if c has one.
 func (s *snapshotStore) addUnplaced(c *command.Carry, n int) {
 	if c.Away != nil {
 		s.update(c.Away.Snapshot, func(k *storedSnapshot) { k.unplacedCount += n })
 	}
 }
 
-// attachJob notes that a job has a snapshot.
+// attachJob records that j uses a snapshot, and pins j in the job table until the snapshot is dropped.
 func (s *snapshotStore) attachJob(id string, j *home.Job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -289,7 +295,7 @@ func (s *snapshotStore) attachJob(id string, j *home.Job) {
 	}
 }
 
-// placeLock returns what is locked while a result is laid over a snapshot.
+// placeLock returns the lock that must be held while a result is applied to a snapshot.
 func (s *snapshotStore) placeLock(id string) sync.Locker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -299,8 +305,9 @@ func (s *snapshotStore) placeLock(id string) sync.Locker {
 	return new(sync.Mutex)
 }
 
-// restore takes up what earlier processes have left. logs are those of jobs with copies, by their snapshots. Of a snapshot without a job only results stay. None goes before
-// done is called: results of its job may be on their way into it.
+// restore loads the snapshots that earlier processes stored. logs maps snapshot IDs to the IDs of their replicated
+// jobs. A snapshot without a job is deleted unless it has unfetched results. The remaining snapshots are retained at
+// least until done is called, because staged results may still have to be applied to them.
 func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done func()) {
 	of := make(map[string][]*home.Job)
 	for _, j := range jobs {
@@ -341,7 +348,7 @@ func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done 
 	}
 }
 
-// dirSize returns how many bytes the files in a folder have.
+// dirSize returns the total size in bytes of the regular files below dir, not counting holes.
 func dirSize(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -354,8 +361,8 @@ func dirSize(dir string) (size int64) {
 	return size
 }
 
-// maintain has tasks start again that need what is not in their snapshot, while the machine is there that has it, until ctx is done. It also drops the snapshots of
-// jobs that have another home.
+// maintain runs until ctx is done. It periodically requeues the tasks that need files which their snapshot lacks, if
+// the submitting machine is reachable. It also drops the snapshots of jobs that another node has taken over.
 func (s *snapshotStore) maintain(ctx context.Context) {
 	for {
 		select {
@@ -376,21 +383,22 @@ func (s *snapshotStore) maintain(ctx context.Context) {
 		for _, k := range s.byID {
 			for _, j := range k.jobs {
 				if c := apiview.CarriedBy(j); c != nil && j.Ended().IsZero() && alive[c.Away.Node] {
-					events = append(events, core.Supply{Job: j.ID}) // which does nothing if no task waits so
+					events = append(events, core.Supply{Job: j.ID}) // has no effect unless tasks are waiting
 				}
 			}
 		}
 		s.mu.Unlock()
 		if len(events) > 0 && s.node.Tell(events...) != nil {
-			return // it has ended
+			return // the scheduler has stopped
 		}
 	}
 }
 
-// maintainInterval is how often a node looks whether such a machine is there. It is longer than carry waits before it asks that again.
+// maintainInterval is how often maintain checks for submitting machines. It is longer than the delay after which
+// package carry retries an unreachable machine.
 const maintainInterval = 3 * time.Second
 
-// problem returns what filch doctor reports of results that wait for other machines; "": nothing.
+// problem returns a message for filch doctor if snapshots have used up their space, and "" otherwise.
 func (s *snapshotStore) problem() string {
 	if s.dir == "" {
 		return ""

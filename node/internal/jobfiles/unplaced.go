@@ -17,23 +17,26 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// An unplaced result is in the data directory, and its outcome is recorded. It has to come into the folder of its job.
+// An unplacedResult is a staged result that still has to be written to its job's directory. The outcome of its task is
+// already recorded.
 type unplacedResult struct {
 	file      string
 	carry     *command.Carry
 	job       *home.Job
-	succeeded bool   // the command succeeded
-	taskName  string // of the task
-	lastErr   error  // the last try has failed for it
+	succeeded bool
+	taskName  string // the task's index in decimal
+	lastErr   error  // why the last attempt to place the result failed
 }
 
-// The pauses between tries to place results, for which a disk may be full or a folder gone.
+// These delays bound the backoff between attempts to place results. An attempt can fail because the disk is full or the
+// directory is missing.
 const (
 	minPlaceRetryDelay = time.Second
 	maxPlaceRetryDelay = time.Minute
 )
 
-// place brings a result home. What fails is tried again (retryLoop), and at the next start.
+// place writes a result to its job's directory. If that fails, retryLoop tries again, and so does the next start of the
+// node.
 func (f *Files) place(folder *carry.Folder, u unplacedResult) {
 	if err := f.tryPlace(folder, u); err != nil {
 		f.log.Warn("cannot write a command's result files to its directory: this node will keep trying", "folder", u.carry.Root, "kept", u.file, "err", err)
@@ -41,7 +44,8 @@ func (f *Files) place(folder *carry.Folder, u unplacedResult) {
 	}
 }
 
-// queueRetry has retryLoop try a result. Its job is remembered until then: the next start of the node has to know where the result belongs.
+// queueRetry hands a result to retryLoop. It pins the job in the table until the result is placed, because after a
+// restart the node needs the job to know where the result belongs.
 func (f *Files) queueRetry(u unplacedResult, why error) {
 	u.lastErr = why
 	u.job.Hold(1)
@@ -73,16 +77,17 @@ func (f *Files) tryPlace(folder *carry.Folder, u unplacedResult) error {
 	t, err := folder.Take(r, u.succeeded, u.taskName)
 	switch f.logWithheldSecrets(&t); {
 	case err != nil:
-	case u.carry.Away != nil && !carry.IsObserved(io.NewSectionReader(r, 0, 1)): // it waits for the machine that has the folder
+	// The submitting machine has yet to fetch this result, unless it ran the command itself.
+	case u.carry.Away != nil && !carry.IsObserved(io.NewSectionReader(r, 0, 1)):
 		err = f.snapshots.storeResult(&u)
-		f.waitsChanged() // there may be no room for more
+		f.waitsChanged() // the snapshot store may be full now
 	default:
 		os.Remove(u.file)
 	}
 	return err
 }
 
-// retryLoop tries again to place results, less and less often while that fails, until ctx is done.
+// retryLoop retries unplaced results with exponential backoff until ctx is done.
 func (f *Files) retryLoop(ctx context.Context) {
 	for pause := minPlaceRetryDelay; ; {
 		f.mu.Lock()
@@ -108,7 +113,7 @@ func (f *Files) retryLoop(ctx context.Context) {
 	}
 }
 
-// retryUnplaced tries all results that wait, in order, and returns how many still do.
+// retryUnplaced tries to place all queued results in order, and returns how many remain.
 func (f *Files) retryUnplaced() int {
 	f.mu.Lock()
 	all := f.unplaced
@@ -119,7 +124,7 @@ func (f *Files) retryUnplaced() int {
 		if err == nil {
 			err = f.tryPlace(folder, u)
 			f.releaseFolder(u.carry, folder)
-		} else if errors.Is(err, errSnapshotDropped) { // its job has another home
+		} else if errors.Is(err, errSnapshotDropped) { // another node has taken the job over
 			_ = os.Remove(u.file)
 		}
 		if _, statErr := os.Lstat(u.file); err != nil && !errors.Is(statErr, fs.ErrNotExist) {
@@ -140,7 +145,8 @@ func (f *Files) retryUnplaced() int {
 	return waiting
 }
 
-// Waits implements home.Stage. Commands that began now would not find what those before them have made.
+// Waits returns why the job's tasks must not start now, or "" if they may. For example, a command that started while
+// results are unplaced would not find the output files of earlier commands. Waits implements home.Stage.
 func (f *Files) Waits(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -163,7 +169,7 @@ func (f *Files) Waits(j *home.Job) string {
 	return fmt.Sprintf("the result files of earlier commands could not be written to %s yet: %v", c.Root, f.unplaced[k].lastErr)
 }
 
-// unplacedReason returns why results of a job that has ended are not in its folder; "": all are.
+// unplacedReason explains why some results of a finished job are not in its directory yet. It returns "" if all are.
 func (f *Files) unplacedReason(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -174,7 +180,7 @@ func (f *Files) unplacedReason(j *home.Job) string {
 	return fmt.Sprintf("the job's result files could not be written to %s yet, and this node will keep trying: %v", f.unplaced[k].carry.Root, f.unplaced[k].lastErr)
 }
 
-// problem returns what filch doctor reports of results that wait; "": nothing.
+// problem returns a message for filch doctor if there are unplaced results, and "" otherwise.
 func (f *Files) problem() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

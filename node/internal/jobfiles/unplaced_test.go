@@ -17,7 +17,8 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// TestResultsArePlacedWhenThereIsRoom: while the node runs on, in order, and without trying all the time.
+// TestResultsArePlacedWhenThereIsRoom checks that unplaced results are retried while the node runs, and placed once
+// their directory exists.
 func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 	dir, kept := filepath.Join(t.TempDir(), "project"), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -53,11 +54,11 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 	})
 }
 
-// newResult is the result of a command that has made a file.
+// newResult returns the encoded result of a command that has created a file.
 func newResult(name, text string) []byte {
 	b := append([]byte{byte(view.Created), byte(len(name))}, name...)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, 0o644), uint64(len(text)))
 	b = append(binary.AppendVarint(b, time.Now().UnixNano()), 0)
-	b = append(b, make([]byte, 1+5+5)...) // it is no copy, and nothing was there
+	b = append(b, make([]byte, 1+5+5)...) // the file is not a copy, and replaces no earlier file
 	return append(append(b, text...), 0)
 }

@@ -15,20 +15,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// MaxBytes is the size of an answer after which no further task is added to it.
+// MaxBytes is a soft limit on the output in one answer. No further task is added once it is reached.
 const MaxBytes = 1 << 20
 
-// maxConcurrentRequests is how many holders are asked at a time: each may answer with MaxBytes.
+// maxConcurrentRequests is how many holders are queried at a time. Each may answer with about MaxBytes.
 const maxConcurrentRequests = 8
 
 // A Reader reads the output of running commands. Its fields are set before its first use.
 type Reader struct {
-	ID  string // of the node
+	ID  string // the node's peer ID
 	Log *slog.Logger
 
 	// Begun returns the command of a task that has started on this node, or nil.
 	Begun func(job core.JobID, index uint64) *command.Begun
-	// FindTasks returns where the tasks of a job with indices in [from, to) are.
+	// FindTasks returns the locations of a job's tasks with indices in [from, to).
 	FindTasks func(ctx context.Context, job core.JobID, from, to uint64) []control.Place
 	// Way returns a transport to the control API of another member.
 	Way func(member string) (http.RoundTripper, error)
@@ -37,9 +37,10 @@ type Reader struct {
 	ViewTask func(*home.Job, home.Outcome) control.Task
 }
 
-// Read asks the nodes that run tasks of a job what these have printed behind what was seen, and moves seen.
+// Read returns the new output of a job's running tasks, which it requests from the nodes that run them. seen has the
+// positions up to which the caller has read, and Read advances them.
 func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (all []control.Output) {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // of a reader that does not wait for more
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // a reader that does not wait still gets one round of requests
 		ctx = context.WithoutCancel(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, story.Patience)
@@ -71,20 +72,22 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 			seen.More = seen.More || a.seen.More
 		}
 	}
-	served = slices.DeleteFunc(served, func(t control.SeenTask) bool { return t.Attempt == 0 }) // it has not begun, or its node shows nothing
+	// Drop the tasks that have not started, or for which their node returned nothing.
+	served = slices.DeleteFunc(served, func(t control.SeenTask) bool { return t.Attempt == 0 })
 	seen.Tasks = append(seen.Tasks, served...)
 	return all
 }
 
-// A holderRequest is a question for a node that runs tasks.
+// A holderRequest is a request for output to one node that runs tasks, and its result.
 type holderRequest struct {
 	node    string
 	tasks   []control.Task
-	seen    control.Seen // of these tasks
+	seen    control.Seen // the read positions of tasks
 	printed []control.Output
 }
 
-// planRequests returns the questions for the nodes that run wanted tasks: all that are in seen, and others as long as there is room. rest is what runs nowhere now.
+// planRequests returns one request for each node that runs wanted tasks. It includes all running tasks in seen, and
+// adds further tasks up to control.MaxSeen. rest has the tasks in seen that are not running now.
 func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (asks []*holderRequest, rest []control.SeenTask) {
 	first, last := 0, j.N-1
 	if len(wanted) > 0 {
@@ -122,7 +125,7 @@ func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.T
 	return asks, rest
 }
 
-// send has the node answer. If it does not, a.seen stays as it is.
+// send performs the request, and updates a.seen and a.printed. It leaves them unchanged if the node does not answer.
 func (a *holderRequest) send(ctx context.Context, l *Reader, job core.JobID) {
 	if a.node == l.ID {
 		a.printed = l.ReadLocal(job, &a.seen).Running
@@ -143,7 +146,7 @@ func (a *holderRequest) send(ctx context.Context, l *Reader, job core.JobID) {
 	}
 }
 
-// ReadLocal returns what commands that run here have printed behind what was seen, and moves seen.
+// ReadLocal returns the output that commands on this node have printed after the positions in seen, and advances seen.
 func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outputs) {
 	var served, waiting []control.SeenTask
 	seen.More = false
@@ -165,7 +168,8 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 	return all
 }
 
-// readUnseen returns what the command of a task has printed behind what was seen, and moves t. more: it has printed more than that.
+// readUnseen returns the next chunk of a task's output after the position t, and advances t. more reports whether
+// further output is already available.
 func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
 	b := l.Begun(job, uint64(t.Index))
 	if b == nil {
@@ -183,7 +187,7 @@ func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Outp
 	var err1, err2 error
 	o.Stdout, now.Stdout, o.StdoutMissing, err1 = home.Next(stdout, now.Stdout, first)
 	o.Stderr, now.Stderr, o.StderrMissing, err2 = home.Next(stderr, now.Stderr, first)
-	if err1 != nil || err2 != nil { // it has ended meanwhile
+	if err1 != nil || err2 != nil { // the command has ended in the meantime
 		return control.Output{}, false
 	}
 	o.Index, o.Attempt, o.StdoutBytes, o.StderrBytes = t.Index, b.Attempt.N, stdout.Size(), stderr.Size()

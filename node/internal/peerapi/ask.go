@@ -15,12 +15,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// probeDelay is after how long without an answer a node looks whether the asked member's process has ended: that is known
-// seconds before the cluster takes the member for failed.
+// probeDelay is how long a node waits for an answer before it checks whether the member's process has exited. That
+// check detects a dead member seconds before gossip marks it as failed.
 const probeDelay = 300 * time.Millisecond
 
-// Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is known
-// to be gone. The error is a *control.Error that names the member.
+// Ask opens a stream of the given protocol to a member and calls talk with it. It gives up as soon as the member is
+// known to be gone. The error is a *control.Error that names the member.
 func (p *Peers) Ask(ctx context.Context, to core.PeerID, protocol string, talk func(steal.Stream) error) error {
 	ctx, end := p.requestContext(ctx, to)
 	defer end()
@@ -30,8 +30,8 @@ func (p *Peers) Ask(ctx context.Context, to core.PeerID, protocol string, talk f
 	return nil
 }
 
-// requestContext returns a context for a question to a member. It ends as soon as no answer can come, because the member has left
-// or failed: its cause says so. The caller calls end.
+// requestContext returns a context for a request to a member. The context is cancelled as soon as the member is known
+// to have left, failed or shut down, with a cause that explains this. The caller must call end.
 func (p *Peers) requestContext(ctx context.Context, id core.PeerID) (asked context.Context, end func()) {
 	asked, cancel := context.WithCancelCause(ctx)
 	changes := p.Cluster.Watch(asked)
@@ -61,7 +61,7 @@ func (p *Peers) requestContext(ctx context.Context, id core.PeerID) (asked conte
 	return asked, func() { cancel(nil) }
 }
 
-// checkPresent returns the error of a question to a member that has left or failed; nil: it may answer.
+// checkPresent returns an error if the member has left or failed, and nil if it may still answer.
 func (p *Peers) checkPresent(id core.PeerID) error {
 	member, err := peer.Decode(string(id))
 	if err != nil {
@@ -76,7 +76,7 @@ func (p *Peers) checkPresent(id core.PeerID) error {
 	return p.NoAnswer(id, "it is marked as failed")
 }
 
-// NoAnswer is the error of a question that a member does not answer.
+// NoAnswer returns the error for a request that a member did not answer, with the reason why.
 func (p *Peers) NoAnswer(id core.PeerID, why string) error {
 	return &control.Error{
 		Status: http.StatusBadGateway, Message: p.NameOf(string(id)) + " does not answer: " + why, Reason: control.ReasonUnreachable,
@@ -84,7 +84,7 @@ func (p *Peers) NoAnswer(id core.PeerID, why string) error {
 	}
 }
 
-// requestError returns the error of a question to a member, in words for people. asked is its context.
+// requestError converts the error of a failed request to a *control.Error for the user. asked is the request's context.
 func (p *Peers) requestError(asked context.Context, id core.PeerID, err error) error {
 	if refusal := new(control.Error); errors.As(context.Cause(asked), &refusal) || errors.As(err, &refusal) {
 		return refusal
@@ -96,7 +96,7 @@ func (p *Peers) requestError(asked context.Context, id core.PeerID, err error) e
 	return p.NoAnswer(id, "the connection failed or was lost")
 }
 
-// A memberTransport carries requests to a member.
+// A memberTransport sends HTTP requests to one member, and aborts them when the member is gone.
 type memberTransport struct {
 	*http.Transport
 	peers *Peers
@@ -112,7 +112,8 @@ func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if r.Context().Err() != nil {
 			return nil, err
 		}
-		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.peers.isFirstRelease(w.to) { // it refuses the protocol only after the request is sent
+		// The first release rejects the protocol only after the request has been sent, so the dial succeeds.
+		if context.Cause(asked) == nil && !errors.As(err, new(*control.Error)) && w.peers.isFirstRelease(w.to) {
 			return nil, w.peers.NoAnswer(w.to, "it runs an older release of filch, which cannot answer requests from other nodes")
 		}
 		return nil, w.peers.requestError(asked, w.to, err)
@@ -121,14 +122,14 @@ func (w memberTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// isFirstRelease reports whether a member is of the release that announced no versions.
+// isFirstRelease reports whether a member runs the first release, which announces no protocol versions.
 func (p *Peers) isFirstRelease(id core.PeerID) bool {
-	member, _ := peer.Decode(string(id)) // no member has the empty ID
+	member, _ := peer.Decode(string(id)) // on error the ID is empty, and matches no member
 	m, known := p.Cluster.Member(member)
 	return known && m.Record != nil && m.Record.Stealing == (gossipcore.VersionRange{})
 }
 
-// An cancelOnCloseBody ends the question when it is closed.
+// A cancelOnCloseBody is a response body that cancels the request's context when it is closed.
 type cancelOnCloseBody struct {
 	io.ReadCloser
 	cancel func()

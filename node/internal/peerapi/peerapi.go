@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Peers connects a node to the control APIs of the other members. Its fields are set before its first use.
+// Peers connects a node to the control APIs of the other members. Set its fields before the first use.
 type Peers struct {
 	Network gossip.Network
 	Streams Streams
@@ -34,7 +34,7 @@ type Streams interface {
 	steal.Prober
 }
 
-// Cluster is the part of a gossip.Cluster that tells whether a member can still answer.
+// Cluster is the part of a gossip.Cluster that Peers uses to check whether a member can still answer.
 type Cluster interface {
 	Member(peer.ID) (gossip.Member, bool)
 	Watch(context.Context) <-chan gossip.Change
@@ -57,7 +57,7 @@ func (p *Peers) Way(id core.PeerID) http.RoundTripper {
 	}}}
 }
 
-// Serve has server answer the requests of other members until ctx is done.
+// Serve passes the requests of other members to server until ctx is done.
 func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *control.Guard) error {
 	l := &memberListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	p.Network.HandleStreams(apiProtocol, func(s gossip.Stream) {
@@ -71,10 +71,11 @@ func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *contro
 	return server.Serve(ctx, l, guard)
 }
 
-// apiProtocol carries the control API, a connection of HTTP per stream.
+// apiProtocol carries the control API, with one HTTP connection per stream.
 const apiProtocol protocol.ID = "/filch/api/1"
 
-// submitterTransport names this process's user in requests to members: a job that is left with another node runs as that user.
+// A submitterTransport adds a header with this process's user to each request, because a job that is sent to another
+// node runs as that user.
 type submitterTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
@@ -96,7 +97,7 @@ func (p *Peers) dialAPI(ctx context.Context, id string) (net.Conn, error) {
 	return memberConn{s}, nil
 }
 
-// A memberConn is a stream as a connection.
+// A memberConn adapts a stream to net.Conn.
 type memberConn struct{ gossip.Stream }
 
 // LocalAddr implements net.Conn.
@@ -105,17 +106,17 @@ func (memberConn) LocalAddr() net.Addr { return memberAddr("cluster") }
 // RemoteAddr implements net.Conn.
 func (c memberConn) RemoteAddr() net.Addr { return memberAddr(c.Peer().String()) }
 
-// A memberAddr is the ID of a member.
+// A memberAddr is the ID of a member as a net.Addr.
 type memberAddr string
 
 // Network implements net.Addr.
 func (memberAddr) Network() string  { return "filch" }
 func (a memberAddr) String() string { return string(a) }
 
-// A memberListener gets its connections from the cluster.
+// A memberListener is a net.Listener that accepts the streams that other members open.
 type memberListener struct {
 	conns  chan net.Conn
-	closed chan struct{} // closed by Close, which is called once
+	closed chan struct{} // closed by Close, which must be called only once
 }
 
 // Accept implements net.Listener.

@@ -14,23 +14,24 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file records each piece that ends at the node, whatever its home: for the history of a day, the use by tenant, and the node's speed.
+// This file records each piece that ends on this node, whichever node is its home. The records provide the history of
+// the last day, the usage by tenant, and the node's speed.
 
-// A past is what a node has executed. Tally.mu guards it.
+// A ledger accumulates the work that a node has executed. Tally.mu guards it.
 type ledger struct {
 	day         history.Day
 	accounts    history.Accounts
 	timer       gauge.Timer
-	coreSeconds float64 // core-seconds that this process has charged
+	coreSeconds float64 // the total that this process has charged
 }
 
-// sinceUnixEpoch is a time as package history has it.
+// sinceUnixEpoch converts a time to the representation that package history uses.
 func sinceUnixEpoch(t time.Time) time.Duration { return time.Duration(t.UnixNano()) }
 
 func fromUnixEpoch(since1970 time.Duration) time.Time { return time.Unix(0, int64(since1970)) }
 
-// charge adds what a piece has held since it was charged last to the account of its tenant, with the tasks that have ended. now is on the clock of
-// the history.Log, wall since 1970.
+// charge adds the resources that a piece has used since its last charge, and the given numbers of ended and failed
+// tasks, to its tenant's account. now is relative to Tally.epoch, and wall is the same instant relative to 1970.
 func (p *ledger) charge(r *history.Running, now, wall time.Duration, tasks, failed uint64) {
 	seconds := (now - r.Charged).Seconds()
 	u := history.Use{Payer: history.Payer{Tenant: r.Job.Tenant, User: r.Job.User}, Cores: seconds * r.Cores, GPUs: seconds * r.GPUs, Tasks: tasks, Failed: failed}
@@ -41,7 +42,7 @@ func (p *ledger) charge(r *history.Running, now, wall time.Duration, tasks, fail
 	r.Charged, p.coreSeconds = now, p.coreSeconds+u.Cores
 }
 
-// spanOf returns the span of a piece that has run until now. Of a private job it has no index.
+// spanOf returns the history span of a piece from its start until now. It omits the task index for a private job.
 func spanOf(r *history.Running, now, wall time.Duration) history.Span {
 	took := now - r.Start
 	s := history.Span{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), Start: wall - took, End: wall, Held: took.Seconds() * r.Cores, State: history.Unfinished}
@@ -51,7 +52,8 @@ func spanOf(r *history.Running, now, wall time.Duration) history.Span {
 	return s
 }
 
-// recordEnd records the end of a piece. Tasks that failed among others get a span of their own, with their share of the time.
+// recordEnd records the end of a piece. If only some tasks failed, they get a separate span with their share of the
+// core time.
 func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Duration) {
 	s := spanOf(r, now, wall)
 	s.Tasks, s.State = e.Piece.Len(), history.Done
@@ -82,13 +84,14 @@ func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Dura
 
 func exitByte(exit int32) uint8 { return uint8(min(max(exit, 0), math.MaxUint8)) }
 
-// chargeRunning charges all pieces that run, so that a long task counts on each of its days, and a crash loses little. x.mu is held.
+// chargeRunning charges all running pieces up to now, so that a long task is counted on each day that it runs, and a
+// crash loses little. The caller must hold x.mu.
 func (x *Tally) chargeRunning() {
 	at := time.Now()
 	x.recent.Each(func(r *history.Running) { x.ledger.charge(r, at.Sub(x.epoch), sinceUnixEpoch(at), 0, 0) })
 }
 
-// runningSheet returns what runs. x.mu is held.
+// runningSheet returns the spans of all running pieces. The caller must hold x.mu.
 func (x *Tally) runningSheet() *history.Sheet {
 	at, all := time.Now(), new(history.Sheet)
 	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), sinceUnixEpoch(at))) })
@@ -102,7 +105,7 @@ var spanStates = map[history.State]string{
 
 const secondsPerDay = 24 * 60 * 60
 
-// Usage returns what tenants have used on the days from first to last. lacks says why the rows are incomplete, if they are.
+// Usage returns the usage of each tenant on the days from first to last. If data is missing, incomplete explains why.
 func (r *Recorder) Usage(first, last time.Time) (used []control.Used, incomplete string) {
 	x := r.node.Tally
 	x.mu.Lock()
@@ -116,7 +119,8 @@ func (r *Recorder) Usage(first, last time.Time) (used []control.Used, incomplete
 	return viewUses(rows), incomplete
 }
 
-// UsedSinceStart returns what tasks have held at this node since its process started, by tenant and user: at most 257 rows. No sum ever falls.
+// UsedSinceStart returns the usage on this node since its process started, by tenant and user. There are at most 257
+// rows, and the totals never decrease.
 func (x *Tally) UsedSinceStart() []control.Used {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -132,8 +136,8 @@ func viewUses(rows []history.Use) []control.Used {
 	return all
 }
 
-// History returns the spans that a query selects, and the jobs that the spans refer to by index. id is the job that q.Job
-// names if that is an ID. The caller fills in the node and the jobs of the answer.
+// History returns the spans that a query selects, and the jobs that the spans refer to by index. If q.Job is a job ID,
+// id is its parsed form. The caller fills in the node and the jobs of the answer.
 func (r *Recorder) History(q control.HistoryQuery, id core.JobID) (control.History, []history.Job) {
 	x, from := r.node.Tally, time.Duration(0)
 	if q.From.After(fromUnixEpoch(0)) {
@@ -147,7 +151,7 @@ func (r *Recorder) History(q control.HistoryQuery, id core.JobID) (control.Histo
 	}, q.Limit)
 
 	h := control.History{Since: fromUnixEpoch(max(since, sinceUnixEpoch(r.historyStart))), Spans: make([]control.Span, 0, len(found.Spans)), More: more}
-	const perSecond = 1e6 // more digits only make the answer longer
+	const perSecond = 1e6 // round to microseconds, since more digits only make the answer longer
 	for _, s := range found.Spans {
 		h.Spans = append(h.Spans, control.Span{
 			Job: s.Job, Task: s.Task, Tasks: s.Tasks, Start: fromUnixEpoch(s.Start.Round(time.Microsecond)), State: spanStates[s.State], Exit: int(s.Exit),

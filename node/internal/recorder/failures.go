@@ -17,34 +17,36 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file remembers for a day which jobs and runs of this home had failures, also when the home has forgotten them, or was restarted.
+// This file remembers for one day which of this node's jobs and runs had failures, even if the job table has dropped
+// them or the node has restarted.
 
 const (
 	failureTTL       = 24 * time.Hour
-	maxDescribedJobs = 100  // of failed jobs, the latest
-	maxFailedJobs    = 4096 // that are counted
-	maxReasonBytes   = 200  // bytes
+	maxDescribedJobs = 100  // only the latest failed jobs have a View
+	maxFailedJobs    = 4096 // how many failed jobs are counted
+	maxReasonBytes   = 200
 )
 
-// failedJobs are those of a home. It is safe for concurrent use.
+// failedJobs is the set of this node's jobs and runs with recent failures. It is safe for concurrent use.
 type failedJobs struct {
 	mu      sync.Mutex
 	byKey   map[string]*FailedJob // by the ID of the job or run; guarded by mu, like changed
-	changed bool                  // since it was stored
+	changed bool                  // since the last call of takeChanges
 }
 
-// A FailedJob is stored as JSON.
+// A FailedJob is the record of a job or run with failed tasks. It is stored as JSON.
 type FailedJob struct {
 	Key  string             `json:"key"`
 	Seq  uint64             `json:"seq"`
 	Last time.Time          `json:"last"`
-	By   string             `json:"by,omitempty"`  // its submitter
-	View *control.FailedJob `json:"job,omitempty"` // never changed; nil: it is only counted
+	By   string             `json:"by,omitempty"`  // the user that submitted the job
+	View *control.FailedJob `json:"job,omitempty"` // replaced, never modified; nil if the job is only counted
 
-	restoredView *control.FailedJob // View as an earlier process of the node left it
+	restoredView *control.FailedJob // View as it was loaded from disk
 }
 
-// restore adds stored ones. Those that the home still has get their true state with the next refresh.
+// restore loads the stored records, and marks unfinished jobs as lost. The next refresh corrects the state of the jobs
+// that the node still has.
 func (f *failedJobs) restore(stored []FailedJob) {
 	f.byKey = make(map[string]*FailedJob)
 	for _, j := range stored {
@@ -55,14 +57,14 @@ func (f *failedJobs) restore(stored []FailedJob) {
 	}
 }
 
-// A failing is a job or run of the home with failures.
+// A liveFailure describes a job or run with failures that the node still has in memory.
 type liveFailure struct {
 	failed   int
 	ended    bool
 	describe func(*FailedJob) *control.FailedJob
 }
 
-// refresh looks at the home's jobs and runs, and returns the failed ones of the last day, the latest first.
+// refresh updates the set from the node's jobs and runs, and returns the records of the last day, latest first.
 func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,7 +92,8 @@ func (f *failedJobs) refresh(ctx context.Context, n *Config) []FailedJob {
 	return kept
 }
 
-// collectLive returns the jobs and runs with a failure in the last day that the home has now, and enters them in f. f.mu is held.
+// collectLive returns the node's current jobs and runs that had a failure in the last day, and adds them to f. The
+// caller must hold f.mu.
 func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]liveFailure {
 	live := make(map[string]liveFailure)
 	enter := func(key string, id core.JobID, last time.Time, is liveFailure) {
@@ -110,7 +113,8 @@ func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]live
 	}
 	for _, k := range n.Runs.All() {
 		is := k.Outcomes()
-		if was := f.byKey[k.ID]; was != nil && is.Counts.Failed == 0 { // it has come back to its home
+		if was := f.byKey[k.ID]; was != nil && is.Counts.Failed == 0 {
+			// The run has reconnected, and its counts start from zero.
 			is.FailedAt = was.Last
 		}
 		if !is.FailedAt.IsZero() {
@@ -120,7 +124,7 @@ func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]live
 	return live
 }
 
-// describeFailedJob describes a job with failures, and sets was.By.
+// describeFailedJob returns the API description of a job with failures, and sets was.By.
 func (n *Config) describeFailedJob(j *home.Job, was *FailedJob) *control.FailedJob {
 	v := &control.FailedJob{Job: n.ViewJob(j)}
 	v.Name, v.Runs, v.Waits, v.Paused = task.Clip(v.Name, apiview.MaxLine), task.Clip(v.Runs, apiview.MaxLine), "", ""
@@ -138,7 +142,8 @@ func (n *Config) describeFailedJob(j *home.Job, was *FailedJob) *control.FailedJ
 	return v
 }
 
-// describeFailedRun describes a run with failures, and sets was.By. The home counts anew after a restart, so it adds what it had before.
+// describeFailedRun returns the API description of a run with failures, and sets was.By. A run's counts start from zero
+// when the node restarts, so it adds the counts from before the restart.
 func (n *Config) describeFailedRun(ctx context.Context, k *runlist.Run, was *FailedJob) *control.FailedJob {
 	v := &control.FailedJob{Job: k.AsJob(ctx, n.Ask), Run: k.ID}
 	was.By = command.Submitter()
@@ -150,7 +155,7 @@ func (n *Config) describeFailedRun(ctx context.Context, k *runlist.Run, was *Fai
 	for _, o := range first[:min(len(first), max(0, home.FirstFailed-len(v.First)))] {
 		v.First = append(v.First, clipTask(k.ViewTask(o, n.NameOf)))
 	}
-	if was.View != nil && was.View.Failed > v.Failed { // the run has connected anew
+	if was.View != nil && was.View.Failed > v.Failed { // the run has reconnected, which reset its counts
 		v.Failed, v.First = was.View.Failed, was.View.First
 	}
 	return v
@@ -161,7 +166,7 @@ func clipTask(t control.Task) control.Task {
 	return t
 }
 
-// takeChanges returns what is to be stored; ok is false if that has not changed since the last call.
+// takeChanges returns all records if they have changed since the last call. Otherwise ok is false.
 func (f *failedJobs) takeChanges() (all []FailedJob, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

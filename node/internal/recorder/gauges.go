@@ -17,36 +17,37 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file measures what a node announces as its gauge, and reads those of the members: see package gauge.
+// This file measures the gauge that a node announces, and decodes the gauges of other members. See package gauge.
 
-// A meter measures the gauge of a node. Only the recorder's goroutine uses it, but for latest.
+// A gaugeMeter measures the gauge of a node. Only the Recorder's goroutine uses it, except for the field latest.
 type gaugeMeter struct {
-	latest atomic.Pointer[timedReading] // nil until the first
+	latest atomic.Pointer[timedReading] // nil until the first measurement
 
 	cpus            proc.CPUMeter
 	loads           gauge.Loads
 	disks           map[string]*gauge.Disk // by path
-	lastSample      time.Duration          // of the last call of share, on the clock of the tally
-	lastCoreSeconds float64                // past.held by then
-	devices         map[pieceKey][]string  // of what ran at the last look
+	lastSample      time.Duration          // when sampleCoreUse last ran, relative to Tally.epoch
+	lastCoreSeconds float64                // ledger.coreSeconds at that time
+	devices         map[pieceKey][]string  // the devices of the pieces that ran at the last measurement
 
 	announced timedReading
 }
 
-// A measured is a reading with its time.
+// A timedReading is a gauge reading with the time at which it was taken.
 type timedReading struct {
 	gauge.Reading
 	at time.Time
 }
 
-// A pieceKey names a piece that runs.
+// A pieceKey identifies a running piece.
 type pieceKey struct {
 	job   core.JobID
 	task  uint64
 	start time.Duration
 }
 
-// sampleCoreUse returns how much of the cores tasks have held since it was called last, from 0 to 1, and records that.
+// sampleCoreUse returns the fraction of the node's cores, from 0 to 1, that tasks have used since the last call. It
+// also adds the sample to m.loads.
 func (m *gaugeMeter) sampleCoreUse(n *Config) (share float64) {
 	x := n.Tally
 	x.mu.Lock()
@@ -61,7 +62,7 @@ func (m *gaugeMeter) sampleCoreUse(n *Config) (share float64) {
 	return share
 }
 
-// measure measures, and announces the reading if that is due.
+// measure takes a new reading, and announces it to the cluster if an announcement is due.
 func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob) {
 	x := n.Tally
 	r := gauge.Reading{Busy: int(math.Round(100 * m.sampleCoreUse(n))), Past: m.loads.Past(), CPU: -1, Held: m.deviceHolders(n)}
@@ -73,7 +74,7 @@ func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob)
 	x.mu.Lock()
 	r.Times = x.ledger.timer.Times(m.lastSample, x.self)
 	x.mu.Unlock()
-	if !n.InMemory { // nodes in memory have no machine, nor its time
+	if !n.InMemory { // a simulated node has no machine to measure, and its clock is not real
 		m.measureMachine(n, &r)
 	}
 	n.addJobs(ctx, &r, failed)
@@ -88,7 +89,7 @@ func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob)
 	}
 }
 
-// measureMachine adds CPU, memory and the disk that needs attention first.
+// measureMachine adds the machine's CPU and memory use to r, and the state of the disk that most needs attention.
 func (m *gaugeMeter) measureMachine(n *Config, r *gauge.Reading) {
 	if percent, ok := m.cpus.SinceLast(); ok {
 		r.CPU = int(percent)
@@ -111,7 +112,8 @@ func (m *gaugeMeter) measureMachine(n *Config, r *gauge.Reading) {
 	}
 }
 
-// deviceNames returns the first devices among supplies, in the order of the bits of a gauge.Held.
+// deviceNames returns the names of the first gauge.MaxDevices devices in has. The index of a name is its bit in
+// gauge.Held.Devices.
 func deviceNames(has []task.Supply) (all []string) {
 	for _, s := range has {
 		for _, index := range s.Indices {
@@ -121,7 +123,8 @@ func deviceNames(has []task.Supply) (all []string) {
 	return all[:min(len(all), gauge.MaxDevices)]
 }
 
-// deviceHolders returns the devices that tasks have, by job. A run is asked once for those of each task.
+// deviceHolders returns the devices that running tasks use, grouped by job. It caches the devices of each task, so that
+// a run is asked for them only once.
 func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
 	names := deviceNames(n.Supplies)
 	if len(names) == 0 {
@@ -153,7 +156,7 @@ func (m *gaugeMeter) deviceHolders(n *Config) (all []gauge.Held) {
 	return all
 }
 
-// addJobs adds the jobs and runs of this home: the newest unfinished ones, then those that failed last.
+// addJobs adds this node's jobs and runs to r: first the newest unfinished jobs, then the most recently failed jobs.
 func (n *Config) addJobs(ctx context.Context, r *gauge.Reading, failed []FailedJob) {
 	open := make(map[uint64]func() control.Job)
 	var order []uint64
@@ -178,7 +181,7 @@ func (n *Config) addJobs(ctx context.Context, r *gauge.Reading, failed []FailedJ
 			return
 		}
 		v := view()
-		program, _, _ := strings.Cut(v.Runs, " ") // the arguments of a run are not for all members to keep
+		program, _, _ := strings.Cut(v.Runs, " ") // a run's arguments must not be announced to all members
 		r.Jobs = append(r.Jobs, gauge.Job{Seq: seq, Name: cmp.Or(v.Name, program), Ended: ended, Tasks: v.Tasks, Done: v.Done, Failed: v.Failed})
 	}
 	for _, seq := range slices.Backward(order) {
@@ -195,7 +198,7 @@ func (n *Config) addJobs(ctx context.Context, r *gauge.Reading, failed []FailedJ
 	}
 }
 
-// AddGauges adds to members what they have announced, and to this node what it has measured last.
+// AddGauges sets the Gauges field of each member from its announcement. For this node it uses the latest measurement.
 func (r *Recorder) AddGauges(members []control.Member) {
 	n, readings := r.node, make(map[string]timedReading)
 	if n.Cluster != nil {
@@ -235,7 +238,7 @@ func viewGauges(r *timedReading, of *control.Member, speed gauge.Speed) *control
 		AgeSeconds: math.Round(age.Seconds()), Busy: r.History(age), StepSeconds: gauge.Step.Seconds(), MemoryBytes: r.MemoryUsed, MemoryFreeBytes: r.MemoryFree,
 		DiskFreeBytes: r.DiskFree, DiskSizeBytes: r.DiskSize, DiskFilling: r.Filling(), Slow: speed.Slow, OpenJobs: r.Open, FailedJobs: r.Failed,
 	}
-	if of.Gone != nil { // it has held nothing since
+	if of.Gone != nil { // pad the history with zeros for the time since the member departed
 		g.Busy = r.History(of.Gone.Sub(r.at))
 		g.Busy = append(g.Busy, make([]int, min(max(time.Since(*of.Gone), 0)/gauge.Step+1, gauge.Steps))...)
 		g.Busy = g.Busy[max(0, len(g.Busy)-gauge.Steps):]

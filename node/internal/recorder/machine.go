@@ -10,9 +10,11 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file tells what is in use of a node's machine: CPUs, memory, disks and devices, by tasks or other programs.
+// This file reports how much of the machine's CPUs, memory, disks and devices is in use, whether by tasks or by other
+// programs.
 
-// MachineUse returns what is in use now, with all devices still without the tasks that have them.
+// MachineUse returns the current use of the machine. It lists all devices as unassigned, and the caller fills in the
+// jobs that use them.
 func (r *Recorder) MachineUse(ctx context.Context) *control.Use {
 	u := &control.Use{CPUPercent: r.cpus.Percent(ctx), Disks: measureDisks(r.node.Dir), Devices: []control.Device{}}
 	if all, free := proc.MachineMemory(); all > 0 {
@@ -26,7 +28,8 @@ func (r *Recorder) MachineUse(ctx context.Context) *control.Use {
 	return u
 }
 
-// measureDisks returns those that the node and the commands on it write to.
+// measureDisks returns the sizes of the disks with the data directory and the temporary directory. If both appear to be
+// the same disk, it returns one entry.
 func measureDisks(dataDir string) []control.Disk {
 	all := []control.Disk{}
 	for _, d := range []control.Disk{{For: control.DiskOfNode, Path: dataDir}, {For: control.DiskOfTasks, Path: os.TempDir()}} {
@@ -34,7 +37,7 @@ func measureDisks(dataDir string) []control.Disk {
 		if d.Path != "" {
 			d.SizeBytes, d.FreeBytes, err = store.DiskOf(d.Path)
 		}
-		const meanwhile = 64 << 20 // bytes that may be written between two looks at one disk
+		const meanwhile = 64 << 20 // how many bytes the free space of one disk may change between two measurements
 		same := func(o control.Disk) bool {
 			return o.SizeBytes == d.SizeBytes && max(o.FreeBytes-d.FreeBytes, d.FreeBytes-o.FreeBytes) < meanwhile
 		}
@@ -49,7 +52,8 @@ func measureDisks(dataDir string) []control.Disk {
 	return all
 }
 
-// MarkDevicesOfOthers looks which devices without a task here other filches on this machine have.
+// MarkDevicesOfOthers marks the devices in u that no task of this node uses, but another filch process on this machine
+// does.
 func (r *Recorder) MarkDevicesOfOthers(u *control.Use) {
 	for _, s := range r.node.Supplies {
 		var free []int

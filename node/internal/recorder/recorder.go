@@ -22,31 +22,31 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the goroutine that looks after what a node remembers of its past, and stores it. No task waits for it.
+// This file has the background goroutine that measures the node and saves its history. No task waits for it.
 
 const (
-	activeInterval = 2 * time.Second  // while anything runs or changes
-	idleInterval   = 20 * time.Second // else: other programs use the machine, too
-	// While tasks run, the files are written every storeInterval. A crash loses that much. Failures, members, and the end of the work are stored
-	// after minStoreInterval.
+	activeInterval = 2 * time.Second  // between measurements while tasks run or anything changes
+	idleInterval   = 20 * time.Second // between measurements otherwise, since other programs also use the machine
+	// While tasks run, the history is saved every storeInterval, so a crash loses at most that much. New failures,
+	// changes of members, and the end of all work are saved sooner, but at least minStoreInterval after the last write.
 	storeInterval    = 30 * time.Second
 	minStoreInterval = 3 * time.Second
 )
 
-// The files in the folder dirHistory of the data directory.
+// The history is stored in the subdirectory dirHistory of the data directory, with one file per page.
 const (
 	dirHistory     = "history"
 	historyVersion = 1
 
-	pageBegun    = "begun"    // since when the node keeps a history
-	pageRunning  = "running"  // what ran when the files were written last
+	pageBegun    = "begun"    // the time at which the node's history begins
+	pageRunning  = "running"  // the tasks that were running at the last write
 	pageFailures = "failures" // see failures.go
 	pageMembers  = "members"  // see roster.go
-	pageHour     = "hour"     // with "-" and its number since 1970: a history.Sheet
-	pageDay      = "day"      // likewise: a history.Tab
+	pageHour     = "hour"     // a history.Sheet; the suffix "-N" counts hours since 1970
+	pageDay      = "day"      // a history.Tab; the suffix "-N" counts days since 1970
 )
 
-// A Recorder keeps the past of a node.
+// A Recorder measures a node's load, and stores its history, failed jobs and known members.
 type Recorder struct {
 	signal Signal
 	cpus   proc.CPUMeter // for MachineUse
@@ -54,16 +54,16 @@ type Recorder struct {
 	roster roster
 	meter  gaugeMeter
 
-	// Set before run.
+	// These fields are set before Run is called.
 	node         *Config
 	historyStart time.Time
-	loadProblem  string       // why the stored history is not used; "": it is
-	shelf        *shelf.Shelf // nil: nothing is stored
+	loadProblem  string       // why the stored history cannot be used; "" if it can
+	shelf        *shelf.Shelf // nil if nothing is stored
 
-	// Only run uses these, and close after it.
+	// Only Run uses these fields, and Close after Run has returned.
 	pendingPages   map[string]any // pages that are to be written; nil: removed
 	lastStored     time.Time
-	hasRunningPage bool // pageRunning has spans
+	hasRunningPage bool // whether the page pageRunning has any spans
 }
 
 // Config lists what a Recorder needs from its node.
@@ -72,7 +72,7 @@ type Config struct {
 	Dir       string // the data directory, or "" if nothing is stored
 	Supplies  []task.Supply
 	InMemory  bool // the node is simulated, so there is no machine to measure
-	HideNames bool // the gauge does not name the node's jobs
+	HideNames bool // omit the names of the node's jobs from the gauge
 	Log       *slog.Logger
 
 	Tally    *Tally
@@ -87,9 +87,9 @@ type Config struct {
 	ViewJob  func(*home.Job) control.Job
 	ViewTask func(*home.Job, home.Outcome) control.Task
 	NameOf   func(id string) string
-	// HasMoved reports whether another node has taken over a job. That node lists its failures.
+	// HasMoved reports whether another node has taken over a job. That node then lists the job's failures.
 	HasMoved func(job string) bool
-	// Devices returns the devices that a running piece holds. silent collects the runs that did not answer, so that they
+	// Devices returns the devices that a running piece uses. silent collects the runs that did not answer, so that they
 	// are not asked again.
 	Devices func(r *history.Running, silent map[core.JobID]bool) []string
 }
@@ -114,10 +114,11 @@ func New(c Config) *Recorder {
 	return &Recorder{signal: NewSignal(), node: &c, historyStart: time.Now(), pendingPages: make(map[string]any)}
 }
 
-// Stir tells the Recorder that something has begun or ended. It does not block.
+// Stir notifies the Recorder that something has started or ended. It does not block.
 func (r *Recorder) Stir() { r.signal.Stir() }
 
-// Restore reads what earlier processes have stored, before anything runs. A node starts whatever is wrong with that.
+// Restore reads the history that earlier processes stored. Call it before any task starts. It reports problems instead
+// of returning an error, because a damaged history must not keep the node from starting.
 func (r *Recorder) Restore() {
 	n, p := r.node, &r.node.Tally.ledger
 	if n.Dir == "" {
@@ -134,7 +135,7 @@ func (r *Recorder) Restore() {
 	for _, page := range pages {
 		if err := r.restorePage(p, page, &running); err != nil {
 			n.Log.Warn("skipping a damaged part of the node's task history", "file", page.Path, "err", err)
-			if !strings.HasPrefix(page.Name, pageDay) { // that stays, and marks the sums as incomplete
+			if !strings.HasPrefix(page.Name, pageDay) { // a damaged day is retained, to mark the totals as incomplete
 				r.pendingPages[page.Name] = nil
 			}
 		}
@@ -142,7 +143,7 @@ func (r *Recorder) Restore() {
 	if r.shelf, r.hasRunningPage = s, len(running.Spans) > 0; r.hasRunningPage {
 		p.day.AddLost(&running)
 	}
-	if r.historyStart.Equal(started) { // none was stored
+	if r.historyStart.Equal(started) { // no start time was stored
 		r.pendingPages[pageBegun] = r.historyStart
 	}
 }
@@ -176,7 +177,8 @@ func (r *Recorder) restorePage(p *ledger, page shelf.Page, running *history.Shee
 	return err
 }
 
-// Run looks at the node until ctx is done: often while anything happens, else rarely.
+// Run measures the node and saves its history until ctx is done. It does so every activeInterval while the node is
+// busy, and every idleInterval otherwise.
 func (r *Recorder) Run(ctx context.Context) error {
 	n := r.node
 	pause := time.NewTimer(activeInterval)
@@ -196,13 +198,14 @@ func (r *Recorder) Run(ctx context.Context) error {
 			case <-pause.C:
 				due = true
 			case <-wake:
-				r.meter.sampleCoreUse(n) // the rest ends here
+				r.meter.sampleCoreUse(n) // close the idle period, so that it does not dilute the next sample
 			}
 		}
 	}
 }
 
-// storeIfDue writes the pages that have changed, if that is due, and reports whether it was. still: nothing runs, and nothing has changed lately.
+// storeIfDue writes the pages that are due. If the node is idle, all changes are due. It returns false if the last
+// write was too recent, so that the caller has to try again soon.
 func (r *Recorder) storeIfDue(idle bool) bool {
 	ago := time.Since(r.lastStored)
 	if r.shelf == nil || ago < minStoreInterval {
@@ -212,7 +215,8 @@ func (r *Recorder) storeIfDue(idle bool) bool {
 	return true
 }
 
-// writeChanges writes what has changed. Without all it does so only for a change of failures or members. What it cannot write stays pending.
+// writeChanges writes the changed pages. If all is false, it writes only if the failures or the members have changed.
+// Pages that cannot be written remain pending.
 func (r *Recorder) writeChanges(all bool) {
 	if failed, ok := r.failed.takeChanges(); ok {
 		r.pendingPages[pageFailures], all = failed, true
@@ -261,13 +265,13 @@ func addPages[T any](to map[string]any, kind string, pages map[int64]*T) {
 	}
 }
 
-// Close stores the rest, after run and the driver have ended.
+// Close saves the remaining changes. Call it after Run has returned and the scheduler has stopped.
 func (r *Recorder) Close() {
 	if r.shelf == nil {
 		return
 	}
 	ended, cancel := context.WithCancel(context.Background())
-	cancel() // no question reaches the driver any more
+	cancel() // the scheduler has stopped, so queries to it must fail at once
 	r.failed.refresh(ended, r.node)
 	r.meter.sampleCoreUse(r.node)
 	r.writeChanges(true)

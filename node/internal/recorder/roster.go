@@ -16,29 +16,31 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file remembers members for longer than gossip does, and over restarts: which ones were lost, and which ones a sum over the cluster lacks.
+// This file remembers members for longer than gossip does, and across restarts. That lets the node report lost members,
+// and name the members that are missing from a cluster-wide total.
 
 const (
-	maxFormerMembers = 4096 // members that are gone; those gone longest are forgotten first
-	maxLostNodes     = 1024 // losses of the last day, the latest
+	maxFormerMembers = 4096 // departed members to remember; the earliest to depart are dropped first
+	maxLostNodes     = 1024 // failures of members in the last day; the latest are retained
 	formerMemberTTL  = history.Days * 24 * time.Hour
 )
 
-// A roster has the other members that a node has seen. It is safe for concurrent use.
+// A roster lists the other members that a node has seen. It is safe for concurrent use.
 type roster struct {
 	mu      sync.Mutex
-	byID    map[string]control.Acquaintance // by ID; guarded by mu, like what follows
-	lost    []control.LostNode              // the oldest first
-	changed bool                            // since it was stored
+	byID    map[string]control.Acquaintance // guarded by mu, like the fields below
+	lost    []control.LostNode              // oldest first
+	changed bool                            // since the last call of takeChanges
 }
 
-// A storedRoster is a roster as JSON.
+// A storedRoster is the JSON form of a roster.
 type storedRoster struct {
 	Members []control.Acquaintance `json:"members"`
 	Lost    []control.LostNode     `json:"lost"`
 }
 
-// restore adds what an earlier process has stored. The members that it saw present count as gone from now on, until they are seen again.
+// restore loads the roster that an earlier process stored. Members that were present then count as departed from now
+// on, until they are seen again.
 func (r *roster) restore(s storedRoster, now time.Time) {
 	r.byID, r.lost = make(map[string]control.Acquaintance), s.Lost
 	for _, m := range s.Members {
@@ -49,7 +51,7 @@ func (r *roster) restore(s storedRoster, now time.Time) {
 	}
 }
 
-// follow records the members of a cluster until ctx is done, and calls changed after each.
+// follow records changes of the cluster's members until ctx is done, and calls changed after each change.
 func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 	changes := c.Watch(ctx)
 	for _, m := range c.Members() {
@@ -60,7 +62,7 @@ func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 			continue
 		}
 		m, ok := c.Member(change.ID)
-		if !ok { // expelled, or forgotten
+		if !ok { // the member was expelled, or gossip has dropped it
 			m = gossip.Member{ID: change.ID}
 		}
 		r.observe(&m, time.Now())
@@ -69,7 +71,7 @@ func (r *roster) follow(ctx context.Context, c Cluster, changed func()) error {
 	return nil
 }
 
-// observe records the state of a member; no state: gossip has forgotten it.
+// observe records the state of a member. A zero m.State means that gossip has dropped the member.
 func (r *roster) observe(m *gossip.Member, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -84,7 +86,8 @@ func (r *roster) observe(m *gossip.Member, now time.Time) {
 	}
 	if m.State == gossipcore.Left {
 		reading, ok := gauge.Decode(m.Gauge)
-		is.Clean = len(m.Gauge) == 0 || ok && reading.Failed == 0 // without a gauge it was a member for seconds, or for one run
+		// A node without a gauge was a member only for seconds or for one run, so it has no failures to report.
+		is.Clean = len(m.Gauge) == 0 || ok && reading.Failed == 0
 	}
 	if r.byID == nil {
 		r.byID = make(map[string]control.Acquaintance)
@@ -95,7 +98,7 @@ func (r *roster) observe(m *gossip.Member, now time.Time) {
 		r.lost, r.changed = append(r.lost, lostNode(m, is, now)), true
 	case open >= 0 && m.State.Present():
 		r.lost[open].Back, r.lost[open].Jobs, r.lost[open].MoreJobs, r.changed = &now, []control.Job{}, 0, true
-	case open >= 0 && m.State == gossipcore.Left: // its announcement came late
+	case open >= 0 && m.State == gossipcore.Left: // the member left cleanly, but that news arrived late
 		r.lost, r.changed = slices.Delete(r.lost, open, open+1), true
 	}
 	if !is.Gone.IsZero() {
@@ -106,7 +109,7 @@ func (r *roster) observe(m *gossip.Member, now time.Time) {
 // lostNode describes a member that has failed, with the jobs that it announced last.
 func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.LostNode {
 	l := control.LostNode{Node: cmp.Or(is.Name, is.ID), NodeID: is.ID, At: now.Add(-m.Since), Jobs: []control.Job{}}
-	reading, _ := gauge.Decode(m.Gauge) // without one it has no jobs
+	reading, _ := gauge.Decode(m.Gauge) // without a gauge, the reading lists no jobs
 	for _, j := range reading.Jobs {
 		v := control.Job{ID: core.JobID{Home: core.PeerID(is.ID), Seq: j.Seq}.String(), Name: j.Name, State: control.JobRunning, Tasks: j.Tasks, Done: j.Done, Failed: j.Failed}
 		if j.Ended {
@@ -115,12 +118,12 @@ func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.
 		l.Jobs = append(l.Jobs, v)
 	}
 	if l.MoreJobs = reading.More; reading.Open == 0 && m.Marks&gossipcore.Working != 0 {
-		l.MoreJobs++ // the mark travels faster
+		l.MoreJobs++ // the Working mark spreads faster than the gauge, so a job may be missing from it
 	}
 	return l
 }
 
-// forgetOld keeps the roster within its limits. r.mu is held.
+// forgetOld removes old entries to keep the roster within its limits. The caller must hold r.mu.
 func (r *roster) forgetOld(now time.Time) {
 	r.lost = slices.DeleteFunc(r.lost, func(l control.LostNode) bool { return now.Sub(*cmp.Or(l.Back, &l.At)) >= failureTTL })
 	r.lost = r.lost[max(0, len(r.lost)-maxLostNodes):]
@@ -137,26 +140,26 @@ func (r *roster) forgetOld(now time.Time) {
 			}
 		}
 	}
-	if gone > maxFormerMembers { // each call follows one more
+	if gone > maxFormerMembers { // at most one member is added between calls, so one removal is enough
 		delete(r.byID, longest.ID)
 	}
 }
 
-// name returns what a member was called; "": that is not known.
+// name returns the last known name of a member, or "" if it is unknown.
 func (r *roster) name(id string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.byID[id].Name
 }
 
-// snapshot returns a copy of all.
+// snapshot returns a copy of the roster.
 func (r *roster) snapshot() storedRoster {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return storedRoster{slices.Collect(maps.Values(r.byID)), slices.Clone(r.lost)}
 }
 
-// takeChanges returns what is to be stored; ok is false if that has not changed since the last call.
+// takeChanges returns a copy of the roster if it has changed since the last call. Otherwise ok is false.
 func (r *roster) takeChanges() (s storedRoster, ok bool) {
 	r.mu.Lock()
 	ok, r.changed = r.changed, false

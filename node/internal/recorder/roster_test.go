@@ -12,7 +12,8 @@ import (
 	"github.com/filchsched/filch/node/gauge"
 )
 
-// TestARosterRemembersLossesAndFormerMembers: a node that came back was lost all the same, and one that has left was not.
+// TestARosterRemembersLossesAndFormerMembers checks that a failed node counts as lost even after it has come back, and
+// that a node that left cleanly does not.
 func TestARosterRemembersLossesAndFormerMembers(t *testing.T) {
 	var r roster
 	now := time.Unix(1e9, 0)
@@ -45,7 +46,8 @@ func TestARosterRemembersLossesAndFormerMembers(t *testing.T) {
 	}
 }
 
-// TestARosterRemembersWhichMembersLeftWithFailures, also when gossip has forgotten them: the list of failures names those that are not clean.
+// TestARosterRemembersWhichMembersLeftWithFailures checks that this is remembered even after gossip has dropped the
+// members, so that the list of failures can name them.
 func TestARosterRemembersWhichMembersLeftWithFailures(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for failed, clean := range []bool{true, false} {

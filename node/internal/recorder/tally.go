@@ -20,52 +20,52 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Tally is the steal.Executor of a node: it counts what goes through it to the one that executes, runs
-// that execute their own tasks included.
+// A Tally is the outermost steal.Executor of a node. It counts all work and passes it on to the embedded Executor. That
+// includes the tasks that a run executes itself.
 type Tally struct {
 	steal.Executor
 	self     core.PeerID
-	onChange func() // something began or ended; must not block
+	onChange func() // called when a piece starts or ends; must not block
 
-	busyCores     atomic.Int64               // that runs hold
-	functionCores atomic.Int64               // the part of cores that functions hold
-	NodeCores     func() int                 // cores of the node; set before the first Start
-	Runs          *runlist.List              // of this machine; set before the first Start
-	OwnJob        func(core.JobID) *home.Job // of this home, or nil; likewise
-	epoch         time.Time                  // from which recent counts
+	busyCores     atomic.Int64               // the cores that running pieces use, as a task.Amount
+	functionCores atomic.Int64               // the part of busyCores that Go functions use
+	NodeCores     func() int                 // returns the node's cores; set before the first Start
+	Runs          *runlist.List              // the node's runs; set before the first Start
+	OwnJob        func(core.JobID) *home.Job // returns a job of this node, or nil; set before the first Start
+	epoch         time.Time                  // the zero of the times in recent
 
 	mu            sync.Mutex
-	nextStart     chan struct{}       // see NextStart; nil: nothing waits; guarded by mu
+	nextStart     chan struct{}       // see NextStart; nil if nothing is waiting; guarded by mu
 	recent        history.Log         // guarded by mu
 	ledger        ledger              // guarded by mu
-	runningByKind map[task.Kind]int64 // that run; guarded by mu
+	runningByKind map[task.Kind]int64 // the number of running tasks; guarded by mu
 	endCounts     map[EndKey]uint64   // guarded by mu
-	stolen        map[Source]*Stolen  // guarded by mu; at most maxSources, and overflowSource
-	stolenSeq     uint64              // ends of tasks of other homes; guarded by mu
+	stolen        map[Source]*Stolen  // at most maxSources entries and overflowSource; guarded by mu
+	stolenSeq     uint64              // counts the updates of stolen; guarded by mu
 }
 
-// An EndKey is a kind of task and the state in which it ended here, for tasks of any home.
+// An EndKey groups the tasks that ended on this node by their kind and final state, whichever node is their home.
 type EndKey struct {
 	Kind  task.Kind
 	State task.State
 }
 
-// A Source names the home of tasks that ran here, and the node that granted them: the home itself, or an earlier
-// holder.
+// A Source identifies where stolen tasks came from. Home is their home node. From is the grantor, which is either the
+// home node or an intermediate holder.
 type Source struct{ Home, From core.PeerID }
 
-// Stolen is what was run here for another home.
+// Stolen sums up the tasks that this node has run for one Source.
 type Stolen struct {
 	Tasks, Failed uint64
 	Ran           time.Duration
-	lastSeq       uint64     // when, counted in ends
-	lastJob       core.JobID // the last one
-	Job, Runs     string     // what people call it, and what it runs
-	Direct        bool       // it came from its home, or from the node of the run that is
+	lastSeq       uint64     // Tally.stolenSeq at the last update, which orders entries for eviction
+	lastJob       core.JobID // the job of the most recent task
+	Job, Runs     string     // that job's name, and the command or function that it runs
+	Direct        bool       // the grantor was the home itself, or the node of the run that is the home
 }
 
-// maxSources bounds the homes that are told apart: each run of a command line is one of its own. What was run for
-// those that gave no work for longest is kept as one sum, under overflowSource.
+// maxSources limits how many sources are counted separately. A limit is needed because each filch run can be a home of
+// its own. The least recently used sources are merged into overflowSource.
 const maxSources = 256
 
 var overflowSource = Source{}
@@ -81,7 +81,8 @@ func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 	}
 }
 
-// NextStart returns a channel that is closed when a run next takes the first core. Call it before busy, so that no start is missed.
+// NextStart returns a channel that is closed when the node next goes from idle to busy. Call it before BusyCores, so
+// that no start is missed.
 func (x *Tally) NextStart() <-chan struct{} {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -118,7 +119,7 @@ func (x *Tally) Start(r steal.Run, end func(steal.End)) {
 	})
 }
 
-// countEnd takes in the end of a run, which may be of fewer tasks than were started.
+// countEnd records the end of a piece. e may cover fewer tasks than r started.
 func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
 	kind := r.Terms.Kind
 	x.mu.Lock()
@@ -147,8 +148,8 @@ func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
 	}
 }
 
-// jobName is what people call the job of a run; "" if it is not told. It takes the header apart, so it is
-// asked once a job, or little more.
+// jobName returns the name of the job of r, or "" if its header has none. Decoding the header is costly, so the caller
+// does this only when the job changes.
 func jobName(r *steal.Run) string {
 	if r.Terms.Kind != task.KindProc {
 		return ""
@@ -160,7 +161,8 @@ func jobName(r *steal.Run) string {
 	return h.Job
 }
 
-// touchSource is the count of a key. x.mu is held.
+// touchSource returns the entry for a source, creating it if necessary, and marks it as recently used. The caller must
+// hold x.mu.
 func (x *Tally) touchSource(k Source) *Stolen {
 	t := x.stolen[k]
 	if t == nil {
@@ -175,7 +177,7 @@ func (x *Tally) touchSource(k Source) *Stolen {
 	return t
 }
 
-// evictOldestSource adds the home that gave no work for longest to overflowSource. x.mu is held.
+// evictOldestSource merges the least recently used source into overflowSource. The caller must hold x.mu.
 func (x *Tally) evictOldestSource() {
 	oldest := overflowSource
 	for k, t := range x.stolen {
@@ -194,10 +196,10 @@ func (x *Tally) evictOldestSource() {
 	delete(x.stolen, oldest)
 }
 
-// BusyCores is how many cores runs hold. A part of one counts as one.
+// BusyCores returns the number of cores that running tasks use, rounded up.
 func (x *Tally) BusyCores() int { return task.Amount(x.busyCores.Load()).Ceil() }
 
-// Stolen is what was run here for others.
+// Stolen returns the totals of the tasks that this node has run for other homes.
 func (x *Tally) Stolen() map[Source]Stolen {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -208,12 +210,13 @@ func (x *Tally) Stolen() map[Source]Stolen {
 	return all
 }
 
-// Counts are how many tasks run and how many ended in what, whosever they are.
+// Counts returns the number of running tasks by kind, and of ended tasks by kind and state. It includes the tasks of
+// all home nodes.
 func (x *Tally) Counts() (running map[task.Kind]int64, ended map[EndKey]uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	running, ended = make(map[task.Kind]int64), make(map[EndKey]uint64)
-	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // there before their first task
+	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // report zeros before the first task
 		running[k] = 0
 		for _, s := range []task.State{task.Done, task.Failed, task.Cancelled} {
 			ended[EndKey{k, s}] = 0
@@ -224,15 +227,15 @@ func (x *Tally) Counts() (running map[task.Kind]int64, ended map[EndKey]uint64) 
 	return running, ended
 }
 
-// FunctionCores is how many cores functions hold. A part of one counts as one.
+// FunctionCores returns the number of cores that running Go functions use, rounded up.
 func (x *Tally) FunctionCores() int { return task.Amount(x.functionCores.Load()).Ceil() }
 
-// maxAttempts is how many finished attempts one answer has. With their columns they take about 8 KiB.
+// maxAttempts is how many finished attempts Recent returns. In an API answer they take about 8 KiB.
 const maxAttempts = 256
 
-// recordStart records the start of a piece. x.mu is held.
+// recordStart adds a starting piece to the recent history. The caller must hold x.mu.
 func (x *Tally) recordStart(r *steal.Run) *history.Running {
-	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // the name that a run gives its terms
+	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // a run adds this prefix to the name in its terms
 	about := func() history.Job { return x.describeJob(r, runs) }
 	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.NodeCores())
 	needs := &r.Terms.Needs
@@ -243,14 +246,14 @@ func (x *Tally) recordStart(r *steal.Run) *history.Running {
 	return running
 }
 
-// describeJob describes the job of a run to the history. Of a private one that is the name.
+// describeJob returns the history's description of the job of r. It omits the user and tenant of a private job.
 func (x *Tally) describeJob(r *steal.Run, runs string) history.Job {
 	j := history.Job{Runs: runs}
 	if r.Terms.Kind == task.KindProc && r.Header != nil {
 		if h, err := command.DecodeHeader(r.Header); err == nil {
 			j.Name, j.User = h.Job, command.NameOf(h.By)
 		}
-	} else if run, ok := x.Runs.ByJob(r.Piece.Job); ok { // it executes its own tasks
+	} else if run, ok := x.Runs.ByJob(r.Piece.Job); ok { // a run executes its own tasks, so they have no header
 		j.Name, j.User = run.Name, run.User
 	} else if own := x.OwnJob(r.Piece.Job); own != nil {
 		j.Name = own.Title
@@ -261,7 +264,7 @@ func (x *Tally) describeJob(r *steal.Run, runs string) history.Job {
 	return j
 }
 
-// recordEnd records the end of a piece. x.mu is held.
+// recordEnd adds the end of a piece to the ledger and the recent history. The caller must hold x.mu.
 func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 	state, exit := e.State, int(e.Exit)
 	for _, one := range e.Exceptions {
@@ -274,7 +277,8 @@ func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
 }
 
-// Recent returns what runs, the oldest first, and what ran, with the time at which that held.
+// Recent returns the running pieces, oldest first, and the recently ended attempts. now is the current time on the
+// clock that their times use.
 func (x *Tally) Recent() (now time.Duration, running []history.Running, ended []history.Attempt) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -10,7 +10,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// TestHomesTakenAreBounded: each run of a command line is a home of its own, and a node outlives many; sums stay right.
+// TestHomesTakenAreBounded checks that the number of sources is limited and that the totals stay correct. Each run can
+// be a home of its own, and a node outlives many runs.
 func TestHomesTakenAreBounded(t *testing.T) {
 	x := NewTally("self", nil, func() {})
 	end := func(home core.PeerID) {
@@ -41,7 +42,8 @@ func TestHomesTakenAreBounded(t *testing.T) {
 	}
 }
 
-// BenchmarkRecordingAPiece is what the history of a day, the accounts and the speed add to the end of each piece.
+// BenchmarkRecordingAPiece measures the cost of recording the end of a piece in the history, the accounts and the
+// timer.
 func BenchmarkRecordingAPiece(b *testing.B) {
 	x := NewTally("self", nil, func() {})
 	piece := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}

@@ -1,6 +1,6 @@
 // Package rotation distributes a new secret of the cluster to its members. See identity.Keyring for the rules.
 //
 // A node that receives a new secret passes it on to random members, until enough of them in a row already have it. A
-// member that was off, or behind a partition, exchanges secrets with the first member that it joins through, or when
-// either of them receives a message that it cannot decrypt.
+// member that was switched off or partitioned catches up by exchanging secrets with the first member that it joins
+// through. Two members also exchange secrets when one of them cannot decrypt a message from the other.
 package rotation

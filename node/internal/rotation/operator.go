@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// maxConcurrentExchanges is how many members this node exchanges secrets with at one time.
+// maxConcurrentExchanges is how many members Survey exchanges secrets with at a time.
 const maxConcurrentExchanges = 32
 
 // Rotate adopts the new secret that an operator has signed. A refusal is a *control.Error.
@@ -43,7 +43,8 @@ func refused(err error, hint string) error {
 	return apierr.Refused(err.Error(), hint)
 }
 
-// Survey exchanges secrets with all members that are there, and returns the result for each.
+// Survey exchanges secrets with all present members, and reports for each known member whether it has the current
+// secret.
 func (r *Rotator) Survey(ctx context.Context) control.Secret {
 	members := r.cluster.Members()
 	has := make([]string, len(members))
@@ -75,7 +76,7 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 		known[m.ID] = true
 		is.Members = append(is.Members, control.SecretMember{ID: m.ID.String(), Name: r.node.NameOf(m.ID.String()), State: m.State.String(), Has: has[i]})
 	}
-	for _, p := range r.node.Known() { // members that were off for so long that the cluster has forgotten them
+	for _, p := range r.node.Known() { // includes members that have been down for so long that gossip has dropped them
 		if !known[p.ID] && !ring.Expelled(p.ID) {
 			is.Members = append(is.Members, control.SecretMember{ID: p.ID.String(), Name: p.ID.String(), State: control.StateFailed, Has: control.LacksSecret})
 		}

@@ -17,23 +17,26 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// secretProtocol carries an exchange: letters with their length in four bytes before, and a byte at the end.
+// secretProtocol carries one exchange of secrets per stream. The nodes send three messages of type identity.Letter,
+// each with a four-byte length prefix. The answering node then sends one byte as an acknowledgement.
 const secretProtocol protocol.ID = "/filch/secret/1"
 
 const (
-	maxLetterBytes  = 48 << 20         // bytes; base64 makes a keyring longer
-	exchangeTimeout = 10 * time.Second // for a whole exchange
-	// The pause between two exchanges because of messages that do not open. It doubles while they find nothing: strangers can send such messages, too.
+	maxLetterBytes  = 48 << 20 // allows for a keyring that is encoded in base64
+	exchangeTimeout = 10 * time.Second
+	// These delays bound the backoff between exchanges that undecryptable messages trigger. The delay doubles while the
+	// exchanges find no difference, because nodes outside the cluster can send such messages too.
 	minUndecryptableDelay, maxUndecryptableDelay = time.Second, 2 * time.Minute
-	// maxUpToDateStreak is how many members in a row have to have the secret already before a node stops to pass it on. That misses a member with a probability of
-	// about one in a thousand, and the messages that it cannot open make it ask.
+	// maxUpToDateStreak is how many members in a row must already have the secret before a node stops spreading it.
+	// This misses a member with a probability of about one in a thousand. That member then receives messages that it
+	// cannot decrypt, and asks for the secret.
 	maxUpToDateStreak = 8
 )
 
-// A rekeys is a wire whose connections are admitted with the cluster's secrets.
+// A rekeyer is a network that authenticates connections with the cluster's secrets, and so needs the new keys.
 type rekeyer interface{ Rekey(identity.Keys) }
 
-// A speaks is a wire that can ask whether a peer knows a protocol: one of an earlier release may not.
+// A protocolProber is a network that can check whether a peer supports a protocol. Earlier releases may not.
 type protocolProber interface {
 	Speaks(context.Context, peer.ID, protocol.ID) (bool, error)
 }
@@ -55,7 +58,7 @@ type Cluster interface {
 	Rekey(identity.Keys) error
 }
 
-// Rotator has the node's keyring while it runs.
+// A Rotator holds the keyring of a running node, and keeps it in sync with the other members.
 type Rotator struct {
 	node    Config
 	cluster Cluster
@@ -63,9 +66,9 @@ type Rotator struct {
 	mu       sync.Mutex
 	turnover identity.Turnover // guarded by mu
 
-	keysChanged   chan struct{} // has a value when the keys may have changed
-	newSecret     chan struct{} // has a value when members may lack the secret
-	undecryptable chan peer.ID  // senders of messages that did not open; "" if unknown
+	keysChanged   chan struct{} // wakes Run when the keys may have changed
+	newSecret     chan struct{} // wakes Distribute when members may lack the current secret
+	undecryptable chan peer.ID  // senders of messages that could not be decrypted; "" if unknown
 }
 
 // New returns a Rotator. The caller calls SetCluster before the cluster or the Rotator runs.
@@ -76,17 +79,19 @@ func New(c Config) *Rotator {
 	}
 }
 
-// SetCluster completes the Rotator. The cluster is not part of Config, because it is created with Meet and Doubt as callbacks.
+// SetCluster completes the Rotator. The cluster is not part of Config, because it is created with Meet and Doubt as
+// callbacks.
 func (r *Rotator) SetCluster(c Cluster) { r.cluster = c }
 
-// Keyring returns the cluster's present secrets.
+// Keyring returns the cluster's current secrets.
 func (r *Rotator) Keyring() *identity.Keyring {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.turnover.Ring()
 }
 
-// Doubt is called for each message that does not open.
+// Doubt reports a message that could not be decrypted, so that Distribute exchanges secrets with its sender. It does
+// not block.
 func (r *Rotator) Doubt(from peer.ID) {
 	select {
 	case r.undecryptable <- from:
@@ -94,7 +99,7 @@ func (r *Rotator) Doubt(from peer.ID) {
 	}
 }
 
-// Run applies the keys, and changes them when it is time.
+// Run answers exchanges, and updates the keys of the network and the cluster whenever they change, until ctx is done.
 func (r *Rotator) Run(ctx context.Context) error {
 	r.node.Network.HandleStreams(secretProtocol, r.handleStream)
 	defer r.node.Network.HandleStreams(secretProtocol, nil)
@@ -116,7 +121,8 @@ func (r *Rotator) Run(ctx context.Context) error {
 	}
 }
 
-// applyKeys gives the present keys to the host and to the cluster. It returns the time until they change.
+// applyKeys passes the current keys to the network and the cluster. It returns the time until they next change, or 0 if
+// no change is scheduled.
 func (r *Rotator) applyKeys() (next time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +133,8 @@ func (r *Rotator) applyKeys() (next time.Duration, err error) {
 	return next, r.cluster.Rekey(keys)
 }
 
-// updateKeyring replaces the keyring by what change makes of it, and returns whether the cluster's secret is another one now. It is on the disk then, and in use.
+// updateKeyring replaces the keyring with the result of change, saves it, and applies its keys. It reports whether the
+// cluster's current secret has changed. For settled, see identity.Turnover.Take.
 func (r *Rotator) updateKeyring(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
 	r.mu.Lock()
 	before := r.turnover.Ring()
@@ -158,7 +165,8 @@ func wake(c chan struct{}) {
 	}
 }
 
-// Distribute passes a new secret on, and asks for one that this node may have missed.
+// Distribute spreads each new secret to other members, and asks for a missed secret when messages cannot be decrypted.
+// It runs until ctx is done.
 func (r *Rotator) Distribute(ctx context.Context) error {
 	pause := minUndecryptableDelay
 	for {
@@ -182,7 +190,8 @@ func (r *Rotator) Distribute(ctx context.Context) error {
 	}
 }
 
-// spreadSecret exchanges secrets with random members until enough of them in a row have had the present one.
+// spreadSecret exchanges secrets with random members until maxUpToDateStreak of them in a row already had the current
+// secret.
 func (r *Rotator) spreadSecret(ctx context.Context) {
 	members := r.presentPeers()
 	rand.Shuffle(len(members), func(i, k int) { members[i], members[k] = members[k], members[i] })
@@ -202,7 +211,7 @@ func (r *Rotator) spreadSecret(ctx context.Context) {
 	}
 }
 
-// presentPeers returns the other members that are there.
+// presentPeers returns the other members that have neither left nor failed.
 func (r *Rotator) presentPeers() (all []peer.ID) {
 	for _, m := range r.cluster.Members() {
 		if !m.Self && m.State.Present() {
@@ -212,8 +221,8 @@ func (r *Rotator) presentPeers() (all []peer.ID) {
 	return all
 }
 
-// exchangeWithSender exchanges secrets with the sender of a message that did not open, or with any member if the sender is unknown. It returns
-// whether they differed.
+// exchangeWithSender exchanges secrets with the sender of an undecryptable message, or with a random member if the
+// sender is unknown. It reports whether their secrets differed.
 func (r *Rotator) exchangeWithSender(ctx context.Context, from peer.ID) bool {
 	if from == "" {
 		members := r.presentPeers()
@@ -225,7 +234,8 @@ func (r *Rotator) exchangeWithSender(ctx context.Context, from peer.ID) bool {
 	return r.Meet(ctx, from)
 }
 
-// Meet exchanges secrets with a member, if it can: one of an earlier release cannot. It returns whether they differed.
+// Meet exchanges secrets with a member, and reports whether they differed. It only logs a failure, because earlier
+// releases do not support the exchange.
 func (r *Rotator) Meet(ctx context.Context, id peer.ID) bool {
 	differed, err := r.exchange(ctx, id)
 	if err != nil {
@@ -234,7 +244,7 @@ func (r *Rotator) Meet(ctx context.Context, id peer.ID) bool {
 	return differed
 }
 
-// exchange brings this node's and a member's secrets to the same state. It returns whether they differed.
+// exchange synchronizes this node's keyring with that of a member. It reports whether they differed.
 func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
@@ -242,7 +252,7 @@ func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err 
 	if err != nil {
 		return false, err
 	}
-	defer s.Reset() // without effect after Close
+	defer s.Reset() // has no effect after Close
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
 	if err := writeLetter(s, r.Keyring().Ask(r.node.Self, time.Now())); err != nil {
 		return false, err
@@ -262,11 +272,11 @@ func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err 
 	if _, err := io.ReadFull(s, done[:]); err != nil {
 		return false, fmt.Errorf("the other node did not accept the cluster's new secret: %w", err)
 	}
-	s.Close() // the member has all
+	s.Close() // the member has acknowledged everything, so an error does not matter
 	return got.Keyring != nil || reply.Keyring != nil, nil
 }
 
-// handleStream answers an exchange.
+// handleStream answers an exchange that another member has started, and closes the stream.
 func (r *Rotator) handleStream(s gossip.Stream) {
 	s.SetDeadline(time.Now().Add(exchangeTimeout))
 	if err := r.answerExchange(s); err != nil {
@@ -296,7 +306,7 @@ func (r *Rotator) answerExchange(s gossip.Stream) error {
 	return err
 }
 
-// reply answers a letter.
+// reply returns the answer to a letter from a member.
 func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -305,7 +315,7 @@ func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	return l
 }
 
-// receive takes the secrets in a letter.
+// receive merges the secrets in a letter into the keyring, and reports whether the current secret has changed.
 func (r *Rotator) receive(from peer.ID, got identity.Letter) (bool, error) {
 	return r.updateKeyring(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }

@@ -13,32 +13,31 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A List holds the "filch run"s that have their home at this node, or had it lately. It is safe for
-// concurrent use.
+// A List holds the runs that have their home on this node, or had it recently. It is safe for concurrent use.
 type List struct {
 	mu              sync.Mutex
 	byID            map[core.PeerID]*Run
-	order           []*Run // as they came
-	endedWithEvents int    // of them have a story, and have ended
+	order           []*Run // oldest first
+	endedWithEvents int    // how many ended runs still have their Stream
 }
 
-// A Run is what a node knows about one "filch run".
+// A Run is a node's record of one "filch run" process.
 type Run struct {
 	control.Run
 	JobID         core.JobID
-	Stream        *home.Stream    // nil: its story is forgotten
-	finalOutcomes Outcomes        // of Stream, when that was forgotten
-	report        *session.Report // of its latest connection
+	Stream        *home.Stream    // the run's job; nil once its events have been discarded
+	finalOutcomes Outcomes        // saved from Stream when it was discarded
+	report        *session.Report // the details that the run has sent on its latest connection
 }
 
-// Outcomes are what became of the tasks of a run, since this process is its home.
+// Outcomes summarizes the outcomes of a run's tasks since the run last connected to this process.
 type Outcomes struct {
 	Counts   home.JobCounts
-	Failed   []home.Outcome // the first ones
-	FailedAt time.Time      // the latest one
+	Failed   []home.Outcome // the first few failures
+	FailedAt time.Time      // the time of the latest failure
 }
 
-// Outcomes returns what became of the tasks of the run.
+// Outcomes returns a summary of the outcomes of the run's tasks.
 func (k *Run) Outcomes() Outcomes {
 	if k.Stream == nil {
 		return k.finalOutcomes
@@ -51,8 +50,8 @@ func (k *Run) Outcomes() Outcomes {
 }
 
 const (
-	maxRuns            = 1024 // that are remembered, the oldest that ended are forgotten first
-	maxEndedWithEvents = 32   // of runs that have ended
+	maxRuns            = 1024 // runs to remember; the oldest ended runs are dropped first
+	maxEndedWithEvents = 32   // ended runs that retain their events for filch explain
 )
 
 // Add adds a run that has connected, or updates a run that has connected again.
@@ -69,7 +68,7 @@ func (r *List) Add(about session.About, job *home.Stream, at time.Time) {
 			r.order = slices.Delete(r.order, k, k+1)
 		}
 	}
-	if old := r.byID[about.ID]; old != nil { // it had lost its home here, and has come back
+	if old := r.byID[about.ID]; old != nil { // the run has reconnected after losing its connection
 		if old.Ended != nil {
 			r.forgetEvents(old)
 		}
@@ -81,7 +80,7 @@ func (r *List) Add(about session.About, job *home.Stream, at time.Time) {
 	r.order = append(r.order, k)
 }
 
-// End records the end of a run, and forgets the oldest story if there are too many.
+// End records the end of a run. If too many ended runs retain their events, it discards the oldest events.
 func (r *List) End(id core.PeerID, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +97,7 @@ func (r *List) End(id core.PeerID, at time.Time) {
 	}
 }
 
-// forgetEvents forgets that of a run that has ended. r.mu is held.
+// forgetEvents discards the Stream of an ended run, and retains only its Outcomes. The caller must hold r.mu.
 func (r *List) forgetEvents(k *Run) {
 	if k.Stream != nil {
 		k.finalOutcomes = k.Outcomes()
@@ -108,7 +107,7 @@ func (r *List) forgetEvents(k *Run) {
 	}
 }
 
-// TasksAway counts the tasks of runs that peers have.
+// TasksAway returns how many tasks of active runs are held by peers.
 func (r *List) TasksAway(c *core.Core) (tasks uint64) {
 	for _, k := range r.All() {
 		if k.Ended == nil {
@@ -118,7 +117,7 @@ func (r *List) TasksAway(c *core.Core) (tasks uint64) {
 	return tasks
 }
 
-// All are copies, the oldest first.
+// All returns copies of all runs, oldest first.
 func (r *List) All() []Run {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,7 +128,7 @@ func (r *List) All() []Run {
 	return all
 }
 
-// ByJob returns the run that a job is of.
+// ByJob returns the run with the given job ID.
 func (r *List) ByJob(id core.JobID) (Run, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -139,11 +138,11 @@ func (r *List) ByJob(id core.JobID) (Run, bool) {
 	return Run{}, false
 }
 
-// minRunPrefix is how much of a run's ID names it.
+// minRunPrefix is the length of the shortest ID prefix that ByName accepts.
 const minRunPrefix = len("run-") + 4
 
-// ByName finds a run by its ID, the beginning of one, or its name: the newest one of those that live, else of
-// those that have ended.
+// ByName finds a run by its ID, a prefix of its ID, or its name. If several runs have the name, it returns the newest
+// active run, or else the newest ended run.
 func (r *List) ByName(name string) (Run, bool) {
 	all := r.All()
 	slices.Reverse(all)

@@ -15,7 +15,7 @@ import (
 
 func runID(k int) core.PeerID { return core.PeerID(fmt.Sprintf("run-%032x", k)) }
 
-// TestRunsAreBounded: a node outlives many, and remembers the newest, and those that live.
+// TestRunsAreBounded checks that a List retains only the newest runs and the active runs.
 func TestRunsAreBounded(t *testing.T) {
 	var r List
 	at := time.Unix(1e9, 0)
@@ -56,7 +56,8 @@ func TestRunsAreBounded(t *testing.T) {
 	}
 }
 
-// TestRunsAreCalled by ID, by the beginning of one, and by name, of which the newest that lives is meant.
+// TestRunsAreCalled checks that a run is found by its ID, an ID prefix or its name. A name selects the newest active
+// run.
 func TestRunsAreCalled(t *testing.T) {
 	var r List
 	at := time.Unix(1e9, 0)

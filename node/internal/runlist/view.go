@@ -15,24 +15,25 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// HiddenFrom reports whether a request gets only the name and counts of the run, which belongs to the node's own user.
+// HiddenFrom reports whether the request with the context ctx may see only the name and counts of the run. A run always
+// belongs to the node's own user.
 func (k *Run) HiddenFrom(ctx context.Context) bool {
 	return k.Runs == control.Private && !control.SeesPrivate(ctx, command.Submitter())
 }
 
-// AddProgress adds how far a run has come, as its home knows it.
+// AddProgress sets the task counts and the estimated remaining time in v. k.Stream must not be nil.
 func (k *Run) AddProgress(v *control.Run, c *core.Core, cores func(core.PeerID) int) {
 	_, _, ended := c.Counts(k.JobID)
 	bad := k.Stream.Counts()
 	v.Job, v.Tasks, v.Failed, v.Cancelled = k.JobID.String(), int(c.Tasks(k.JobID)), bad.Failed, bad.Cancelled
-	v.Done = max(0, int(ended)-bad.Failed-bad.Cancelled) // also those of an earlier process of this node
+	v.Done = max(0, int(ended)-bad.Failed-bad.Cancelled) // includes tasks that ended before the node restarted
 	if k.Ended == nil {
 		v.Running = int(c.Running(k.JobID, cores))
 		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(k.Stream.Left(v.Tasks-int(ended), v.Running))
 	}
 }
 
-// AsJob returns a run with its counts, in the form of a job. If the driver does not answer, Tasks counts only those that have ended.
+// AsJob describes the run in the form of a job. If the scheduler does not answer, Tasks counts only the ended tasks.
 func (k *Run) AsJob(ctx context.Context, ask func(context.Context, func(*core.Core)) error) control.Job {
 	c := k.Outcomes().Counts
 	v := control.Job{
@@ -97,7 +98,7 @@ func (k *Run) TaskLine(ctx context.Context, number uint64, ask func(context.Cont
 	return k.Runs, nil
 }
 
-// commandLine is what a task of a run executes; "" if the run does not say.
+// commandLine asks a run for the command of one task. It returns "" if the run does not answer.
 func commandLine(job *home.Stream, index uint64) string {
 	body, err := job.Describe(index)
 	if err != nil {

@@ -27,20 +27,21 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file connects nodes that run commands with the files of these (package carry). The folder of a run is served by the run itself, which has its user's
-// rights. It keeps a connection to its node ready, and the node passes the next peer's stream on to it.
+// This file connects the nodes that run carried commands to the directories of these commands (see package carry). A
+// run serves its directory itself, because it has its user's permissions. The run keeps a spare connection to its node
+// open, and the node hands the next stream from a peer over to that connection.
 
-// filesProtocol carries questions about a folder. A stream begins with the folder's key.
+// filesProtocol carries requests for the files of a carry.Folder. A stream begins with the folder's key.
 const filesProtocol protocol.ID = "/filch/files/1"
 
 const (
-	// handoverTimeout is how long a run may take to be ready for the next stream.
+	// handoverTimeout is how long a peer's stream waits for a spare connection from the run.
 	handoverTimeout = 5 * time.Second
-	// keyReadTimeout is how long a peer or run may take to say its key.
+	// keyReadTimeout is how long a peer or run may take to send the folder's key.
 	keyReadTimeout = 5 * time.Second
 )
 
-// handoverTable pass streams of peers to the runs whose folders they are about.
+// A handoverTable matches streams from peers with connections from runs, by the key of the folder.
 type handoverTable struct {
 	mu    sync.Mutex
 	byKey map[carry.Key]*handover
@@ -50,10 +51,10 @@ type handoverTable struct {
 
 type handover struct {
 	streams chan io.ReadWriteCloser
-	refs    int // that wait at it; guarded by handovers.mu
+	refs    int // goroutines that use this handover; guarded by handoverTable.mu
 }
 
-// acquire returns the place of a key. The caller leaves it.
+// acquire returns the handover for a key, and creates it if necessary. The caller must call leave when it is done.
 func (h *handoverTable) acquire(key carry.Key) (x *handover, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -74,7 +75,8 @@ func (h *handoverTable) acquire(key carry.Key) (x *handover, leave func()) {
 	}
 }
 
-// HandOver serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. It closes the connection.
+// HandOver serves a spare connection from a run that shares its directory. It waits for one peer to ask for that
+// directory, and then relays data in both directions. It closes conn before it returns.
 func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -86,7 +88,7 @@ func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 	_ = conn.SetReadDeadline(time.Time{})
 	at, leave := t.handovers.acquire(key)
 	gone := make(chan error, 1)
-	go func() { // the run answers only, so all that can come is its end
+	go func() { // the run only answers requests, so this read detects a disconnect
 		_, err := conn.Read(make([]byte, 1))
 		gone <- err
 	}()
@@ -110,7 +112,7 @@ func (t *Transfers) HandOver(ctx context.Context, conn net.Conn) error {
 	}
 }
 
-// proxy passes on what two sides say until one of them has ended.
+// proxy copies data between a and b in both directions until one direction ends, and then closes both.
 func proxy(a, b io.ReadWriteCloser) {
 	done := make(chan struct{}, 2)
 	for _, way := range [][2]io.ReadWriteCloser{{a, b}, {b, a}} {
@@ -125,7 +127,7 @@ func proxy(a, b io.ReadWriteCloser) {
 	<-done
 }
 
-// Serve answers members that ask for the folders of jobs and runs, or for pieces of files, until ctx is done.
+// Serve answers requests from members for the directories of jobs and runs, and for pieces of files, until ctx is done.
 func (t *Transfers) Serve(ctx context.Context) error {
 	t.node.Network.HandleStreams(piecesProtocol, t.Pieces.Serve)
 	defer t.node.Network.HandleStreams(piecesProtocol, nil)
@@ -139,7 +141,7 @@ func (t *Transfers) Serve(ctx context.Context) error {
 		_ = s.SetReadDeadline(time.Time{})
 		files := t.meteredStream(s)
 		if folder := t.node.Folder(key); folder != nil {
-			_ = folder.Serve(files) // until the peer has all, or the job has ended
+			_ = folder.Serve(files) // returns when the peer is done or the job has ended
 			files.Close()
 			return
 		}
@@ -160,21 +162,21 @@ func (t *Transfers) Serve(ctx context.Context) error {
 	return nil
 }
 
-// A filesStream ends both ways with Close, and is counted.
+// A filesStream is a stream of filesProtocol that counts its bytes. Close shuts down both directions.
 type filesStream struct {
 	gossip.Stream
 	traffic *byteCounters
-	meter   *speedMeter // nil: the peer sends the files
+	meter   *speedMeter // nil if the peer is the side that sends files
 }
 
-// byteCounters counts what was sent and received about files.
+// byteCounters counts the bytes received and sent on all streams of filesProtocol.
 type byteCounters struct{ in, out atomic.Uint64 }
 
-// meteredStream is for a stream on which a peer asks for files.
+// meteredStream wraps a stream on which a peer requests files, so that the sending speed is reported to the scheduler.
 func (t *Transfers) meteredStream(s gossip.Stream) filesStream {
 	to := core.PeerID(s.Peer().String())
 	return filesStream{s, &t.handovers.traffic, &speedMeter{report: func(bytes int64, took time.Duration) {
-		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // which fails when the node ends
+		_ = t.node.Tell(core.Moved{Peer: to, Bytes: bytes, Took: took}) // fails only during shutdown
 	}}}
 }
 
@@ -201,9 +203,9 @@ func (s filesStream) Write(b []byte) (int, error) {
 	return size, err
 }
 
-// dialFiles opens a stream to the folder of a key.
+// dialFiles opens a stream to the folder with the given key on the node home.
 func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (io.ReadWriteCloser, error) {
-	if home == t.node.ID { // a job of its own with files of another machine
+	if home == t.node.ID { // this node is the home of a job that another machine has sent
 		return t.dialLocalFiles(key)
 	}
 	if t.node.Network == nil {
@@ -224,7 +226,7 @@ func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (
 	return filesStream{Stream: s, traffic: &t.handovers.traffic}, nil
 }
 
-// dialLocalFiles is dialFiles for a folder of this node.
+// dialLocalFiles is like dialFiles for a folder on this node, which it serves over an in-memory pipe.
 func (t *Transfers) dialLocalFiles(key carry.Key) (io.ReadWriteCloser, error) {
 	folder := t.node.Folder(key)
 	if folder == nil {
@@ -232,13 +234,14 @@ func (t *Transfers) dialLocalFiles(key carry.Key) (io.ReadWriteCloser, error) {
 	}
 	here, there := net.Pipe()
 	t.localServers.Go(func() {
-		_ = folder.Serve(there) // until commands, or those that may follow, need no more
+		_ = folder.Serve(there) // returns when the sandbox closes its end
 		there.Close()
 	})
 	return here, nil
 }
 
-// fetchFromNearby is for carry.Sandboxes.
+// fetchFromNearby tries to fetch a file into the store from the members in others that are reachable and no farther
+// away than the home node. It implements carry.Sandboxes.Near.
 func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.Key, f store.File, others []string) {
 	if t.node.Network == nil {
 		return
@@ -254,32 +257,35 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 			defer cancel()
 			s, err := t.dialPieces(ctx, id)
 			if err == nil {
-				s.Reset() // it has not noticed the stream yet
+				s.Reset() // this was only a probe, and the member has not seen the stream yet
 			}
 			return err
 		})
 	})
-	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil { // else a part of it is here now
+	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil {
+		// A failure may still leave some pieces in the store.
 		pin.Release()
 	}
 }
 
-// A Reachability knows members that take no stream from here: two of them behind address translation have no way to each other. The home sends a file at once that such a
-// member has, too. The zero value is ready, and safe for concurrent use.
+// A Reachability remembers the members to which this node has recently failed to open a stream, for example because
+// both are behind NAT. Files are then requested from the home node without waiting for such a member. The zero value is
+// ready to use, and it is safe for concurrent use.
 type Reachability struct {
 	mu       sync.Mutex
-	failedAt map[string]time.Time // since when
+	failedAt map[string]time.Time // the time of the last failure, by member ID
 }
 
 const (
-	// probeTimeout is how long a member may take to accept a stream before the home is asked instead.
+	// probeTimeout is how long a member may take to accept a stream before the home node is asked instead.
 	probeTimeout = 2 * time.Second
-	// probeRetryDelay is after what time such a member is tried again.
+	// probeRetryDelay is how long a member is skipped after a failure.
 	probeRetryDelay = time.Minute
 )
 
-// Can reports whether open, which opens a stream to a member, has no error. Of a member that had one a short time ago it does not call open. An error after the end of
-// ctx, which is that of open, says nothing of the member.
+// Can reports whether a member is reachable, by calling open, which should open a stream to it. If the member has
+// failed recently, Can returns false without calling open. ctx must be the context that open uses. An error after ctx
+// is done does not count against the member.
 func (r *Reachability) Can(ctx context.Context, member string, open func() error) bool {
 	if r.Failed(member) {
 		return false
@@ -300,7 +306,7 @@ func (r *Reachability) Can(ctx context.Context, member string, open func() error
 	return false
 }
 
-// Failed reports whether a member had an error a short time ago.
+// Failed reports whether opening a stream to a member has failed within the last probeRetryDelay.
 func (r *Reachability) Failed(member string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -308,8 +314,9 @@ func (r *Reachability) Failed(member string) bool {
 	return failed && time.Since(since) < probeRetryDelay
 }
 
-// isFarther reports whether bytes take a longer way from a than from b. Two that are about as far away share the work. Round trips differ by
-// milliseconds on busy machines, and so do the levels that rest on them alone.
+// isFarther reports whether a is clearly farther from this node than b. Small differences are ignored, so that members
+// at about the same distance share the load. On busy machines, round-trip times vary by milliseconds, and so do the
+// levels that are derived from them alone.
 func isFarther(a, b gossip.Member) bool {
 	if a.Level == b.Level || a.Reason == gossipcore.ByRTT && b.Reason == gossipcore.ByRTT {
 		return a.Level >= max(b.Level, gossipcore.LevelZone) && a.RTT > 2*b.RTT+gossipcore.ZoneRTT
@@ -317,8 +324,8 @@ func isFarther(a, b gossip.Member) bool {
 	return a.Level > b.Level
 }
 
-// NewSandboxes returns where commands run that have the files of other nodes: below the temporary directory, or, if its file system is not fit for
-// that, in the data directory.
+// NewSandboxes returns the sandboxes in which this node runs carried commands. They are created in the temporary
+// directory, or in the data directory if the file system of the temporary directory is unsuitable.
 func (t *Transfers) NewSandboxes() *carry.Sandboxes {
 	s := &carry.Sandboxes{Self: t.node.ID, Name: t.node.Name, Dial: t.dialFiles, Store: t.node.OpenStore, Near: t.fetchFromNearby, Notice: func(what string, why error) {
 		t.node.Log.Info(what, "why", why)
@@ -327,12 +334,12 @@ func (t *Transfers) NewSandboxes() *carry.Sandboxes {
 		s.Rooms = append(s.Rooms, func() (string, func(), error) {
 			dir := filepath.Join(dir, dirCarried)
 			remove := func() { os.RemoveAll(dir) }
-			remove() // what a process left that was killed
+			remove() // a killed process may have left the directory behind
 			return dir, remove, os.Mkdir(dir, 0o700)
 		})
 	}
 	return s
 }
 
-// dirCarried is a directory in the data directory.
+// dirCarried is the subdirectory of the data directory that is the fallback location for sandboxes.
 const dirCarried = "carried"

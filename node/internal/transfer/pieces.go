@@ -21,12 +21,14 @@ import (
 // piecesProtocol carries pieces of files: see package pieces.
 const piecesProtocol protocol.ID = "/filch/pieces/1"
 
-// fetchFile brings a file into the store from the nearest of the members in from that has it, by peer ID. The caller releases the pin. See pieces.Exchange.Fetch.
+// fetchFile fetches a file into the store from the nearest member that has it. from lists the peer IDs of the
+// candidates. The caller must release the pin. See pieces.Exchange.Fetch.
 func (t *Transfers) fetchFile(ctx context.Context, key pieces.Key, f store.File, from []string) (*store.Pin, error) {
 	return t.Pieces.Fetch(ctx, key, f, func() []pieces.Member { return t.nearestFirst(from) })
 }
 
-// nearestFirst orders members by their distance, which the cluster knows; those that it does not know, or that have left, come last. This node is left out.
+// nearestFirst returns the members with the given IDs, ordered by distance and without this node. Departed and unknown
+// members come last.
 func (t *Transfers) nearestFirst(ids []string) []pieces.Member {
 	if t.node.Network == nil {
 		return nil
@@ -46,7 +48,7 @@ func (t *Transfers) nearestFirst(ids []string) []pieces.Member {
 	return known
 }
 
-// MembersByID returns the members with these peer IDs, each once, and without this node.
+// MembersByID returns the members with the given peer IDs, without duplicates and without this node.
 func (t *Transfers) MembersByID(ids []string) (all []pieces.Member) {
 	views := t.node.Members()
 	for _, id := range ids {
@@ -70,13 +72,14 @@ func (t *Transfers) dialPieces(ctx context.Context, member string) (gossip.Strea
 }
 
 const (
-	// maxNearerSources is how many members are asked for a file before the one that is known to have it, because they are nearer.
+	// maxNearerSources is how many nearer members are asked for a file before the member that is known to have it.
 	maxNearerSources = 4
-	// maxFallbackSources is how many are asked when that one does not send it.
+	// maxFallbackSources is how many further members are asked if the known source does not send the file.
 	maxFallbackSources = 8
 )
 
-// SourcesOf returns the members to ask for a file that one of them is known to have: those that are nearer, that one, and some others in case it is gone.
+// SourcesOf returns the members to ask, in order, for a file that the member known is known to have. Nearer members
+// come first, then known, and then some fallbacks. If known has left or failed, it comes last.
 func (t *Transfers) SourcesOf(known string) []pieces.Member {
 	if t.node.Network == nil {
 		return nil

@@ -15,7 +15,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// TestAMemberOutOfReachIsAskedOnce: each large file would wait for it otherwise.
+// TestAMemberOutOfReachIsAskedOnce checks that a failure is remembered. Otherwise every large file would wait for the
+// unreachable member.
 func TestAMemberOutOfReachIsAskedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Reachability
@@ -47,7 +48,8 @@ func TestAMemberOutOfReachIsAskedOnce(t *testing.T) {
 	})
 }
 
-// TestBusyNeighboursStillShareFiles: on a busy network round trips differ by milliseconds, and with them the levels that are measured.
+// TestBusyNeighboursStillShareFiles checks that isFarther tolerates a busy network, on which round-trip times and the
+// levels derived from them vary.
 func TestBusyNeighboursStillShareFiles(t *testing.T) {
 	at := func(l gossipcore.Level, by gossipcore.LevelReason, ms float64) gossip.Member {
 		return gossip.Member{Level: l, Reason: by, RTT: time.Duration(ms * float64(time.Millisecond))}

@@ -5,25 +5,25 @@ import (
 	"time"
 )
 
-// A speedMeter measures how fast files travel to a peer, from what is written on a stream: a write blocks while the line is busy. So the scheduler knows what it costs to
-// send a task to a peer that lacks its files.
+// A speedMeter measures the throughput to a peer by timing the writes on a stream, which block while the link is busy.
+// The scheduler uses the samples to estimate the cost of sending a task to a peer that lacks its files.
 type speedMeter struct {
 	report func(bytes int64, took time.Duration)
 
 	mu                    sync.Mutex
-	burstStart, lastWrite time.Time // of the writes that follow each other
-	bytes                 int64     // after the first of them, which only fills buffers
+	burstStart, lastWrite time.Time // when the first and the latest write of the current sample ended
+	bytes                 int64     // bytes in the sample, except for the first write, which only fills buffers
 }
 
 const (
-	// maxWriteGap is how long a stream may be quiet between two writes of one measurement.
+	// maxWriteGap is the longest pause between two writes of the same sample.
 	maxWriteGap = 20 * time.Millisecond
-	// minSampleBytes is how many bytes measure a line, and maxSampleBytes how many are one measurement.
+	// A sample is reported only if it has minSampleBytes. A new sample begins after maxSampleBytes.
 	minSampleBytes = 1 << 20
 	maxSampleBytes = 16 << 20
 )
 
-// recordWrite takes in a write of so many bytes that took from from to to.
+// recordWrite records a write of n bytes that began at from and ended at to.
 func (l *speedMeter) recordWrite(n int, from, to time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -36,7 +36,7 @@ func (l *speedMeter) recordWrite(n int, from, to time.Time) {
 	l.lastWrite = to
 }
 
-// flushLocked reports a measurement. The caller has mu.
+// flushLocked reports the current sample if it is large enough, and resets it. The caller must hold l.mu.
 func (l *speedMeter) flushLocked() {
 	if l.bytes >= minSampleBytes {
 		l.report(l.bytes, l.lastWrite.Sub(l.burstStart))
@@ -44,7 +44,7 @@ func (l *speedMeter) flushLocked() {
 	l.bytes = 0
 }
 
-// flush is for when nothing more is written.
+// flush reports the final sample when the stream is closed.
 func (l *speedMeter) flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

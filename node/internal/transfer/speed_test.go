@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestALineIsMeasuredWhileItIsBusy: pauses, first writes and small answers do not count.
+// TestALineIsMeasuredWhileItIsBusy checks that pauses, first writes and small answers are not part of any sample.
 func TestALineIsMeasuredWhileItIsBusy(t *testing.T) {
 	var bytes int64
 	var took time.Duration

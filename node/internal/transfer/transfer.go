@@ -14,7 +14,7 @@ import (
 
 // Config lists what this package needs from its node.
 type Config struct {
-	ID, Name string // of the node
+	ID, Name string // the node's peer ID and name
 	Dir      string // the data directory, or "" if the node has none
 	Log      *slog.Logger
 
@@ -34,8 +34,8 @@ type Transfers struct {
 
 	node         Config
 	handovers    handoverTable
-	reachability Reachability   // by streams for pieces of files
-	localServers sync.WaitGroup // gives files of this node to commands here
+	reachability Reachability   // which members accept streams of piecesProtocol
+	localServers sync.WaitGroup // the goroutines that dialLocalFiles starts
 }
 
 // New returns the Transfers of a node. A node with a network also calls Serve.
@@ -45,10 +45,11 @@ func New(c Config) *Transfers {
 	return t
 }
 
-// FolderBytes returns how many bytes the node has received and sent on streams about folders.
+// FolderBytes returns how many bytes the node has received and sent for the directories of carried commands.
 func (t *Transfers) FolderBytes() (in, out uint64) {
 	return t.handovers.traffic.in.Load(), t.handovers.traffic.out.Load()
 }
 
-// Wait returns when no folder is being served to a command on this node. The node calls it after its commands have ended.
+// Wait blocks until no directory is being served to a command on this node. The node calls it after its commands have
+// ended.
 func (t *Transfers) Wait() { t.localServers.Wait() }
