@@ -14,7 +14,7 @@ func TestLifelinesWaitUntilTheMembersHaveSettled(t *testing.T) {
 	}
 	s.recordChange(now, members)
 	if !s.isActive(now.Add(settleDelay-1)) || s.isActive(now.Add(settleDelay+members*settleJitterPerMember)) {
-		t.Error("a single change does not last for settleTime and a part of the spread")
+		t.Error("a single change does not last for settleDelay and a part of the spread")
 	}
 	chosen := 0
 	for range 5 * maxSettleDelay / time.Second / 2 { // a member joins every second
@@ -24,6 +24,6 @@ func TestLifelinesWaitUntilTheMembersHaveSettled(t *testing.T) {
 		}
 	}
 	if chosen != 2 {
-		t.Errorf("lifelines were chosen %d times in two and a half times maxSettling, want 2", chosen)
+		t.Errorf("lifelines were chosen %d times in two and a half times maxSettleDelay, want 2", chosen)
 	}
 }
