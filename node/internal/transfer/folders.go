@@ -262,8 +262,8 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 			return err
 		})
 	})
+	// An error is ignored. The pieces that did arrive stay in the store, and the home node sends the rest.
 	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil {
-		// A failure may still leave some pieces in the store.
 		pin.Release()
 	}
 }
