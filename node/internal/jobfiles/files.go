@@ -18,35 +18,37 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Files are the folders of submitted jobs that carry them, and the results of their commands on the way home.
+// Files manages the directories of jobs that were submitted with --carry, and writes the results of their commands to
+// these directories.
 //
-// A command must not run again on files that it has changed. So results are put into the data directory first, then the outcome is recorded, and then they are
-// brought to the folder. A node that dies in between does the last step after its restart, once more if it has done some of it (resume).
+// A command must not run again on files that it has already changed. So a result is first staged in the data directory,
+// then the outcome is recorded, and only then is the result written to the job's directory. If the node crashes in
+// between, restoreStaged performs the last step after the restart, even if part of it was already done.
 type Files struct {
-	node *Config
-	data string // the data directory, which does not travel; "": there is none
-	dir  string // in it, for results of durable jobs; others are brought home at once
-	log  *slog.Logger
-	more chan struct{} // has something in it when there are more unplaced
+	node       *Config
+	dataDir    string // the node's data directory, which is never shared; "" if there is none
+	resultsDir string // where results of durable jobs are staged; other results are placed at once
+	log        *slog.Logger
+	retryWake  chan struct{} // wakes retryLoop when a result is added to unplaced
 
-	steer func() // is called when Waits has changed
+	waitsChanged func() // called when Waits may return a different answer
 
-	snapshots *snapshots  // of jobs from other machines
-	Remote    *RemoteJobs // jobs that this machine has left with other nodes
-	restored  []*home.Job // unfinished jobs with files, from Restore until Run
+	snapshots *snapshotStore // snapshots of jobs that other machines have sent to this node
+	Remote    *RemoteJobs    // jobs that this machine has sent to other nodes
+	restored  []*home.Job    // unfinished jobs with files, which Restore passes to Run
 
-	mu       sync.Mutex // guards the rest
-	by       map[carry.Key]*carry.Folder
-	unplaced []unplaced               // results of recorded outcomes, in order; only placeAll removes some
-	cramped  map[*home.Job]string     // why outcomes of a job with a snapshot wait
-	coming   map[string]chan struct{} // files of which the outcome is being recorded, by path; closed when they are in their folder
+	mu              sync.Mutex // guards the fields below
+	folders         map[carry.Key]*carry.Folder
+	unplaced        []unplacedResult         // results to retry, in order; only retryUnplaced removes entries
+	diskFullReasons map[*home.Job]string     // why a job with a snapshot cannot record outcomes
+	pendingPaths    map[string]chan struct{} // by path; closed once the staged result for that path is placed
 }
 
 // Config lists what this package needs from its node.
 type Config struct {
-	ID, Name string // of the node
+	ID, Name string // the node's peer ID and name
 	Dir      string // the data directory, or "" if the node has none
-	Limit    int64  // bytes for all snapshots; 0 means a quarter of the disk
+	Limit    int64  // the most bytes that all snapshots may use; 0 means a quarter of the disk
 	Log      *slog.Logger
 
 	Table     *home.Table
@@ -60,8 +62,8 @@ type Config struct {
 	Go      func(func())              // starts a goroutine that the node waits for when it closes
 }
 
-// Homes is the part of the control API with which a node asks the home node of a job. Way reaches another member. It
-// returns nil for this node, which answers through the other methods.
+// Homes is the part of the control API that a node uses to query the home node of a job. Way returns a transport to
+// another member. For the local node it returns nil, and the caller uses the other methods instead.
 type Homes interface {
 	Way(member string) (http.RoundTripper, error)
 	Job(ctx context.Context, name string, from, limit int) (control.JobDetail, error)
@@ -79,24 +81,24 @@ type Command struct {
 // New returns the Files of a node. The caller calls Restore if the node has a data directory, and then Run.
 func New(c Config) *Files {
 	f := &Files{
-		node: &c, log: c.Log, steer: c.Table.Steer, more: make(chan struct{}, 1),
-		by: make(map[carry.Key]*carry.Folder), cramped: make(map[*home.Job]string), coming: make(map[string]chan struct{}),
+		node: &c, log: c.Log, waitsChanged: c.Table.Steer, retryWake: make(chan struct{}, 1),
+		folders: make(map[carry.Key]*carry.Folder), diskFullReasons: make(map[*home.Job]string), pendingPaths: make(map[string]chan struct{}),
 	}
 	if c.Dir != "" {
-		f.data, f.dir = c.Dir, filepath.Join(c.Dir, dirResults)
+		f.dataDir, f.resultsDir = c.Dir, filepath.Join(c.Dir, dirResults)
 	}
-	f.snapshots, f.Remote = newSnapshots(&c), newRemoteJobs(&c, f)
+	f.snapshots, f.Remote = newSnapshotStore(&c), newRemoteJobs(&c, f)
 	return f
 }
 
-// Restore takes up what earlier processes have left in the data directory. jobs are those that the journal had.
-// Snapshots come first, because results that were not placed before the restart may belong in one.
+// Restore loads the state that earlier processes stored in the data directory. jobs are the jobs that were read from
+// the journal. Snapshots are restored first, because results that were not placed before the restart may belong in one.
 func (f *Files) Restore(jobs []*home.Job) {
-	logs, later := f.snapshots.copiedSnapshots()
-	resumed := f.snapshots.resume(jobs, logs)
-	f.resume(jobs, later)
+	logs, later := f.snapshots.replicatedJobs()
+	resumed := f.snapshots.restore(jobs, logs)
+	f.restoreStaged(jobs, later)
 	resumed()
-	f.Remote.resume()
+	f.Remote.restore()
 	for _, j := range jobs {
 		if j.Ended().IsZero() && apiview.CarriedBy(j) != nil {
 			f.restored = append(f.restored, j)
@@ -104,37 +106,37 @@ func (f *Files) Restore(jobs []*home.Job) {
 	}
 }
 
-// Run does the background work until ctx is done: it places results that had to wait, follows remote jobs, and
-// maintains snapshots and their replicas.
+// Run does the background work until ctx is done: it retries unplaced results, polls remote jobs, and maintains
+// snapshots and their replicas.
 func (f *Files) Run(ctx context.Context) error {
 	for _, j := range f.restored {
-		f.closeAtEnd(j, apiview.CarriedBy(j))
+		f.closeWhenDone(j, apiview.CarriedBy(j))
 	}
 	f.restored = nil
 	var loops sync.WaitGroup
 	defer loops.Wait()
-	loops.Go(func() { f.placeLater(ctx) })
-	loops.Go(func() { f.Remote.run(ctx) })
-	loops.Go(func() { f.snapshots.supply(ctx) })
-	if f.snapshots.logs == nil {
+	loops.Go(func() { f.retryLoop(ctx) })
+	loops.Go(func() { f.Remote.pollLoop(ctx) })
+	loops.Go(func() { f.snapshots.maintain(ctx) })
+	if f.snapshots.replicaLogs == nil {
 		return nil
 	}
-	loops.Go(func() { f.Remote.serve(ctx) })
+	loops.Go(func() { f.Remote.serveForwarded(ctx) })
 	return f.snapshots.parts.Run(ctx)
 }
 
-// Attach hands the files that Open has opened over to the job that was submitted with them. They are closed when the job
-// ends.
+// Attach passes ownership of the files that Open has opened to the job that was submitted with them. They are closed
+// when the job ends.
 func (f *Files) Attach(j *home.Job, c *command.Carry, commands []Command) {
 	if c.Away != nil {
-		f.snapshots.belongs(c.Away.Snapshot, j)
+		f.snapshots.attachJob(c.Away.Snapshot, j)
 	}
-	f.node.Go(func() { f.locate(f.node.Table, j.ID, c, commands) })
-	f.closeAtEnd(j, c)
+	f.node.Go(func() { f.reportFileLocations(f.node.Table, j.ID, c, commands) })
+	f.closeWhenDone(j, c)
 }
 
-// closeAtEnd frees what is kept for the files of a job when the job has ended.
-func (f *Files) closeAtEnd(j *home.Job, c *command.Carry) {
+// closeWhenDone starts a goroutine that releases a job's files when the job ends.
+func (f *Files) closeWhenDone(j *home.Job, c *command.Carry) {
 	f.node.Go(func() {
 		<-j.Done()
 		if j.Cancellation().Accepted {
@@ -144,18 +146,18 @@ func (f *Files) closeAtEnd(j *home.Job, c *command.Carry) {
 	})
 }
 
-// Describe adds the state of a job's files to its view. The view's Ended field must be set already.
+// Describe adds the state of a job's files to its API description v. The caller must have set v.Ended.
 func (f *Files) Describe(j *home.Job, c *command.Carry, v *control.Job) {
 	if c.Away != nil {
 		v.Sender = c.Away.Name
-		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.results(c.Away.Snapshot)
+		v.Results, v.ResultsDeleted, v.FilesKept = f.snapshots.resultCounts(c.Away.Snapshot)
 	}
 	if v.Ended != nil {
-		v.Waits = f.late(j)
+		v.Waits = f.unplacedReason(j)
 	}
 }
 
-// Problems returns what filch doctor should report about results and snapshots.
+// Problems returns the messages about results and snapshots that filch doctor should report.
 func (f *Files) Problems() []string {
 	return slices.DeleteFunc([]string{f.problem(), f.snapshots.problem()}, func(p string) bool { return p == "" })
 }

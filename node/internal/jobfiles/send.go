@@ -21,17 +21,18 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// This file leaves jobs with another node together with their files: both ends of that.
+// This file implements both sides of sending jobs to another node together with their files.
 
-// Received are the files of jobs that another machine has sent here.
+// Received describes the files of jobs that another machine has sent to this node.
 type Received struct {
 	command.Away
-	Keepers []string        // members that have a copy of them; nil: the job has no copies
-	Parts   []home.KeptFile // of that copy
+	Keepers []string        // the members that store replicas of the files; nil without replicas
+	Parts   []home.KeptFile // the records of the replicated parts, for the job's log
 }
 
-// Send leaves jobs with another node. Nothing is submitted if ctx ends before that has all files.
-func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
+// Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted
+// if ctx is done before that node has all files.
+func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submission, report func(control.Sent)) (j control.Submitted, err error) {
 	way, err := l.node.Homes.Way(home)
 	if err == nil && way == nil {
 		err = apierr.From(errors.New("--home names the node that you are submitting from, so there is no need to send the files: remove --home"))
@@ -42,7 +43,7 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 	if err != nil {
 		return j, err
 	}
-	h, err := l.offer(all)
+	h, err := l.shareFiles(all)
 	if err != nil {
 		return j, apierr.From(err)
 	}
@@ -51,7 +52,7 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 		s = control.Submission{Together: all}
 	}
 	s.Files = &control.SentFiles{Key: h.Carry.Key[:]}
-	j, err = control.SendOver(ctx, way, s, tell)
+	j, err = control.SendOver(ctx, way, s, report)
 	if refusal := new(control.Error); errors.As(err, &refusal) && strings.HasPrefix(refusal.Message, control.OtherPath) {
 		err = &control.Error{Status: http.StatusConflict, Message: home + " runs an older release of filch, which cannot store files for other nodes", Reason: control.ReasonRefused, Hint: "upgrade it, or choose another node"}
 	}
@@ -64,11 +65,12 @@ func (l *RemoteJobs) Send(ctx context.Context, home string, all []control.Submis
 	return j, err
 }
 
-// offer has members get the files of jobs, and changes these so that they run on machines like this one. The caller closes the files.
-func (l *RemoteJobs) offer(all []control.Submission) (*command.Header, error) {
+// shareFiles makes the files of the jobs available to other members, and restricts the jobs to machines with this
+// operating system and architecture. The caller must close the files with Files.Close.
+func (l *RemoteJobs) shareFiles(all []control.Submission) (*command.Header, error) {
 	dir := all[0].Dir
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = real // links on the way to it do not travel
+		dir = real // symbolic links in the path are not part of the snapshot
 	}
 	h := &command.Header{Dir: command.NoDir, Umask: -1, Job: all[len(all)-1].Title, By: command.Submitter(), Carry: &command.Carry{Root: dir}}
 	var commands []Command
@@ -85,7 +87,7 @@ func (l *RemoteJobs) offer(all []control.Submission) (*command.Header, error) {
 		show, choice.Send, choice.Fetch = append(show, s.Show...), append(choice.Send, s.Send...), append(choice.Fetch, s.Fetch...)
 		s.Dir, s.Require = dir, append(s.Require, "arch="+runtime.GOARCH, "os="+runtime.GOOS)
 		s.Env = slices.DeleteFunc(slices.Clone(s.Env), func(kv string) bool {
-			return strings.HasPrefix(kv, "PWD=") || strings.HasPrefix(kv, "OLDPWD=") || strings.HasPrefix(kv, "=") // shells look whether the former is there
+			return strings.HasPrefix(kv, "PWD=") || strings.HasPrefix(kv, "OLDPWD=") || strings.HasPrefix(kv, "=") // shells check that PWD exists
 		})
 	}
 	if err := l.files.ExposeMachine(h, all[0].Env, commands, show); err != nil {
@@ -102,32 +104,33 @@ func (l *RemoteJobs) offer(all []control.Submission) (*command.Header, error) {
 	return h, nil
 }
 
-// Expect returns where the files of a submission from another member come from, or why this node cannot store them.
+// Expect validates a submission from another member and returns the source of its files. It returns an error if this
+// node cannot store them.
 func (f *Files) Expect(s *control.Submission) (*Received, error) {
 	files := &Received{Away: command.Away{Node: s.From, Name: f.node.NameOf(s.From)}}
 	switch {
 	case s.Files == nil || len(s.Files.Key) != len(files.Key):
 		return nil, errors.New("another machine sent a malformed job submission: the ID of the job's files is missing or invalid")
-	case f.dir == "":
+	case f.resultsDir == "":
 		return nil, errors.New("this node has no data directory, so it cannot store files for other nodes")
 	}
 	copy(files.Key[:], s.Files.Key)
-	if why := f.snapshots.full(0); why != "" {
-		return nil, noRoom(why)
+	if why := f.snapshots.noSpaceReason(0); why != "" {
+		return nil, noSpaceError(why)
 	}
 	return files, nil
 }
 
-// Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then calls
-// submit. It reports its progress to tell. If any step fails, the snapshot is deleted.
-func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, tell func(control.Sent), submit func() error) (err error) {
+// Receive copies the files that Expect has described into a new snapshot, replicates it to files.Keepers, and then
+// calls submit. It passes its progress to report. If any step fails, the snapshot is deleted.
+func (f *Files) Receive(ctx context.Context, files *Received, all []control.Submission, report func(control.Sent), submit func() error) (err error) {
 	var progress control.Sent
 	for _, m := range files.Keepers {
 		progress.Keepers = append(progress.Keepers, f.node.NameOf(m))
 	}
-	id, stock, err := f.snapshots.take(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
+	id, stock, err := f.snapshots.create(ctx, all, carry.Place{Home: files.Node, Key: files.Key}, files.Keepers != nil, func(c carry.Copying) {
 		progress.Size, progress.Done = c.Size, c.Done
-		tell(progress)
+		report(progress)
 	})
 	if err != nil {
 		return apierr.From(err)
@@ -138,12 +141,12 @@ func (f *Files) Receive(ctx context.Context, files *Received, all []control.Subm
 			f.snapshots.drop(id)
 			return
 		}
-		f.node.Go(func() { stock(); f.snapshots.shut(id) })
+		f.node.Go(func() { stock(); f.snapshots.release(id) })
 	}()
 	if files.Keepers != nil {
-		files.Parts, err = f.snapshots.copyAll(ctx, id, files.Keepers, func(bytes int64) {
+		files.Parts, err = f.snapshots.replicateNew(ctx, id, files.Keepers, func(bytes int64) {
 			progress.Done, progress.Copied = progress.Size, bytes
-			tell(progress)
+			report(progress)
 		})
 		if err != nil {
 			return apierr.From(fmt.Errorf("copies: %w", err))

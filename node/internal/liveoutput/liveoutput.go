@@ -15,20 +15,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// MaxBytes is the size of an answer after which no further task is added to it.
+// MaxBytes is a soft limit on the output in one answer. No further task is added once it is reached.
 const MaxBytes = 1 << 20
 
-// askedTogether is how many holders are asked at a time: each may answer with MaxBytes.
-const askedTogether = 8
+// maxConcurrentRequests is how many holders are queried at a time. Each may answer with about MaxBytes.
+const maxConcurrentRequests = 8
 
 // A Reader reads the output of running commands. Its fields are set before its first use.
 type Reader struct {
-	ID  string // of the node
+	ID  string // the node's peer ID
 	Log *slog.Logger
 
 	// Begun returns the command of a task that has started on this node, or nil.
 	Begun func(job core.JobID, index uint64) *command.Begun
-	// FindTasks returns where the tasks of a job with indices in [from, to) are.
+	// FindTasks returns the locations of a job's tasks with indices in [from, to).
 	FindTasks func(ctx context.Context, job core.JobID, from, to uint64) []control.Place
 	// Way returns a transport to the control API of another member.
 	Way func(member string) (http.RoundTripper, error)
@@ -37,19 +37,20 @@ type Reader struct {
 	ViewTask func(*home.Job, home.Outcome) control.Task
 }
 
-// Read asks the nodes that run tasks of a job what these have printed behind what was seen, and moves seen.
+// Read returns the new output of a job's running tasks, which it requests from the nodes that run them. seen has the
+// positions up to which the caller has read, and Read advances them.
 func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (all []control.Output) {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // of a reader that does not wait for more
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // a reader that does not wait still gets one round of requests
 		ctx = context.WithoutCancel(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, story.Patience)
 	defer cancel()
-	asks, rest := l.holders(ctx, j, wanted, seen)
+	asks, rest := l.planRequests(ctx, j, wanted, seen)
 	seen.Tasks, seen.More = rest, false
 	size := 0
 	var served []control.SeenTask
 	for len(asks) > 0 {
-		some := asks[:min(len(asks), askedTogether)]
+		some := asks[:min(len(asks), maxConcurrentRequests)]
 		if asks = asks[len(some):]; size >= MaxBytes {
 			for _, a := range some {
 				seen.Tasks = append(seen.Tasks, a.seen.Tasks...)
@@ -57,7 +58,7 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 			seen.More = true
 			continue
 		}
-		control.AtOnce(len(some), askedTogether, func(i int) { some[i].ask(ctx, l, j.ID) })
+		control.AtOnce(len(some), maxConcurrentRequests, func(i int) { some[i].send(ctx, l, j.ID) })
 		for _, a := range some {
 			for _, o := range a.printed {
 				if k := slices.IndexFunc(a.tasks, func(t control.Task) bool { return t.Index == o.Index }); k >= 0 {
@@ -71,21 +72,23 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 			seen.More = seen.More || a.seen.More
 		}
 	}
-	served = slices.DeleteFunc(served, func(t control.SeenTask) bool { return t.Attempt == 0 }) // it has not begun, or its node shows nothing
+	// Drop the tasks that have not started, or for which their node returned nothing.
+	served = slices.DeleteFunc(served, func(t control.SeenTask) bool { return t.Attempt == 0 })
 	seen.Tasks = append(seen.Tasks, served...)
 	return all
 }
 
-// A holderAsk is a question for a node that runs tasks.
-type holderAsk struct {
+// A holderRequest is a request for output to one node that runs tasks, and its result.
+type holderRequest struct {
 	node    string
 	tasks   []control.Task
-	seen    control.Seen // of these tasks
+	seen    control.Seen // the read positions of tasks
 	printed []control.Output
 }
 
-// holders returns the questions for the nodes that run wanted tasks: all that are in seen, and others as long as there is room. rest is what runs nowhere now.
-func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (asks []*holderAsk, rest []control.SeenTask) {
+// planRequests returns one request for each node that runs wanted tasks. It includes all running tasks in seen, and
+// adds further tasks up to control.MaxSeen. rest has the tasks in seen that are not running now.
+func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.Tasks, seen *control.Seen) (asks []*holderRequest, rest []control.SeenTask) {
 	first, last := 0, j.N-1
 	if len(wanted) > 0 {
 		first, last = wanted[0].First, min(last, wanted[len(wanted)-1].Last)
@@ -93,10 +96,10 @@ func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks,
 	places := slices.DeleteFunc(l.FindTasks(ctx, j.ID, uint64(first), uint64(last)+1), func(p control.Place) bool { return !p.Running })
 	members := l.Members()
 	add := func(t control.SeenTask, p control.Place) {
-		k := slices.IndexFunc(asks, func(a *holderAsk) bool { return a.node == p.NodeID })
+		k := slices.IndexFunc(asks, func(a *holderRequest) bool { return a.node == p.NodeID })
 		if k < 0 {
 			k = len(asks)
-			asks = append(asks, &holderAsk{node: p.NodeID})
+			asks = append(asks, &holderRequest{node: p.NodeID})
 		}
 		v := l.ViewTask(j, home.Outcome{Index: t.Index})
 		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.NameAmong(members, p.NodeID), p.RanSeconds, p.FrozenFor
@@ -122,8 +125,8 @@ func (l *Reader) holders(ctx context.Context, j *home.Job, wanted control.Tasks,
 	return asks, rest
 }
 
-// ask has the node answer. If it does not, a.seen stays as it is.
-func (a *holderAsk) ask(ctx context.Context, l *Reader, job core.JobID) {
+// send performs the request, and updates a.seen and a.printed. It leaves them unchanged if the node does not answer.
+func (a *holderRequest) send(ctx context.Context, l *Reader, job core.JobID) {
 	if a.node == l.ID {
 		a.printed = l.ReadLocal(job, &a.seen).Running
 		return
@@ -143,7 +146,7 @@ func (a *holderAsk) ask(ctx context.Context, l *Reader, job core.JobID) {
 	}
 }
 
-// ReadLocal returns what commands that run here have printed behind what was seen, and moves seen.
+// ReadLocal returns the output that commands on this node have printed after the positions in seen, and advances seen.
 func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outputs) {
 	var served, waiting []control.SeenTask
 	seen.More = false
@@ -153,7 +156,7 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 			waiting, seen.More = append(waiting, t), true
 			continue
 		}
-		o, more := l.readOn(job, &t)
+		o, more := l.readUnseen(job, &t)
 		if len(o.Stdout)+len(o.Stderr) > 0 || o.Again {
 			all.Running = append(all.Running, o)
 		}
@@ -165,8 +168,9 @@ func (l *Reader) ReadLocal(job core.JobID, seen *control.Seen) (all control.Outp
 	return all
 }
 
-// readOn returns what the command of a task has printed behind what was seen, and moves t. more: it has printed more than that.
-func (l *Reader) readOn(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
+// readUnseen returns the next chunk of a task's output after the position t, and advances t. more reports whether
+// further output is already available.
+func (l *Reader) readUnseen(job core.JobID, t *control.SeenTask) (o control.Output, more bool) {
 	b := l.Begun(job, uint64(t.Index))
 	if b == nil {
 		return o, false
@@ -183,7 +187,7 @@ func (l *Reader) readOn(job core.JobID, t *control.SeenTask) (o control.Output, 
 	var err1, err2 error
 	o.Stdout, now.Stdout, o.StdoutMissing, err1 = home.Next(stdout, now.Stdout, first)
 	o.Stderr, now.Stderr, o.StderrMissing, err2 = home.Next(stderr, now.Stderr, first)
-	if err1 != nil || err2 != nil { // it has ended meanwhile
+	if err1 != nil || err2 != nil { // the command has ended in the meantime
 		return control.Output{}, false
 	}
 	o.Index, o.Attempt, o.StdoutBytes, o.StderrBytes = t.Index, b.Attempt.N, stdout.Size(), stderr.Size()

@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Peers connects a node to the control APIs of the other members. Its fields are set before its first use.
+// Peers connects a node to the control APIs of the other members. Set its fields before the first use.
 type Peers struct {
 	Network gossip.Network
 	Streams Streams
@@ -34,7 +34,7 @@ type Streams interface {
 	steal.Prober
 }
 
-// Cluster is the part of a gossip.Cluster that tells whether a member can still answer.
+// Cluster is the part of a gossip.Cluster that Peers uses to check whether a member can still answer.
 type Cluster interface {
 	Member(peer.ID) (gossip.Member, bool)
 	Watch(context.Context) <-chan gossip.Change
@@ -43,11 +43,11 @@ type Cluster interface {
 // Way returns a transport for requests to the control API of another member.
 func (p *Peers) Way(id core.PeerID) http.RoundTripper {
 	name := p.NameOf(string(id))
-	return forSubmitter{memberWay{peers: p, to: id, Transport: &http.Transport{
+	return submitterTransport{memberTransport{peers: p, to: id, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 			defer cancel()
-			s, err := p.openAPI(ctx, string(id))
+			s, err := p.dialAPI(ctx, string(id))
 			if err != nil && strings.Contains(err.Error(), "protocols not supported") {
 				return nil, &control.Error{Status: http.StatusConflict, Message: name + " runs an older release of filch, which cannot answer requests from other nodes", Reason: control.ReasonUnreachable, Hint: "run the command on that machine, or upgrade filch there"}
 			}
@@ -57,13 +57,13 @@ func (p *Peers) Way(id core.PeerID) http.RoundTripper {
 	}}}
 }
 
-// Serve has server answer the requests of other members until ctx is done.
+// Serve passes the requests of other members to server until ctx is done.
 func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *control.Guard) error {
-	l := &memberListener{some: make(chan net.Conn), over: make(chan struct{})}
+	l := &memberListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	p.Network.HandleStreams(apiProtocol, func(s gossip.Stream) {
 		select {
-		case l.some <- memberConn{s}:
-		case <-l.over:
+		case l.conns <- memberConn{s}:
+		case <-l.closed:
 			s.Reset()
 		}
 	})
@@ -71,20 +71,21 @@ func (p *Peers) Serve(ctx context.Context, server *control.Server, guard *contro
 	return server.Serve(ctx, l, guard)
 }
 
-// apiProtocol carries the control API, a connection of HTTP per stream.
+// apiProtocol carries the control API, with one HTTP connection per stream.
 const apiProtocol protocol.ID = "/filch/api/1"
 
-// forSubmitter names this process's user in requests to members: a job that is left with another node runs as that user.
-type forSubmitter struct{ http.RoundTripper }
+// A submitterTransport adds a header with this process's user to each request, because a job that is sent to another
+// node runs as that user.
+type submitterTransport struct{ http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (t forSubmitter) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t submitterTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set(control.ForSubmitter, command.Submitter())
 	return t.RoundTripper.RoundTrip(r)
 }
 
-func (p *Peers) openAPI(ctx context.Context, id string) (net.Conn, error) {
+func (p *Peers) dialAPI(ctx context.Context, id string) (net.Conn, error) {
 	to, err := peer.Decode(id)
 	if err != nil {
 		return nil, err
@@ -96,7 +97,7 @@ func (p *Peers) openAPI(ctx context.Context, id string) (net.Conn, error) {
 	return memberConn{s}, nil
 }
 
-// A memberConn is a stream as a connection.
+// A memberConn adapts a stream to net.Conn.
 type memberConn struct{ gossip.Stream }
 
 // LocalAddr implements net.Conn.
@@ -105,31 +106,31 @@ func (memberConn) LocalAddr() net.Addr { return memberAddr("cluster") }
 // RemoteAddr implements net.Conn.
 func (c memberConn) RemoteAddr() net.Addr { return memberAddr(c.Peer().String()) }
 
-// A memberAddr is the ID of a member.
+// A memberAddr is the ID of a member as a net.Addr.
 type memberAddr string
 
 // Network implements net.Addr.
 func (memberAddr) Network() string  { return "filch" }
 func (a memberAddr) String() string { return string(a) }
 
-// A memberListener gets its connections from the cluster.
+// A memberListener is a net.Listener that accepts the streams that other members open.
 type memberListener struct {
-	some chan net.Conn
-	over chan struct{} // closed by Close, which is called once
+	conns  chan net.Conn
+	closed chan struct{} // closed by Close, which must be called only once
 }
 
 // Accept implements net.Listener.
 func (l *memberListener) Accept() (net.Conn, error) {
 	select {
-	case c := <-l.some:
+	case c := <-l.conns:
 		return c, nil
-	case <-l.over:
+	case <-l.closed:
 		return nil, fmt.Errorf("this node no longer accepts control API requests from other nodes: %w", io.EOF)
 	}
 }
 
 // Close implements net.Listener.
-func (l *memberListener) Close() error { close(l.over); return nil }
+func (l *memberListener) Close() error { close(l.closed); return nil }
 
 // Addr implements net.Listener.
 func (*memberListener) Addr() net.Addr { return memberAddr("cluster") }

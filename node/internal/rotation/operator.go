@@ -13,8 +13,8 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// askedAtOnce is how many members this node exchanges secrets with at one time.
-const askedAtOnce = 32
+// maxConcurrentExchanges is how many members Survey exchanges secrets with at a time.
+const maxConcurrentExchanges = 32
 
 // Rotate adopts the new secret that an operator has signed. A refusal is a *control.Error.
 func (r *Rotator) Rotate(to control.Rotation) error {
@@ -29,7 +29,7 @@ func (r *Rotator) Rotate(to control.Rotation) error {
 	if err != nil {
 		return refused(err, "use \"filch secret rotate\" to change the cluster's secret")
 	}
-	_, err = r.take(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
+	_, err = r.updateKeyring(false, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Adopt(statement, secret) })
 	switch {
 	case errors.Is(err, identity.ErrOperator):
 		return refused(err, "use the operator key that was created when the cluster's secret was first rotated")
@@ -43,11 +43,12 @@ func refused(err error, hint string) error {
 	return apierr.Refused(err.Error(), hint)
 }
 
-// Survey exchanges secrets with all members that are there, and returns the result for each.
+// Survey exchanges secrets with all present members, and reports for each known member whether it has the current
+// secret.
 func (r *Rotator) Survey(ctx context.Context) control.Secret {
 	members := r.cluster.Members()
 	has := make([]string, len(members))
-	control.AtOnce(len(members), askedAtOnce, func(i int) {
+	control.AtOnce(len(members), maxConcurrentExchanges, func(i int) {
 		m := members[i]
 		has[i] = control.LacksSecret
 		if m.Self {
@@ -58,7 +59,7 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 		}
 		if _, err := r.exchange(ctx, m.ID); err == nil {
 			has[i] = control.HasSecret
-		} else if w, ok := r.node.Network.(speaks); ok {
+		} else if w, ok := r.node.Network.(protocolProber); ok {
 			if knows, err := w.Speaks(ctx, m.ID, secretProtocol); err == nil && !knows {
 				has[i] = control.CannotRotate
 			}
@@ -75,7 +76,7 @@ func (r *Rotator) Survey(ctx context.Context) control.Secret {
 		known[m.ID] = true
 		is.Members = append(is.Members, control.SecretMember{ID: m.ID.String(), Name: r.node.NameOf(m.ID.String()), State: m.State.String(), Has: has[i]})
 	}
-	for _, p := range r.node.Known() { // members that were off for so long that the cluster has forgotten them
+	for _, p := range r.node.Known() { // includes members that have been down for so long that gossip has dropped them
 		if !known[p.ID] && !ring.Expelled(p.ID) {
 			is.Members = append(is.Members, control.SecretMember{ID: p.ID.String(), Name: p.ID.String(), State: control.StateFailed, Has: control.LacksSecret})
 		}

@@ -13,35 +13,34 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A List holds the "filch run"s that have their home at this node, or had it lately. It is safe for
-// concurrent use.
+// A List holds the runs that have their home on this node, or had it recently. It is safe for concurrent use.
 type List struct {
-	mu    sync.Mutex
-	by    map[core.PeerID]*Run
-	order []*Run // as they came
-	told  int    // of them have a story, and have ended
+	mu              sync.Mutex
+	byID            map[core.PeerID]*Run
+	order           []*Run // oldest first
+	endedWithEvents int    // how many ended runs still have their Stream
 }
 
-// A Run is what a node knows about one "filch run".
+// A Run is a node's record of one "filch run" process.
 type Run struct {
 	control.Run
-	JobID  core.JobID
-	Stream *home.Stream    // nil: its story is forgotten
-	left   Outcomes        // of Stream, when that was forgotten
-	report *session.Report // of its latest connection
+	JobID         core.JobID
+	Stream        *home.Stream    // the run's job; nil once its events have been discarded
+	finalOutcomes Outcomes        // saved from Stream when it was discarded
+	report        *session.Report // the details that the run has sent on its latest connection
 }
 
-// Outcomes are what became of the tasks of a run, since this process is its home.
+// Outcomes summarizes the outcomes of a run's tasks since the run last connected to this process.
 type Outcomes struct {
 	Counts   home.JobCounts
-	Failed   []home.Outcome // the first ones
-	FailedAt time.Time      // the latest one
+	Failed   []home.Outcome // the first few failures
+	FailedAt time.Time      // the time of the latest failure
 }
 
-// Outcomes returns what became of the tasks of the run.
+// Outcomes returns a summary of the outcomes of the run's tasks.
 func (k *Run) Outcomes() Outcomes {
 	if k.Stream == nil {
-		return k.left
+		return k.finalOutcomes
 	}
 	is := Outcomes{Counts: k.Stream.Counts()}
 	if is.Counts.Failed > 0 {
@@ -51,64 +50,64 @@ func (k *Run) Outcomes() Outcomes {
 }
 
 const (
-	maxRuns    = 1024 // that are remembered, the oldest that ended are forgotten first
-	maxStories = 32   // of runs that have ended
+	maxRuns            = 1024 // runs to remember; the oldest ended runs are dropped first
+	maxEndedWithEvents = 32   // ended runs that retain their events for filch explain
 )
 
 // Add adds a run that has connected, or updates a run that has connected again.
 func (r *List) Add(about session.About, job *home.Stream, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.by == nil {
-		r.by = make(map[core.PeerID]*Run)
+	if r.byID == nil {
+		r.byID = make(map[core.PeerID]*Run)
 	}
 	if len(r.order) >= maxRuns {
 		if k := slices.IndexFunc(r.order, func(x *Run) bool { return x.Ended != nil }); k >= 0 {
-			r.forgetStory(r.order[k])
-			delete(r.by, core.PeerID(r.order[k].ID))
+			r.forgetEvents(r.order[k])
+			delete(r.byID, core.PeerID(r.order[k].ID))
 			r.order = slices.Delete(r.order, k, k+1)
 		}
 	}
-	if old := r.by[about.ID]; old != nil { // it had lost its home here, and has come back
+	if old := r.byID[about.ID]; old != nil { // the run has reconnected after losing its connection
 		if old.Ended != nil {
-			r.forgetStory(old)
+			r.forgetEvents(old)
 		}
 		old.Ended, old.JobID, old.Stream, old.report = nil, job.ID, job, about.Report
 		return
 	}
 	k := &Run{Run: control.Run{ID: string(about.ID), Name: about.Job, Runs: about.Runs, Started: at, User: command.NameOf(command.Submitter()), Tenant: about.Tenant}, JobID: job.ID, Stream: job, report: about.Report}
-	r.by[about.ID] = k
+	r.byID[about.ID] = k
 	r.order = append(r.order, k)
 }
 
-// End records the end of a run, and forgets the oldest story if there are too many.
+// End records the end of a run. If too many ended runs retain their events, it discards the oldest events.
 func (r *List) End(id core.PeerID, at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	k := r.by[id]
+	k := r.byID[id]
 	if k == nil || k.Ended != nil {
 		return
 	}
 	k.Ended = &at
-	r.told++
-	for i := 0; r.told > maxStories && i < len(r.order); i++ {
+	r.endedWithEvents++
+	for i := 0; r.endedWithEvents > maxEndedWithEvents && i < len(r.order); i++ {
 		if o := r.order[i]; o != k && o.Ended != nil {
-			r.forgetStory(o)
+			r.forgetEvents(o)
 		}
 	}
 }
 
-// forgetStory forgets that of a run that has ended. r.mu is held.
-func (r *List) forgetStory(k *Run) {
+// forgetEvents discards the Stream of an ended run, and retains only its Outcomes. The caller must hold r.mu.
+func (r *List) forgetEvents(k *Run) {
 	if k.Stream != nil {
-		k.left = k.Outcomes()
+		k.finalOutcomes = k.Outcomes()
 		k.Stream.Forget()
 		k.Stream = nil
-		r.told--
+		r.endedWithEvents--
 	}
 }
 
-// TasksAway counts the tasks of runs that peers have.
+// TasksAway returns how many tasks of active runs are held by peers.
 func (r *List) TasksAway(c *core.Core) (tasks uint64) {
 	for _, k := range r.All() {
 		if k.Ended == nil {
@@ -118,7 +117,7 @@ func (r *List) TasksAway(c *core.Core) (tasks uint64) {
 	return tasks
 }
 
-// All are copies, the oldest first.
+// All returns copies of all runs, oldest first.
 func (r *List) All() []Run {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,7 +128,7 @@ func (r *List) All() []Run {
 	return all
 }
 
-// ByJob returns the run that a job is of.
+// ByJob returns the run with the given job ID.
 func (r *List) ByJob(id core.JobID) (Run, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -139,11 +138,11 @@ func (r *List) ByJob(id core.JobID) (Run, bool) {
 	return Run{}, false
 }
 
-// minRunPrefix is how much of a run's ID names it.
+// minRunPrefix is the length of the shortest ID prefix that ByName accepts.
 const minRunPrefix = len("run-") + 4
 
-// ByName finds a run by its ID, the beginning of one, or its name: the newest one of those that live, else of
-// those that have ended.
+// ByName finds a run by its ID, a prefix of its ID, or its name. If several runs have the name, it returns the newest
+// active run, or else the newest ended run.
 func (r *List) ByName(name string) (Run, bool) {
 	all := r.All()
 	slices.Reverse(all)

@@ -15,7 +15,7 @@ import (
 
 func runID(k int) core.PeerID { return core.PeerID(fmt.Sprintf("run-%032x", k)) }
 
-// TestRunsAreBounded: a node outlives many, and remembers the newest, and those that live.
+// TestRunsAreBounded checks that a List retains only the newest runs and the active runs.
 func TestRunsAreBounded(t *testing.T) {
 	var r List
 	at := time.Unix(1e9, 0)
@@ -46,17 +46,18 @@ func TestRunsAreBounded(t *testing.T) {
 			left++
 		}
 	}
-	newest := r.by[runID(3*maxRuns-1)]
-	if len(all) != maxRuns || len(r.by) != maxRuns || left != maxStories || r.told != left || all[0].Name != "lives" || newest.Stream == nil {
-		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.told)
+	newest := r.byID[runID(3*maxRuns-1)]
+	if len(all) != maxRuns || len(r.byID) != maxRuns || left != maxEndedWithEvents || r.endedWithEvents != left || all[0].Name != "lives" || newest.Stream == nil {
+		t.Errorf("%d runs, %d of them with a story; told %d", len(all), left, r.endedWithEvents)
 	}
 	jobs = slices.DeleteFunc(jobs, func(id core.JobID) bool { return table.StreamOf(id) == nil })
-	if len(jobs) != maxStories+1 {
+	if len(jobs) != maxEndedWithEvents+1 {
 		t.Errorf("the table remembers the jobs of %d", len(jobs))
 	}
 }
 
-// TestRunsAreCalled by ID, by the beginning of one, and by name, of which the newest that lives is meant.
+// TestRunsAreCalled checks that a run is found by its ID, an ID prefix or its name. A name selects the newest active
+// run.
 func TestRunsAreCalled(t *testing.T) {
 	var r List
 	at := time.Unix(1e9, 0)

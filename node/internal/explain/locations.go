@@ -10,22 +10,24 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// maxAskedPlaces is how many peers are asked where tasks are. What others have counts as running there.
-const maxAskedPlaces = 64
+// maxAskedPeers limits how many peers FindTasks queries. Tasks that further peers hold are assumed to be running.
+const maxAskedPeers = 64
 
-// places is what this node's state machine knows of where the tasks from to to of a job are.
-func (x *Explainer) places(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
+// localPlaces returns the locations of a job's tasks with indices in [from, to), as far as this node's scheduler knows
+// them.
+func (x *Explainer) localPlaces(ctx context.Context, id core.JobID, from, to uint64) ([]control.Place, error) {
 	all := []control.Place{}
 	err := x.Ask(ctx, func(c *core.Core) {
 		for _, w := range c.Whereabouts(id, core.Span{Lo: from, Hi: to}) {
 			all = append(all, control.Place{From: w.Tasks.Lo, To: w.Tasks.Hi, NodeID: string(w.Peer), Running: w.Running, FrozenFor: w.Frozen})
 		}
 	})
-	return x.timed(id, all), err
+	return x.addRunTimes(id, all), err
 }
 
-// timed adds for how long commands have run here. A place of several tasks is divided, since their commands run one after the other.
-func (x *Explainer) timed(id core.JobID, all []control.Place) []control.Place {
+// addRunTimes adds how long each command on this node has been running. It splits a place with several tasks, because
+// their commands run one after another.
+func (x *Explainer) addRunTimes(id core.JobID, all []control.Place) []control.Place {
 	self := x.ID
 	timed := make([]control.Place, 0, len(all))
 	for _, p := range all {
@@ -48,12 +50,13 @@ func (x *Explainer) timed(id core.JobID, all []control.Place) []control.Place {
 	return timed
 }
 
-// FindTasks returns where the tasks from to to of a job of this node are. A peer that has some of them is asked, since it
-// alone knows whether they run there, wait, or were lent on. If it does not answer in time they count as running there.
+// FindTasks returns the locations of the tasks with indices in [from, to) of one of this node's jobs. It queries each
+// holder, because only the holder knows whether its tasks are running, are queued, or were granted to another node. If
+// a holder does not answer in time, its tasks are assumed to be running.
 func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint64) []control.Place {
-	ctx, cancel := context.WithTimeout(ctx, heldPatience)
+	ctx, cancel := context.WithTimeout(ctx, holderTimeout)
 	defer cancel()
-	open, err := x.places(ctx, id, from, to)
+	open, err := x.localPlaces(ctx, id, from, to)
 	if err != nil {
 		return nil
 	}
@@ -75,7 +78,7 @@ func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint6
 					if q.From, q.To = max(q.From, p.From), min(q.To, p.To); q.From >= q.To {
 						continue
 					}
-					if _, asked := answers[q.NodeID]; asked { // also where two nodes name each other
+					if _, asked := answers[q.NodeID]; asked { // this also stops a cycle of nodes that name each other
 						found = append(found, q)
 					} else {
 						further = append(further, q)
@@ -88,18 +91,19 @@ func (x *Explainer) FindTasks(ctx context.Context, id core.JobID, from, to uint6
 	return found
 }
 
-// askPlaces adds the answers of the nodes in open that were not asked before; that of a node that does not answer is nil.
+// askPlaces queries the nodes in open that have not been queried yet, and adds their replies to answers. The entry is
+// nil for a node that does not answer.
 func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.Place, open []control.Place, task string, to uint64) {
 	var next []string
 	for _, p := range open {
 		if _, asked := answers[p.NodeID]; !asked {
-			if answers[p.NodeID] = nil; len(answers) <= maxAskedPlaces && x.Peers != nil {
+			if answers[p.NodeID] = nil; len(answers) <= maxAskedPeers && x.Peers != nil {
 				next = append(next, p.NodeID)
 			}
 		}
 	}
 	found := make([][]control.Place, len(next))
-	control.AtOnce(len(next), maxAskedPlaces, func(i int) {
+	control.AtOnce(len(next), maxAskedPeers, func(i int) {
 		if a, err := x.askPeer(ctx, core.PeerID(next[i]), control.Explaining{Task: task, Held: true, To: to}); err == nil {
 			found[i] = a.Places
 		}
@@ -109,7 +113,7 @@ func (x *Explainer) askPlaces(ctx context.Context, answers map[string][]control.
 	}
 }
 
-// MarkRunning marks those tasks of a page that run, and says where.
+// MarkRunning changes the state of the tasks in page that are running, and sets their host and run time.
 func (x *Explainer) MarkRunning(ctx context.Context, id core.JobID, page []control.Task) {
 	var first, last *control.Task
 	for k := range page {
