@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -96,7 +97,7 @@ func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
 			}
 		}
 	}
-	slices.SortStableFunc(lines[n:], func(a, b useEntry) int { return int(a.age - b.age) })
+	slices.SortStableFunc(lines[n:], func(a, b useEntry) int { return cmp.Compare(a.age, b.age) })
 	return lines[:min(len(lines), maxUsesPerDatagram)]
 }
 

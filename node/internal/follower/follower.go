@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -204,7 +205,7 @@ func (f *follower) reportCandidates(all []gossip.Member) bool {
 	if len(list) == 0 {
 		return false
 	}
-	slices.SortStableFunc(list, func(a, b core.Candidate) int { return int(a.Age - b.Age) })
+	slices.SortStableFunc(list, func(a, b core.Candidate) int { return cmp.Compare(a.Age, b.Age) })
 	_ = f.send(core.Candidates{List: list})
 	return true
 }
