@@ -46,20 +46,20 @@ type Config struct {
 // for concurrent use. They block only until the loop has handled the request, and return ErrEnded after Run has
 // returned.
 type Driver struct {
-	config Config
-	mail   *mailbox
-	loop   *loop // set by Run before anything reads it
-	counts counters
+	config   Config
+	mailbox  *mailbox
+	loop     *loop // set by Run before anything reads it
+	counters counters
 
-	bodies  *bodies
-	outputs *outputs
+	bodies  *bodyCache
+	outputs *outputStore
 
 	// Open streams and running goroutines, tracked so that Run can shut them down.
-	mu      sync.Mutex
-	streams map[Stream]struct{}
-	ended   bool
-	running sync.WaitGroup
-	ctx     context.Context // set by Run before anything reads it
+	mu         sync.Mutex
+	streams    map[Stream]struct{}
+	stopped    bool
+	goroutines sync.WaitGroup
+	ctx        context.Context // set by Run before anything reads it
 }
 
 // ErrEnded is returned by a Driver after its Run has returned.
@@ -92,8 +92,8 @@ func New(c Config) (*Driver, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Driver{config: c, mail: newMailbox(), bodies: newBodies(), streams: make(map[Stream]struct{})}
-	d.outputs = newOutputs()
+	d := &Driver{config: c, mailbox: newMailbox(), bodies: newBodyCache(), streams: make(map[Stream]struct{})}
+	d.outputs = newOutputStore()
 	return d, nil
 }
 
@@ -105,51 +105,51 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.ctx = ctx
 	l := newLoop(d)
 	d.loop = l
-	l.turns.Lock() // streams may arrive immediately, but must not use the loop before run has started
-	d.config.Network.Handle(controlProtocol, d.handleControl)
-	d.config.Network.Handle(dataProtocol, d.handleData)
+	l.turnLock.Lock() // streams may arrive immediately, but must not use the loop before run has started
+	d.config.Network.Handle(controlProtocol, d.handleControlStream)
+	d.config.Network.Handle(dataProtocol, d.handleDataStream)
 	l.run(ctx)
 	cancel()
 	d.config.Network.Handle(controlProtocol, nil)
 	d.config.Network.Handle(dataProtocol, nil)
-	left := d.mail.end()
-	d.endStreams()
+	left := d.mailbox.close()
+	d.resetAllStreams()
 	for k := range left { // the loop has stopped, so release the unhandled mail
 		m := &left[k]
 		if m.credit != nil {
-			m.credit.release(m.bytes)
+			m.credit.release(m.creditBytes)
 		}
-		if m.end != nil {
-			CloseAll(m.end.Outputs)
+		if m.runResult != nil {
+			CloseAll(m.runResult.Outputs)
 		}
 	}
-	d.outputs.end()
-	l.end()
-	d.running.Wait()
+	d.outputs.close()
+	l.stopTimers()
+	d.goroutines.Wait()
 	return nil
 }
 
-// start runs f on a goroutine that Run waits for. It returns false, without running f, if the driver has shut down.
-func (d *Driver) start(f func()) bool {
+// spawn runs f on a goroutine that Run waits for. It returns false, without running f, if the driver has shut down.
+func (d *Driver) spawn(f func()) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.ended {
+	if d.stopped {
 		return false
 	}
-	d.running.Add(1)
+	d.goroutines.Add(1)
 	go func() {
-		defer d.running.Done()
+		defer d.goroutines.Done()
 		f()
 	}()
 	return true
 }
 
-// own registers a stream to be reset at shutdown. If the driver has already shut down, own resets the stream and
+// trackStream registers a stream to be reset at shutdown. If the driver has already shut down, own resets the stream and
 // returns false.
-func (d *Driver) own(s Stream) bool {
+func (d *Driver) trackStream(s Stream) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.ended {
+	if d.stopped {
 		s.Reset()
 		return false
 	}
@@ -157,17 +157,17 @@ func (d *Driver) own(s Stream) bool {
 	return true
 }
 
-// disown unregisters and resets a stream.
-func (d *Driver) disown(s Stream) {
+// releaseStream unregisters and resets a stream.
+func (d *Driver) releaseStream(s Stream) {
 	d.mu.Lock()
 	delete(d.streams, s)
 	d.mu.Unlock()
 	s.Reset()
 }
 
-func (d *Driver) endStreams() {
+func (d *Driver) resetAllStreams() {
 	d.mu.Lock()
-	d.ended = true
+	d.stopped = true
 	streams := d.streams
 	d.streams = nil
 	d.mu.Unlock()
@@ -180,13 +180,13 @@ func (d *Driver) endStreams() {
 // describe a task when it is granted to a peer, or when it starts locally and the Executor wants the description.
 func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID, error) {
 	got := make(chan core.JobID, 1)
-	ok := d.mail.put(mail{do: func(l *loop) {
+	ok := d.mailbox.put(mail{do: func(l *loop) {
 		if ctx.Err() != nil {
 			return // the caller would never learn the job's ID, and so could never end the job
 		}
-		l.refs++
-		l.submitted[l.refs] = got
-		l.step(core.Submit{Ref: l.refs, Terms: t, N: n})
+		l.lastSubmitRef++
+		l.pendingSubmits[l.lastSubmitRef] = got
+		l.step(core.Submit{Ref: l.lastSubmitRef, Terms: t, N: n})
 	}})
 	if !ok {
 		return core.JobID{}, ErrEnded
@@ -201,7 +201,7 @@ func (d *Driver) Submit(ctx context.Context, t core.Terms, n uint64) (core.JobID
 		default:
 		}
 		return core.JobID{}, fmt.Errorf("steal: cannot submit the job: %w", ctx.Err())
-	case <-d.mail.done:
+	case <-d.mailbox.done:
 		return core.JobID{}, ErrEnded
 	}
 }
@@ -216,10 +216,10 @@ func (d *Driver) Tell(events ...core.Event) error {
 		if x, ok := ev.(core.Extend); ok && x.N > 0 {
 			list = append(list, mail{extend: x})
 		} else {
-			list = append(list, mail{ev: ev})
+			list = append(list, mail{event: ev})
 		}
 	}
-	if !d.mail.put(list...) {
+	if !d.mailbox.put(list...) {
 		return ErrEnded
 	}
 	return nil
@@ -228,7 +228,7 @@ func (d *Driver) Tell(events ...core.Event) error {
 // Extend adds n tasks to a job. It is like Tell with a core.Extend but does not allocate, which matters when tasks are
 // added one at a time.
 func (d *Driver) Extend(job core.JobID, n uint64) error {
-	if n > 0 && !d.mail.put(mail{extend: core.Extend{Job: job, N: n}}) {
+	if n > 0 && !d.mailbox.put(mail{extend: core.Extend{Job: job, N: n}}) {
 		return ErrEnded
 	}
 	return nil
@@ -237,7 +237,7 @@ func (d *Driver) Extend(job core.JobID, n uint64) error {
 // ExtendBy adds as many tasks to a job as more returns. The loop calls more once, between two steps, and more must not
 // block. This lets a caller combine the tasks that arrive while the driver is busy into one event.
 func (d *Driver) ExtendBy(job core.JobID, more func() uint64) error {
-	if !d.mail.put(mail{extend: core.Extend{Job: job}, more: more}) {
+	if !d.mailbox.put(mail{extend: core.Extend{Job: job}, countNewTasks: more}) {
 		return ErrEnded
 	}
 	return nil
@@ -247,7 +247,7 @@ func (d *Driver) ExtendBy(job core.JobID, more func() uint64) error {
 // retain c.
 func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
 	done := make(chan struct{})
-	if !d.mail.put(mail{do: func(l *loop) { f(l.core); close(done) }}) {
+	if !d.mailbox.put(mail{do: func(l *loop) { f(l.core); close(done) }}) {
 		return ErrEnded
 	}
 	select {
@@ -255,7 +255,7 @@ func (d *Driver) Ask(ctx context.Context, f func(c *core.Core)) error {
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("steal: gave up waiting for the scheduler to answer: %w", ctx.Err())
-	case <-d.mail.done:
+	case <-d.mailbox.done:
 		return ErrEnded
 	}
 }

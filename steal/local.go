@@ -15,27 +15,27 @@ import (
 //
 // Its methods are safe for concurrent use, and the Home and the Executor may call them from their callbacks.
 type Local struct {
-	executor Executor
-	home     Home
-	end      func(End)
-	begun    time.Time
+	executor  Executor
+	home      Home
+	onRunEnd  func(End)
+	startTime time.Time
 
-	mu       sync.Mutex // guards events and stepping
-	events   []core.Event
-	stepping bool // a caller of Tell is stepping, and owns the fields below
+	mu         sync.Mutex // guards events and stepping
+	events     []core.Event
+	isStepping bool // a caller of Tell is stepping, and owns the fields below
 
-	core  *core.Core
-	spare []core.Event
-	alarm *time.Timer // nil until it is first needed
-	due   time.Duration
-	made  chan core.JobID // delivers the new job's ID to Submit
+	core        *core.Core
+	spareEvents []core.Event
+	tickTimer   *time.Timer // nil until it is first needed
+	nextTickAt  time.Duration
+	newJobID    chan core.JobID // delivers the new job's ID to Submit
 }
 
 // NewLocal returns a Local with the cores and memory of c. The ID, Incarnation and Key of c need not be unique. Its
 // clock stops while the machine is suspended, which is safe because there are no leases.
 func NewLocal(c core.Config, x Executor, h Home) *Local {
-	d := &Local{executor: x, home: h, begun: time.Now(), core: core.New(c, 0), made: make(chan core.JobID, 1)}
-	d.end = func(x End) { _ = d.Tell(x.Finished) }
+	d := &Local{executor: x, home: h, startTime: time.Now(), core: core.New(c, 0), newJobID: make(chan core.JobID, 1)}
+	d.onRunEnd = func(x End) { _ = d.Tell(x.Finished) }
 	d.step(core.Tick{})
 	return d
 }
@@ -43,7 +43,7 @@ func NewLocal(c core.Config, x Executor, h Home) *Local {
 // Submit creates a job of n tasks. It must not be called concurrently with itself.
 func (d *Local) Submit(_ context.Context, t core.Terms, n uint64) (core.JobID, error) {
 	_ = d.Tell(core.Submit{Terms: t, N: n})
-	return <-d.made, nil
+	return <-d.newJobID, nil
 }
 
 // Tell passes events to the state machine, in order. If another caller is already stepping, Tell returns before their
@@ -51,33 +51,33 @@ func (d *Local) Submit(_ context.Context, t core.Terms, n uint64) (core.JobID, e
 func (d *Local) Tell(events ...core.Event) error {
 	d.mu.Lock()
 	for _, ev := range events {
-		d.put(ev)
+		d.enqueue(ev)
 	}
-	if d.stepping {
+	if d.isStepping {
 		d.mu.Unlock()
 		return nil
 	}
-	d.stepping = true
+	d.isStepping = true
 	for len(d.events) > 0 {
 		batch := d.events
-		d.events = d.spare[:0]
+		d.events = d.spareEvents[:0]
 		d.mu.Unlock()
 		for _, ev := range batch {
 			d.step(ev)
 		}
 		clear(batch)
-		d.spare = batch
+		d.spareEvents = batch
 		d.mu.Lock()
 	}
-	d.stepping = false
+	d.isStepping = false
 	d.mu.Unlock()
 	return nil
 }
 
-// put queues an event, merging consecutive Extend events of one job. Without merging, a caller that reports the end of
+// enqueue queues an event, merging consecutive Extend events of one job. Without merging, a caller that reports the end of
 // a command could spend seconds on tasks added one at a time before it starts the next command. The caller must hold
 // d.mu.
-func (d *Local) put(ev core.Event) {
+func (d *Local) enqueue(ev core.Event) {
 	if x, ok := ev.(core.Extend); ok && x.Past == 0 && len(d.events) > 0 {
 		if last, ok := d.events[len(d.events)-1].(core.Extend); ok && last.Job == x.Job {
 			last.N += x.N
@@ -95,10 +95,10 @@ func (d *Local) ExtendBy(job core.JobID, more func() uint64) error {
 
 // step passes one event to the core, carries out the effects, and sets the timer for the next Tick.
 func (d *Local) step(ev core.Event) {
-	for _, e := range d.core.Step(time.Since(d.begun), ev) {
+	for _, e := range d.core.Step(time.Since(d.startTime), ev) {
 		switch e := e.(type) {
 		case core.Run:
-			d.executor.Start(Run{Run: e}, d.end)
+			d.executor.Start(Run{Run: e}, d.onRunEnd)
 		case core.Halt:
 			d.executor.Order(e.Piece, Halt)
 		case core.Freeze:
@@ -110,26 +110,26 @@ func (d *Local) step(ev core.Event) {
 		case core.Commit:
 			d.home.Committed(e, nil)
 		case core.Submitted:
-			d.made <- e.Job
+			d.newJobID <- e.Job
 		default:
 			d.home.Told(e)
 		}
 	}
 	due, ok := d.core.Next()
-	if !ok || due == d.due {
+	if !ok || due == d.nextTickAt {
 		return
 	}
-	d.due = due
-	if wait := due - time.Since(d.begun); d.alarm == nil {
-		d.alarm = time.AfterFunc(wait, func() { _ = d.Tell(core.Tick{}) })
+	d.nextTickAt = due
+	if wait := due - time.Since(d.startTime); d.tickTimer == nil {
+		d.tickTimer = time.AfterFunc(wait, func() { _ = d.Tell(core.Tick{}) })
 	} else {
-		d.alarm.Reset(wait)
+		d.tickTimer.Reset(wait)
 	}
 }
 
 // Close stops the timer. Tell must not be called afterwards.
 func (d *Local) Close() {
-	if d.alarm != nil {
-		d.alarm.Stop()
+	if d.tickTimer != nil {
+		d.tickTimer.Stop()
 	}
 }

@@ -10,7 +10,7 @@ import (
 func TestTasksThatPileUpAreOneEvent(t *testing.T) {
 	d := NewLocal(core.Config{ID: "here", Incarnation: 1, Cores: 1}, nil, nil)
 	defer d.Close()
-	d.stepping = true // as another caller does
+	d.isStepping = true // as another caller does
 	job, other := core.JobID{Home: "here", Seq: 1}, core.JobID{Home: "here", Seq: 2}
 	for range 1000 {
 		d.Tell(core.Extend{Job: job, N: 1})

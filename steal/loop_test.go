@@ -13,13 +13,13 @@ import (
 // TestAChannelThatBreaksBeforeItIsAccepted is not used: no frame to the peer, an invitation above all, is written to it.
 func TestAChannelThatBreaksBeforeItIsAccepted(t *testing.T) {
 	l, _ := sweptLoop(t)
-	c := l.newChannel("holder", false, 1, 2)
-	c.broken(io.EOF) // its writer fails before the loop accepts it
-	l.mail.put(mail{do: func(l *loop) { l.accept(c) }})
-	for _, m := range l.mail.take(nil) {
+	c := l.newControlChannel("holder", false, 1, 2)
+	c.closeWithError(io.EOF) // its writer fails before the loop accepts it
+	l.mailbox.put(mail{do: func(l *loop) { l.acceptChannel(c) }})
+	for _, m := range l.mailbox.takeAll(nil) {
 		l.handleMail(&m, 0)
 	}
-	if l.downs["holder"] != nil {
+	if l.holderChannels["holder"] != nil {
 		t.Error("it is taken for one that lives")
 	}
 }
@@ -49,7 +49,7 @@ func TestOutputsOfARunThatEndsWithItsDriver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	newLoop(d).hand(Run{})
+	newLoop(d).passToExecutor(Run{})
 	closed := 0
 	end := End{Outputs: []Output{{Data: countedBlob{nil, &closed}}}}
 	x.end(end)
@@ -68,18 +68,18 @@ func TestABodyThatComesLate(t *testing.T) {
 	l.config.Executor, l.config.Network = x, nowhere{}
 	p := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}
 	l.startRun(core.Run{Piece: p})
-	for range fetchTries {
-		if x.end != nil || len(l.fetching) != 1 || len(l.waiting) != 1 {
-			t.Fatalf("started: %v, %d questions, %d wait", x.end != nil, len(l.fetching), len(l.waiting))
+	for range maxFetchAttempts {
+		if x.end != nil || len(l.pendingFetches) != 1 || len(l.waitingRuns) != 1 {
+			t.Fatalf("started: %v, %d questions, %d wait", x.end != nil, len(l.pendingFetches), len(l.waitingRuns))
 		}
-		n := l.fetching[0].n
-		if l.waiting[0].tries == fetchTries-1 {
+		n := l.pendingFetches[0].id
+		if l.waitingRuns[0].failedFetches == maxFetchAttempts-1 {
 			l.bodies.putHeader(bodyKey{"home", p.Job}, nil)
 			l.bodies.put(bodyKey{"home", p.Job}, 0, [][]byte{nil})
 		}
-		l.fetched(n, "no answer")
-		if x.end == nil && len(l.waiting) > 0 {
-			l.startWaiting("home", p.Job) // after a while
+		l.finishFetch(n, "no answer")
+		if x.end == nil && len(l.waitingRuns) > 0 {
+			l.startWaitingRuns("home", p.Job) // after a while
 		}
 	}
 	if x.end == nil {
@@ -89,7 +89,7 @@ func TestABodyThatComesLate(t *testing.T) {
 
 // TestBodiesOfAnyPiece: a peer may grant a piece of any length, at no cost for this node.
 func TestBodiesOfAnyPiece(t *testing.T) {
-	b, k := newBodies(), bodyKey{"home", core.JobID{Home: "home"}}
+	b, k := newBodyCache(), bodyKey{"home", core.JobID{Home: "home"}}
 	b.putHeader(k, nil)
 	b.put(k, 5, [][]byte{nil, nil})
 	if _, data, missing, _ := b.get(k, core.Span{Lo: 5, Hi: 1 << 63}); len(data) != 2 || missing.Lo != 7 {
@@ -102,16 +102,16 @@ func TestBodiesOfAnyPiece(t *testing.T) {
 // took would be run, and granted once more when the old leases are over.
 func TestAnswersToADeadProcessAreNotForTheNext(t *testing.T) {
 	l, _ := sweptLoop(t)
-	c := l.newChannel("holder", false, 3, 2)
-	c.inc = 2
-	l.accept(c)
+	c := l.newControlChannel("holder", false, 3, 2)
+	c.peerIncarnation = 2
+	l.acceptChannel(c)
 	ack := core.Frame{Inc: 1, Epoch: 3, Seq: 1, Msg: core.Ack{}}
-	l.send(core.Send{To: "holder", Holder: 1, Frame: ack})
-	if len(c.fresh) != 0 {
+	l.sendFrame(core.Send{To: "holder", Holder: 1, Frame: ack})
+	if len(c.unflushed) != 0 {
 		t.Error("the new process is sent what was meant for the old one")
 	}
-	l.send(core.Send{To: "holder", Holder: 2, Frame: ack})
-	if len(c.fresh) == 0 {
+	l.sendFrame(core.Send{To: "holder", Holder: 2, Frame: ack})
+	if len(c.unflushed) == 0 {
 		t.Error("the new process is not sent what is meant for it")
 	}
 }
@@ -150,7 +150,7 @@ func TestTasksThatArePassedOverKeepTheirPlace(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	mails := l.mail.take(nil)
+	mails := l.mailbox.takeAll(nil)
 	if len(mails) != 3 {
 		t.Errorf("%d events", len(mails))
 	}

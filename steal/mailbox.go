@@ -8,36 +8,36 @@ import (
 
 // A mail is a unit of work for the loop, such as an event to step or a function to call.
 type mail struct {
-	ev core.Event
-	do func(*loop)
-	// end is the result of a run. The receiver must close its outputs.
-	end *End
+	event core.Event
+	do    func(*loop)
+	// runResult is the result of a run. The receiver must close its outputs.
+	runResult *End
 	// extend adds tasks to a job, and is used instead of ev. Consecutive extensions of a job are merged unless they
 	// skip indices (Past).
 	extend core.Extend
 	// more, if not nil, returns the number of tasks to add to extend.Job. The loop calls it when it handles the mail.
-	more func() uint64
+	countNewTasks func() uint64
 	// credit, if not nil, has bytes released to it once the mail has been handled.
-	credit *credit
-	bytes  int
+	credit      *streamCredit
+	creditBytes int
 }
 
 // A mailbox queues mail for the loop, in order. It costs one lock for each mail, and one for
 // each batch that the loop takes.
 type mailbox struct {
-	mu    sync.Mutex
-	list  []mail // appended to by any goroutine, taken by the loop
-	ended bool
-	wake  chan struct{} // signals that list may be non-empty
-	done  chan struct{} // closed when the loop has ended
+	mu     sync.Mutex
+	queue  []mail // appended to by any goroutine, taken by the loop
+	closed bool
+	wake   chan struct{} // signals that list may be non-empty
+	done   chan struct{} // closed when the loop has ended
 }
 
 func newMailbox() *mailbox {
 	return &mailbox{wake: make(chan struct{}, 1), done: make(chan struct{})}
 }
 
-// rouse wakes the loop.
-func (b *mailbox) rouse() {
+// wakeLoop wakes the loop.
+func (b *mailbox) wakeLoop() {
 	select {
 	case b.wake <- struct{}{}:
 	default:
@@ -46,78 +46,78 @@ func (b *mailbox) rouse() {
 
 // put appends mail and wakes the loop. It returns false if the loop has stopped.
 func (b *mailbox) put(more ...mail) bool {
-	first, ok := b.add(more...)
+	first, ok := b.putWithoutWake(more...)
 	if first {
-		b.rouse()
+		b.wakeLoop()
 	}
 	return ok
 }
 
-// add appends mail without waking the loop. If first is true, the mailbox was empty and the caller must see to it that
+// putWithoutWake appends mail without waking the loop. If first is true, the mailbox was empty and the caller must see to it that
 // the mail is handled. ok is false if the loop has stopped.
-func (b *mailbox) add(more ...mail) (first, ok bool) {
+func (b *mailbox) putWithoutWake(more ...mail) (first, ok bool) {
 	b.mu.Lock()
-	if b.ended {
+	if b.closed {
 		b.mu.Unlock()
 		return false, false
 	}
-	first = len(b.list) == 0
+	first = len(b.queue) == 0
 	for k := range more {
 		x := &more[k].extend
-		if n := len(b.list); n > 0 && x.N > 0 && x.Past == 0 && b.list[n-1].extend.N > 0 && b.list[n-1].extend.Job == x.Job {
-			b.list[n-1].extend.N += x.N
+		if n := len(b.queue); n > 0 && x.N > 0 && x.Past == 0 && b.queue[n-1].extend.N > 0 && b.queue[n-1].extend.Job == x.Job {
+			b.queue[n-1].extend.N += x.N
 			continue
 		}
-		b.list = append(b.list, more[k])
+		b.queue = append(b.queue, more[k])
 	}
 	b.mu.Unlock()
 	return first, true
 }
 
-// take returns the list and puts an empty one in its place.
-func (b *mailbox) take(empty []mail) []mail {
+// takeAll returns the list and puts an empty one in its place.
+func (b *mailbox) takeAll(empty []mail) []mail {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	list := b.list
-	b.list = empty
+	list := b.queue
+	b.queue = empty
 	return list
 }
 
-// end closes the mailbox and returns the unhandled mail.
-func (b *mailbox) end() []mail {
+// close closes the mailbox and returns the unhandled mail.
+func (b *mailbox) close() []mail {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.ended = true
+	b.closed = true
 	close(b.done)
-	return b.list
+	return b.queue
 }
 
 // A credit limits the bytes that one stream has in the mailbox. At the limit, the stream's reader waits for the loop,
 // which never waits for a peer.
-type credit struct {
-	mu   sync.Mutex
-	room sync.Cond
-	used int
+type streamCredit struct {
+	mu        sync.Mutex
+	hasRoom   sync.Cond
+	usedBytes int
 }
 
-func newCredit() *credit {
-	c := new(credit)
-	c.room.L = &c.mu
+func newStreamCredit() *streamCredit {
+	c := new(streamCredit)
+	c.hasRoom.L = &c.mu
 	return c
 }
 
-func (c *credit) acquire(n int) {
+func (c *streamCredit) acquire(n int) {
 	c.mu.Lock()
-	for c.used > maxUndealt {
-		c.room.Wait()
+	for c.usedBytes > maxUnhandledBytes {
+		c.hasRoom.Wait()
 	}
-	c.used += n
+	c.usedBytes += n
 	c.mu.Unlock()
 }
 
-func (c *credit) release(n int) {
+func (c *streamCredit) release(n int) {
 	c.mu.Lock()
-	c.used -= n
+	c.usedBytes -= n
 	c.mu.Unlock()
-	c.room.Signal()
+	c.hasRoom.Signal()
 }

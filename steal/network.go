@@ -36,50 +36,50 @@ type Stream interface {
 
 // Limits of the driver.
 const (
-	// maxUndealt limits the bytes of frames from one stream that wait in the mailbox.
-	maxUndealt = 4 << 20
-	// maxQueued limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have stopped
+	// maxUnhandledBytes limits the bytes of frames from one stream that wait in the mailbox.
+	maxUnhandledBytes = 4 << 20
+	// maxWriteQueueBytes limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have stopped
 	// reading, and its channel is closed and reopened.
-	maxQueued = 8 << 20
-	// maxInline limits the bytes of headers and bodies that are sent with one grant.
-	maxInline = 32 << 10
-	// maxBody is the maximum size of a task's body.
-	maxBody = 16 << 20
-	// maxAnswer is the approximate number of bytes of bodies in the answer to one fetch.
-	maxAnswer = 512 << 10
-	// maxBodies is the size of the body cache in bytes. Bodies that do not fit are fetched again when they are needed.
-	maxBodies = 64 << 20
-	// maxHeaders is the maximum number of cached headers.
-	maxHeaders = 4096
+	maxWriteQueueBytes = 8 << 20
+	// maxInlineBodyBytes limits the bytes of headers and bodies that are sent with one grant.
+	maxInlineBodyBytes = 32 << 10
+	// maxBodyBytes is the maximum size of a task's body.
+	maxBodyBytes = 16 << 20
+	// maxFetchAnswerBytes is the approximate number of bytes of bodies in the answer to one fetch.
+	maxFetchAnswerBytes = 512 << 10
+	// maxBodyCacheBytes is the size of the body cache in bytes. Bodies that do not fit are fetched again when they are needed.
+	maxBodyCacheBytes = 64 << 20
+	// maxCachedHeaders is the maximum number of cached headers.
+	maxCachedHeaders = 4096
 	// MaxValues limits the total bytes of one outcome's values in a report. Longer values are sent as outputs.
 	MaxValues = 16 << 10
-	// maxOutputs limits the bytes of stored outputs, in memory and in files. Beyond it, outputs from peers are refused.
-	maxOutputs = 4 << 30
-	// spillAfter is the size in bytes beyond which a received output moves from memory to a file.
-	spillAfter = 64 << 10
+	// maxStoredOutputBytes limits the bytes of stored outputs, in memory and in files. Beyond it, outputs from peers are refused.
+	maxStoredOutputBytes = 4 << 30
+	// maxInMemoryOutput is the size in bytes beyond which a received output moves from memory to a file.
+	maxInMemoryOutput = 64 << 10
 
-	// dialPatience is the timeout for opening a stream. The core closes a channel after 3 s of silence, so a longer
+	// dialTimeout is the timeout for opening a stream. The core closes a channel after 3 s of silence, so a longer
 	// timeout would not help.
-	dialPatience = 5 * time.Second
-	// prefacePatience is the timeout for reading a peer's preface.
-	prefacePatience = 10 * time.Second
-	// feedPatience is how long a peer may be silent on a data stream while it owes an answer.
-	feedPatience = 12 * time.Second
-	// fetchPatience is how long a fetch may go without receiving a byte. There is no limit on its total duration.
-	fetchPatience = 5 * time.Second
-	// aliveEvery is the interval between the signs of life of a peer that is working on a request but cannot answer yet.
-	aliveEvery = 2 * time.Second
-	// headerLasts is the interval between sweeps. The header of a job with no held tasks stays cached for one to two
+	dialTimeout = 5 * time.Second
+	// prefaceTimeout is the timeout for reading a peer's preface.
+	prefaceTimeout = 10 * time.Second
+	// dataSilenceTimeout is how long a peer may be silent on a data stream while it owes an answer.
+	dataSilenceTimeout = 12 * time.Second
+	// fetchStallTimeout is how long a fetch may go without receiving a byte. There is no limit on its total duration.
+	fetchStallTimeout = 5 * time.Second
+	// keepaliveInterval is the interval between the signs of life of a peer that is working on a request but cannot answer yet.
+	keepaliveInterval = 2 * time.Second
+	// sweepInterval is the interval between sweeps. The header of a job with no held tasks stays cached for one to two
 	// intervals.
-	headerLasts = time.Minute
-	// fetchTries is the number of attempts to fetch a body from one peer.
-	fetchTries = 3
-	// fetchAgain is the delay before a failed fetch is retried.
-	fetchAgain = 100 * time.Millisecond
-	// feedIdle is how long an unused data stream stays open.
-	feedIdle = 30 * time.Second
-	// starving is how long a due timer may be postponed in favour of pending mail.
-	starving = 5 * time.Millisecond
+	sweepInterval = time.Minute
+	// maxFetchAttempts is the number of attempts to fetch a body from one peer.
+	maxFetchAttempts = 3
+	// fetchRetryDelay is the delay before a failed fetch is retried.
+	fetchRetryDelay = 100 * time.Millisecond
+	// dataIdleTimeout is how long an unused data stream stays open.
+	dataIdleTimeout = 30 * time.Second
+	// maxTickDelay is how long a due timer may be postponed in favour of pending mail.
+	maxTickDelay = 5 * time.Millisecond
 )
 
 // Protocols of streams.
@@ -90,21 +90,21 @@ const (
 
 // A relay is a peer's pending fetch for tasks that this process has sub-granted but has no bodies for yet. It waits for
 // this process's own fetch from its grantor.
-type relay struct {
+type relayedFetch struct {
 	job  core.JobID
 	span core.Span
 	from core.PeerID
 	done chan struct{}
 }
 
-// relay fetches the first bodies of s from their grantor, and waits until the fetch completes or fails. Meanwhile it
-// calls alive every aliveEvery.
-func (d *Driver) relay(job core.JobID, s core.Span, alive func()) {
-	r := &relay{job: job, span: s, done: make(chan struct{})}
-	if !d.mail.put(mail{do: func(l *loop) { l.beginRelay(r) }}) {
+// relayFetch fetches the first bodies of s from their grantor, and waits until the fetch completes or fails. Meanwhile it
+// calls alive every keepaliveInterval.
+func (d *Driver) relayFetch(job core.JobID, s core.Span, alive func()) {
+	r := &relayedFetch{job: job, span: s, done: make(chan struct{})}
+	if !d.mailbox.put(mail{do: func(l *loop) { l.beginRelayedFetch(r) }}) {
 		return
 	}
-	tick := time.NewTicker(aliveEvery)
+	tick := time.NewTicker(keepaliveInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -112,14 +112,14 @@ func (d *Driver) relay(job core.JobID, s core.Span, alive func()) {
 			alive()
 		case <-r.done:
 			return
-		case <-d.mail.done:
+		case <-d.mailbox.done:
 			return
 		}
 	}
 }
 
-func (l *loop) beginRelay(r *relay) {
-	k := slices.IndexFunc(l.origins[r.job], func(o origin) bool { return o.Lo <= r.span.Lo && r.span.Lo < o.Hi })
+func (l *loop) beginRelayedFetch(r *relayedFetch) {
+	k := slices.IndexFunc(l.origins[r.job], func(o pieceOrigin) bool { return o.Lo <= r.span.Lo && r.span.Lo < o.Hi })
 	if k < 0 {
 		close(r.done) // this process no longer holds the task
 		return
@@ -127,7 +127,7 @@ func (l *loop) beginRelay(r *relay) {
 	o := l.origins[r.job][k]
 	r.from = o.peer
 	r.span.Hi = min(r.span.Hi, o.Hi)
-	missing, noHeader := l.bodies.lacks(bodyKey{o.peer, r.job}, r.span)
+	missing, noHeader := l.bodies.missingSpan(bodyKey{o.peer, r.job}, r.span)
 	if missing.Len() == 0 {
 		if !noHeader {
 			close(r.done)
@@ -135,13 +135,13 @@ func (l *loop) beginRelay(r *relay) {
 		}
 		missing = r.span
 	}
-	l.relays = append(l.relays, r)
-	l.ask(o.peer, r.job, missing, noHeader, false)
+	l.relayedFetches = append(l.relayedFetches, r)
+	l.startFetch(o.peer, r.job, missing, noHeader, false)
 }
 
-// endRelays wakes the relays that waited for the answer to a fetch.
-func (l *loop) endRelays(f *fetching) {
-	l.relays = slices.DeleteFunc(l.relays, func(r *relay) bool {
+// finishRelayedFetches wakes the relays that waited for the answer to a fetch.
+func (l *loop) finishRelayedFetches(f *pendingFetch) {
+	l.relayedFetches = slices.DeleteFunc(l.relayedFetches, func(r *relayedFetch) bool {
 		if r.from != f.from || r.job != f.job || r.span.Lo >= f.span.Hi || f.span.Lo >= r.span.Hi {
 			return false
 		}

@@ -8,19 +8,19 @@ import (
 )
 
 // An origin records the grantor of a held piece. Only that peer is trusted to describe the piece's tasks.
-type origin struct {
+type pieceOrigin struct {
 	core.Span
 	attempt core.Attempt
 	peer    core.PeerID
 }
 
-// maxOrigins limits the origins recorded per job. The bodies of a piece whose origin was evicted are fetched from its
+// maxOriginsPerJob limits the origins recorded per job. The bodies of a piece whose origin was evicted are fetched from its
 // home node.
-const maxOrigins = 1 << 14
+const maxOriginsPerJob = 1 << 14
 
-// granted records the origin of each part of a grant.
-func (l *loop) granted(from core.PeerID, m *core.Grant) {
-	l.sweepLater()
+// recordOrigins records the origin of each part of a grant.
+func (l *loop) recordOrigins(from core.PeerID, m *core.Grant) {
+	l.scheduleSweep()
 	for k := range m.Parts {
 		p := &m.Parts[k]
 		list := l.origins[p.Job]
@@ -28,15 +28,15 @@ func (l *loop) granted(from core.PeerID, m *core.Grant) {
 			list[n-1].Hi = p.Hi
 			continue
 		}
-		if len(list) >= maxOrigins {
+		if len(list) >= maxOriginsPerJob {
 			list = slices.Delete(list, 0, 1)
 		}
-		l.origins[p.Job] = append(list, origin{p.Span, p.Attempt, from})
+		l.origins[p.Job] = append(list, pieceOrigin{p.Span, p.Attempt, from})
 	}
 }
 
-// originOf returns the grantor of a piece, or the piece's home if the grantor was forgotten.
-func (l *loop) originOf(p core.Piece) core.PeerID {
+// grantorOf returns the grantor of a piece, or the piece's home if the grantor was forgotten.
+func (l *loop) grantorOf(p core.Piece) core.PeerID {
 	for _, o := range l.origins[p.Job] {
 		if o.attempt == p.Attempt && o.Lo <= p.Lo && p.Hi <= o.Hi {
 			return o.peer
@@ -57,7 +57,7 @@ func (l *loop) forgetPiece(p core.Piece) {
 		if o.attempt != p.Attempt || lo >= hi {
 			continue
 		}
-		l.bodies.drop(bodyKey{o.peer, p.Job}, core.Span{Lo: lo, Hi: hi})
+		l.bodies.dropSpan(bodyKey{o.peer, p.Job}, core.Span{Lo: lo, Hi: hi})
 		switch {
 		case lo == o.Lo && hi == o.Hi:
 			list = slices.Delete(list, k, k+1)
@@ -80,23 +80,23 @@ func (l *loop) forgetPiece(p core.Piece) {
 	l.origins[p.Job] = list
 }
 
-// sweepLater schedules a sweep unless one is already scheduled. It is called for every grant.
-func (l *loop) sweepLater() {
-	if l.sweeping {
+// scheduleSweep schedules a sweep unless one is already scheduled. It is called for every grant.
+func (l *loop) scheduleSweep() {
+	if l.sweepScheduled {
 		return
 	}
-	l.sweeping = true
-	l.later(headerLasts, (*loop).sweep)
+	l.sweepScheduled = true
+	l.afterDelay(sweepInterval, (*loop).sweepCaches)
 }
 
-// sweep removes the bodies and outputs of pieces that are no longer held. Most pieces are cleaned up when they finish,
+// sweepCaches removes the bodies and outputs of pieces that are no longer held. Most pieces are cleaned up when they finish,
 // but the core drops unstarted pieces without notifying the driver when a lease expires, a peer leaves, or a grantor
 // does not recognize them.
 //
 // A job's header is removed only by the second sweep that finds no origin for the job. The peer will not resend the
 // header in this epoch, so it stays cached for a while in case more tasks of the job arrive.
-func (l *loop) sweep() {
-	l.sweeping = false
+func (l *loop) sweepCaches() {
+	l.sweepScheduled = false
 	for job, list := range l.origins {
 		l.sweepOrigins(job, list)
 	}
@@ -107,39 +107,39 @@ func (l *loop) sweep() {
 		}
 	}
 	idle := make(map[core.JobID]struct{})
-	for _, job := range l.bodies.jobs() {
+	for _, job := range l.bodies.cachedJobs() {
 		if len(l.origins[job]) > 0 {
 			continue
 		}
-		if _, again := l.idle[job]; again {
-			l.bodies.forget(job)
+		if _, again := l.idleJobs[job]; again {
+			l.bodies.dropJob(job)
 		} else {
 			idle[job] = struct{}{}
 		}
 	}
-	l.idle = idle
-	l.weigh()
-	if len(l.origins)+len(idle) > 0 || l.outputs.any() {
-		l.sweepLater()
+	l.idleJobs = idle
+	l.checkOutputBacklog()
+	if len(l.origins)+len(idle) > 0 || l.outputs.hasAny() {
+		l.scheduleSweep()
 	}
 }
 
 // sweepOrigins trims a job's origins to the tasks that are still held, and drops the bodies of all other tasks.
-func (l *loop) sweepOrigins(job core.JobID, list []origin) {
-	var left []origin
+func (l *loop) sweepOrigins(job core.JobID, list []pieceOrigin) {
+	var left []pieceOrigin
 	for _, o := range list {
 		parts := l.core.HeldOf(core.Piece{Job: job, Span: o.Span, Attempt: o.attempt})
 		slices.SortFunc(parts, func(a, b core.Span) int { return cmp.Compare(a.Lo, b.Lo) })
 		at := o.Lo
 		for _, s := range parts {
 			if at < s.Lo {
-				l.bodies.drop(bodyKey{o.peer, job}, core.Span{Lo: at, Hi: s.Lo})
+				l.bodies.dropSpan(bodyKey{o.peer, job}, core.Span{Lo: at, Hi: s.Lo})
 			}
-			left = append(left, origin{s, o.attempt, o.peer})
+			left = append(left, pieceOrigin{s, o.attempt, o.peer})
 			at = max(at, s.Hi)
 		}
 		if at < o.Hi {
-			l.bodies.drop(bodyKey{o.peer, job}, core.Span{Lo: at, Hi: o.Hi})
+			l.bodies.dropSpan(bodyKey{o.peer, job}, core.Span{Lo: at, Hi: o.Hi})
 		}
 	}
 	if l.origins[job] = left; len(left) == 0 {

@@ -53,8 +53,8 @@ func (r *Reach) shorten() (left uint64) {
 	}
 }
 
-// reachOf creates and registers a Reach for a run of several function calls. It returns nil for other runs.
-func (l *loop) reachOf(r *core.Run) *Reach {
+// registerReach creates and registers a Reach for a run of several function calls. It returns nil for other runs.
+func (l *loop) registerReach(r *core.Run) *Reach {
 	if r.Terms.Kind != task.KindFunc || r.Piece.Len() == 1 {
 		return nil
 	}
@@ -63,9 +63,9 @@ func (l *loop) reachOf(r *core.Run) *Reach {
 	return reach
 }
 
-// curtail carries out core.Curtail. It runs between two steps, so that the run and the core's record of it change
+// shortenRun carries out core.Curtail. It runs between two steps, so that the run and the core's record of it change
 // together.
-func (l *loop) curtail(p core.Piece) {
+func (l *loop) shortenRun(p core.Piece) {
 	r := l.reaches[p]
 	if r == nil {
 		return // it has ended

@@ -15,8 +15,8 @@ import (
 // A waitingRun is a run that is still missing its header or some of its bodies.
 type waitingRun struct {
 	core.Run
-	from  core.PeerID // the grantor, or the peer that is asked instead
-	tries int
+	from          core.PeerID // the grantor, or the peer that is asked instead
+	failedFetches int
 }
 
 // startRun passes a piece to the executor as soon as the descriptions of its tasks are available.
@@ -26,21 +26,21 @@ func (l *loop) startRun(e core.Run) {
 		return
 	}
 	if !l.config.Executor.Wants(e.Piece.Job) {
-		l.hand(Run{Run: e})
+		l.passToExecutor(Run{Run: e})
 		return
 	}
 	if e.Piece.Job.Home == l.config.Core.ID {
-		l.startOwn(e)
+		l.startOwnRun(e)
 		return
 	}
-	w := &waitingRun{Run: e, from: l.originOf(e.Piece)}
-	if !l.tryStart(w) {
-		l.waiting = append(l.waiting, w)
+	w := &waitingRun{Run: e, from: l.grantorOf(e.Piece)}
+	if !l.tryStartRun(w) {
+		l.waitingRuns = append(l.waitingRuns, w)
 	}
 }
 
-// startOwn starts a piece of a job submitted by this process, with the descriptions from Home.
-func (l *loop) startOwn(e core.Run) {
+// startOwnRun starts a piece of a job submitted by this process, with the descriptions from Home.
+func (l *loop) startOwnRun(e core.Run) {
 	header, err := l.ownHeader(e.Piece.Job)
 	r := Run{Run: e, Header: header}
 	for i := e.Piece.Lo; i < e.Piece.Hi && err == nil; i++ {
@@ -53,43 +53,43 @@ func (l *loop) startOwn(e core.Run) {
 		l.failUndescribed(e.Piece, err.Error())
 		return
 	}
-	l.hand(r)
+	l.passToExecutor(r)
 }
 
-// tryStart starts a run and returns true if its header and all its bodies are cached. Otherwise it fetches them.
-func (l *loop) tryStart(w *waitingRun) bool {
+// tryStartRun starts a run and returns true if its header and all its bodies are cached. Otherwise it fetches them.
+func (l *loop) tryStartRun(w *waitingRun) bool {
 	k := bodyKey{w.from, w.Piece.Job}
 	header, data, missing, noHeader := l.bodies.get(k, w.Piece.Span)
 	if missing.Len() > 0 || noHeader {
 		if missing.Len() == 0 {
 			missing = core.Span{Lo: w.Piece.Lo, Hi: w.Piece.Lo + 1}
 		}
-		l.fetch(w.from, w.Piece.Job, missing, noHeader)
+		l.fetchForRun(w.from, w.Piece.Job, missing, noHeader)
 		return false
 	}
-	l.hand(Run{Run: w.Run, Header: header, Bodies: data})
+	l.passToExecutor(Run{Run: w.Run, Header: header, Bodies: data})
 	return true
 }
 
-// hand gives a run to the executor.
-func (l *loop) hand(r Run) {
-	l.begun(&r.Run)
-	r.Reach = l.reachOf(&r.Run)
+// passToExecutor gives a run to the executor.
+func (l *loop) passToExecutor(r Run) {
+	l.noteRunStart(&r.Run)
+	r.Reach = l.registerReach(&r.Run)
 	l.config.Executor.Start(r, func(x End) {
-		if !l.mail.put(mail{end: &x}) {
+		if !l.mailbox.put(mail{runResult: &x}) {
 			CloseAll(x.Outputs)
 		}
 	})
 }
 
-// order applies o to a run. A run that is still waiting for its description uses no resources, so it is cancelled
+// orderRun applies o to a run. A run that is still waiting for its description uses no resources, so it is cancelled
 // directly by Halt and TakeBack and ignores other orders.
-func (l *loop) order(p core.Piece, o Order) {
-	k := slices.IndexFunc(l.waiting, func(w *waitingRun) bool { return w.Piece == p })
+func (l *loop) orderRun(p core.Piece, o Order) {
+	k := slices.IndexFunc(l.waitingRuns, func(w *waitingRun) bool { return w.Piece == p })
 	switch {
 	case k >= 0 && (o == Halt || o == TakeBack):
-		l.waiting = slices.Delete(l.waiting, k, k+1)
-		l.soon = append(l.soon, core.Finished{Piece: p, State: task.Cancelled})
+		l.waitingRuns = slices.Delete(l.waitingRuns, k, k+1)
+		l.deferredEvents = append(l.deferredEvents, core.Finished{Piece: p, State: task.Cancelled})
 	case k < 0 && l.config.Executor != nil:
 		l.config.Executor.Order(p, o)
 	}
@@ -99,20 +99,20 @@ func (l *loop) order(p core.Piece, o Order) {
 // the effects of the current step. If this process is the task's home, the task fails; otherwise the failure is marked
 // so that another node can try it.
 func (l *loop) failUndescribed(p core.Piece, why string) {
-	l.counts.unbodied.Add(1)
-	l.soon = append(l.soon, core.Finished{Piece: p, State: task.Failed, Exit: 127, Smell: p.Job.Home != l.config.Core.ID, Reason: why})
+	l.counters.undescribedRuns.Add(1)
+	l.deferredEvents = append(l.deferredEvents, core.Finished{Piece: p, State: task.Failed, Exit: 127, Smell: p.Job.Home != l.config.Core.ID, Reason: why})
 }
 
-// ended reports the end of a run to the core.
-func (l *loop) ended(x End) {
+// handleRunEnd reports the end of a run to the core.
+func (l *loop) handleRunEnd(x End) {
 	p := x.Piece
 	delete(l.reaches, p)
-	l.usual = x.Ran / time.Duration(max(1, p.Len()))
+	l.lastTaskDuration = x.Ran / time.Duration(max(1, p.Len()))
 	if x.State == task.Cancelled {
 		CloseAll(x.Outputs)
 		x.Values, x.Exceptions = nil, nil
 	} else {
-		x.Outputs = append(x.Outputs, longValues(&x.Finished)...)
+		x.Outputs = append(x.Outputs, extractLongValues(&x.Finished)...)
 		for _, o := range x.Outputs {
 			l.outputs.put(outputKey{p.Job, o.Index, p.Attempt}, o)
 		}
@@ -122,15 +122,15 @@ func (l *loop) ended(x End) {
 	}
 	l.step(x.Finished)
 	if p.Job.Home == l.config.Core.ID {
-		l.outputs.settle(p) // release the outputs that were not committed
+		l.outputs.releaseClaim(p) // release the outputs that were not committed
 	}
-	if l.outputs.any() {
-		l.weigh()
+	if l.outputs.hasAny() {
+		l.checkOutputBacklog()
 	}
 }
 
-// longValues removes the values that are too long for a report, and returns them as outputs.
-func longValues(f *core.Finished) (long []Output) {
+// extractLongValues removes the values that are too long for a report, and returns them as outputs.
+func extractLongValues(f *core.Finished) (long []Output) {
 	sum := 0
 	for _, v := range f.Values {
 		sum += len(v)
@@ -150,17 +150,17 @@ func longValues(f *core.Finished) (long []Output) {
 	return long
 }
 
-// commit passes an outcome and its long outputs to Home. Values that were sent as outputs are put back into the
-// outcome, unless they are longer than spillAfter.
-func (l *loop) commit(e core.Commit) {
+// commitOutcome passes an outcome and its long outputs to Home. Values that were sent as outputs are put back into the
+// outcome, unless they are longer than maxInMemoryOutput.
+func (l *loop) commitOutcome(e core.Commit) {
 	var outputs []Output
-	if l.outputs.any() {
+	if l.outputs.hasAny() {
 		for i := e.Piece.Lo; i < e.Piece.Hi; i++ {
 			outputs = append(outputs, l.outputs.take(outputKey{e.Piece.Job, i, e.Piece.Attempt})...)
 		}
 	}
 	for k := range outputs {
-		if o := &outputs[k]; o.Name == wire.NameValue && o.Data.Len() > spillAfter { // it may be on disk
+		if o := &outputs[k]; o.Name == wire.NameValue && o.Data.Len() > maxInMemoryOutput { // it may be on disk
 			o.Name = LongValue
 		}
 	}
@@ -185,11 +185,11 @@ func (l *loop) commit(e core.Commit) {
 	l.config.Home.Committed(e, outputs)
 }
 
-// recorded releases the bodies and outputs of pieces whose end a grantor has acknowledged. The acknowledged end need
+// handleRecorded releases the bodies and outputs of pieces whose end a grantor has acknowledged. The acknowledged end need
 // not be the outcome; it may be the notice that the piece was referred to its home node. In that case the outputs stay
 // until the home node records the outcome.
-func (l *loop) recorded(pieces []core.Piece) {
-	any := l.outputs.any()
+func (l *loop) handleRecorded(pieces []core.Piece) {
+	any := l.outputs.hasAny()
 	for _, p := range pieces {
 		if any {
 			l.forgetOutputs(p)
@@ -197,7 +197,7 @@ func (l *loop) recorded(pieces []core.Piece) {
 		l.forgetPiece(p)
 	}
 	if any {
-		l.weigh()
+		l.checkOutputBacklog()
 	}
 }
 

@@ -26,46 +26,46 @@ type Stats struct {
 }
 
 type counters struct {
-	controlIn, controlOut, dataIn, dataOut, framesIn, framesOut, beatsOut, offersOut, steps, lateSteps, overflows, garbage,
-	versions, broken, fetches, fetchFailed, unbodied, outputsIn, outputsOut atomic.Uint64
+	controlIn, controlOut, dataIn, dataOut, framesIn, framesOut, beatsOut, offersOut, steps, lateSteps, overflows, invalidData,
+	versionMismatches, brokenChannels, fetches, fetchFailed, undescribedRuns, outputsIn, outputsOut atomic.Uint64
 }
 
 // Stats returns the counts so far.
 func (d *Driver) Stats() Stats {
-	c := &d.counts
+	c := &d.counters
 	return Stats{
 		ControlIn: c.controlIn.Load(), ControlOut: c.controlOut.Load(), DataIn: c.dataIn.Load(), DataOut: c.dataOut.Load(),
 		FramesIn: c.framesIn.Load(), FramesOut: c.framesOut.Load(), BeatsOut: c.beatsOut.Load(), OffersOut: c.offersOut.Load(), Steps: c.steps.Load(), LateSteps: c.lateSteps.Load(),
-		Overflows: c.overflows.Load(), Garbage: c.garbage.Load(), Versions: c.versions.Load(), Broken: c.broken.Load(),
-		Fetches: c.fetches.Load(), FetchFailed: c.fetchFailed.Load(), Unbodied: c.unbodied.Load(),
+		Overflows: c.overflows.Load(), Garbage: c.invalidData.Load(), Versions: c.versionMismatches.Load(), Broken: c.brokenChannels.Load(),
+		Fetches: c.fetches.Load(), FetchFailed: c.fetchFailed.Load(), Unbodied: c.undescribedRuns.Load(),
 		OutputsIn: c.outputsIn.Load(), OutputsOut: c.outputsOut.Load(),
 	}
 }
 
 // A gauge measures the throughput of one transfer. Timing starts when the first part arrives, to exclude any wait
 // before the transfer began.
-type gauge struct {
-	begun bool
-	since time.Duration
-	bytes int64
+type throughputMeter struct {
+	started   bool
+	startTime time.Duration
+	bytes     int64
 }
 
-// minMeasured is the smallest transfer that is measured. A smaller transfer may have come entirely from buffers.
-const minMeasured = 128 << 10
+// minMeasuredBytes is the smallest transfer that is measured. A smaller transfer may have come entirely from buffers.
+const minMeasuredBytes = 128 << 10
 
-// arrived records the arrival of n bytes.
-func (g *gauge) arrived(d *Driver, n int) {
-	if !g.begun {
-		*g = gauge{begun: true, since: d.config.Clock()}
+// addBytes records the arrival of n bytes.
+func (g *throughputMeter) addBytes(d *Driver, n int) {
+	if !g.started {
+		*g = throughputMeter{started: true, startTime: d.config.Clock()}
 		return
 	}
 	g.bytes += int64(n)
 }
 
-// done ends a measurement and reports it to the core.
-func (g *gauge) done(d *Driver, from core.PeerID) {
-	if g.bytes >= minMeasured {
-		d.mail.put(mail{ev: core.Moved{Peer: from, Bytes: g.bytes, Took: d.config.Clock() - g.since}})
+// finish ends a measurement and reports it to the core.
+func (g *throughputMeter) finish(d *Driver, from core.PeerID) {
+	if g.bytes >= minMeasuredBytes {
+		d.mailbox.put(mail{event: core.Moved{Peer: from, Bytes: g.bytes, Took: d.config.Clock() - g.startTime}})
 	}
-	*g = gauge{}
+	*g = throughputMeter{}
 }

@@ -27,7 +27,7 @@ func sweptLoop(t *testing.T) (l *loop, epoch uint64) {
 	}
 	d.ctx = context.Background()
 	l = newLoop(d)
-	t.Cleanup(l.end)
+	t.Cleanup(l.stopTimers)
 	l.core.Step(0, core.Members{List: []core.Member{{Peer: "a"}, {Peer: "home"}}})
 	for _, e := range l.core.Step(0, core.Tick{}) {
 		if o, ok := e.(core.Open); ok && o.Peer == "home" {
@@ -46,7 +46,7 @@ func (l *loop) grantTo(from core.PeerID, p core.Piece) core.Grant {
 	g := core.Grant{N: 1, Parts: []core.Part{{Piece: p, Terms: core.Terms{Kind: task.KindFunc, Name: "f"}}}}
 	l.bodies.putHeader(bodyKey{from, p.Job}, []byte("header"))
 	l.bodies.put(bodyKey{from, p.Job}, p.Lo, make([][]byte, p.Len()))
-	l.granted(from, &g)
+	l.recordOrigins(from, &g)
 	return g
 }
 
@@ -61,7 +61,7 @@ func TestSweepForgets(t *testing.T) {
 	if got := l.core.HeldOf(kept); len(got) == 0 {
 		t.Fatal("the grant was not taken")
 	}
-	size := l.bodies.size
+	size := l.bodies.totalBytes
 
 	stale := kept // of the same job, so that the job as a whole is never idle
 	stale.Span = core.Span{Lo: 20, Hi: 30}
@@ -71,24 +71,24 @@ func TestSweepForgets(t *testing.T) {
 	gone.Span = core.Span{Lo: 10, Hi: 20}
 	l.grantTo("middle", gone)
 
-	l.sweep()
-	if l.bodies.size != size {
-		t.Errorf("after a sweep bodies take %d bytes, not %d", l.bodies.size, size)
+	l.sweepCaches()
+	if l.bodies.totalBytes != size {
+		t.Errorf("after a sweep bodies take %d bytes, not %d", l.bodies.totalBytes, size)
 	}
 	if _, ok := l.origins[gone.Job]; ok {
 		t.Errorf("origins of a job of which nothing is held: %v", l.origins[gone.Job])
 	}
-	if len(l.bodies.of) != 3 {
-		t.Errorf("%d headers after one sweep: they go at the second", len(l.bodies.of))
+	if len(l.bodies.byKey) != 3 {
+		t.Errorf("%d headers after one sweep: they go at the second", len(l.bodies.byKey))
 	}
-	l.sweep()
-	if len(l.bodies.of) != 1 {
-		t.Errorf("%d headers after two sweeps, not that of what is held", len(l.bodies.of))
+	l.sweepCaches()
+	if len(l.bodies.byKey) != 1 {
+		t.Errorf("%d headers after two sweeps, not that of what is held", len(l.bodies.byKey))
 	}
 	if _, data, missing, noHeader := l.bodies.get(bodyKey{"home", kept.Job}, kept.Span); len(data) != 10 || missing.Len() > 0 || noHeader {
 		t.Errorf("of what is held %d bodies are left, without a header: %v", len(data), noHeader)
 	}
-	if from := l.originOf(kept); from != "home" {
+	if from := l.grantorOf(kept); from != "home" {
 		t.Errorf("what is held comes from %q", from)
 	}
 }
@@ -97,15 +97,15 @@ func TestSweepForgets(t *testing.T) {
 func TestSweepEnds(t *testing.T) {
 	l, _ := sweptLoop(t)
 	l.grantTo("home", core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 10}, Attempt: core.Attempt{Incarnation: 1, N: 1}})
-	if !l.sweeping {
+	if !l.sweepScheduled {
 		t.Fatal("a grant asks for no sweep")
 	}
-	l.sweep()
-	if !l.sweeping {
+	l.sweepCaches()
+	if !l.sweepScheduled {
 		t.Error("no second sweep, though a header is left")
 	}
-	l.sweep()
-	if l.sweeping {
+	l.sweepCaches()
+	if l.sweepScheduled {
 		t.Error("a sweep is due, though nothing is left")
 	}
 }

@@ -21,7 +21,7 @@ type Codec[T any] interface {
 // MsgPack returns the codec for the first form, which encodes T as MessagePack by the rules of vmihailenco/msgpack.
 // Exported fields are keyed by name or by their msgpack tag. Types that implement EncodeMsgpack and DecodeMsgpack,
 // MarshalMsgpack, MarshalBinary or MarshalText are encoded with these methods. Decoding never panics and uses bounded
-// memory (budget.go), and its errors give the path at which the value does not fit T.
+// memory (limits.go), and its errors give the path at which the value does not fit T.
 //
 // Some values do not survive a round trip unchanged:
 //
@@ -38,7 +38,7 @@ func MsgPack[T any]() Codec[T] {
 	if err := Supported[T](); err != nil {
 		panic(err)
 	}
-	if c, ok := scalarCodec[T](); ok {
+	if c, ok := newFastCodec[T](); ok {
 		return c
 	}
 	return newCodec[T](firstForm, nil)
@@ -47,13 +47,13 @@ func MsgPack[T any]() Codec[T] {
 // Supported returns an error if MsgPack cannot encode T, for example because T contains a channel, a function, a
 // complex number, a struct with no exported fields, or an interface that a decoder cannot fill. The error gives the
 // path within T.
-func Supported[T any]() error { return firstForm.supports(reflect.TypeFor[T]()) }
+func Supported[T any]() error { return firstForm.checkSupported(reflect.TypeFor[T]()) }
 
 // ExactSupported returns an error if Exact can encode only empty values of T. That is the case if T is, or has an
 // exported part that is, a channel, a function, an address or an opaque standard library type.
-func ExactSupported[T any]() error { return exactForm.supports(reflect.TypeFor[T]()) }
+func ExactSupported[T any]() error { return exactForm.checkSupported(reflect.TypeFor[T]()) }
 
-func (f *dialect) supports(t reflect.Type) error {
+func (f *encodingForm) checkSupported(t reflect.Type) error {
 	err := f.planOf(t).err
 	if v, ok := err.(*ValueError); ok {
 		return &ValueError{Root: t.String(), Path: v.Path, What: v.What, Err: v.Err}
@@ -66,36 +66,36 @@ func (f *dialect) supports(t reflect.Type) error {
 func Exact[T any](types *Types) Codec[T] { return newCodec[T](exactForm, types) }
 
 type valueCodec[T any] struct {
-	form    *dialect
-	plan    *plan
-	types   *Types
-	sorted  bool
-	holders sync.Pool // of *holder[T]
+	form      *encodingForm
+	plan      *codecPlan
+	types     *Types
+	sortMaps  bool
+	statePool sync.Pool // of *holder[T]
 }
 
 // A holder stores a value while it is being encoded. The value must be addressable, or methods with pointer receivers
 // would not be found.
-type holder[T any] struct {
+type encodeState[T any] struct {
 	value T
 	enc   encoder
 }
 
-func newCodec[T any](form *dialect, types *Types) Codec[T] {
+func newCodec[T any](form *encodingForm, types *Types) Codec[T] {
 	c := &valueCodec[T]{form: form, plan: form.planOf(reflect.TypeFor[T]()), types: types}
-	c.holders.New = func() any { return new(holder[T]) }
+	c.statePool.New = func() any { return new(encodeState[T]) }
 	return c
 }
 
 func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
-	h := c.holders.Get().(*holder[T])
-	h.value, h.enc = v, encoder{b: b, start: len(b), form: c.form, types: c.types, sorted: c.sorted, wide: c.plan.loose && !c.form.exact}
+	h := c.statePool.Get().(*encodeState[T])
+	h.value, h.enc = v, encoder{buf: b, startOffset: len(b), form: c.form, types: c.types, sortMaps: c.sortMaps, keepIntWidth: c.plan.containsAny && !c.form.exact}
 	defer func() {
 		if p := recover(); p != nil {
 			out, err = b, &ValueError{What: fmt.Sprintf("an encoder panicked: %v", p)}
 			return // do not reuse the holder, which may be in any state
 		}
-		*h = holder[T]{}
-		c.holders.Put(h)
+		*h = encodeState[T]{}
+		c.statePool.Put(h)
 	}()
 	e := &h.enc
 	if err := c.plan.encode(e, reflect.ValueOf(&h.value).Elem()); err != nil {
@@ -104,17 +104,17 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	if err := e.checkSize(); err != nil {
 		return b, err
 	}
-	if n := len(e.b) - e.start; c.form.exact && e.memory > perByte*n+headroom {
-		return b, tooLarge("the value takes %d bytes of memory, which is too much for an encoding of %d bytes", e.memory, n)
+	if n := len(e.buf) - e.startOffset; c.form.exact && e.decodedMemory > maxMemoryPerByte*n+memoryHeadroom {
+		return b, tooLargeError("the value takes %d bytes of memory, which is too much for an encoding of %d bytes", e.decodedMemory, n)
 	}
-	return e.b, nil
+	return e.buf, nil
 }
 
 func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
 	if len(b) > MaxValue {
-		return v, tooLarge("%d bytes, more than %d", len(b), MaxValue)
+		return v, tooLargeError("%d bytes, more than %d", len(b), MaxValue)
 	}
-	d := decoder{b: b, left: perByte*len(b) + headroom, deeper: c.form.most - MaxDepth, types: c.types}
+	d := decoder{input: b, memoryBudget: maxMemoryPerByte*len(b) + memoryHeadroom, extraDepth: c.form.maxDepth - MaxDepth, types: c.types}
 	defer func() {
 		if p := recover(); p != nil {
 			v, err = *new(T), &ValueError{What: fmt.Sprintf("a decoder panicked: %v", p)}
@@ -124,7 +124,7 @@ func (c *valueCodec[T]) Decode(b []byte) (v T, err error) {
 	if err := c.plan.decode(&d, reflect.ValueOf(to).Elem()); err != nil {
 		return v, err
 	}
-	if err := d.end(); err != nil {
+	if err := d.checkEOF(); err != nil {
 		return v, err
 	}
 	return *to, nil
@@ -137,8 +137,8 @@ func Canonical[T any](c Codec[T]) Codec[T] {
 	if !ok {
 		return c
 	}
-	sorted := &valueCodec[T]{form: plain.form, plan: plain.plan, types: plain.types, sorted: true}
-	sorted.holders.New = plain.holders.New
+	sorted := &valueCodec[T]{form: plain.form, plan: plain.plan, types: plain.types, sortMaps: true}
+	sorted.statePool.New = plain.statePool.New
 	return sorted
 }
 
@@ -159,11 +159,11 @@ func sortEntries(b []byte, starts []int) {
 }
 
 // Guarded wraps a user-supplied codec so that its panics are returned as errors.
-func Guarded[T any](c Codec[T]) Codec[T] { return guarded[T]{c} }
+func Guarded[T any](c Codec[T]) Codec[T] { return panicSafeCodec[T]{c} }
 
-type guarded[T any] struct{ codec Codec[T] }
+type panicSafeCodec[T any] struct{ codec Codec[T] }
 
-func (c guarded[T]) Append(b []byte, v T) (out []byte, err error) {
+func (c panicSafeCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			out, err = b, &ValueError{What: fmt.Sprintf("an encoder panicked: %v", p)}
@@ -172,7 +172,7 @@ func (c guarded[T]) Append(b []byte, v T) (out []byte, err error) {
 	return c.codec.Append(b, v)
 }
 
-func (c guarded[T]) Decode(b []byte) (v T, err error) {
+func (c panicSafeCodec[T]) Decode(b []byte) (v T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			v, err = *new(T), &ValueError{What: fmt.Sprintf("a decoder panicked: %v", p)}

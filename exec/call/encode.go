@@ -41,124 +41,124 @@ import (
 // ErrStays is wrapped by the error for a value that is meaningful only in its own process.
 var ErrStays = errors.New("the value cannot be sent to another process")
 
-func stays(format string, args ...any) error {
+func unsendableError(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrStays}
 }
 
-// exactDepth is the maximum nesting of containers in the exact form. It exceeds MaxDepth because an interface takes up
+// maxExactDepth is the maximum nesting of containers in the exact form. It exceeds MaxDepth because an interface takes up
 // to two levels, where the first form takes one.
-const exactDepth = 4 * MaxDepth
+const maxExactDepth = 4 * MaxDepth
 
 // An encoder appends values to b. depth and memory mirror the counts that the decoder will make.
 type encoder struct {
-	b        []byte
-	start    int
-	depth    int
-	pointers int // depth of pointers in the first form, where they are not containers
-	memory   int
-	form     *dialect
-	types    *Types // types allowed in interfaces; exact form only
-	wide     bool   // integers keep the width of their type
-	sorted   bool   // the entries of maps are sorted; see Canonical
+	buf           []byte
+	startOffset   int
+	depth         int
+	pointerDepth  int // depth of pointers in the first form, where they are not containers
+	decodedMemory int
+	form          *encodingForm
+	types         *Types // types allowed in interfaces; exact form only
+	keepIntWidth  bool   // integers keep the width of their type
+	sortMaps      bool   // the entries of maps are sorted; see Canonical
 }
 
 func (e *encoder) checkSize() error {
-	if len(e.b)-e.start > MaxValue {
-		return tooLarge("more than %d bytes", MaxValue)
+	if len(e.buf)-e.startOffset > MaxValue {
+		return tooLargeError("more than %d bytes", MaxValue)
 	}
 	return nil
 }
 
-// enter begins an array of n elements or a map of n pairs. The caller must decrement depth after writing them.
-func (e *encoder) enter(k pack.Kind, n int) error {
-	if e.depth >= e.form.most {
-		return tooDeep(e.form.most)
+// enterContainer begins an array of n elements or a map of n pairs. The caller must decrement depth after writing them.
+func (e *encoder) enterContainer(k pack.Kind, n int) error {
+	if e.depth >= e.form.maxDepth {
+		return tooDeepError(e.form.maxDepth)
 	}
 	if n > math.MaxInt32/4 {
-		return tooLarge("%d elements", n)
+		return tooLargeError("%d elements", n)
 	}
 	e.depth++
-	e.b = pack.AppendHead(e.b, k, n)
+	e.buf = pack.AppendHead(e.buf, k, n)
 	return e.checkSize()
 }
 
-func (e *encoder) null() { e.b = pack.AppendNil(e.b) }
+func (e *encoder) writeNil() { e.buf = pack.AppendNil(e.buf) }
 
-func (e *encoder) text(s string) error {
-	e.b = pack.AppendString(e.b, s)
+func (e *encoder) writeString(s string) error {
+	e.buf = pack.AppendString(e.buf, s)
 	return e.checkSize()
 }
 
-func (e *encoder) bytes(b []byte) error {
-	e.b = pack.AppendBytes(e.b, b)
+func (e *encoder) writeBytes(b []byte) error {
+	e.buf = pack.AppendBytes(e.buf, b)
 	return e.checkSize()
 }
 
 func encodeBool(e *encoder, v reflect.Value) error {
-	e.b = pack.AppendBool(e.b, v.Bool())
+	e.buf = pack.AppendBool(e.buf, v.Bool())
 	return nil
 }
 
 func encodeInt(e *encoder, v reflect.Value) error {
-	if e.wide && v.Kind() != reflect.Int {
-		e.b = pack.AppendWide(e.b, pack.Int, int(v.Type().Size()), uint64(v.Int()))
+	if e.keepIntWidth && v.Kind() != reflect.Int {
+		e.buf = pack.AppendWide(e.buf, pack.Int, int(v.Type().Size()), uint64(v.Int()))
 	} else {
-		e.b = pack.AppendInt(e.b, v.Int())
+		e.buf = pack.AppendInt(e.buf, v.Int())
 	}
 	return nil
 }
 
 func encodeUint(e *encoder, v reflect.Value) error {
-	if e.wide && v.Kind() != reflect.Uint {
-		e.b = pack.AppendWide(e.b, pack.Uint, int(v.Type().Size()), v.Uint())
+	if e.keepIntWidth && v.Kind() != reflect.Uint {
+		e.buf = pack.AppendWide(e.buf, pack.Uint, int(v.Type().Size()), v.Uint())
 	} else {
-		e.b = pack.AppendUint(e.b, v.Uint())
+		e.buf = pack.AppendUint(e.buf, v.Uint())
 	}
 	return nil
 }
 
 func encodeFloat(e *encoder, v reflect.Value) error {
 	if v.Kind() == reflect.Float32 {
-		e.b = pack.AppendWide(e.b, pack.Float32, 4, uint64(math.Float32bits(float32(v.Float()))))
+		e.buf = pack.AppendWide(e.buf, pack.Float32, 4, uint64(math.Float32bits(float32(v.Float()))))
 	} else {
-		e.b = pack.AppendWide(e.b, pack.Float64, 8, math.Float64bits(v.Float()))
+		e.buf = pack.AppendWide(e.buf, pack.Float64, 8, math.Float64bits(v.Float()))
 	}
 	return nil
 }
 
 func encodeComplex(e *encoder, v reflect.Value) error {
 	c := v.Complex()
-	e.b = binary.BigEndian.AppendUint64(pack.AppendHead(e.b, pack.Bytes, 16), math.Float64bits(real(c)))
-	e.b = binary.BigEndian.AppendUint64(e.b, math.Float64bits(imag(c)))
+	e.buf = binary.BigEndian.AppendUint64(pack.AppendHead(e.buf, pack.Bytes, 16), math.Float64bits(real(c)))
+	e.buf = binary.BigEndian.AppendUint64(e.buf, math.Float64bits(imag(c)))
 	return nil
 }
 
-func encodeString(e *encoder, v reflect.Value) error { return e.text(v.String()) }
+func encodeString(e *encoder, v reflect.Value) error { return e.writeString(v.String()) }
 
 // encodeBytes is for slices and arrays of bytes.
-func encodeBytes(e *encoder, v reflect.Value) error { return e.bytes(v.Bytes()) }
+func encodeBytes(e *encoder, v reflect.Value) error { return e.writeBytes(v.Bytes()) }
 
 // encodeError writes the text of an error, in the first form.
 func encodeError(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
-		e.null()
+		e.writeNil()
 		return nil
 	}
-	return e.text(v.Interface().(error).Error())
+	return e.writeString(v.Interface().(error).Error())
 }
 
 // encodeTime writes a time as MessagePack's timestamp extension, in the first form.
 func encodeTime(e *encoder, v reflect.Value) error {
-	t := reachable(v).Addr().Interface().(*time.Time)
+	t := addressable(v).Addr().Interface().(*time.Time)
 	seconds, nanos := uint64(t.Unix()), uint64(t.Nanosecond())
 	switch both := nanos<<34 | seconds; {
 	case seconds>>34 != 0:
-		e.b = binary.BigEndian.AppendUint32(append(e.b, 0xc7, 12, 0xff), uint32(nanos))
-		e.b = binary.BigEndian.AppendUint64(e.b, seconds)
+		e.buf = binary.BigEndian.AppendUint32(append(e.buf, 0xc7, 12, 0xff), uint32(nanos))
+		e.buf = binary.BigEndian.AppendUint64(e.buf, seconds)
 	case both>>32 != 0:
-		e.b = binary.BigEndian.AppendUint64(append(e.b, 0xd7, 0xff), both)
+		e.buf = binary.BigEndian.AppendUint64(append(e.buf, 0xd7, 0xff), both)
 	default:
-		e.b = binary.BigEndian.AppendUint32(append(e.b, 0xd6, 0xff), uint32(both))
+		e.buf = binary.BigEndian.AppendUint32(append(e.buf, 0xd6, 0xff), uint32(both))
 	}
 	return nil
 }
@@ -166,17 +166,17 @@ func encodeTime(e *encoder, v reflect.Value) error {
 // encodeAny writes the value in an interface without its type, in the first form.
 func encodeAny(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
-		e.null()
+		e.writeNil()
 		return nil
 	}
-	return e.copied(v.Elem())
+	return e.writeDynamicValue(v.Elem())
 }
 
-// copied encodes a value taken from an interface. Such a value is not addressable, so structs and arrays are copied
+// writeDynamicValue encodes a value taken from an interface. Such a value is not addressable, so structs and arrays are copied
 // first.
-func (e *encoder) copied(v reflect.Value) error {
+func (e *encoder) writeDynamicValue(v reflect.Value) error {
 	if k := v.Kind(); k == reflect.Struct || k == reflect.Array {
-		v = reachable(v)
+		v = addressable(v)
 	}
 	return e.form.planOf(v.Type()).encode(e, v)
 }

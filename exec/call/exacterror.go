@@ -16,7 +16,7 @@ import (
 // error of a registered type (see Types) is sent whole. Any other error is sent as its text, plus the numbers of the
 // known errors that it matches. Known errors are sentinel variables, of which each process has its own copy.
 
-var knownErrors = []error{ // append only: the indices are part of the wire format
+var builtinSentinels = []error{ // append only: the indices are part of the wire format
 	io.EOF, io.ErrUnexpectedEOF, io.ErrClosedPipe, context.Canceled, context.DeadlineExceeded,
 	fs.ErrInvalid, fs.ErrPermission, fs.ErrExist, fs.ErrNotExist, fs.ErrClosed, os.ErrDeadlineExceeded, errors.ErrUnsupported,
 	ErrGone,
@@ -25,76 +25,76 @@ var knownErrors = []error{ // append only: the indices are part of the wire form
 // ErrGone is the error for a call with an argument that was stored on another node and is no longer available.
 var ErrGone = errors.New("the call's argument was stored on another node, which no longer has it")
 
-// A known is a sentinel error and the number that identifies it on the wire. knownErrors are numbered from 0, and the
-// program's errors from programErrors or programPointers.
-type known struct {
+// A known is a sentinel error and the number that identifies it on the wire. builtinSentinels are numbered from 0, and the
+// program's errors from firstProgramSentinel or firstPointerSentinel.
+type sentinelError struct {
 	number int
 	err    error
 }
 
 const (
-	programErrors   = 1 << 10
-	programPointers = 1 << 20
+	firstProgramSentinel = 1 << 10
+	firstPointerSentinel = 1 << 20
 )
 
-func numbered(from int, errs []error) (all []known) {
+func numberSentinels(from int, errs []error) (all []sentinelError) {
 	for i, err := range errs {
-		all = append(all, known{from + i, err})
+		all = append(all, sentinelError{from + i, err})
 	}
 	return all
 }
 
-// A farError stands in for an error from another process.
-type farError struct {
-	text string
-	is   []error
+// A remoteError stands in for an error from another process.
+type remoteError struct {
+	text    string
+	wrapped []error
 }
 
-func (e *farError) Error() string   { return e.text }
-func (e *farError) Unwrap() []error { return e.is }
+func (e *remoteError) Error() string   { return e.text }
+func (e *remoteError) Unwrap() []error { return e.wrapped }
 
 func encodeExactError(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
-		e.null()
+		e.writeNil()
 		return nil
 	}
 	err := v.Interface().(error)
-	is := e.types.errorsIn(err)
+	is := e.types.matchingSentinels(err)
 	if len(is) == 1 && is[0] < 0 {
-		e.b = pack.AppendHead(e.b, pack.Map, 1)
-		return cmp.Or(e.text(err.Error()), e.number(-1-is[0]))
+		e.buf = pack.AppendHead(e.buf, pack.Map, 1)
+		return cmp.Or(e.writeString(err.Error()), e.writeInt(-1-is[0]))
 	}
 	if c := v.Elem(); e.types.nameOf(c.Type()) != "" {
 		before := *e
-		if e.typed(c) == nil {
+		if e.writeTypedValue(c) == nil {
 			return nil
 		}
 		*e = before // the error cannot be sent whole, so fall back to its text
 	}
 	if len(is) == 0 {
-		return e.text(err.Error())
+		return e.writeString(err.Error())
 	}
-	e.b = pack.AppendHead(e.b, pack.Map, 1)
-	if err := e.text(err.Error()); err != nil {
+	e.buf = pack.AppendHead(e.buf, pack.Map, 1)
+	if err := e.writeString(err.Error()); err != nil {
 		return err
 	}
-	e.b = pack.AppendHead(e.b, pack.Array, len(is))
+	e.buf = pack.AppendHead(e.buf, pack.Array, len(is))
 	for _, i := range is {
-		_ = e.number(i)
+		_ = e.writeInt(i)
 	}
 	return nil
 }
 
-func (e *encoder) number(n int) error {
-	e.b = pack.AppendInt(e.b, int64(n))
+func (e *encoder) writeInt(n int) error {
+	e.buf = pack.AppendInt(e.buf, int64(n))
 	return nil
 }
 
-// errorsIn returns the numbers of the known errors that err matches. If err is itself known error n, it returns only
+// matchingSentinels returns the numbers of the known errors that err matches. If err is itself known error n, it returns only
 // -1-n.
-func (s *Types) errorsIn(err error) (is []int) {
-	for _, k := range s.known {
-		if k.number >= programPointers {
+func (s *Types) matchingSentinels(err error) (is []int) {
+	for _, k := range s.sentinels {
+		if k.number >= firstPointerSentinel {
 			continue // sent by value, for compatibility with earlier releases
 		}
 		if reflect.TypeOf(err).Comparable() && err == k.err {
@@ -108,74 +108,74 @@ func (s *Types) errorsIn(err error) (is []int) {
 }
 
 func decodeExactError(d *decoder, v reflect.Value) error {
-	h, err := d.head()
+	h, err := d.peekHeader()
 	if err != nil {
 		return err
 	}
 	switch h.Kind {
 	case pack.Array:
-		x, err := d.typed()
+		x, err := d.readTypedValue()
 		if err != nil {
 			return err
 		}
 		if !x.Type().Implements(errorType) {
-			return wrongType("a %s where an error is needed", x.Type())
+			return wrongTypeError("a %s where an error is needed", x.Type())
 		}
 		v.Set(x)
 		return nil
 	case pack.Map:
-		return d.knownError(v)
+		return d.readKnownError(v)
 	}
 	return decodeError(d, v)
 }
 
-// knownError decodes either a single known error, or a text together with the known errors that it matches.
-func (d *decoder) knownError(v reflect.Value) error {
-	n, _, err := d.enter(pack.Map)
+// readKnownError decodes either a single known error, or a text together with the known errors that it matches.
+func (d *decoder) readKnownError(v reflect.Value) error {
+	n, _, err := d.enterContainer(pack.Map)
 	if err == nil && n != 2 {
-		err = wrongType("%d elements where the text of an error is needed", n)
+		err = wrongTypeError("%d elements where the text of an error is needed", n)
 	}
 	if err != nil {
 		return err
 	}
-	text, err := d.octets("the text of an error")
+	text, err := d.readStringOrBytes("the text of an error")
 	if err != nil {
 		return err
 	}
-	if h, err := d.head(); err != nil || h.Kind != pack.Array {
+	if h, err := d.peekHeader(); err != nil || h.Kind != pack.Array {
 		d.depth--
-		known, err := d.known()
+		known, err := d.readSentinel()
 		if err == nil {
 			v.Set(reflect.ValueOf(known))
 		}
 		return err
 	}
-	n, _, err = d.enter(pack.Array)
+	n, _, err = d.enterContainer(pack.Array)
 	if err != nil {
 		return err
 	}
-	far := &farError{text: string(text)}
+	far := &remoteError{text: string(text)}
 	for range n {
-		known, err := d.known()
+		known, err := d.readSentinel()
 		if err != nil {
 			return err
 		}
-		far.is = append(far.is, known)
+		far.wrapped = append(far.wrapped, known)
 	}
 	d.depth -= 2
 	v.Set(reflect.ValueOf(far))
 	return nil
 }
 
-func (d *decoder) known() (error, error) {
-	n, err := d.integer()
+func (d *decoder) readSentinel() (error, error) {
+	n, err := d.readInteger()
 	if err != nil {
 		return nil, err
 	}
-	for _, k := range d.types.known {
+	for _, k := range d.types.sentinels {
 		if uint64(k.number) == n.bits {
 			return k.err, nil
 		}
 	}
-	return nil, wrongType("the error value is not registered in this program")
+	return nil, wrongTypeError("the error value is not registered in this program")
 }

@@ -13,12 +13,12 @@ func TestLocalTimeKeepsItsRules(t *testing.T) {
 	if err != nil {
 		t.Skip("no time zones here: ", err)
 	}
-	here, zone := time.Local, localZone
-	defer func() { time.Local, localZone = here, zone }()
+	here, zone := time.Local, localZoneName
+	defer func() { time.Local, localZoneName = here, zone }()
 	if time.Local, err = time.LoadLocationFromTZData("Local", rules); err != nil {
 		t.Fatal(err)
 	}
-	localZone = func() string { return "Europe/Berlin" }
+	localZoneName = func() string { return "Europe/Berlin" }
 	sent := time.Date(2026, 1, 15, 12, 0, 0, 0, time.Local)
 
 	c := Exact[time.Time](TypesOf([]reflect.Type{timeType}, nil))
@@ -26,7 +26,7 @@ func TestLocalTimeKeepsItsRules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	time.Local, localZone = time.UTC, func() string { return "Etc/UTC" }
+	time.Local, localZoneName = time.UTC, func() string { return "Etc/UTC" }
 	got, err := c.Decode(b)
 	if err != nil || !got.Equal(sent) || !got.AddDate(0, 6, 0).Equal(sent.AddDate(0, 6, 0)) {
 		t.Errorf("sent %v, got %v (%v); half a year later %v, %v", sent, got, err, sent.AddDate(0, 6, 0), got.AddDate(0, 6, 0))

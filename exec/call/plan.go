@@ -10,24 +10,24 @@ import (
 )
 
 // A dialect is one of the two encodings of values: the first form (MsgPack) or the exact form (Exact).
-type dialect struct {
-	exact bool
-	most  int      // maximum nesting of containers
-	plans sync.Map // reflect.Type to *plan
+type encodingForm struct {
+	exact    bool
+	maxDepth int      // maximum nesting of containers
+	plans    sync.Map // reflect.Type to *plan
 }
 
 var (
-	firstForm = &dialect{most: MaxDepth}
-	exactForm = &dialect{most: exactDepth, exact: true}
+	firstForm = &encodingForm{maxDepth: MaxDepth}
+	exactForm = &encodingForm{maxDepth: maxExactDepth, exact: true}
 )
 
 // A plan holds the functions that encode and decode one type in one dialect. It is built once and is then read-only.
-type plan struct {
+type codecPlan struct {
 	encode func(e *encoder, v reflect.Value) error // structs and arrays are addressable
 	decode func(d *decoder, v reflect.Value) error // v is zero and addressable
 
-	null  bool // some value of the type is encoded as nil
-	loose bool // first form: the type contains an any, where only its width records an integer's type
+	mayEncodeAsNil bool // some value of the type is encoded as nil
+	containsAny    bool // first form: the type contains an any, where only its width records an integer's type
 	// err explains why only empty values of the type can be sent, or is nil. In the first form such a value may still
 	// be inside an any, which is decoded without its type.
 	err error
@@ -35,35 +35,35 @@ type plan struct {
 
 // A compiler builds the plans for a type and all its parts. Plans of recursive types refer to each other before they
 // are complete, so only the outermost plan has correct loose and err fields, and only that plan is cached.
-type compiler struct {
-	*dialect
-	made map[reflect.Type]*plan
+type planCompiler struct {
+	*encodingForm
+	planByType map[reflect.Type]*codecPlan
 }
 
-func (f *dialect) planOf(t reflect.Type) *plan {
+func (f *encodingForm) planOf(t reflect.Type) *codecPlan {
 	if p, ok := f.plans.Load(t); ok {
-		return p.(*plan)
+		return p.(*codecPlan)
 	}
-	m := compiler{f, make(map[reflect.Type]*plan)}
-	p, _ := f.plans.LoadOrStore(t, m.plan(t))
-	return p.(*plan)
+	m := planCompiler{f, make(map[reflect.Type]*codecPlan)}
+	p, _ := f.plans.LoadOrStore(t, m.compile(t))
+	return p.(*codecPlan)
 }
 
-func (m *compiler) plan(t reflect.Type) *plan {
-	if p := m.made[t]; p != nil {
+func (m *planCompiler) compile(t reflect.Type) *codecPlan {
+	if p := m.planByType[t]; p != nil {
 		return p
 	}
-	p := new(plan)
-	m.made[t] = p
-	m.fill(p, t)
+	p := new(codecPlan)
+	m.planByType[t] = p
+	m.fillPlan(p, t)
 	return p
 }
 
-// inside returns the plan for t, a part of p's type at the path step, and merges its loose and err fields into p.
-func (m *compiler) inside(p *plan, t reflect.Type, step string) *plan {
-	q := m.plan(t)
-	p.loose = p.loose || q.loose
-	p.err = cmp.Or(p.err, under(step, q.err))
+// compilePart returns the plan for t, a part of p's type at the path step, and merges its loose and err fields into p.
+func (m *planCompiler) compilePart(p *codecPlan, t reflect.Type, step string) *codecPlan {
+	q := m.compile(t)
+	p.containsAny = p.containsAny || q.containsAny
+	p.err = cmp.Or(p.err, prependPath(step, q.err))
 	return q
 }
 
@@ -72,7 +72,7 @@ var (
 	errorType = reflect.TypeFor[error]()
 )
 
-func (m *compiler) fill(p *plan, t reflect.Type) {
+func (m *planCompiler) fillPlan(p *codecPlan, t reflect.Type) {
 	if t == timeType {
 		p.encode, p.decode = encodeTime, decodeTime
 		if m.exact {
@@ -80,7 +80,7 @@ func (m *compiler) fill(p *plan, t reflect.Type) {
 		}
 		return
 	}
-	if m.ownWay(p, t) {
+	if m.tryCompileMarshaler(p, t) {
 		return
 	}
 	switch t.Kind() {
@@ -95,35 +95,35 @@ func (m *compiler) fill(p *plan, t reflect.Type) {
 	case reflect.String:
 		p.encode, p.decode = encodeString, decodeString
 	case reflect.Pointer:
-		m.pointer(p, t)
+		m.compilePointer(p, t)
 	case reflect.Slice, reflect.Array:
-		m.list(p, t)
+		m.compileSliceOrArray(p, t)
 	case reflect.Map:
-		m.mapping(p, t)
+		m.compileMap(p, t)
 	case reflect.Struct:
-		if m.exact && closedBox(t) {
-			m.closed(p, t)
+		if m.exact && isSealedStruct(t) {
+			m.compileZeroOnly(p, t)
 			return
 		}
-		m.structure(p, t)
+		m.compileStruct(p, t)
 	case reflect.Interface:
-		m.dynamic(p, t)
+		m.compileInterface(p, t)
 	case reflect.Complex64, reflect.Complex128:
-		if m.closed(p, t); m.exact {
+		if m.compileZeroOnly(p, t); m.exact {
 			p.encode, p.decode, p.err = encodeComplex, decodeComplex, nil
 		}
 	default: // a channel, a function, an address
-		m.closed(p, t)
+		m.compileZeroOnly(p, t)
 	}
 }
 
-// closed fills in the plan of a type that the exact form can send only as its zero value, and the first form not at
+// compileZeroOnly fills in the plan of a type that the exact form can send only as its zero value, and the first form not at
 // all.
-func (m *compiler) closed(p *plan, t reflect.Type) {
-	p.null = true
-	p.err = wrongType("a %s (%s) cannot be sent to another node", t.Kind(), t)
+func (m *planCompiler) compileZeroOnly(p *codecPlan, t reflect.Type) {
+	p.mayEncodeAsNil = true
+	p.err = wrongTypeError("a %s (%s) cannot be sent to another node", t.Kind(), t)
 	if t.Kind() == reflect.Struct {
-		p.err = wrongType("%s is a standard library type without exported fields, so it cannot be sent to another node", t)
+		p.err = wrongTypeError("%s is a standard library type without exported fields, so it cannot be sent to another node", t)
 	}
 	exact := m.exact
 	p.encode = func(e *encoder, v reflect.Value) error {
@@ -131,21 +131,21 @@ func (m *compiler) closed(p *plan, t reflect.Type) {
 			return p.err
 		}
 		if !v.IsZero() {
-			return stays("a %s cannot be sent to another process", t)
+			return unsendableError("a %s cannot be sent to another process", t)
 		}
-		e.null()
+		e.writeNil()
 		return nil
 	}
 	p.decode = func(d *decoder, _ reflect.Value) error {
-		if !d.null() {
-			return wrongType("got a value for %s, which can only be sent as nil or zero", t)
+		if !d.consumeNil() {
+			return wrongTypeError("got a value for %s, which can only be sent as nil or zero", t)
 		}
 		return nil
 	}
 }
 
-func (m *compiler) dynamic(p *plan, t reflect.Type) {
-	p.null = true
+func (m *planCompiler) compileInterface(p *codecPlan, t reflect.Type) {
+	p.mayEncodeAsNil = true
 	switch {
 	case m.exact && t == errorType:
 		p.encode, p.decode = encodeExactError, decodeExactError
@@ -154,39 +154,39 @@ func (m *compiler) dynamic(p *plan, t reflect.Type) {
 	case t == errorType:
 		p.encode, p.decode = encodeError, decodeError
 	default:
-		p.encode, p.decode, p.loose = encodeAny, decodeAny, true
+		p.encode, p.decode, p.containsAny = encodeAny, decodeAny, true
 		if t.NumMethod() > 0 {
-			p.err = wrongType("the interface %s cannot be sent to another node; use any, and list its concrete types with Types", t)
+			p.err = wrongTypeError("the interface %s cannot be sent to another node; use any, and list its concrete types with Types", t)
 		}
 	}
 }
 
-// pointer fills in the plan of a pointer type, which is encoded as nil or as its element. The exact form writes
+// compilePointer fills in the plan of a pointer type, which is encoded as nil or as its element. The exact form writes
 // [element] if the element can itself be nil.
-func (m *compiler) pointer(p *plan, t reflect.Type) {
-	p.null = true
+func (m *planCompiler) compilePointer(p *codecPlan, t reflect.Type) {
+	p.mayEncodeAsNil = true
 	for e, n := t.Elem(), 0; e.Kind() == reflect.Pointer; e, n = e.Elem(), n+1 {
 		if n == MaxDepth {
-			p.err = wrongType("%s is an endlessly recursive pointer type", t)
+			p.err = wrongTypeError("%s is an endlessly recursive pointer type", t)
 			break
 		}
 	}
-	exact, elem, size := m.exact, m.inside(p, t.Elem(), ""), int(t.Elem().Size())
+	exact, elem, size := m.exact, m.compilePart(p, t.Elem(), ""), int(t.Elem().Size())
 	p.encode = func(e *encoder, v reflect.Value) error {
 		if v.IsNil() {
-			e.null()
+			e.writeNil()
 			return nil
 		}
-		e.memory += size
-		depth := &e.pointers // a cycle may consist of pointers alone
+		e.decodedMemory += size
+		depth := &e.pointerDepth // a cycle may consist of pointers alone
 		if exact {
 			depth = &e.depth
 		}
-		if *depth >= exactDepth {
-			return tooDeep(exactDepth)
+		if *depth >= maxExactDepth {
+			return tooDeepError(maxExactDepth)
 		}
-		if exact && elem.null {
-			e.b = pack.AppendHead(e.b, pack.Array, 1)
+		if exact && elem.mayEncodeAsNil {
+			e.buf = pack.AppendHead(e.buf, pack.Array, 1)
 		}
 		*depth++
 		err := elem.encode(e, v.Elem())
@@ -194,10 +194,10 @@ func (m *compiler) pointer(p *plan, t reflect.Type) {
 		return err
 	}
 	p.decode = func(d *decoder, v reflect.Value) error {
-		if d.null() {
+		if d.consumeNil() {
 			return nil
 		}
-		if err := d.charge(1, size); err != nil {
+		if err := d.chargeMemory(1, size); err != nil {
 			return err
 		}
 		to := reflect.New(t.Elem())
@@ -205,12 +205,12 @@ func (m *compiler) pointer(p *plan, t reflect.Type) {
 		if !exact {
 			return elem.decode(d, to.Elem())
 		}
-		if elem.null {
-			if err := d.exactly(1); err != nil {
+		if elem.mayEncodeAsNil {
+			if err := d.enterArrayOfLen(1); err != nil {
 				return err
 			}
-		} else if d.depth++; d.depth > exactDepth {
-			return tooDeep(exactDepth)
+		} else if d.depth++; d.depth > maxExactDepth {
+			return tooDeepError(maxExactDepth)
 		}
 		err := elem.decode(d, to.Elem())
 		d.depth--
@@ -218,77 +218,77 @@ func (m *compiler) pointer(p *plan, t reflect.Type) {
 	}
 }
 
-// list fills in the plan of a slice or array type.
-func (m *compiler) list(p *plan, t reflect.Type) {
+// compileSliceOrArray fills in the plan of a slice or array type.
+func (m *planCompiler) compileSliceOrArray(p *codecPlan, t reflect.Type) {
 	slice, least := t.Kind() == reflect.Slice, 0
-	if p.null = slice; m.exact && !slice {
+	if p.mayEncodeAsNil = slice; m.exact && !slice {
 		least = t.Len()
 	}
-	if t.Elem().Kind() == reflect.Uint8 && (!m.exact || exactWay(t.Elem()) == nil) {
+	if t.Elem().Kind() == reflect.Uint8 && (!m.exact || exactFormMarshaler(t.Elem()) == nil) {
 		if p.encode, p.decode = encodeBytes, decodeByteArray; slice {
 			p.decode = decodeBytes
 		}
 		return
 	}
-	elem, size := m.inside(p, t.Elem(), "[…]"), int(t.Elem().Size())
+	elem, size := m.compilePart(p, t.Elem(), "[…]"), int(t.Elem().Size())
 	p.encode = func(e *encoder, v reflect.Value) error {
 		if slice && v.IsNil() {
-			e.null()
+			e.writeNil()
 			return nil
 		}
 		n := v.Len()
 		if slice {
-			e.memory += n * size
+			e.decodedMemory += n * size
 		}
-		if err := e.enter(pack.Array, n); err != nil {
+		if err := e.enterContainer(pack.Array, n); err != nil {
 			return err
 		}
 		for i := range n {
 			if err := elem.encode(e, v.Index(i)); err != nil {
-				return under(stepTo(i), err)
+				return prependPath(indexPath(i), err)
 			}
 		}
 		e.depth--
 		return e.checkSize()
 	}
 	if slice {
-		p.decode = decodeSlice(t, elem)
+		p.decode = sliceDecoder(t, elem)
 	} else {
-		p.decode = decodeArray(t, elem, least)
+		p.decode = arrayDecoder(t, elem, least)
 	}
 }
 
-func (m *compiler) mapping(p *plan, t reflect.Type) {
-	p.null = true
+func (m *planCompiler) compileMap(p *codecPlan, t reflect.Type) {
+	p.mayEncodeAsNil = true
 	kt, et := t.Key(), t.Elem()
-	key, elem, size := m.inside(p, kt, "[key]"), m.inside(p, et, "[…]"), int(kt.Size()+et.Size()+1)
+	key, elem, size := m.compilePart(p, kt, "[key]"), m.compilePart(p, et, "[…]"), int(kt.Size()+et.Size()+1)
 	p.encode = func(e *encoder, v reflect.Value) error {
 		if v.IsNil() {
-			e.null()
+			e.writeNil()
 			return nil
 		}
-		e.memory += mapSize + v.Len()*size
-		if err := e.enter(pack.Map, v.Len()); err != nil {
+		e.decodedMemory += emptyMapBytes + v.Len()*size
+		if err := e.enterContainer(pack.Map, v.Len()); err != nil {
 			return err
 		}
 		k, x := reflect.New(kt).Elem(), reflect.New(et).Elem()
 		var starts []int // of the entries in e.b, if they are to be sorted
 		for at := v.MapRange(); at.Next(); {
-			if e.sorted && v.Len() > 1 {
-				starts = append(starts, len(e.b))
+			if e.sortMaps && v.Len() > 1 {
+				starts = append(starts, len(e.buf))
 			}
 			k.SetIterKey(at)
 			x.SetIterValue(at)
 			if err := key.encode(e, k); err != nil {
-				return under("[key]", err)
+				return prependPath("[key]", err)
 			}
 			if err := elem.encode(e, x); err != nil {
-				return under(keyStep(k), err)
+				return prependPath(mapKeyPath(k), err)
 			}
 		}
-		sortEntries(e.b, starts)
+		sortEntries(e.buf, starts)
 		e.depth--
 		return e.checkSize()
 	}
-	p.decode = decodeMap(t, key, elem)
+	p.decode = mapDecoder(t, key, elem)
 }

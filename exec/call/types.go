@@ -22,25 +22,25 @@ import (
 // Slices, arrays, maps and pointers of these types are allowed too. A value of any other type cannot be sent, because
 // Go cannot look up a type by name.
 type Types struct {
-	names  map[reflect.Type]string
-	byName map[string]reflect.Type // nil if two types share the name
-	known  []known                 // sentinel errors that keep their identity when sent
+	names     map[reflect.Type]string
+	byName    map[string]reflect.Type // nil if two types share the name
+	sentinels []sentinelError         // sentinel errors that keep their identity when sent
 
-	cache sync.Map // reflect.Type to its name; "" if it has none
+	nameCache sync.Map // reflect.Type to its name; "" if it has none
 }
 
 // TypesOf returns the set that contains types and all their parts. known lists sentinel errors, which are recognised by
 // identity rather than by text. pointers lists further sentinel errors that have a registered type.
 func TypesOf(types []reflect.Type, known []error, pointers ...error) *Types {
 	s := &Types{names: make(map[reflect.Type]string), byName: make(map[string]reflect.Type)}
-	s.known = slices.Concat(numbered(0, knownErrors), numbered(programErrors, known), numbered(programPointers, pointers))
-	for _, t := range append(usual[:len(usual):len(usual)], types...) {
+	s.sentinels = slices.Concat(numberSentinels(0, builtinSentinels), numberSentinels(firstProgramSentinel, known), numberSentinels(firstPointerSentinel, pointers))
+	for _, t := range append(builtinTypes[:len(builtinTypes):len(builtinTypes)], types...) {
 		s.add(t)
 	}
 	return s
 }
 
-var usual = []reflect.Type{
+var builtinTypes = []reflect.Type{
 	reflect.TypeFor[bool](), reflect.TypeFor[string](), reflect.TypeFor[any](), reflect.TypeFor[error](),
 	reflect.TypeFor[int](), reflect.TypeFor[int8](), reflect.TypeFor[int16](), reflect.TypeFor[int32](), reflect.TypeFor[int64](),
 	reflect.TypeFor[uint](), reflect.TypeFor[uint8](), reflect.TypeFor[uint16](), reflect.TypeFor[uint32](), reflect.TypeFor[uint64](),
@@ -72,11 +72,11 @@ func (s *Types) add(t reflect.Type) {
 		s.add(t.Key())
 		s.add(t.Elem())
 	case reflect.Struct:
-		if t == timeType || closedBox(t) {
+		if t == timeType || isSealedStruct(t) {
 			return
 		}
 		for i := range t.NumField() {
-			if f := t.Field(i); travels(&f) {
+			if f := t.Field(i); isEncodedField(&f) {
 				s.add(f.Type)
 			}
 		}
@@ -85,38 +85,38 @@ func (s *Types) add(t reflect.Type) {
 
 // nameOf returns the name by which a peer can look up t, or "" if it cannot.
 func (s *Types) nameOf(t reflect.Type) string {
-	if name, ok := s.cache.Load(t); ok {
+	if name, ok := s.nameCache.Load(t); ok {
 		return name.(string)
 	}
-	name := s.describe(t)
-	if name != "" && s.find(name, 0) != t {
+	name := s.composeName(t)
+	if name != "" && s.lookup(name, 0) != t {
 		name = ""
 	}
-	s.cache.Store(t, name)
+	s.nameCache.Store(t, name)
 	return name
 }
 
-func (s *Types) describe(t reflect.Type) string {
+func (s *Types) composeName(t reflect.Type) string {
 	if t.Name() == "" {
 		switch t.Kind() {
 		case reflect.Pointer:
-			return about("*", s.describe(t.Elem()))
+			return prefixTypeName("*", s.composeName(t.Elem()))
 		case reflect.Slice:
-			return about("[]", s.describe(t.Elem()))
+			return prefixTypeName("[]", s.composeName(t.Elem()))
 		case reflect.Array:
-			return about(fmt.Sprintf("[%d]", t.Len()), s.describe(t.Elem()))
+			return prefixTypeName(fmt.Sprintf("[%d]", t.Len()), s.composeName(t.Elem()))
 		case reflect.Map:
-			key := s.describe(t.Key())
+			key := s.composeName(t.Key())
 			if key == "" {
 				return ""
 			}
-			return about(fmt.Sprintf("map%d:%s", len(key), key), s.describe(t.Elem()))
+			return prefixTypeName(fmt.Sprintf("map%d:%s", len(key), key), s.composeName(t.Elem()))
 		}
 	}
 	return s.names[t]
 }
 
-func about(what, elem string) string {
+func prefixTypeName(what, elem string) string {
 	if elem == "" {
 		return ""
 	}
@@ -124,16 +124,16 @@ func about(what, elem string) string {
 }
 
 const (
-	maxNested   = 8       // limits composite types in a name, since Go never frees a type built from a peer's input
-	maxArrayLen = 1 << 12 // likewise
+	maxTypeNesting = 8       // limits composite types in a name, since Go never frees a type built from a peer's input
+	maxArrayLen    = 1 << 12 // likewise
 )
 
-// find returns the type of a name, or nil.
-func (s *Types) find(name string, nested int) reflect.Type {
-	if t := s.byName[name]; t != nil || nested == maxNested {
+// lookup returns the type of a name, or nil.
+func (s *Types) lookup(name string, nested int) reflect.Type {
+	if t := s.byName[name]; t != nil || nested == maxTypeNesting {
 		return t
 	}
-	elem := func(name string) reflect.Type { return s.find(name, nested+1) }
+	elem := func(name string) reflect.Type { return s.lookup(name, nested+1) }
 	if rest, ok := strings.CutPrefix(name, "*"); ok {
 		if t := elem(rest); t != nil {
 			return reflect.PointerTo(t)
@@ -162,68 +162,68 @@ func (s *Types) find(name string, nested int) reflect.Type {
 // encodeInterface writes the most common types directly, and all other types together with their names.
 func encodeInterface(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
-		e.null()
+		e.writeNil()
 		return nil
 	}
 	switch x := v.Elem().Interface().(type) {
 	case bool:
 		return encodeBool(e, v.Elem())
 	case int:
-		e.b = pack.AppendInt(e.b, int64(x))
+		e.buf = pack.AppendInt(e.buf, int64(x))
 		return nil
 	case float64:
 		return encodeFloat(e, v.Elem())
 	case string:
-		return e.text(x)
+		return e.writeString(x)
 	case map[string]any:
 		if x != nil {
-			e.memory += anySize
-			return e.copied(v.Elem())
+			e.decodedMemory += anySize
+			return e.writeDynamicValue(v.Elem())
 		}
 	}
-	return e.typed(v.Elem())
+	return e.writeTypedValue(v.Elem())
 }
 
-// typed writes a value with the name of its type.
-func (e *encoder) typed(v reflect.Value) error {
+// writeTypedValue writes a value with the name of its type.
+func (e *encoder) writeTypedValue(v reflect.Value) error {
 	name := e.types.nameOf(v.Type())
 	if name == "" {
-		return stays("an interface holds a %s, which is not listed in the function's Types option", v.Type())
+		return unsendableError("an interface holds a %s, which is not listed in the function's Types option", v.Type())
 	}
-	if err := e.enter(pack.Array, 2); err != nil {
+	if err := e.enterContainer(pack.Array, 2); err != nil {
 		return err
 	}
-	e.memory += int(v.Type().Size())
-	if err := e.text(name); err != nil {
+	e.decodedMemory += int(v.Type().Size())
+	if err := e.writeString(name); err != nil {
 		return err
 	}
-	err := e.copied(v)
+	err := e.writeDynamicValue(v)
 	e.depth--
 	return err
 }
 
 func decodeInterface(d *decoder, v reflect.Value) error {
-	x, err := d.exactAny()
+	x, err := d.readExactAny()
 	if err != nil || !x.IsValid() {
 		return err
 	}
 	if !x.Type().AssignableTo(v.Type()) {
-		return wrongType("a %s where a %s is needed", x.Type(), v.Type())
+		return wrongTypeError("a %s where a %s is needed", x.Type(), v.Type())
 	}
 	v.Set(x)
 	return nil
 }
 
-// exactAny decodes the output of encodeInterface. It returns the zero Value for nil.
-func (d *decoder) exactAny() (v reflect.Value, err error) {
-	h, err := d.head()
+// readExactAny decodes the output of encodeInterface. It returns the zero Value for nil.
+func (d *decoder) readExactAny() (v reflect.Value, err error) {
+	h, err := d.peekHeader()
 	if err != nil {
 		return v, err
 	}
 	t := reflect.TypeFor[int]()
 	switch h.Kind {
 	case pack.Nil:
-		d.at += h.N
+		d.offset += h.N
 		return v, nil
 	case pack.Bool:
 		t = reflect.TypeFor[bool]()
@@ -234,32 +234,32 @@ func (d *decoder) exactAny() (v reflect.Value, err error) {
 	case pack.Map:
 		t = reflect.TypeFor[map[string]any]()
 	case pack.Array:
-		return d.typed()
+		return d.readTypedValue()
 	}
-	return d.valueOf(t)
+	return d.readValueOfType(t)
 }
 
-func (d *decoder) valueOf(t reflect.Type) (reflect.Value, error) {
-	if err := d.charge(1, int(t.Size())); err != nil {
+func (d *decoder) readValueOfType(t reflect.Type) (reflect.Value, error) {
+	if err := d.chargeMemory(1, int(t.Size())); err != nil {
 		return reflect.Value{}, err
 	}
 	to := reflect.New(t).Elem()
 	return to, exactForm.planOf(t).decode(d, to)
 }
 
-func (d *decoder) typed() (v reflect.Value, err error) {
-	if err := d.exactly(2); err != nil {
+func (d *decoder) readTypedValue() (v reflect.Value, err error) {
+	if err := d.enterArrayOfLen(2); err != nil {
 		return v, err
 	}
-	name, err := d.octets("the name of a type")
+	name, err := d.readStringOrBytes("the name of a type")
 	if err != nil {
 		return v, err
 	}
-	t := d.types.find(string(name), 0)
+	t := d.types.lookup(string(name), 0)
 	if t == nil {
-		return v, wrongType("the type %s is not registered in this program", quoted(string(name)))
+		return v, wrongTypeError("the type %s is not registered in this program", stringKeyPath(string(name)))
 	}
-	v, err = d.valueOf(t)
+	v, err = d.readValueOfType(t)
 	d.depth--
 	return v, err
 }

@@ -6,7 +6,7 @@ import "runtime"
 
 // Current returns a nonzero value that is unique to the calling goroutine among all live goroutines. It is safe for
 // concurrent use.
-func Current() uintptr { return numbered() }
+func Current() uintptr { return idFromStackTrace() }
 
 // Stack returns about how many bytes of its stack the calling goroutine uses, or 0 if it is a few megabytes at most. It
 // is safe for concurrent use.
@@ -21,4 +21,4 @@ func Stack() uintptr {
 
 // Locked reports whether the calling goroutine is locked to its thread, by runtime.LockOSThread or by a call from C. It is
 // safe for concurrent use.
-func Locked() bool { return saysLocked() }
+func Locked() bool { return lockedFromStackTrace() }

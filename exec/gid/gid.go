@@ -27,17 +27,17 @@ import (
 	"strconv"
 )
 
-// saysLocked reports whether the goroutine is locked to its thread, judging by its stack trace, which then begins with
+// lockedFromStackTrace reports whether the goroutine is locked to its thread, judging by its stack trace, which then begins with
 // "goroutine 18 [running, locked to thread]:".
-func saysLocked() bool {
+func lockedFromStackTrace() bool {
 	var head [128]byte
 	line, _, _ := bytes.Cut(head[:runtime.Stack(head[:], false)], []byte("\n"))
 	return bytes.Contains(line, []byte(", locked to thread"))
 }
 
-// numbered returns the goroutine's number, which its stack trace begins with:
+// idFromStackTrace returns the goroutine's number, which its stack trace begins with:
 // "goroutine 18 [running]:".
-func numbered() uintptr {
+func idFromStackTrace() uintptr {
 	var head [64]byte // "goroutine " and a number of at most 20 digits
 	rest, ok := bytes.CutPrefix(head[:runtime.Stack(head[:], false)], []byte("goroutine "))
 	number, _, more := bytes.Cut(rest, []byte(" "))

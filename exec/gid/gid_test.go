@@ -15,7 +15,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(steady.Tests(m)) }
 // TestGoroutinesThatLiveDiffer: concurrent goroutines have different identities, and each keeps its own while
 // its stack grows and moves and while it changes threads. The portable implementation passes the same test.
 func TestGoroutinesThatLiveDiffer(t *testing.T) {
-	for name, current := range map[string]func() uintptr{"Current": Current, "numbered": numbered} {
+	for name, current := range map[string]func() uintptr{"Current": Current, "numbered": idFromStackTrace} {
 		t.Run(name, func(t *testing.T) {
 			const n = 200
 			var mu sync.Mutex
@@ -69,7 +69,7 @@ func TestStackIsMeasured(t *testing.T) {
 
 // TestLockedFollowsTheGoroutine, and not the thread.
 func TestLockedFollowsTheGoroutine(t *testing.T) {
-	for name, locked := range map[string]func() bool{"Locked": Locked, "saysLocked": saysLocked} {
+	for name, locked := range map[string]func() bool{"Locked": Locked, "saysLocked": lockedFromStackTrace} {
 		t.Run(name, func(t *testing.T) {
 			for range 3 {
 				if locked() {
@@ -123,6 +123,6 @@ func BenchmarkCurrent(b *testing.B) {
 
 func BenchmarkNumbered(b *testing.B) {
 	for b.Loop() {
-		numbered()
+		idFromStackTrace()
 	}
 }

@@ -10,9 +10,9 @@ import (
 // Locked reports whether the calling goroutine is locked to its thread, by runtime.LockOSThread or by a call from C. It is
 // safe for concurrent use.
 func Locked() bool {
-	i := lockWord()
+	i := lockedWordIndex()
 	if i < 0 {
-		return saysLocked()
+		return lockedFromStackTrace()
 	}
 	return word(i) != 0
 }
@@ -20,9 +20,9 @@ func Locked() bool {
 // word returns a word of the calling goroutine's g.
 func word(i int) uintptr
 
-// lockWord returns the index of the word in g that is nonzero only while the goroutine is locked, or -1 if it cannot
+// lockedWordIndex returns the index of the word in g that is nonzero only while the goroutine is locked, or -1 if it cannot
 // find exactly one such word.
-var lockWord = sync.OnceValue(func() int {
+var lockedWordIndex = sync.OnceValue(func() int {
 	const (
 		words = 50 // fewer than a g has
 		times = 8  // repeated, because some words change for other reasons

@@ -36,8 +36,8 @@ import (
 // Tenant is the tenant under which calls from other nodes run.
 const Tenant = "peers"
 
-// maxReason is the maximum length of a failure's text in bytes, including the stack trace of a panic.
-const maxReason = 2 << 10
+// maxReasonBytes is the maximum length of a failure's text in bytes, including the stack trace of a panic.
+const maxReasonBytes = 2 << 10
 
 // An Executor is a steal.Executor for tasks of kind task.KindFunc. Create it with New, and close it after the driver
 // has stopped.
@@ -53,32 +53,32 @@ type Executor struct {
 	// Has lists the node's resources other than cores and memory. It must be set before the first Start.
 	Has []task.Supply
 
-	mu    sync.Mutex
-	jobs  []*rootJob          // guarded by mu
-	runs  map[core.Piece]*run // keyed by runKey; guarded by mu
-	ended bool
+	mu     sync.Mutex
+	jobs   []*rootJob               // guarded by mu
+	runs   map[core.Piece]*pieceRun // keyed by runKey; guarded by mu
+	closed bool
 }
 
 var _ steal.Executor = (*Executor)(nil)
 
 // A run is a piece that has been started.
-type run struct {
+type pieceRun struct {
 	steal.Run
-	end    func(steal.End)
-	of     *rootJob
-	fn     call.Func
-	local  Local // if set, used instead of fn and Bodies
-	name   string
-	todo   int                // number of calls to run; used only by the running goroutine
-	cancel context.CancelFunc // guarded by Executor.mu; nil until the piece is running
-	halted bool               // guarded by Executor.mu
+	onEnd     func(steal.End)
+	engineJob *rootJob
+	fn        call.Func
+	local     Local // if set, used instead of fn and Bodies
+	funcName  string
+	callCount int                // number of calls to run; used only by the running goroutine
+	cancel    context.CancelFunc // guarded by Executor.mu; nil until the piece is running
+	halted    bool               // guarded by Executor.mu
 
 	devices *Devices // guarded by Executor.mu
 }
 
 // New returns an executor that runs the functions in funcs on engine. The caller keeps ownership of the engine.
 func New(self core.PeerID, funcs *call.Registry, engine *exec.Engine) *Executor {
-	return &Executor{self: self, funcs: funcs, engine: engine, runs: make(map[core.Piece]*run)}
+	return &Executor{self: self, funcs: funcs, engine: engine, runs: make(map[core.Piece]*pieceRun)}
 }
 
 // Wants implements steal.Executor. All calls need their encoded arguments, except for this process's own calls whose
@@ -90,45 +90,45 @@ func (x *Executor) Wants(id core.JobID) bool {
 // Start implements steal.Executor.
 func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 	if r.Header == nil && r.Bodies == nil && r.Piece.Job.Home == x.self && x.Own != nil {
-		u := &run{Run: r, end: end, name: r.Terms.Name, local: x.Own(r.Piece)}
+		u := &pieceRun{Run: r, onEnd: end, funcName: r.Terms.Name, local: x.Own(r.Piece)}
 		if u.local == nil {
-			end(refusal(r.Piece, "the function was not run, because its caller is no longer waiting for the result"))
+			end(refusedEnd(r.Piece, "the function was not run, because its caller is no longer waiting for the result"))
 			return
 		}
 		if err := x.submit(u); err != nil {
-			end(refusal(r.Piece, err.Error()))
+			end(refusedEnd(r.Piece, err.Error()))
 		}
 		return
 	}
 	if uint64(len(r.Bodies)) != r.Piece.Len() {
-		end(refusal(r.Piece, fmt.Sprintf("received %d arguments for %d calls", len(r.Bodies), r.Piece.Len())))
+		end(refusedEnd(r.Piece, fmt.Sprintf("received %d arguments for %d calls", len(r.Bodies), r.Piece.Len())))
 		return
 	}
-	u := &run{Run: r, end: end, name: string(r.Header)}
-	if u.fn = x.funcs.Lookup(u.name); u.fn == nil {
-		end(refusal(r.Piece, fmt.Sprintf("%v %q", call.ErrUnknown, task.Clip(u.name, call.MaxName))))
+	u := &pieceRun{Run: r, onEnd: end, funcName: string(r.Header)}
+	if u.fn = x.funcs.Lookup(u.funcName); u.fn == nil {
+		end(refusedEnd(r.Piece, fmt.Sprintf("%v %q", call.ErrUnknown, task.Clip(u.funcName, call.MaxName))))
 		return
 	}
 	if err := x.submit(u); err != nil {
-		end(refusal(r.Piece, err.Error()))
+		end(refusedEnd(r.Piece, err.Error()))
 	}
 }
 
 // submit hands a run to the engine.
-func (x *Executor) submit(u *run) error {
+func (x *Executor) submit(u *pieceRun) error {
 	x.mu.Lock()
-	h, err := x.jobOf(u)
+	h, err := x.acquireRootJob(u)
 	if err != nil {
 		x.mu.Unlock()
 		return err
 	}
-	u.of = h
-	u.todo = int(u.Piece.Len())
+	u.engineJob = h
+	u.callCount = int(u.Piece.Len())
 	x.runs[runKey(u.Piece)] = u
 	x.mu.Unlock()
 	// The inbox has room for far more pieces than there are cores, so this does not block.
 	if err := h.bag.Submit(context.Background(), u); err != nil {
-		x.forget(u)
+		x.removeRun(u)
 		return err
 	}
 	return nil
@@ -141,17 +141,17 @@ func runKey(p core.Piece) core.Piece {
 	return p
 }
 
-func (x *Executor) forget(u *run) {
+func (x *Executor) removeRun(u *pieceRun) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	u.of.out--
+	u.engineJob.runningPieces--
 	delete(x.runs, runKey(u.Piece))
 }
 
-// execute is the engine task that runs the calls of a piece in order.
-func (x *Executor) execute(c *exec.Ctx, u *run) {
+// executePiece is the engine task that runs the calls of a piece in order.
+func (x *Executor) executePiece(c *exec.Ctx, u *pieceRun) {
 	start := time.Now()
-	t := &Task{Stack: c, Piece: u.Piece, Name: u.name, From: u.From, Nice: u.Terms.Nice, Root: cmp.Or(u.Terms.Root, u.Piece.Job), Owner: x.Owner}
+	t := &Task{Stack: c, Piece: u.Piece, Name: u.funcName, From: u.From, Nice: u.Terms.Nice, Root: cmp.Or(u.Terms.Root, u.Piece.Job), Owner: x.Owner}
 	ctx, cancel := context.WithCancel(context.WithValue(c.Context(), taskKey{}, t))
 	defer cancel()
 	x.mu.Lock()
@@ -168,13 +168,13 @@ func (x *Executor) execute(c *exec.Ctx, u *run) {
 			e.Values = e.Values[:e.Piece.Len()]
 		}
 		e.Ran = time.Since(start)
-		x.forget(u)
-		u.end(e)
+		x.removeRun(u)
+		u.onEnd(e)
 	}()
 	if !halted && len(u.Terms.Needs.Named) > 0 {
 		indices, free, err := proc.Hold(ctx, &u.Terms.Needs, x.Has)
 		if err != nil {
-			e = refusal(u.Piece, err.Error())
+			e = refusedEnd(u.Piece, err.Error())
 			return
 		}
 		defer free()
@@ -187,26 +187,26 @@ func (x *Executor) execute(c *exec.Ctx, u *run) {
 		if u.local == nil {
 			e.Values = make([][]byte, u.Piece.Len())
 		}
-		u.all(ctx, t, 0, &e)
+		u.runAllCalls(ctx, t, 0, &e)
 	}
 }
 
-// all runs the piece's calls, starting at index next. If a function calls runtime.Goexit, only its own call fails,
+// runAllCalls runs the piece's calls, starting at index next. If a function calls runtime.Goexit, only its own call fails,
 // because a deferred function runs the remaining calls.
-func (u *run) all(ctx context.Context, t *Task, next int, e *steal.End) {
+func (u *pieceRun) runAllCalls(ctx context.Context, t *Task, next int, e *steal.End) {
 	defer func() {
-		if next < u.todo && ctx.Err() == nil {
-			u.all(ctx, t, next, e)
+		if next < u.callCount && ctx.Err() == nil {
+			u.runAllCalls(ctx, t, next, e)
 		}
 	}()
-	for next < u.todo && ctx.Err() == nil {
-		u.calls(ctx, t, &next, e)
+	for next < u.callCount && ctx.Err() == nil {
+		u.runUntilPanic(ctx, t, &next, e)
 	}
 }
 
-// calls runs the calls starting at index *next until one panics, all are done or ctx is done. It leaves the index at
+// runUntilPanic runs the calls starting at index *next until one panics, all are done or ctx is done. It leaves the index at
 // which to continue in *next.
-func (u *run) calls(ctx context.Context, t *Task, next *int, e *steal.End) {
+func (u *pieceRun) runUntilPanic(ctx context.Context, t *Task, next *int, e *steal.End) {
 	finished := false
 	defer func() {
 		if !finished {
@@ -214,12 +214,12 @@ func (u *run) calls(ctx context.Context, t *Task, next *int, e *steal.End) {
 			if why == nil {
 				why = exec.ErrGoexit
 			}
-			e.Exceptions = append(e.Exceptions, u.exception(*next, call.Panicked, fmt.Sprintf("panic: %v", why)+call.StackMark+stack()))
+			e.Exceptions = append(e.Exceptions, u.exception(*next, call.Panicked, fmt.Sprintf("panic: %v", why)+call.StackMark+panicStack()))
 			*next++
 		}
 	}()
 	done := ctx.Done()
-	for ; *next < u.todo; *next++ {
+	for ; *next < u.callCount; *next++ {
 		select {
 		case <-done:
 			finished = true
@@ -227,7 +227,7 @@ func (u *run) calls(ctx context.Context, t *Task, next *int, e *steal.End) {
 		default:
 		}
 		if !u.Reach.Begin() {
-			u.todo = *next
+			u.callCount = *next
 			break
 		}
 		t.Index = u.Piece.Lo + uint64(*next)
@@ -237,13 +237,13 @@ func (u *run) calls(ctx context.Context, t *Task, next *int, e *steal.End) {
 			}
 			continue
 		}
-		u.one(ctx, *next, e)
+		u.runEncodedCall(ctx, *next, e)
 	}
 	finished = true
 }
 
-// one runs call number next with its encoded argument, and records the result in e.
-func (u *run) one(ctx context.Context, next int, e *steal.End) {
+// runEncodedCall runs call number next with its encoded argument, and records the result in e.
+func (u *pieceRun) runEncodedCall(ctx context.Context, next int, e *steal.End) {
 	v, err := u.fn(ctx, u.Bodies[next])
 	if err != nil {
 		if w, ok := err.(*call.Wrapping); ok {
@@ -255,12 +255,12 @@ func (u *run) one(ctx context.Context, next int, e *steal.End) {
 	e.Values[next] = v
 }
 
-func (u *run) exception(i int, kind call.Failure, why string) core.Exception {
-	return core.Exception{Index: u.Piece.Lo + uint64(i), State: task.Failed, Exit: int32(kind), Reason: task.Clip(why, maxReason)}
+func (u *pieceRun) exception(i int, kind call.Failure, why string) core.Exception {
+	return core.Exception{Index: u.Piece.Lo + uint64(i), State: task.Failed, Exit: int32(kind), Reason: task.Clip(why, maxReasonBytes)}
 }
 
-// stack returns the current stack trace, starting at the panic.
-func stack() string {
+// panicStack returns the current stack trace, starting at the panic.
+func panicStack() string {
 	s := string(debug.Stack())
 	if _, after, ok := strings.Cut(s, "panic("); ok {
 		s = "panic(" + after
@@ -268,10 +268,10 @@ func stack() string {
 	return s
 }
 
-// refusal returns the End for a piece that this node cannot run. The failure is attributed to the node, so the home
+// refusedEnd returns the End for a piece that this node cannot run. The failure is attributed to the node, so the home
 // tries another node.
-func refusal(p core.Piece, why string) steal.End {
-	return steal.End{Finished: core.Finished{Piece: p, State: task.Failed, Smell: true, Reason: task.Clip(why, maxReason)}}
+func refusedEnd(p core.Piece, why string) steal.End {
+	return steal.End{Finished: core.Finished{Piece: p, State: task.Failed, Smell: true, Reason: task.Clip(why, maxReasonBytes)}}
 }
 
 // Order implements steal.Executor. It obeys only Halt, and functions keep running on any other order.
@@ -290,7 +290,7 @@ func (x *Executor) Leash(uint64, time.Duration) {}
 func (x *Executor) Close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.ended = true
+	x.closed = true
 	for _, u := range x.runs {
 		u.halt()
 	}
@@ -314,7 +314,7 @@ func (x *Executor) Interrupt() (some bool) {
 }
 
 // halt cancels a run and discards its results. The caller must hold Executor.mu.
-func (u *run) halt() {
+func (u *pieceRun) halt() {
 	u.halted = true
 	if u.cancel != nil {
 		u.cancel()
@@ -339,7 +339,7 @@ func (x *Executor) Jobs() []*exec.Job {
 	defer x.mu.Unlock()
 	all := make([]*exec.Job, 0, len(x.jobs))
 	for _, h := range x.jobs {
-		if h.out > 0 {
+		if h.runningPieces > 0 {
 			all = append(all, h.job)
 		}
 	}
@@ -352,7 +352,7 @@ func (x *Executor) Running() (names []string) {
 	defer x.mu.Unlock()
 	for _, u := range x.runs {
 		if u.cancel != nil {
-			names = append(names, u.name)
+			names = append(names, u.funcName)
 		}
 	}
 	slices.Sort(names)

@@ -13,44 +13,44 @@ import (
 // This file gives each root job its own engine job, and measures how many workers it uses. A call's root is its own
 // job, unless a call on another node spawned it. In that case core.Terms.Root names the root.
 
-// maxIdle is the number of engine jobs at which the idle jobs are closed.
-const maxIdle = 64
+// idleJobSweepThreshold is the number of engine jobs at which the idle jobs are closed.
+const idleJobSweepThreshold = 64
 
 // A key holds the settings of an engine job. It includes cores because all tasks of a bag have equal needs.
-type key struct {
-	own   bool // the root's home node is this node
-	nice  int8
-	cores int
+type jobSettings struct {
+	isHome bool // the root's home node is this node
+	nice   int8
+	cores  int
 }
 
 // A rootJob is an engine job that serves one root at a time. It is reused for another root once it has no calls.
 // Executor.mu guards all fields except the first three, which are constant.
 type rootJob struct {
-	key key
-	job *exec.Job
-	bag *exec.Bag[*run]
+	settings jobSettings
+	job      *exec.Job
+	bag      *exec.Bag[*pieceRun]
 
-	root   core.JobID
-	out    int           // number of running pieces
-	peak   int           // the highest value of out since the last measurement
-	spawns bool          // the root's calls have spawned children on this node, or are descendants
-	at     time.Time     // time of the last measurement; zero if there is none for this root
-	served time.Duration // the job's service time at the last measurement
+	root            core.JobID
+	runningPieces   int           // number of running pieces
+	peakPieces      int           // the highest value of out since the last measurement
+	spawnsChildren  bool          // the root's calls have spawned children on this node, or are descendants
+	measuredAt      time.Time     // time of the last measurement; zero if there is none for this root
+	lastServiceTime time.Duration // the job's service time at the last measurement
 }
 
-// jobOf returns the engine job for u and counts u as running in it. x.mu must be held.
-func (x *Executor) jobOf(u *run) (*rootJob, error) {
-	if x.ended {
+// acquireRootJob returns the engine job for u and counts u as running in it. x.mu must be held.
+func (x *Executor) acquireRootJob(u *pieceRun) (*rootJob, error) {
+	if x.closed {
 		return nil, exec.ErrClosed
 	}
 	root := cmp.Or(u.Terms.Root, u.Piece.Job)
-	k := key{root.Home == x.self, min(max(u.Terms.Nice, -20), 19), u.Terms.Needs.CoresOrOne().Ceil()}
-	if !k.own {
+	k := jobSettings{root.Home == x.self, min(max(u.Terms.Nice, -20), 19), u.Terms.Needs.CoresOrOne().Ceil()}
+	if !k.isHome {
 		k.nice = max(k.nice, 0) // a remote job may lower its priority, but not raise it above other homes
 	}
 	var j *rootJob
 	for _, o := range x.jobs {
-		if o.key == k && (o.root == root || j == nil && o.out == 0) {
+		if o.settings == k && (o.root == root || j == nil && o.runningPieces == 0) {
 			if j = o; o.root == root {
 				break
 			}
@@ -58,37 +58,37 @@ func (x *Executor) jobOf(u *run) (*rootJob, error) {
 	}
 	if j == nil {
 		var err error
-		if j, err = x.newJob(k); err != nil {
+		if j, err = x.newRootJob(k); err != nil {
 			return nil, err
 		}
 	}
 	if j.root != root {
-		j.root, j.spawns, j.at = root, false, time.Time{}
+		j.root, j.spawnsChildren, j.measuredAt = root, false, time.Time{}
 	}
-	j.out++
-	j.peak, j.spawns = max(j.peak, j.out), j.spawns || root != u.Piece.Job
+	j.runningPieces++
+	j.peakPieces, j.spawnsChildren = max(j.peakPieces, j.runningPieces), j.spawnsChildren || root != u.Piece.Job
 	return j, nil
 }
 
-// newJob creates an engine job. x.mu must be held.
-func (x *Executor) newJob(k key) (*rootJob, error) {
-	if len(x.jobs) >= maxIdle {
+// newRootJob creates an engine job. x.mu must be held.
+func (x *Executor) newRootJob(k jobSettings) (*rootJob, error) {
+	if len(x.jobs) >= idleJobSweepThreshold {
 		x.jobs = slices.DeleteFunc(x.jobs, func(j *rootJob) bool {
-			if j.out == 0 {
+			if j.runningPieces == 0 {
 				j.job.Close()
 			}
-			return j.out == 0
+			return j.runningPieces == 0
 		})
 	}
 	c := exec.JobConfig{Name: "calls of peers", Tenant: Tenant, Nice: int(k.nice)}
-	if k.own {
+	if k.isHome {
 		c.Name, c.Tenant = "calls", ""
 	}
 	job, err := x.engine.NewJob(c)
 	if err != nil {
 		return nil, err
 	}
-	j := &rootJob{key: k, job: job, bag: exec.NewBag(job, x.execute)}
+	j := &rootJob{settings: k, job: job, bag: exec.NewBag(job, x.executePiece)}
 	j.bag.SetCores(k.cores)
 	x.jobs = append(x.jobs, j)
 	return j, nil
@@ -99,7 +99,7 @@ func (x *Executor) JobsOf(root core.JobID) (all []*exec.Job) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, j := range x.jobs {
-		if j.root == root && j.out > 0 {
+		if j.root == root && j.runningPieces > 0 {
 			all = append(all, j.job)
 		}
 	}
@@ -113,11 +113,11 @@ func (x *Executor) Measure() (uses []core.WorkerUse) {
 	defer x.mu.Unlock()
 	now := time.Now()
 	for _, j := range x.jobs {
-		if j.peak == 0 {
-			j.at = time.Time{}
+		if j.peakPieces == 0 {
+			j.measuredAt = time.Time{}
 			continue
 		}
-		use := j.measure(now)
+		use := j.measureWorkerUse(now)
 		if k := slices.IndexFunc(uses, func(u core.WorkerUse) bool { return u.Root == use.Root }); k >= 0 {
 			u := &uses[k]
 			u.Cores, u.Spawns, u.Waiting = u.Cores+use.Cores, u.Spawns || use.Spawns, u.Waiting || use.Waiting
@@ -131,19 +131,19 @@ func (x *Executor) Measure() (uses []core.WorkerUse) {
 	return uses
 }
 
-// measure returns the job's use of workers since the last measurement. The first measurement assumes that each piece
+// measureWorkerUse returns the job's use of workers since the last measurement. The first measurement assumes that each piece
 // uses the cores it holds.
-func (j *rootJob) measure(now time.Time) core.WorkerUse {
-	use := core.WorkerUse{Root: j.root, Cores: task.Count(j.out * j.key.cores)}
+func (j *rootJob) measureWorkerUse(now time.Time) core.WorkerUse {
+	use := core.WorkerUse{Root: j.root, Cores: task.Count(j.runningPieces * j.settings.cores)}
 	served := j.job.Stats().Service
-	if d := now.Sub(j.at); !j.at.IsZero() && d > 0 {
-		use.Cores = task.Amount(float64(task.One) * float64(max(0, served-j.served)) / float64(d))
+	if d := now.Sub(j.measuredAt); !j.measuredAt.IsZero() && d > 0 {
+		use.Cores = task.Amount(float64(task.One) * float64(max(0, served-j.lastServiceTime)) / float64(d))
 	}
 	j.job.Oldest(func(int, uint64) bool {
 		use.Waiting = true
 		return false
 	})
-	j.spawns = j.spawns || use.Waiting || use.Cores > task.Count(j.peak*j.key.cores)+task.One/2
-	use.Spawns, j.at, j.served, j.peak = j.spawns, now, served, j.out
+	j.spawnsChildren = j.spawnsChildren || use.Waiting || use.Cores > task.Count(j.peakPieces*j.settings.cores)+task.One/2
+	use.Spawns, j.measuredAt, j.lastServiceTime, j.peakPieces = j.spawnsChildren, now, served, j.runningPieces
 	return use
 }

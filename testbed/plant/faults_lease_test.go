@@ -416,7 +416,7 @@ var leaseFaults = []fault{
 	{
 		name: "oldinc: an answer to a dead process goes to the next",
 		file: "steal/send.go",
-		old:  ` || !e.Up && c.inc != e.Holder`,
+		old:  ` || !e.Up && c.peerIncarnation != e.Holder`,
 		new:  ``,
 		test: check{folder: "steal", run: "^TestAnswersToADeadProcessAreNotForTheNext$"},
 		says: "is sent what was meant for the old one",
@@ -552,9 +552,9 @@ var thiefFaults = []fault{
 	},
 	{
 		name: "a report of no use takes the outputs of the next",
-		file: "steal/outputs.go",
-		old:  `if x.came--; x.came > 0 {`,
-		new:  `if x.came--; x.came > 99 {`,
+		file: "steal/outputstore.go",
+		old:  `if x.claimCount--; x.claimCount > 0 {`,
+		new:  `if x.claimCount--; x.claimCount > 99 {`,
 		test: check{folder: "steal", run: "TestOutputsThatCameTwice"},
 		says: "leaves nothing to the second",
 	},

@@ -29,7 +29,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a job from elsewhere runs in another directory of that name",
-		file: "steal/prove.go",
+		file: "steal/proof.go",
 		old:  `err == nil && !bytes.Equal(content, d.Nonce[:])`,
 		new:  `err == nil && !bytes.Equal(content, content)`,
 		test: check{folder: "node", run: "TestAJobFromElsewhereNeedsItsDirectory"},

@@ -50,11 +50,11 @@ type Host interface {
 
 // State is the state of an Exchange. The zero value is ready.
 type State struct {
-	store  store
-	claims claims
+	store  resultStore
+	claims claimTable
 
-	mu     sync.Mutex
-	silent map[string]time.Time // when a node last failed to answer; guarded by mu
+	mu               sync.Mutex
+	unreachableSince map[string]time.Time // when a node last failed to answer; guarded by mu
 }
 
 // An Exchange is one node's part in keeping results, both as a keeper and as a home node. It is safe for concurrent
@@ -66,17 +66,21 @@ type Exchange struct {
 
 // Limits on the requests that a node serves.
 const (
-	maxServed = 1024           // concurrent requests for each protocol
-	serveTime = 24 * time.Hour // duration of a request that keeps making progress
+	maxConcurrentRequests = 1024           // concurrent requests for each protocol
+	requestTimeout        = 24 * time.Hour // duration of a request that keeps making progress
 )
 
 // Run serves other nodes and drops the results that are no longer needed, until ctx is done.
 func (x Exchange) Run(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
-	all.Go(func() { steal.Serve(ctx, x.Host.Network(), fetchProtocol, maxServed, serveTime, x.serveFetch) })
-	all.Go(func() { steal.Serve(ctx, x.Host.Network(), keysProtocol, maxServed, serveTime, x.serveKeys) })
-	tick := time.NewTicker(spentFor / 2)
+	all.Go(func() {
+		steal.Serve(ctx, x.Host.Network(), fetchProtocol, maxConcurrentRequests, requestTimeout, x.serveFetch)
+	})
+	all.Go(func() {
+		steal.Serve(ctx, x.Host.Network(), keysProtocol, maxConcurrentRequests, requestTimeout, x.serveKeys)
+	})
+	tick := time.NewTicker(usedResultTTL / 2)
 	defer tick.Stop()
 	for {
 		select {
@@ -84,11 +88,11 @@ func (x Exchange) Run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		x.claims.sweep()
-		for home, keys := range x.store.tidy(time.Now(), x.Host.Present) {
+		x.claims.dropUnwanted()
+		for home, keys := range x.store.dropExpired(time.Now(), x.Host.Present) {
 			all.Go(func() {
-				wanted, _ := x.askKeys(ctx, home, askWanted, keys) // keys without an answer are asked about again
-				x.store.confirm(time.Now(), keys, wanted)
+				wanted, _ := x.askAboutKeys(ctx, home, askWanted, keys) // keys without an answer are asked about again
+				x.store.applyConfirmations(time.Now(), keys, wanted)
 			})
 		}
 	}
@@ -99,13 +103,13 @@ func (x Exchange) Run(ctx context.Context) {
 func (x Exchange) HandOver(ctx context.Context) (unanswered int) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
-	for home, keys := range x.store.close() {
+	for home, keys := range x.store.closeForHandover() {
 		if !x.Reachable(home) {
 			continue
 		}
 		all.Go(func() {
-			taken, _ := x.askKeys(ctx, home, askTake, keys)
-			x.store.handedOver(keys, taken)
+			taken, _ := x.askAboutKeys(ctx, home, askTakeOver, keys)
+			x.store.markHandedOver(keys, taken)
 			mu.Lock()
 			defer mu.Unlock()
 			unanswered += len(keys) - len(taken)

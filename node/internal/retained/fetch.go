@@ -22,8 +22,8 @@ import (
 //	         nothing if the node does not have the result
 const fetchProtocol = "/filch/held/1"
 
-// maxReason is the maximum length of a Refusal's text in bytes.
-const maxReason = 4096
+// maxReasonBytes is the maximum length of a Refusal's text in bytes.
+const maxReasonBytes = 4096
 
 // A Refusal is the error for a result that exists but cannot be sent.
 type Refusal struct{ Reason string }
@@ -36,10 +36,10 @@ func (x Exchange) Fetch(ctx context.Context, node string, key Key, function stri
 	if !x.Reachable(node) {
 		return nil, ErrGone
 	}
-	s, end, err := x.open(ctx, node, fetchProtocol)
+	s, end, err := x.openStream(ctx, node, fetchProtocol)
 	if err != nil {
 		if ctx.Err() == nil {
-			x.markSilent(node)
+			x.markUnreachable(node)
 		}
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (x Exchange) Fetch(ctx context.Context, node string, key Key, function stri
 	case err != nil:
 		return nil, ErrGone
 	case size == 0:
-		reason, err := io.ReadAll(io.LimitReader(s, maxReason))
+		reason, err := io.ReadAll(io.LimitReader(s, maxReasonBytes))
 		return nil, cmp.Or[error](err, &Refusal{string(reason)})
 	case size > home.MaxResult:
 		return nil, fmt.Errorf("%w: the call's result is too large (%d bytes)", home.ErrTooMany, size)
@@ -75,8 +75,8 @@ func readGrowing(r io.Reader, size int) ([]byte, error) {
 }
 
 func (x Exchange) serveFetch(_ context.Context, _ core.PeerID, raw steal.Stream) error {
-	s := watch(raw)
-	defer s.idle.Stop()
+	s := withIdleTimeout(raw)
+	defer s.idleTimer.Stop()
 	var head [len(Key{}) + 1]byte
 	if _, err := io.ReadFull(s, head[:]); err != nil {
 		return err
@@ -95,7 +95,7 @@ func (x Exchange) serveFetch(_ context.Context, _ core.PeerID, raw steal.Stream)
 	}
 	b, err := encode()
 	if err != nil {
-		_, err = s.Write(append([]byte{0}, task.Clip(err.Error(), maxReason-len("…"))...))
+		_, err = s.Write(append([]byte{0}, task.Clip(err.Error(), maxReasonBytes-len("…"))...))
 		return err
 	}
 	if _, err := s.Write(binary.AppendUvarint(nil, uint64(len(b)))); err != nil {

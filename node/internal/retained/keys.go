@@ -20,19 +20,19 @@ const keysProtocol = "/filch/held-keys/1"
 
 // The questions of keysProtocol.
 const (
-	askWanted = 'w' // to a home node: do you still want this result?
-	askTake   = 't' // to a home node: fetch this result now; did you get it?
-	askHas    = 'h' // to a keeper: do you have this result?
+	askWanted   = 'w' // to a home node: do you still want this result?
+	askTakeOver = 't' // to a home node: fetch this result now; did you get it?
+	askHas      = 'h' // to a keeper: do you have this result?
 )
 
-// maxKeys is the maximum number of keys in one request.
-const maxKeys = 4096
+// maxKeysPerRequest is the maximum number of keys in one request.
+const maxKeysPerRequest = 4096
 
-var errQuestion = errors.New("another node sent a malformed question about stored results")
+var errMalformedQuestion = errors.New("another node sent a malformed question about stored results")
 
 // Has asks a keeper which of the results it still has. A keeper that does not answer has none.
 func (x Exchange) Has(ctx context.Context, node string, keys []Key) []bool {
-	has, _ := x.askKeys(ctx, node, askHas, keys)
+	has, _ := x.askAboutKeys(ctx, node, askHas, keys)
 	return append(has, make([]bool, len(keys)-len(has))...)
 }
 
@@ -40,16 +40,16 @@ func (x Exchange) Has(ctx context.Context, node string, keys []Key) []bool {
 func (x Exchange) Probe(ctx context.Context, node string, timeout time.Duration) {
 	soon, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, err := x.askKeys(soon, node, askHas, []Key{{}})
+	_, err := x.askAboutKeys(soon, node, askHas, []Key{{}})
 	if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "protocols not supported") { // an earlier release
-		x.markSilent(node)
+		x.markUnreachable(node)
 	}
 }
 
-// askKeys asks a question about keys. If it fails, it returns the answers for the leading keys that it has received.
-func (x Exchange) askKeys(ctx context.Context, node string, question byte, keys []Key) (answers []bool, err error) {
-	for some := range slices.Chunk(keys, maxKeys) {
-		b, err := x.askOnce(ctx, node, question, some)
+// askAboutKeys asks a question about keys. If it fails, it returns the answers for the leading keys that it has received.
+func (x Exchange) askAboutKeys(ctx context.Context, node string, question byte, keys []Key) (answers []bool, err error) {
+	for some := range slices.Chunk(keys, maxKeysPerRequest) {
+		b, err := x.askAboutBatch(ctx, node, question, some)
 		if err != nil {
 			return answers, err
 		}
@@ -60,11 +60,11 @@ func (x Exchange) askKeys(ctx context.Context, node string, question byte, keys 
 	return answers, nil
 }
 
-func (x Exchange) askOnce(ctx context.Context, node string, question byte, keys []Key) ([]byte, error) {
-	s, end, err := x.open(ctx, node, keysProtocol)
+func (x Exchange) askAboutBatch(ctx context.Context, node string, question byte, keys []Key) ([]byte, error) {
+	s, end, err := x.openStream(ctx, node, keysProtocol)
 	if err != nil {
-		if question == askTake && ctx.Err() == nil {
-			x.markSilent(node) // the shutdown must not wait for this node twice
+		if question == askTakeOver && ctx.Err() == nil {
+			x.markUnreachable(node) // the shutdown must not wait for this node twice
 		}
 		return nil, err
 	}
@@ -76,8 +76,8 @@ func (x Exchange) askOnce(ctx context.Context, node string, question byte, keys 
 	if err := steal.WriteFrame(s, request); err != nil {
 		return nil, err
 	}
-	if question == askTake {
-		s.idle.Stop() // the answer follows the transfers, so only ctx limits the wait
+	if question == askTakeOver {
+		s.idleTimer.Stop() // the answer follows the transfers, so only ctx limits the wait
 	}
 	answers := make([]byte, len(keys))
 	_, err = io.ReadFull(s, answers)
@@ -87,7 +87,7 @@ func (x Exchange) askOnce(ctx context.Context, node string, question byte, keys 
 // parseQuestion parses the frame of a request.
 func parseQuestion(b []byte) (question byte, keys []Key, err error) {
 	if len(b)%len(Key{}) != 1 {
-		return 0, nil, errQuestion
+		return 0, nil, errMalformedQuestion
 	}
 	for key := range slices.Chunk(b[1:], len(Key{})) {
 		keys = append(keys, Key(key))
@@ -96,13 +96,13 @@ func parseQuestion(b []byte) (question byte, keys []Key, err error) {
 }
 
 func (x Exchange) serveKeys(ctx context.Context, _ core.PeerID, raw steal.Stream) error {
-	s := watch(raw)
-	defer s.idle.Stop()
-	request, err := steal.ReadFrame(s, uint32(1+maxKeys*len(Key{})))
+	s := withIdleTimeout(raw)
+	defer s.idleTimer.Stop()
+	request, err := steal.ReadFrame(s, uint32(1+maxKeysPerRequest*len(Key{})))
 	if err != nil {
 		return err
 	}
-	s.idle.Stop()
+	s.idleTimer.Stop()
 	question, keys, err := parseQuestion(request)
 	if err != nil {
 		return err
@@ -110,14 +110,14 @@ func (x Exchange) serveKeys(ctx context.Context, _ core.PeerID, raw steal.Stream
 	var yes func(i int) bool
 	switch question {
 	case askWanted:
-		yes = func(i int) bool { return x.claims.find(keys[i]) != nil }
+		yes = func(i int) bool { return x.claims.findWanted(keys[i]) != nil }
 	case askHas:
 		yes = func(i int) bool { return x.store.has(keys[i]) }
-	case askTake:
+	case askTakeOver:
 		taken := x.claims.takeOver(ctx, keys, x.Host.Limit())
 		yes = func(i int) bool { return taken[i] }
 	default:
-		return errQuestion
+		return errMalformedQuestion
 	}
 	answers := make([]byte, len(keys))
 	for i := range answers {

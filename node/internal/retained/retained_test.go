@@ -13,13 +13,13 @@ func TestMain(m *testing.M) { steady.Tests(m).Run() }
 
 // TestResultsThatStayAreForgotten checks the limit on memory, and the fixed expiry for home nodes of earlier releases.
 func TestResultsThatStayAreForgotten(t *testing.T) {
-	var s store
+	var s resultStore
 	put := func(k byte, size int64, home string) bool { return s.put(Key{k}, Result{Size: size, Home: home}, 100) }
 	again := put(1, 30, "a")
-	if !put(1, 30, "a") || !again || !put(2, 30, "a") || !put(3, 30, "gone") || s.bytes != 90 {
-		t.Fatalf("%d bytes of three results", s.bytes)
+	if !put(1, 30, "a") || !again || !put(2, 30, "a") || !put(3, 30, "gone") || s.totalBytes != 90 {
+		t.Fatalf("%d bytes of three results", s.totalBytes)
 	}
-	if put(4, 101, "a") || put(4, 30, "a") || len(s.by) != 3 {
+	if put(4, 101, "a") || put(4, 30, "a") || len(s.byKey) != 3 {
 		t.Error("the store exceeds its limit")
 	}
 	s.take(Key{1})
@@ -31,29 +31,29 @@ func TestResultsThatStayAreForgotten(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		left  int
-	}{{0, 2}, {spentFor + time.Second, 1}, {heldFor + time.Second, 0}} {
-		if s.tidy(time.Now().Add(c.after), present); len(s.by) != c.left || s.bytes != int64(30*c.left) {
-			t.Errorf("after %v there are %d results with %d bytes, want %d", c.after, len(s.by), s.bytes, c.left)
+	}{{0, 2}, {usedResultTTL + time.Second, 1}, {resultTTL + time.Second, 0}} {
+		if s.dropExpired(time.Now().Add(c.after), present); len(s.byKey) != c.left || s.totalBytes != int64(30*c.left) {
+			t.Errorf("after %v there are %d results with %d bytes, want %d", c.after, len(s.byKey), s.totalBytes, c.left)
 		}
 	}
 }
 
-// TestASilentHomeLosesItsResults only after heldFor, and a result that it has confirmed stays longer.
+// TestASilentHomeLosesItsResults only after resultTTL, and a result that it has confirmed stays longer.
 func TestASilentHomeLosesItsResults(t *testing.T) {
-	var s store
+	var s resultStore
 	for k := range byte(2) {
 		s.put(Key{k}, Result{Size: 1, Claimed: true}, 100)
 		s.take(Key{k})
 	}
-	present, soon := func(string) bool { return true }, time.Now().Add(2*spentFor)
-	if due := s.tidy(soon, present); len(due[""]) != 2 {
+	present, soon := func(string) bool { return true }, time.Now().Add(2*usedResultTTL)
+	if due := s.dropExpired(soon, present); len(due[""]) != 2 {
 		t.Fatalf("the home node is asked about %v", due)
 	}
-	s.confirm(soon, []Key{{0}, {1}}, []bool{true})
+	s.applyConfirmations(soon, []Key{{0}, {1}}, []bool{true})
 	if !s.has(Key{1}) {
 		t.Error("a result was dropped because a question about it had no answer")
 	}
-	if s.tidy(soon.Add(heldFor), present); !s.has(Key{0}) || s.has(Key{1}) {
+	if s.dropExpired(soon.Add(resultTTL), present); !s.has(Key{0}) || s.has(Key{1}) {
 		t.Errorf("the confirmed result is stored: %v; the other one: %v", s.has(Key{0}), s.has(Key{1}))
 	}
 }
@@ -74,7 +74,7 @@ func TestAHomeTakesOverNoMoreThanItsLimit(t *testing.T) {
 		t.Errorf("taken over: %v", got)
 	}
 	wanted[0] = false
-	if x.claims.sweep(); !take(1) {
+	if x.claims.dropUnwanted(); !take(1) {
 		t.Error("a result that is no longer wanted still counts")
 	}
 }

@@ -18,7 +18,7 @@
 //	frames of the thief: offers and withdrawals, reports       1, 1
 //
 // What counts is how often an end writes, and how often it wakes a thread for another goroutine: frames that no peer waits for leave
-// with the next (steal/haste.go), readers handle their frames themselves, and short writes need no writer (see package steal). What is left
+// with the next (steal/flush.go), readers handle their frames themselves, and short writes need no writer (see package steal). What is left
 // is computing, mostly on cold caches: some 30 µs at each end. Decoding takes 5 to 8 µs, a step of the state machine with its
 // effects 6 to 10, the engine 4. In a tight loop (BenchmarkCalls) all of it is 2 µs.
 //

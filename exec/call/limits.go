@@ -18,13 +18,13 @@ const (
 	// a cyclic value, which would otherwise crash the process. Linked lists can reach the limit; long slices do not.
 	MaxDepth = 64
 
-	// perByte and headroom limit the memory of a decoded value to 32 bytes per encoded byte, plus 1 MiB. The largest
+	// maxMemoryPerByte and headroom limit the memory of a decoded value to 32 bytes per encoded byte, plus 1 MiB. The largest
 	// legitimate ratio is 24: within a slice of slices, an empty slice takes one byte on the wire and 24 in memory.
 	// Strings, interfaces and pointers have lower ratios. The limit stops inputs such as a slice of large structs that
 	// are all sent empty, where 100 KB decode to 51 MB. Memory is counted as element count times element size, before
 	// anything is allocated. The spare capacity of maps (up to fourfold for a map with one entry) is not counted.
-	perByte  = 32
-	headroom = 1 << 20
+	maxMemoryPerByte = 32
+	memoryHeadroom   = 1 << 20
 )
 
 // Errors that a ValueError may wrap.
@@ -66,32 +66,32 @@ func Of(root string, err error) error {
 	return err
 }
 
-// maxPath limits the length of a path in bytes, because paths contain map keys that come from a peer.
-const maxPath = 256
+// maxErrorPathLen limits the length of a path in bytes, because paths contain map keys that come from a peer.
+const maxErrorPathLen = 256
 
-// under prepends step to the path of err, if err is a *ValueError.
-func under(step string, err error) error {
-	if v, ok := err.(*ValueError); ok && len(v.Path)+len(step) <= maxPath {
+// prependPath prepends step to the path of err, if err is a *ValueError.
+func prependPath(step string, err error) error {
+	if v, ok := err.(*ValueError); ok && len(v.Path)+len(step) <= maxErrorPathLen {
 		return &ValueError{Root: v.Root, Path: step + v.Path, What: v.What, Err: v.Err}
 	}
 	return err
 }
 
-func wrongType(format string, args ...any) error {
+func wrongTypeError(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrType}
 }
 
-func tooLarge(format string, args ...any) error {
+func tooLargeError(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrTooLarge}
 }
 
-func tooDeep(most int) error {
-	return tooLarge("nested more than %d levels deep, or a cycle", most)
+func tooDeepError(most int) error {
+	return tooLargeError("nested more than %d levels deep, or a cycle", most)
 }
 
-func malformed(what string) error { return &ValueError{What: what, Err: ErrMalformed} }
+func malformedError(what string) error { return &ValueError{What: what, Err: ErrMalformed} }
 
-// quoted formats a map key as a step of a path.
-func quoted(key string) string { return fmt.Sprintf("[%q]", task.Clip(key, 32)) }
+// stringKeyPath formats a map key as a step of a path.
+func stringKeyPath(key string) string { return fmt.Sprintf("[%q]", task.Clip(key, 32)) }
 
-func stepTo(i int) string { return fmt.Sprintf("[%d]", i) }
+func indexPath(i int) string { return fmt.Sprintf("[%d]", i) }

@@ -15,7 +15,7 @@ const ExactMark = "@exact"
 // Unchanged reports whether MsgPack preserves all values of the given types. If not, they need Exact.
 func Unchanged(types ...reflect.Type) bool {
 	for _, t := range types {
-		if !unchanged(t, make(map[reflect.Type]bool)) {
+		if !firstFormPreserves(t, make(map[reflect.Type]bool)) {
 			return false
 		}
 	}
@@ -26,7 +26,7 @@ func Unchanged(types ...reflect.Type) bool {
 // marshaling method promoted from an embedded field, because that method encodes only the one field.
 func Readable(types ...reflect.Type) bool {
 	for _, t := range types {
-		if anyPart(t, make(map[reflect.Type]bool), func(t reflect.Type) bool { return t.Kind() == reflect.Struct && borrows(t) }) {
+		if containsType(t, make(map[reflect.Type]bool), func(t reflect.Type) bool { return t.Kind() == reflect.Struct && hasPromotedMarshaler(t) }) {
 			return false
 		}
 	}
@@ -35,11 +35,11 @@ func Readable(types ...reflect.Type) bool {
 
 // Careful returns a codec that writes the first form, but only for values that the first form preserves. It checks each
 // value against a round trip through exact, and fails with ErrStays if they differ.
-func Careful[T any](first, exact Codec[T]) Codec[T] { return careful[T]{first, exact} }
+func Careful[T any](first, exact Codec[T]) Codec[T] { return losslessCodec[T]{first, exact} }
 
-type careful[T any] struct{ first, exact Codec[T] }
+type losslessCodec[T any] struct{ first, exact Codec[T] }
 
-func (c careful[T]) Append(b []byte, v T) ([]byte, error) {
+func (c losslessCodec[T]) Append(b []byte, v T) ([]byte, error) {
 	kept, err := c.exact.Append(nil, v)
 	if err != nil {
 		return b, err
@@ -55,13 +55,13 @@ func (c careful[T]) Append(b []byte, v T) ([]byte, error) {
 			return out, nil
 		}
 	}
-	return b, stays("the receiving node runs the first release of filch, which cannot decode the value unchanged: upgrade that node")
+	return b, unsendableError("the receiving node runs the first release of filch, which cannot decode the value unchanged: upgrade that node")
 }
 
-func (c careful[T]) Decode(b []byte) (T, error) { return c.first.Decode(b) }
+func (c losslessCodec[T]) Decode(b []byte) (T, error) { return c.first.Decode(b) }
 
-// anyPart reports whether such returns true for t or any type that it contains.
-func anyPart(t reflect.Type, seen map[reflect.Type]bool, such func(reflect.Type) bool) bool {
+// containsType reports whether such returns true for t or any type that it contains.
+func containsType(t reflect.Type, seen map[reflect.Type]bool, such func(reflect.Type) bool) bool {
 	if t == timeType || seen[t] {
 		return false
 	}
@@ -71,12 +71,12 @@ func anyPart(t reflect.Type, seen map[reflect.Type]bool, such func(reflect.Type)
 	}
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return anyPart(t.Elem(), seen, such)
+		return containsType(t.Elem(), seen, such)
 	case reflect.Map:
-		return anyPart(t.Key(), seen, such) || anyPart(t.Elem(), seen, such)
+		return containsType(t.Key(), seen, such) || containsType(t.Elem(), seen, such)
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if f := t.Field(i); travels(&f) && anyPart(f.Type, seen, such) {
+			if f := t.Field(i); isEncodedField(&f) && containsType(f.Type, seen, such) {
 				return true
 			}
 		}
@@ -84,7 +84,7 @@ func anyPart(t reflect.Type, seen map[reflect.Type]bool, such func(reflect.Type)
 	return false
 }
 
-func unchanged(t reflect.Type, seen map[reflect.Type]bool) bool {
+func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] {
 		return true
 	}
@@ -95,8 +95,8 @@ func unchanged(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if t == reflect.TypeFor[big.Int]() {
 		return true // its text form is lossless
 	}
-	if write, _, err := customOf(t); write != nil && err == nil {
-		return !borrows(t) && (msgpackWayOf(t) != nil || blackBox(t) && byteWayOf(t) != nil && !implements(t, byGob.writes))
+	if write, _, err := firstFormMarshaler(t); write != nil && err == nil {
+		return !hasPromotedMarshaler(t) && (msgpackMarshaler(t) != nil || isOpaqueStruct(t) && bytesMarshaler(t) != nil && !implements(t, gobMethods.marshalerType))
 	}
 	switch t.Kind() {
 	case reflect.Interface:
@@ -106,16 +106,16 @@ func unchanged(t reflect.Type, seen map[reflect.Type]bool) bool {
 		case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
 			return false // a pointer to a nil comes back as a nil
 		}
-		return unchanged(t.Elem(), seen)
+		return firstFormPreserves(t.Elem(), seen)
 	case reflect.Slice, reflect.Array:
-		return unchanged(t.Elem(), seen)
+		return firstFormPreserves(t.Elem(), seen)
 	case reflect.Map:
-		return unchanged(t.Key(), seen) && unchanged(t.Elem(), seen)
+		return firstFormPreserves(t.Key(), seen) && firstFormPreserves(t.Elem(), seen)
 	case reflect.Struct:
 		all, _ := t.FieldByName("_msgpack") // its options apply to the other fields
 		omits := len(all.Index) == 1 && omitsEmpty(&all)
 		for i := range t.NumField() {
-			if f := t.Field(i); travels(&f) && !unchangedField(&f, omits, seen) {
+			if f := t.Field(i); isEncodedField(&f) && !firstFormPreservesField(&f, omits, seen) {
 				return false
 			}
 		}
@@ -127,9 +127,9 @@ func omitsEmpty(f *reflect.StructField) bool {
 	return tagparser.Parse(f.Tag.Get("msgpack")).HasOption("omitempty")
 }
 
-func unchangedField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
+func firstFormPreservesField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
 	switch {
-	case !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct && shows(f.Type)):
+	case !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct && hasExportedFields(f.Type)):
 		return false // the field is omitted
 	case f.Anonymous && f.Type.Kind() == reflect.Pointer:
 		return false // if all its fields are nil, it comes back as a nil
@@ -142,5 +142,5 @@ func unchangedField(f *reflect.StructField, omits bool, seen map[reflect.Type]bo
 			return false
 		}
 	}
-	return unchanged(f.Type, seen)
+	return firstFormPreserves(f.Type, seen)
 }

@@ -11,8 +11,8 @@ import (
 // whole. errors.Is and errors.As therefore give one answer no matter where the function ran. Even if it ran on the
 // caller's node, its error is reduced to the parts that would have arrived from another node.
 
-// maxWrapped limits the bytes of wrapped error values that are sent with the text of one error.
-const maxWrapped = 16 << 10
+// maxWrappedBytes limits the bytes of wrapped error values that are sent with the text of one error.
+const maxWrappedBytes = 16 << 10
 
 // A Wrapping is an error that a function returned, together with the encoding of the known errors that it wraps.
 type Wrapping struct {
@@ -26,8 +26,8 @@ func (w *Wrapping) Error() string { return w.Err.Error() }
 // Unwrap returns the function's error.
 func (w *Wrapping) Unwrap() error { return w.Err }
 
-// wrapped is the wire format of the known errors. Decoders skip fields, numbers and types that they do not recognise.
-type wrapped struct {
+// wrappedErrors is the wire format of the known errors. Decoders skip fields, numbers and types that they do not recognise.
+type wrappedErrors struct {
 	Is []int    // numbers of sentinel errors
 	As [][]byte // error values, each encoded as an any in the exact form
 
@@ -45,22 +45,22 @@ type PassedOn struct {
 func PassedOnIn(b []byte) []PassedOn { return decodeWrapped(b).PassedOn }
 
 // decodeWrapped decodes the output of EncodeWrapped. It returns the zero value if b is invalid.
-func decodeWrapped(b []byte) wrapped {
-	if len(b) == 0 || len(b) > 2*maxWrapped {
-		return wrapped{}
+func decodeWrapped(b []byte) wrappedErrors {
+	if len(b) == 0 || len(b) > 2*maxWrappedBytes {
+		return wrappedErrors{}
 	}
-	w, _ := MsgPack[wrapped]().Decode(b)
+	w, _ := MsgPack[wrappedErrors]().Decode(b)
 	return w
 }
 
 // Wrapped returns the known errors that err is or wraps, or nil if there are none.
 func (s *Types) Wrapped(err error) (all []error) {
-	for _, k := range s.known {
+	for _, k := range s.sentinels {
 		if errors.Is(err, k.err) {
 			all = append(all, k.err)
 		}
 	}
-	return s.wrappedValues(err, all)
+	return s.appendTypedErrors(err, all)
 }
 
 // AsElsewhere returns the known errors that err is or wraps, as another process would receive them.
@@ -71,9 +71,9 @@ func (s *Types) AsElsewhere(err error) []error {
 	return nil
 }
 
-// wrappedValues appends to all the errors in err's tree that have a registered type.
-func (s *Types) wrappedValues(err error, all []error) []error {
-	if err == nil || len(all) == maxKnown {
+// appendTypedErrors appends to all the errors in err's tree that have a registered type.
+func (s *Types) appendTypedErrors(err error, all []error) []error {
+	if err == nil || len(all) == maxKnownErrors {
 		return all
 	}
 	t := reflect.TypeOf(err)
@@ -82,25 +82,25 @@ func (s *Types) wrappedValues(err error, all []error) []error {
 	}
 	switch err := err.(type) {
 	case interface{ Unwrap() error }:
-		return s.wrappedValues(err.Unwrap(), all)
+		return s.appendTypedErrors(err.Unwrap(), all)
 	case interface{ Unwrap() []error }:
 		for _, err := range err.Unwrap() {
-			all = s.wrappedValues(err, all)
+			all = s.appendTypedErrors(err, all)
 		}
 	}
 	return all
 }
 
-// maxKnown limits the number of known errors that wrappedValues collects from one error.
-const maxKnown = 64
+// maxKnownErrors limits the number of known errors that appendTypedErrors collects from one error.
+const maxKnownErrors = 64
 
 // EncodeWrapped encodes the result of Wrapped, followed by as many errors of other functions as fit. It returns nil if
 // none of the errors can be sent.
 func (s *Types) EncodeWrapped(known []error, others ...PassedOn) []byte {
-	var w wrapped
-	values, left := Exact[any](s), maxWrapped
+	var w wrappedErrors
+	values, left := Exact[any](s), maxWrappedBytes
 	for _, err := range known {
-		if n, ok := s.numberOf(err); ok {
+		if n, ok := s.sentinelNumber(err); ok {
 			w.Is = append(w.Is, n)
 		} else if b, failed := values.Append(nil, err); failed == nil && len(b) <= left {
 			w.As = append(w.As, b)
@@ -116,22 +116,22 @@ func (s *Types) EncodeWrapped(known []error, others ...PassedOn) []byte {
 	if len(w.Is)+len(w.As)+len(w.PassedOn) == 0 {
 		return nil
 	}
-	b, err := MsgPack[wrapped]().Append(nil, w)
+	b, err := MsgPack[wrappedErrors]().Append(nil, w)
 	if err != nil {
 		return nil
 	}
 	return b
 }
 
-func (s *Types) numberOf(err error) (n int, ok bool) {
+func (s *Types) sentinelNumber(err error) (n int, ok bool) {
 	if !reflect.TypeOf(err).Comparable() {
 		return 0, false
 	}
-	i := slices.IndexFunc(s.known, func(k known) bool { return reflect.TypeOf(k.err) == reflect.TypeOf(err) && k.err == err })
+	i := slices.IndexFunc(s.sentinels, func(k sentinelError) bool { return reflect.TypeOf(k.err) == reflect.TypeOf(err) && k.err == err })
 	if i < 0 {
 		return 0, false
 	}
-	return s.known[i].number, true
+	return s.sentinels[i].number, true
 }
 
 // DecodeWrapped decodes the output of EncodeWrapped from another process. It omits errors that this process does not
@@ -139,7 +139,7 @@ func (s *Types) numberOf(err error) (n int, ok bool) {
 func (s *Types) DecodeWrapped(b []byte) (known []error) {
 	w := decodeWrapped(b)
 	for _, n := range w.Is {
-		for _, k := range s.known {
+		for _, k := range s.sentinels {
 			if k.number == n {
 				known = append(known, k.err)
 			}
@@ -162,5 +162,5 @@ func Joined(text string, known []error) error {
 	if len(known) == 1 && known[0].Error() == text {
 		return known[0]
 	}
-	return &farError{text, known}
+	return &remoteError{text, known}
 }

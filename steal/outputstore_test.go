@@ -25,35 +25,35 @@ func (c closing) Close() error { *c.closed++; return nil }
 
 // TestOutputsHaveARoom: outputs that are still arriving count as well, and lost ones release their room.
 func TestOutputsHaveARoom(t *testing.T) {
-	o := newOutputs()
-	if !o.book(maxOutputs) || !o.book(1) { // up to one record over it
+	o := newOutputStore()
+	if !o.reserve(maxStoredOutputBytes) || !o.reserve(1) { // up to one record over it
 		t.Fatal("no room at first")
 	}
-	if o.book(1) {
+	if o.reserve(1) {
 		t.Error("no end of the room")
 	}
-	o.unbook(2)
-	if !o.book(1) {
+	o.unreserve(2)
+	if !o.reserve(1) {
 		t.Error("what was given back is not free")
 	}
 }
 
 // TestOutputsThatCameTwice: a useless report takes nothing from the one that came after it.
 func TestOutputsThatCameTwice(t *testing.T) {
-	o, closed := newOutputs(), 0
+	o, closed := newOutputStore(), 0
 	k := outputKey{index: 1, attempt: core.Attempt{Incarnation: 1}}
 	p := core.Piece{Span: core.Span{Lo: 1, Hi: 2}, Attempt: k.attempt}
 	for range 2 {
 		o.put(k, Output{Index: 1, Data: closing{closed: &closed}})
 	}
-	if o.settle(p); closed != 1 || !o.any() {
+	if o.releaseClaim(p); closed != 1 || !o.hasAny() {
 		t.Fatalf("the first report leaves nothing to the second: %d closed", closed)
 	}
 	if all := o.take(k); len(all) != 1 {
 		t.Fatalf("the second report has %d outputs", len(all))
 	}
 	o.put(k, Output{Index: 1, Data: closing{closed: &closed}})
-	if o.settle(p); closed != 2 || o.any() {
+	if o.releaseClaim(p); closed != 2 || o.hasAny() {
 		t.Errorf("unwanted outputs are kept: %d closed", closed)
 	}
 }
@@ -61,38 +61,38 @@ func TestOutputsThatCameTwice(t *testing.T) {
 // TestOutputsAfterTheEnd: a report that is being read when the driver ends leaves nothing open, nor does
 // an output that comes twice.
 func TestOutputsAfterTheEnd(t *testing.T) {
-	o, closed := newOutputs(), 0
+	o, closed := newOutputStore(), 0
 	k := outputKey{index: 1, attempt: core.Attempt{Incarnation: 1}}
 	o.put(k, Output{Index: 1, Data: closing{closed: &closed}})
 	if o.put(k, Output{Index: 1, Data: closing{closed: &closed}}); closed != 1 {
 		t.Errorf("%d closed of one that came twice", closed)
 	}
-	o.end()
-	if o.put(k, Output{Index: 1, Data: closing{closed: &closed}}); closed != 3 || o.any() {
-		t.Errorf("%d closed of 3, any left: %v", closed, o.any())
+	o.close()
+	if o.put(k, Output{Index: 1, Data: closing{closed: &closed}}); closed != 3 || o.hasAny() {
+		t.Errorf("%d closed of 3, any left: %v", closed, o.hasAny())
 	}
 }
 
 // TestOutputsOfAnyPiece: a peer may report a span of any length.
 func TestOutputsOfAnyPiece(t *testing.T) {
-	o := newOutputs()
+	o := newOutputStore()
 	k := outputKey{index: 1 << 40, attempt: core.Attempt{Incarnation: 1}}
 	all := core.Piece{Span: core.Span{Lo: 1, Hi: 1<<64 - 1}, Attempt: k.attempt}
 	another := all
 	another.Attempt.N++
 	o.put(k, Output{Index: k.index, Data: Memory("x")})
-	if o.settle(another); !o.any() {
+	if o.releaseClaim(another); !o.hasAny() {
 		t.Error("what is of another attempt is gone")
 	}
-	if o.settle(all); o.any() {
+	if o.releaseClaim(all); o.hasAny() {
 		t.Error("what is in the span is kept")
 	}
 }
 
 // TestBodiesOfManyJobs: headers of jobs without a task here make room.
 func TestBodiesOfManyJobs(t *testing.T) {
-	b := newBodies()
-	for k := range uint64(3 * maxHeaders) {
+	b := newBodyCache()
+	for k := range uint64(3 * maxCachedHeaders) {
 		of := bodyKey{"home", core.JobID{Home: "home", Seq: k}}
 		one := core.Span{Lo: 0, Hi: 1}
 		b.putHeader(of, []byte("header"))
@@ -100,10 +100,10 @@ func TestBodiesOfManyJobs(t *testing.T) {
 		if _, data, _, none := b.get(of, one); len(data) != 1 || none {
 			t.Fatalf("there is no room for the %dth job", k+1)
 		}
-		b.drop(of, one)
+		b.dropSpan(of, one)
 	}
-	if len(b.of) > maxHeaders {
-		t.Errorf("%d headers are kept", len(b.of))
+	if len(b.byKey) > maxCachedHeaders {
+		t.Errorf("%d headers are kept", len(b.byKey))
 	}
 }
 
@@ -114,18 +114,18 @@ func TestOutputsWithoutAGrantorAreForgotten(t *testing.T) {
 	p := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}, Attempt: core.Attempt{Incarnation: 1, N: 1}}
 	g := l.grantTo("home", p)
 	l.core.Step(0, core.Received{From: "home", Frame: core.Frame{Inc: 1, Epoch: epoch, Seq: 2, Msg: g}})
-	l.ended(End{Finished: core.Finished{Piece: p, State: task.Done, Ran: time.Second}, Outputs: []Output{{Data: Memory("long")}}})
-	l.sweep()
-	if len(l.core.HeldOf(p)) != 1 || l.outputs.size != 4 {
-		t.Fatalf("of an outcome that is not recorded %d bytes are kept", l.outputs.size)
+	l.handleRunEnd(End{Finished: core.Finished{Piece: p, State: task.Done, Ran: time.Second}, Outputs: []Output{{Data: Memory("long")}}})
+	l.sweepCaches()
+	if len(l.core.HeldOf(p)) != 1 || l.outputs.totalBytes != 4 {
+		t.Fatalf("of an outcome that is not recorded %d bytes are kept", l.outputs.totalBytes)
 	}
 	l.core.Step(0, core.Left{Peer: "home"})
-	if !l.sweeping {
+	if !l.sweepScheduled {
 		t.Fatal("no sweep is due")
 	}
-	l.sweep()
-	if l.outputs.size != 0 || l.outputs.any() {
-		t.Errorf("%d bytes are kept without a use", l.outputs.size)
+	l.sweepCaches()
+	if l.outputs.totalBytes != 0 || l.outputs.hasAny() {
+		t.Errorf("%d bytes are kept without a use", l.outputs.totalBytes)
 	}
 }
 
@@ -157,7 +157,7 @@ func TestTooManyOutputsAreABacklog(t *testing.T) {
 	}
 	put := func(i uint64, size int64) {
 		l.outputs.put(outputKey{piece(i).Job, i, core.Attempt{}}, Output{Index: i, Data: sized{size: size}})
-		l.weigh()
+		l.checkOutputBacklog()
 	}
 	check := func(what string, want ...bool) {
 		t.Helper()
@@ -172,12 +172,12 @@ func TestTooManyOutputsAreABacklog(t *testing.T) {
 	if size, homes := d.Waiting(); size != 105<<20 || !slices.Equal(homes, []core.PeerID{"away"}) {
 		t.Errorf("%d bytes wait for %q", size, homes)
 	}
-	l.recorded([]core.Piece{piece(1)})
+	l.handleRecorded([]core.Piece{piece(1)})
 	check("60 MB again", true)
-	l.recorded([]core.Piece{piece(0)})
+	l.handleRecorded([]core.Piece{piece(0)})
 	check("nothing", true, false)
 	free = 1 << 50
-	put(2, maxBacklog+1)
+	put(2, maxBacklogBytes+1)
 	check("on a large disk", true, false, true)
 }
 
@@ -189,26 +189,26 @@ func TestAnOutputThatIsLostSaysWhy(t *testing.T) {
 		os.Remove(f.Name())
 		t.Skip("temporary files are elsewhere on this system")
 	}
-	d := &Driver{config: Config{Core: core.Config{ID: "home"}, Logger: slog.New(slog.DiscardHandler)}, outputs: newOutputs(), mail: newMailbox()}
+	d := &Driver{config: Config{Core: core.Config{ID: "home"}, Logger: slog.New(slog.DiscardHandler)}, outputs: newOutputStore(), mailbox: newMailbox()}
 	for _, home := range []core.PeerID{"home", "other"} {
-		v := &server{d: d, arriving: make(map[arrival]*proc.Spool)}
-		c := wire.Chunk{Job: core.JobID{Home: home, Seq: 1}, Name: 1, Data: make([]byte, spillAfter)}
-		if err := v.take(&c); err != nil {
+		v := &dataServer{driver: d, partialOutputs: make(map[partialOutputKey]*proc.Spool)}
+		c := wire.Chunk{Job: core.JobID{Home: home, Seq: 1}, Name: 1, Data: make([]byte, maxInMemoryOutput)}
+		if err := v.handleChunk(&c); err != nil {
 			t.Fatal(err)
 		}
-		c.Offset, c.Data, c.Last = spillAfter, []byte("more"), true
-		if err := v.take(&c); (err != nil) != (home == "other") {
+		c.Offset, c.Data, c.Last = maxInMemoryOutput, []byte("more"), true
+		if err := v.handleChunk(&c); (err != nil) != (home == "other") {
 			t.Errorf("home %s: %v", home, err)
 		}
-		for _, o := range v.whole {
-			if b, err := io.ReadAll(o.Data.Reader()); len(b) != spillAfter || !errors.Is(err, os.ErrNotExist) {
+		for _, o := range v.completeOutputs {
+			if b, err := io.ReadAll(o.Data.Reader()); len(b) != maxInMemoryOutput || !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("its reader returns %d bytes and %v", len(b), err)
 			}
 		}
-		if want := map[core.PeerID]int{"home": 1}[home]; len(v.whole) != want {
-			t.Errorf("home %s: %d outputs, want %d", home, len(v.whole), want)
+		if want := map[core.PeerID]int{"home": 1}[home]; len(v.completeOutputs) != want {
+			t.Errorf("home %s: %d outputs, want %d", home, len(v.completeOutputs), want)
 		}
-		if all := d.mail.take(nil); len(all) != map[core.PeerID]int{"other": 1}[home] || len(all) > 0 && all[0].ev.(core.Unkept).Piece.Job != c.Job {
+		if all := d.mailbox.takeAll(nil); len(all) != map[core.PeerID]int{"other": 1}[home] || len(all) > 0 && all[0].event.(core.Unkept).Piece.Job != c.Job {
 			t.Errorf("home %s: %+v", home, all)
 		}
 	}

@@ -37,9 +37,9 @@ func NewProof(dir string) (*Proof, error) {
 		return nil, err
 	}
 	if liveProofs.sweepIsDue(dir) {
-		sweepProofs(dir)
+		removeOrphanedProofs(dir)
 	}
-	f, err := os.CreateTemp(dir, proofPrefix+boot()+"-*") // mode 0600
+	f, err := os.CreateTemp(dir, proofPrefix+bootID()+"-*") // mode 0600
 	if err != nil {
 		return nil, err
 	}
@@ -79,8 +79,8 @@ type proofRegistry struct {
 }
 
 type proofsInDir struct {
-	live       map[*Proof]bool
-	sinceSweep int // proofs that were made since the last sweep
+	live              map[*Proof]bool
+	createdSinceSweep int // proofs that were made since the last sweep
 }
 
 // sweepIsDue reports whether this process has created at least as many proofs in dir since the last sweep as it has
@@ -92,10 +92,10 @@ func (r *proofRegistry) sweepIsDue(dir string) bool {
 	if d == nil {
 		return true
 	}
-	if d.sinceSweep < len(d.live) {
+	if d.createdSinceSweep < len(d.live) {
 		return false
 	}
-	d.sinceSweep = 0
+	d.createdSinceSweep = 0
 	return true
 }
 
@@ -108,7 +108,7 @@ func (r *proofRegistry) add(p *Proof) {
 		r.dirs[p.Path] = d
 	}
 	d.live[p] = true
-	d.sinceSweep++
+	d.createdSinceSweep++
 }
 
 func (r *proofRegistry) remove(p *Proof) {
@@ -130,16 +130,16 @@ func CheckDir(d *core.Dir) error {
 	return err
 }
 
-// prove reads the file that a peer asks about, and sends the result to the core.
-func (l *loop) prove(e core.Prove) {
-	l.start(func() {
+// proveSharedDir reads the file that a peer asks about, and sends the result to the core.
+func (l *loop) proveSharedDir(e core.Prove) {
+	l.spawn(func() {
 		ev := core.Proved{Peer: e.Peer, Job: e.Job}
 		if content, err := readProof(e.Path, e.File); err != nil {
 			ev.Refused = err.Error()
 		} else {
 			ev.MAC = core.ProveDir(content, e.Job, l.config.Core.ID)
 		}
-		l.mail.put(mail{ev: ev})
+		l.mailbox.put(mail{event: ev})
 	})
 }
 

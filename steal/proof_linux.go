@@ -18,11 +18,11 @@ import (
 // machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of boot, "-" and a
 // random number. Earlier releases neither put the boot into the name nor lock the file, so their proofs are left alone.
 
-// maxSwept limits the directory entries that one sweep reads.
-const maxSwept = 1 << 16
+// maxSweptEntries limits the directory entries that one sweep reads.
+const maxSweptEntries = 1 << 16
 
-// boot returns an identifier of the machine's current boot, or "" if it is unknown.
-func boot() string {
+// bootID returns an identifier of the machine's current boot, or "" if it is unknown.
+func bootID() string {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
 		return ""
@@ -34,25 +34,25 @@ func boot() string {
 // lockProof marks the proof as owned, for as long as f is open.
 func lockProof(f *os.File) { _ = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) }
 
-// sweepProofs removes the proofs of dead owners from dir.
-func sweepProofs(dir string) {
+// removeOrphanedProofs removes the proofs of dead owners from dir.
+func removeOrphanedProofs(dir string) {
 	d, err := os.Open(dir)
 	if err != nil {
 		return
 	}
 	defer d.Close()
-	names, _ := d.Readdirnames(maxSwept)
-	thisBoot, local := boot(), isLocal(d)
+	names, _ := d.Readdirnames(maxSweptEntries)
+	thisBoot, local := bootID(), isLocalFileSystem(d)
 	for _, name := range names {
 		rest, ok := strings.CutPrefix(name, proofPrefix)
 		from, _, marked := strings.Cut(rest, "-")
 		if ok && marked && len(from) == len("01234567") && (from == thisBoot || local) {
-			sweepProof(filepath.Join(dir, name))
+			removeProofIfOrphaned(filepath.Join(dir, name))
 		}
 	}
 }
 
-func sweepProof(path string) {
+func removeProofIfOrphaned(path string) {
 	// Over NFS, an exclusive lock requires write access.
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -66,8 +66,8 @@ func sweepProof(path string) {
 	}
 }
 
-// isLocal reports whether d is on a type of file system that only this machine can use.
-func isLocal(d *os.File) bool {
+// isLocalFileSystem reports whether d is on a type of file system that only this machine can use.
+func isLocalFileSystem(d *os.File) bool {
 	var st unix.Statfs_t
 	return unix.Fstatfs(int(d.Fd()), &st) == nil && slices.Contains([]int64{
 		unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,

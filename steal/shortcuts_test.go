@@ -22,13 +22,13 @@ func TestMailThatIsBroughtWhileAnotherGoroutineIsAtIt(t *testing.T) {
 		synctest.Wait()
 		var handled atomic.Int32
 		count := mail{do: func(*loop) { handled.Add(1) }}
-		if d.loop.bring(count); handled.Load() != 1 {
+		if d.loop.postAndHandle(count); handled.Load() != 1 {
 			t.Error("the goroutine that has brought it did not handle it")
 		}
-		d.loop.turns.Lock()
-		d.loop.bring(count)
-		time.Sleep(writeNowPatience) // it goes on while a goroutine waits for turns
-		d.loop.turns.Unlock()
+		d.loop.turnLock.Lock()
+		d.loop.postAndHandle(count)
+		time.Sleep(directWriteTimeout) // it goes on while a goroutine waits for turns
+		d.loop.turnLock.Unlock()
 		if synctest.Wait(); handled.Load() != 2 {
 			t.Error("it lies in the mailbox")
 		}
@@ -60,14 +60,14 @@ func (s *fullStream) Write(b []byte) (int, error) {
 // TestTheLoopDoesNotWaitForAPeer: it writes short frames itself, and leaves what a stream does not take at once to the writer, in order.
 func TestTheLoopDoesNotWaitForAPeer(t *testing.T) {
 	l, _ := sweptLoop(t)
-	c := l.newChannel("holder", false, 1, 2)
+	c := l.newControlChannel("holder", false, 1, 2)
 	s := &fullStream{room: 8}
-	c.next, c.stream = nil, s
+	c.writeQueue, c.stream = nil, s
 	for _, text := range []string{"12345", "67890", "abc"} {
-		c.fresh = append(c.fresh, text...)
+		c.unflushed = append(c.unflushed, text...)
 		c.flush(l)
 	}
-	if string(s.got) != "12345678" || string(c.next) != "90abc" || s.bounded {
-		t.Errorf("written %q, for the writer %q; the writer's deadline is set: %v", s.got, c.next, s.bounded)
+	if string(s.got) != "12345678" || string(c.writeQueue) != "90abc" || s.bounded {
+		t.Errorf("written %q, for the writer %q; the writer's deadline is set: %v", s.got, c.writeQueue, s.bounded)
 	}
 }

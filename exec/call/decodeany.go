@@ -10,7 +10,7 @@ import (
 
 // decodeAny decodes a value into an empty interface, choosing the Go type from the encoding.
 func decodeAny(d *decoder, v reflect.Value) error {
-	x, err := d.any()
+	x, err := d.readAny()
 	if err == nil && x != nil {
 		v.Set(reflect.ValueOf(x))
 	}
@@ -19,18 +19,18 @@ func decodeAny(d *decoder, v reflect.Value) error {
 
 var anySize = int(reflect.TypeFor[any]().Size())
 
-func (d *decoder) any() (any, error) {
-	h, err := d.head()
+func (d *decoder) readAny() (any, error) {
+	h, err := d.peekHeader()
 	if err != nil {
 		return nil, err
 	}
 	switch h.Kind {
 	case pack.Array:
-		return d.anySlice()
+		return d.readAnySlice()
 	case pack.Map:
-		return d.anyMap()
+		return d.readAnyMap()
 	}
-	h, body, err := d.take()
+	h, body, err := d.readHeaderAndPayload()
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (d *decoder) any() (any, error) {
 	case pack.Bool:
 		return body[0] == 0xc3, nil
 	case pack.Uint, pack.Int:
-		return widthOf(h.Kind, body, h.Skip), nil
+		return integerOfWidth(h.Kind, body, h.Skip), nil
 	case pack.Float32:
 		return math.Float32frombits(binary.BigEndian.Uint32(body)), nil
 	case pack.Float64:
@@ -48,13 +48,13 @@ func (d *decoder) any() (any, error) {
 	case pack.Bytes:
 		return append(make([]byte, 0, len(body)), body...), nil
 	case pack.Ext:
-		return timeOf(body)
+		return parseTimeExtension(body)
 	}
 	return nil, nil
 }
 
-// widthOf returns an integer as the Go type that matches its encoded width. Integers stored in the header become int8.
-func widthOf(k pack.Kind, body []byte, width int) any {
+// integerOfWidth returns an integer as the Go type that matches its encoded width. Integers stored in the header become int8.
+func integerOfWidth(k pack.Kind, body []byte, width int) any {
 	n, _ := pack.Number(k, body)
 	switch {
 	case width == 0:
@@ -77,42 +77,42 @@ func widthOf(k pack.Kind, body []byte, width int) any {
 	return int64(n)
 }
 
-func (d *decoder) anySlice() (any, error) {
-	n, _, err := d.enter(pack.Array)
+func (d *decoder) readAnySlice() (any, error) {
+	n, _, err := d.enterContainer(pack.Array)
 	if err != nil {
 		return nil, err
 	}
-	if err := d.charge(n, anySize); err != nil {
+	if err := d.chargeMemory(n, anySize); err != nil {
 		return nil, err
 	}
 	all := make([]any, n)
 	for i := range all {
-		if all[i], err = d.any(); err != nil {
-			return nil, under(stepTo(i), err)
+		if all[i], err = d.readAny(); err != nil {
+			return nil, prependPath(indexPath(i), err)
 		}
 	}
 	d.depth--
 	return all, nil
 }
 
-func (d *decoder) anyMap() (any, error) {
-	n, _, err := d.enter(pack.Map)
+func (d *decoder) readAnyMap() (any, error) {
+	n, _, err := d.enterContainer(pack.Map)
 	if err != nil {
 		return nil, err
 	}
 	n /= 2
-	if err := d.charge(1, mapSize+n*(2*anySize+1)); err != nil {
+	if err := d.chargeMemory(1, emptyMapBytes+n*(2*anySize+1)); err != nil {
 		return nil, err
 	}
 	all := make(map[string]any, n)
 	for range n {
-		key, err := d.octets("a string (the only key type for a map stored in an any)")
+		key, err := d.readStringOrBytes("a string (the only key type for a map stored in an any)")
 		if err != nil {
-			return nil, under("[key]", err)
+			return nil, prependPath("[key]", err)
 		}
 		k := string(key)
-		if all[k], err = d.any(); err != nil {
-			return nil, under(quoted(k), err)
+		if all[k], err = d.readAny(); err != nil {
+			return nil, prependPath(stringKeyPath(k), err)
 		}
 	}
 	d.depth--

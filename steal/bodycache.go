@@ -1,0 +1,172 @@
+package steal
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/filchsched/filch/steal/core"
+)
+
+// A bodyKey identifies one peer's description of a job's tasks. Descriptions of a job from different peers are stored
+// separately, because only a task's grantor is trusted to describe it.
+type bodyKey struct {
+	peer core.PeerID
+	job  core.JobID
+}
+
+// bodyCache caches the headers and bodies of tasks granted by peers, until the tasks have finished on this node. Stream
+// readers add entries and the loop consumes them. An entry that does not fit is fetched again when it is needed.
+type bodyCache struct {
+	mu         sync.Mutex
+	byKey      map[bodyKey]*jobBodies
+	totalBytes int // bytes of all bodies
+}
+
+type jobBodies struct {
+	header    []byte
+	hasHeader bool
+	byIndex   map[uint64][]byte // by index
+}
+
+// bodyOverheadBytes is the memory overhead of a cached body, in bytes.
+const bodyOverheadBytes = 48
+
+func newBodyCache() *bodyCache { return &bodyCache{byKey: make(map[bodyKey]*jobBodies)} }
+
+func (b *bodyCache) ensureEntry(k bodyKey) *jobBodies {
+	j := b.byKey[k]
+	if j == nil {
+		j = &jobBodies{byIndex: make(map[uint64][]byte)}
+		b.byKey[k] = j
+	}
+	return j
+}
+
+func (b *bodyCache) putHeader(k bodyKey, header []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.makeRoomFor(k) {
+		return
+	}
+	j := b.ensureEntry(k)
+	j.header, j.hasHeader = header, true
+}
+
+// makeRoomFor reports whether k is already cached or another job fits. If the cache is full, it evicts the jobs that have
+// only a header; such a header is fetched again if a later task arrives without it. The caller must hold b.mu.
+func (b *bodyCache) makeRoomFor(k bodyKey) bool {
+	if len(b.byKey) < maxCachedHeaders || b.byKey[k] != nil {
+		return true
+	}
+	maps.DeleteFunc(b.byKey, func(_ bodyKey, j *jobBodies) bool { return len(j.byIndex) == 0 })
+	return len(b.byKey) < maxCachedHeaders
+}
+
+// put stores the bodies of consecutive tasks, starting at index lo, until the cache is full.
+func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.makeRoomFor(k) {
+		return
+	}
+	j := b.ensureEntry(k)
+	for i, d := range data {
+		if b.totalBytes+len(d)+bodyOverheadBytes > maxBodyCacheBytes {
+			return
+		}
+		if _, ok := j.byIndex[lo+uint64(i)]; !ok {
+			b.totalBytes += len(d) + bodyOverheadBytes
+			j.byIndex[lo+uint64(i)] = d
+		}
+	}
+}
+
+// get returns the job's header and the bodies of s up to the first one that is not cached. missing is the rest of s.
+func (b *bodyCache) get(k bodyKey, s core.Span) (header []byte, data [][]byte, missing core.Span, noHeader bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	j := b.byKey[k]
+	if j == nil {
+		return nil, nil, s, true
+	}
+	data = make([][]byte, 0, min(s.Len(), uint64(len(j.byIndex)))) // a peer chose the length of the piece
+	for i := s.Lo; i < s.Hi; i++ {
+		d, ok := j.byIndex[i]
+		if !ok {
+			return j.header, data, core.Span{Lo: i, Hi: s.Hi}, !j.hasHeader
+		}
+		data = append(data, d)
+	}
+	return j.header, data, core.Span{Lo: s.Hi, Hi: s.Hi}, !j.hasHeader
+}
+
+// getFromAnyPeer is like get for a caller that does not know the grantor: it searches the entries of all peers.
+func (b *bodyCache) getFromAnyPeer(job core.JobID, s core.Span) (header []byte, data [][]byte, ok bool) {
+	b.mu.Lock()
+	var keys []bodyKey
+	for k := range b.byKey {
+		if k.job == job {
+			keys = append(keys, k)
+		}
+	}
+	b.mu.Unlock()
+	for _, k := range keys {
+		h, d, _, noHeader := b.get(k, s)
+		if len(d) > 0 && !noHeader {
+			return h, d, true
+		}
+	}
+	return nil, nil, false
+}
+
+// dropSpan forgets the bodies of a span.
+func (b *bodyCache) dropSpan(k bodyKey, s core.Span) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	j := b.byKey[k]
+	if j == nil || len(j.byIndex) == 0 {
+		return
+	}
+	if s.Len() > uint64(len(j.byIndex)) {
+		for i, d := range j.byIndex {
+			if s.Lo <= i && i < s.Hi {
+				b.totalBytes -= len(d) + bodyOverheadBytes
+				delete(j.byIndex, i)
+			}
+		}
+		return
+	}
+	for i := s.Lo; i < s.Hi; i++ {
+		if d, ok := j.byIndex[i]; ok {
+			b.totalBytes -= len(d) + bodyOverheadBytes
+			delete(j.byIndex, i)
+		}
+	}
+}
+
+// dropJob removes all bodies and headers of a job.
+func (b *bodyCache) dropJob(job core.JobID) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for k, j := range b.byKey {
+		if k.job != job {
+			continue
+		}
+		for _, d := range j.byIndex {
+			b.totalBytes -= len(d) + bodyOverheadBytes
+		}
+		delete(b.byKey, k)
+	}
+}
+
+// cachedJobs returns the jobs that have an entry in the cache.
+func (b *bodyCache) cachedJobs() []core.JobID {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	seen := make(map[core.JobID]struct{}, len(b.byKey))
+	for k := range b.byKey {
+		seen[k.job] = struct{}{}
+	}
+	return slices.Collect(maps.Keys(seen))
+}

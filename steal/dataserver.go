@@ -1,0 +1,284 @@
+package steal
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/wire"
+)
+
+// handleDataStream serves a data stream that a peer has opened. It answers fetches, and receives outputs and their reports.
+func (d *Driver) handleDataStream(from core.PeerID, s Stream) {
+	d.spawn(func() {
+		if !d.trackStream(s) {
+			return
+		}
+		defer d.releaseStream(s)
+		p, version, r, err := d.readPreface(from, s)
+		if err != nil {
+			return
+		}
+		v := &dataServer{driver: d, from: from, peerIncarnation: p.Inc, enc: wire.NewEncoder(), partialOutputs: make(map[partialOutputKey]*proc.Spool), credit: newStreamCredit()}
+		v.w = bufio.NewWriterSize(countingWriter{s, &d.counters.dataOut}, 64<<10)
+		v.w.Write(wire.Preface{Inc: d.config.Core.Incarnation}.AppendIn(nil, version))
+		if err = v.w.Flush(); err == nil {
+			err = v.serve(r)
+		}
+		d.countProtocolError(from, err)
+		for _, s := range v.partialOutputs {
+			s.Capture().Close()
+		}
+		for _, o := range v.completeOutputs {
+			o.Data.Close()
+		}
+		d.outputs.unreserve(v.reservedBytes)
+	})
+}
+
+// A server is our end of a data stream that a peer has opened.
+type dataServer struct {
+	driver          *Driver
+	from            core.PeerID
+	peerIncarnation uint64
+	w               *bufio.Writer
+	enc             *wire.Encoder
+	credit          *streamCredit
+
+	lastKeepalive time.Duration // when the current record began to arrive or was last signalled; 0 before it begins
+
+	partialOutputs  map[partialOutputKey]*proc.Spool // incomplete outputs
+	completeOutputs []completeOutput                 // complete outputs that are waiting for their report
+	reservedBytes   int64                            // bytes reserved for arriving and whole
+	throughput      throughputMeter                  // measures how fast the outputs arrive
+}
+
+type partialOutputKey struct {
+	outputKey
+	name uint8
+}
+
+type completeOutput struct {
+	outputKey
+	Output
+}
+
+func (v *dataServer) serve(r *bufio.Reader) error {
+	dec := wire.NewDecoder()
+	var buf []byte
+	var in io.Reader = progressReader{r, v.keepAliveWhileReceiving}
+	for {
+		var err error
+		v.lastKeepalive = 0
+		if buf, err = wire.ReadRecord(in, buf, wire.MaxData); err != nil {
+			return err
+		}
+		v.driver.counters.dataIn.Add(uint64(len(buf)))
+		rec, err := dec.Decode(buf)
+		if err != nil {
+			return err
+		}
+		switch rec := rec.(type) {
+		case wire.Fetch:
+			err = v.handleFetch(&rec)
+		case wire.Chunk:
+			v.throughput.addBytes(v.driver, len(rec.Data))
+			if err = v.handleChunk(&rec); err == nil {
+				err = v.acknowledge(wire.Missing{N: wire.Alive, Job: rec.Job})
+			}
+		case wire.Frame:
+			v.throughput.finish(v.driver, v.from)
+			if err = v.handleReport(&rec, len(buf)); err == nil {
+				err = v.acknowledge(wire.Missing{N: 1})
+			}
+		default:
+			err = wire.Garbage("unexpected record on a data stream")
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// keepAliveWhileReceiving sends a sign of life every keepaliveInterval while a single record is arriving. On a slow link, the sender would
+// otherwise time out before the record is complete and can be acknowledged.
+func (v *dataServer) keepAliveWhileReceiving() {
+	switch now := v.driver.config.Clock(); {
+	case v.lastKeepalive == 0:
+		v.lastKeepalive = now
+	case now-v.lastKeepalive >= keepaliveInterval:
+		v.lastKeepalive = now
+		v.sendKeepalive()
+	}
+}
+
+// sendKeepalive tells the peer that its request is making progress.
+func (v *dataServer) sendKeepalive() {
+	_ = v.acknowledge(wire.Missing{N: wire.Alive}) // the writer keeps the error for the next answer
+}
+
+// acknowledge acknowledges outputs to their sender.
+func (v *dataServer) acknowledge(m wire.Missing) error {
+	if err := writeRecord(v.w, v.enc, m); err != nil {
+		return err
+	}
+	return v.w.Flush()
+}
+
+// maxOutputsPerReport bounds the outputs of one report.
+const maxOutputsPerReport = 4096
+
+// handleChunk appends a chunk to the output that it belongs to.
+func (v *dataServer) handleChunk(c *wire.Chunk) error {
+	k := partialOutputKey{outputKey{c.Job, c.Index, c.Attempt}, c.Name}
+	s := v.partialOutputs[k]
+	switch {
+	case s == nil && c.Offset == 0 && len(v.partialOutputs)+len(v.completeOutputs) < maxOutputsPerReport && c.Name < wire.NameHeader:
+		s = proc.NewSpool(maxInMemoryOutput)
+		v.partialOutputs[k] = s
+	case s == nil || s.Len() != c.Offset:
+		return wire.Garbage("part of an output arrived out of order")
+	}
+	if !v.driver.outputs.reserve(len(c.Data)) {
+		v.driver.counters.overflows.Add(1)
+		return errors.New("steal: there is no room to store more task output from other nodes")
+	}
+	v.reservedBytes += int64(len(c.Data))
+	s.Write(c.Data)
+	isHome := c.Job.Home == v.driver.config.Core.ID
+	if err := s.Err(); err != nil && (c.Last || !isHome) {
+		v.driver.config.Logger.Error("cannot store a task's output", "peer", v.from, "err", err)
+		if !isHome { // the home node carries on instead, and readers of the output get the error
+			p := core.Piece{Job: c.Job, Span: core.Span{Lo: c.Index, Hi: c.Index + 1}, Attempt: c.Attempt}
+			v.driver.mailbox.put(mail{event: core.Unkept{Peer: v.from, Piece: p}})
+			return err // if the peer cannot reach the home node, it resends the output, which may fit by then
+		}
+	}
+	if c.Last {
+		delete(v.partialOutputs, k)
+		v.completeOutputs = append(v.completeOutputs, completeOutput{k.outputKey, Output{Index: c.Index, Name: c.Name, Data: s.Capture()}})
+		v.driver.counters.outputsIn.Add(1)
+	}
+	return nil
+}
+
+// handleReport validates a report of size bytes against the outputs that preceded it, stores them, and passes the report to
+// the loop.
+func (v *dataServer) handleReport(f *wire.Frame, size int) error {
+	m, ok := f.Msg.(core.Report)
+	switch {
+	case !ok || !f.Data || f.Epoch == 0 || len(m.Ends) > 0:
+		return wire.Garbage("unexpected frame on a data stream")
+	case f.Inc != v.peerIncarnation:
+		return wire.Garbage("a message was sent by a different process than the one that opened the connection")
+	case int(f.Outputs) != len(v.completeOutputs):
+		return wire.Garbage(fmt.Sprintf("a report lists %d outputs, but %d arrived", f.Outputs, len(v.completeOutputs)))
+	}
+	for _, o := range v.completeOutputs {
+		belongs := false
+		for k := range m.Outcomes {
+			x := &m.Outcomes[k]
+			belongs = belongs || x.Job == o.job && x.Attempt == o.attempt && x.Lo <= o.index && o.index < x.Hi
+		}
+		if !belongs {
+			return wire.Garbage("an output does not belong to any reported task")
+		}
+	}
+	for _, o := range v.completeOutputs {
+		n := o.Data.Len()
+		v.driver.outputs.put(o.outputKey, o.Output)
+		v.driver.outputs.unreserve(n)
+		v.reservedBytes -= n
+	}
+	v.completeOutputs = nil
+	v.driver.counters.framesIn.Add(1)
+	v.credit.acquire(size)
+	v.driver.mailbox.put(mail{credit: v.credit, creditBytes: size, do: func(l *loop) {
+		l.receiveFrame(core.Received{From: v.from, Up: true, Frame: f.Frame})
+		for k := range m.Outcomes {
+			p := m.Outcomes[k].Piece
+			if p.Job.Home == l.config.Core.ID || len(l.core.HeldOf(p)) == 0 {
+				l.outputs.releaseClaim(p) // release outputs that were not committed and will not be forwarded
+			}
+		}
+	}})
+	return nil
+}
+
+// handleFetch sends the bodies that a peer has requested, followed by a wire.Missing that ends the answer.
+func (v *dataServer) handleFetch(f *wire.Fetch) error {
+	why := v.sendDescriptions(f)
+	if err := writeRecord(v.w, v.enc, wire.Missing{N: f.N, Job: f.Job, Why: why}); err != nil {
+		return err
+	}
+	return v.w.Flush()
+}
+
+// maxTasksPerFetch limits the number of tasks in the answer to one fetch.
+const maxTasksPerFetch = 4096
+
+func (v *dataServer) sendDescriptions(f *wire.Fetch) (why string) {
+	d := v.driver
+	var header []byte
+	var data [][]byte
+	if f.Job.Home == d.config.Core.ID {
+		var err error
+		if f.Header {
+			if header, err = d.config.Home.Header(f.Job); err != nil {
+				return err.Error()
+			}
+		}
+		s := f.Span
+		s.Hi = min(s.Hi, s.Lo+maxTasksPerFetch)
+		if data, err = d.config.Home.Bodies(f.Job, s, maxFetchAnswerBytes); err != nil {
+			return err.Error()
+		}
+	} else {
+		var ok bool
+		s := f.Span
+		s.Hi = min(s.Hi, s.Lo+maxTasksPerFetch)
+		if header, data, ok = d.bodies.getFromAnyPeer(f.Job, s); !ok {
+			d.relayFetch(f.Job, s, v.sendKeepalive)
+			header, data, ok = d.bodies.getFromAnyPeer(f.Job, s)
+		}
+		if !ok {
+			return "this node does not have the task's definition"
+		}
+	}
+	if f.Header {
+		if err := writeRecord(v.w, v.enc, wire.Header{Job: f.Job, Data: header}); err != nil {
+			return err.Error()
+		}
+	}
+	return v.sendBodies(f, data)
+}
+
+// sendBodies sends short bodies in batches and long bodies in chunks. It returns the reason for a failure, or "".
+func (v *dataServer) sendBodies(f *wire.Fetch, data [][]byte) (why string) {
+	lo := f.Span.Lo
+	for len(data) > 0 {
+		n, size := 0, 0
+		for n < len(data) && size+len(data[n]) <= maxFetchAnswerBytes {
+			size += len(data[n]) + 8
+			n++
+		}
+		var err error
+		if n > 0 {
+			err = writeRecord(v.w, v.enc, wire.Bodies{Job: f.Job, Lo: lo, Data: data[:n]})
+		} else if n = 1; len(data[0]) > maxBodyBytes {
+			return fmt.Sprintf("the task is %d bytes long, and the limit is %d", len(data[0]), maxBodyBytes)
+		} else {
+			err = writeChunks(v.w, v.enc, make([]byte, wire.MaxChunk), wire.Chunk{Job: f.Job, Index: lo, Name: wire.NameBody}, Memory(data[0]))
+		}
+		if err != nil {
+			return err.Error()
+		}
+		lo += uint64(n)
+		data = data[n:]
+	}
+	return ""
+}

@@ -1,0 +1,397 @@
+package steal
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/filchsched/filch/steal/core"
+	"github.com/filchsched/filch/steal/wire"
+)
+
+// A dataStreamKind is the purpose of a data stream. Each kind has its own stream, so fetches do not wait behind long outputs.
+type dataStreamKind uint8
+
+const (
+	outputStream dataStreamKind = iota // sends outputs and the reports that they belong to
+	fetchStream                        // fetches bodies
+)
+
+type dataStreamKey struct {
+	peer core.PeerID
+	kind dataStreamKind
+}
+
+// A feed is an outgoing data stream to a peer, with its send queue. It closes when it is idle or broken, and the next
+// use opens a new feed.
+type dataStream struct {
+	driver *Driver
+	key    dataStreamKey
+
+	mu              sync.Mutex
+	queue           []dataRequest
+	reportsInFlight map[core.Piece]struct{} // reports with outputs that are queued or not yet acknowledged
+	closed          bool
+	wakeWriter      chan struct{}
+
+	unanswered   []core.Piece  // the piece of each parcel that the peer has not answered yet, oldest first
+	silenceTimer *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
+	receivedAt   time.Duration // when bytes last arrived from the peer, by Config.Clock
+}
+
+// A parcel is an entry in a feed's queue: either a fetch or a report with its outputs.
+type dataRequest struct {
+	fetch   *wire.Fetch
+	piece   core.Piece // the piece that the report is about
+	report  core.Frame
+	outputs []borrowedOutput
+}
+
+// A sending is an output borrowed from the output store while it is being sent.
+type borrowedOutput struct {
+	key    outputKey
+	stored *storedOutput
+}
+
+// sendOnDataStream queues a parcel on the feed k, opening the feed if necessary.
+func (l *loop) sendOnDataStream(k dataStreamKey, p dataRequest) {
+	f := l.dataStreams[k]
+	if f != nil && f.enqueue(p) {
+		return
+	}
+	f = &dataStream{driver: l.Driver, key: k, reportsInFlight: make(map[core.Piece]struct{}), wakeWriter: make(chan struct{}, 1)}
+	f.enqueue(p)
+	l.dataStreams[k] = f
+	if !l.spawn(f.run) {
+		f.failRequests(f.queue, ErrEnded)
+	}
+}
+
+// enqueue queues a parcel. It returns false if the feed is closed.
+func (f *dataStream) enqueue(p dataRequest) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.closed {
+		return false
+	}
+	f.queue = append(f.queue, p)
+	if p.fetch == nil {
+		f.reportsInFlight[p.piece] = struct{}{}
+	}
+	select {
+	case f.wakeWriter <- struct{}{}:
+	default:
+	}
+	return true
+}
+
+// isSendingOutputs reports whether the outputs of a piece are already queued or on their way. The core resends an outcome that is
+// not recorded within one heartbeat, and long outputs can take longer than that.
+func (f *dataStream) isSendingOutputs(p core.Piece) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, ok := f.reportsInFlight[p]
+	return ok && !f.closed
+}
+
+// expectAnswer counts a parcel that the peer must answer and starts the silence timer. The timer is needed because a
+// half-open connection accepts writes without returning an error.
+func (f *dataStream) expectAnswer(p core.Piece) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.unanswered = append(f.unanswered, p); len(f.unanswered) == 1 {
+		f.silenceTimer.Reset(dataSilenceTimeout)
+	}
+}
+
+// noteReceived restarts the silence timer after bytes from the peer, or stops it if no answers are outstanding. last indicates
+// that the bytes complete an answer.
+func (f *dataStream) noteReceived(last bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.receivedAt = f.driver.config.Clock()
+	if last && len(f.unanswered) > 0 {
+		delete(f.reportsInFlight, f.unanswered[0])
+		f.unanswered = f.unanswered[1:]
+	}
+	if f.silenceTimer.Stop(); len(f.unanswered) > 0 {
+		f.silenceTimer.Reset(dataSilenceTimeout)
+	}
+}
+
+// lastReceived returns when bytes last arrived from the peer.
+func (f *dataStream) lastReceived() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.receivedAt
+}
+
+// takeQueue removes and returns the queued parcels. If idle is set, the queue is empty and no answer is outstanding, it
+// closes the feed.
+func (f *dataStream) takeQueue(idle bool) (queue []dataRequest, closed bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	queue, f.queue = f.queue, nil
+	f.closed = idle && len(queue) == 0 && len(f.unanswered) == 0
+	return queue, f.closed
+}
+
+func (f *dataStream) run() {
+	err := f.openAndWrite()
+	f.mu.Lock()
+	f.closed = true
+	left := f.queue
+	f.queue = nil
+	f.mu.Unlock()
+	if err == nil {
+		err = io.EOF
+	}
+	f.failRequests(left, err)
+}
+
+// failRequests releases parcels that were not sent completely, and fails their fetches. The core resends their reports.
+func (f *dataStream) failRequests(parcels []dataRequest, err error) {
+	for _, p := range parcels {
+		for _, s := range p.outputs {
+			f.driver.outputs.returnBorrowed(s.stored)
+		}
+		if p.fetch != nil {
+			n := p.fetch.N
+			f.driver.mailbox.put(mail{do: func(l *loop) { l.finishFetch(n, err.Error()) }})
+		}
+	}
+}
+
+// openAndWrite opens the stream and writes parcels to it until it breaks or has been idle for dataIdleTimeout.
+func (f *dataStream) openAndWrite() error {
+	ctx, cancel := context.WithTimeout(f.driver.ctx, dialTimeout)
+	s, err := f.driver.config.Network.Open(ctx, f.key.peer, dataProtocol)
+	cancel()
+	if err != nil {
+		return err
+	}
+	if !f.driver.trackStream(s) {
+		return ErrEnded
+	}
+	defer f.driver.releaseStream(s)
+	f.silenceTimer = time.AfterFunc(time.Hour, func() { s.Reset() })
+	f.silenceTimer.Stop()
+	defer f.silenceTimer.Stop()
+	readerEnded := make(chan struct{})
+	version := f.driver.protocolVersion(f.key.peer)
+	if !f.driver.spawn(func() { defer close(readerEnded); f.readAnswers(s, version) }) {
+		return ErrEnded
+	}
+	w := bufio.NewWriterSize(countingWriter{s, &f.driver.counters.dataOut}, 64<<10)
+	w.Write(wire.Preface{Inc: f.driver.config.Core.Incarnation}.AppendIn(nil, version))
+	enc := wire.NewEncoder()
+	idle := time.NewTimer(dataIdleTimeout)
+	defer idle.Stop()
+	for {
+		ends := false
+		select {
+		case <-f.wakeWriter:
+		case <-idle.C:
+			ends = true
+		case <-readerEnded:
+			return errors.New("the data stream to the other node was closed")
+		case <-f.driver.ctx.Done():
+			return ErrEnded
+		}
+		queue, closed := f.takeQueue(ends)
+		if closed {
+			return nil
+		}
+		for k, p := range queue {
+			err := f.writeRequest(w, enc, p)
+			if err != nil {
+				f.failRequests(queue[k:], err)
+				return err
+			}
+			for _, s := range p.outputs {
+				f.driver.outputs.returnBorrowed(s.stored)
+			}
+		}
+		if err := w.Flush(); err != nil {
+			for _, p := range queue { // their fetches will never be answered
+				f.failRequests([]dataRequest{{fetch: p.fetch}}, err)
+			}
+			return err
+		}
+		idle.Reset(dataIdleTimeout)
+	}
+}
+
+// writeRequest writes one parcel. Outputs precede their report, so the receiver has all of them when the report arrives.
+func (f *dataStream) writeRequest(w *bufio.Writer, enc *wire.Encoder, p dataRequest) error {
+	f.expectAnswer(p.piece) // the peer answers each parcel, and acknowledges each chunk as a sign of life
+	if p.fetch != nil {
+		return writeRecord(w, enc, *p.fetch)
+	}
+	buf := make([]byte, wire.MaxChunk)
+	for _, s := range p.outputs {
+		if err := writeChunks(w, enc, buf, wire.Chunk{Job: s.key.job, Index: s.key.index, Attempt: s.key.attempt, Name: s.stored.Name}, s.stored.Data); err != nil {
+			return err
+		}
+		f.driver.counters.outputsOut.Add(1)
+	}
+	return writeRecord(w, enc, wire.Frame{Frame: p.report, Outputs: uint32(len(p.outputs))})
+}
+
+// writeChunks writes a blob as a sequence of chunks. c is their template and identifies the task.
+func writeChunks(w *bufio.Writer, enc *wire.Encoder, buf []byte, c wire.Chunk, b Blob) error {
+	r := b.Reader()
+	for size := b.Len(); ; {
+		n, err := io.ReadFull(r, buf[:min(int64(len(buf)), size-c.Offset)])
+		if err != nil && !(n == 0 && size == c.Offset && err == io.EOF) {
+			return err
+		}
+		c.Data = buf[:n]
+		c.Last = c.Offset+int64(n) == size
+		if err := writeRecord(w, enc, c); err != nil || c.Last {
+			return err
+		}
+		c.Offset += int64(n)
+	}
+}
+
+func writeRecord(w *bufio.Writer, enc *wire.Encoder, r wire.Record) error {
+	b, err := enc.Append(w.AvailableBuffer(), r, wire.MaxData)
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(b)
+	return err
+}
+
+// readAnswers handles the peer's answers to fetches and its acknowledgements of outputs.
+func (f *dataStream) readAnswers(s Stream, version uint8) {
+	r := bufio.NewReaderSize(progressReader{s, func() { f.noteReceived(false) }}, wire.MaxControl)
+	if _, err := f.driver.readPrefaceReply(f.key.peer, s, r, version); err != nil {
+		return
+	}
+	var err error
+	dec := wire.NewDecoder()
+	var buf []byte
+	var long partialBody
+	var g throughputMeter
+	for {
+		if buf, err = wire.ReadRecord(r, buf, wire.MaxData); err != nil {
+			f.driver.countProtocolError(f.key.peer, err)
+			return
+		}
+		f.driver.counters.dataIn.Add(uint64(len(buf)))
+		rec, err := dec.Decode(buf)
+		if err == nil {
+			end, ok := rec.(wire.Missing)
+			if !ok {
+				g.addBytes(f.driver, len(buf))
+			} else if end.N != wire.Alive {
+				f.noteReceived(true)
+				g.finish(f.driver, f.key.peer)
+			}
+			err = f.handleAnswer(rec, &long)
+		}
+		if err != nil {
+			f.driver.countProtocolError(f.key.peer, err)
+			s.Reset()
+			return
+		}
+	}
+}
+
+// An assembly collects the chunks of a long body.
+type partialBody struct {
+	lastChunk wire.Chunk
+	data      []byte
+}
+
+func (f *dataStream) handleAnswer(rec wire.Record, long *partialBody) error {
+	switch rec := rec.(type) {
+	case wire.Header:
+		f.driver.bodies.putHeader(bodyKey{f.key.peer, rec.Job}, rec.Data)
+	case wire.Bodies:
+		f.driver.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Lo, rec.Data)
+	case wire.Missing:
+		if f.key.kind == outputStream || rec.N == wire.Alive { // an acknowledgement or a sign of life needs no action
+			return nil
+		}
+		f.driver.mailbox.put(mail{do: func(l *loop) { l.finishFetch(rec.N, rec.Why) }})
+	case wire.Chunk:
+		if rec.Name != wire.NameBody || rec.Offset != int64(len(long.data)) || rec.Offset > 0 && (long.lastChunk.Job != rec.Job || long.lastChunk.Index != rec.Index) || rec.Offset+int64(len(rec.Data)) > maxBodyBytes {
+			return wire.Garbage("part of a task definition arrived out of order")
+		}
+		long.lastChunk = rec
+		long.data = append(long.data, rec.Data...)
+		if rec.Last {
+			f.driver.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Index, [][]byte{long.data})
+			long.data = nil
+		}
+	default:
+		return wire.Garbage("a reply does not match any request")
+	}
+	return nil
+}
+
+// A progressReader calls progress after each Read that returns bytes.
+type progressReader struct {
+	r        io.Reader
+	progress func()
+}
+
+func (p progressReader) Read(b []byte) (int, error) {
+	n, err := p.r.Read(b)
+	if n > 0 {
+		p.progress()
+	}
+	return n, err
+}
+
+type countingWriter struct {
+	w            io.Writer
+	bytesWritten interface{ Add(uint64) uint64 }
+}
+
+func (c countingWriter) Write(p []byte) (int, error) {
+	n, err := c.w.Write(p)
+	c.bytesWritten.Add(uint64(n))
+	return n, err
+}
+
+// splitOutputReports removes the outcomes that have outputs from a report and sends each of them, after its outputs, on
+// the data stream. It returns the remaining outcomes.
+func (l *loop) splitOutputReports(e core.Send, outcomes []core.Outcome) []core.Outcome {
+	if !e.Up || !l.outputs.hasAny() {
+		return outcomes
+	}
+	push := l.dataStreams[dataStreamKey{e.To, outputStream}]
+	for k := 0; k < len(outcomes); k++ {
+		o := &outcomes[k]
+		if push != nil && push.isSendingOutputs(o.Piece) {
+			outcomes = slices.Delete(outcomes, k, k+1)
+			k--
+			continue
+		}
+		var all []borrowedOutput
+		for i := o.Lo; i < o.Hi; i++ {
+			key := outputKey{o.Job, i, o.Attempt}
+			for _, x := range l.outputs.borrow(key) {
+				all = append(all, borrowedOutput{key, x})
+			}
+		}
+		if len(all) == 0 {
+			continue
+		}
+		f := e.Frame
+		f.Data, f.Seq = true, 1 // the receiver assigns the real sequence number
+		f.Msg = core.Report{Outcomes: []core.Outcome{*o}}
+		l.sendOnDataStream(dataStreamKey{e.To, outputStream}, dataRequest{piece: o.Piece, report: f, outputs: all})
+		outcomes = slices.Delete(outcomes, k, k+1)
+		k--
+	}
+	return outcomes
+}
