@@ -21,6 +21,7 @@ type inviter struct {
 	recent          []invitation  // recently invited members
 	newestJob       *job          // the job that received tasks last, until inviteToCatchUp has seen it
 	catchUpAt       time.Duration // inviteToCatchUp does nothing before this time
+	directed        []*job        // jobs that have just received calls for one particular member
 }
 
 // An invitation records that a peer was invited. It is not repeated before expiresAt, except for a new job.
@@ -37,6 +38,32 @@ const (
 	maxMembersPerRound   = 32 << 10               // members examined per round over all jobs; takes about a millisecond
 	maxRecentInvitations = 64                     // invitations that are remembered
 )
+
+// minDirectedCall is the shortest call for which a member is invited outside of the rounds. Shorter calls tend to come in
+// quick succession, and an invitation for each would cost too much.
+const minDirectedCall = time.Millisecond
+
+// noteDirected remembers a job of calls that only one other member may run. Such calls are placed by a decision or by
+// their caller, who is waiting. The member need not have an offer at this node, so it is invited without waiting for the
+// next round.
+func (v *inviter) noteDirected(c *Core, j *job) {
+	on := j.terms.Where.On
+	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.cfg.ID && len(v.directed) < maxJobsPerRound &&
+		c.estimator.meanRunTime(&j.terms) >= minDirectedCall {
+		v.directed = append(v.directed, j)
+	}
+}
+
+// inviteDirected invites the members for the jobs that noteDirected has remembered, unless their offers have arrived.
+func (v *inviter) inviteDirected(c *Core) {
+	for _, j := range v.directed {
+		if j.hasQueuedTasks() && c.allowedTasks(j) > 0 {
+			r := inviteRound{surplus: c.estimator.totalRunTime(&j.terms, j.queue.Len())}
+			c.inviteForSource(&r, &taskSource{terms: &j.terms, job: j}, true)
+		}
+	}
+	v.directed = slices.Delete(v.directed, 0, len(v.directed))
+}
 
 // nextRoundAt returns the time of the next round.
 func (v *inviter) nextRoundAt() time.Duration {
@@ -73,6 +100,7 @@ func (r *inviteRound) isExhausted() bool {
 // first, newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
 func (c *Core) sendInvitations() {
 	v := &c.inviter
+	v.inviteDirected(c)
 	if c.now < v.nextRoundAt() {
 		v.needsRound = true // the next round picks up any work that has arrived meanwhile
 		c.wakeAt(v.nextRoundAt())

@@ -127,6 +127,7 @@ func (c *Core) wakeJob(j *job) {
 		c.enqueue(j)
 		j.needsInviteRound, c.inviter.hasNewJobs, c.inviter.newestJob = true, true, j
 	}
+	c.inviter.noteDirected(c, j)
 	j.markActive()
 	c.tenantForJob(j).markWantsCore()
 	c.recheckEntitlement()
