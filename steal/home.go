@@ -11,9 +11,9 @@ type Home interface {
 	// Body appends the encoded description of one task to b and returns the result. It is called when the task is
 	// granted to a peer or starts locally, and may be called again until the task is committed.
 	Body(b []byte, job core.JobID, index uint64) ([]byte, error)
-	// Bodies returns the bodies of the first tasks of s: at least one, and about most bytes in total. It is called when
+	// Bodies returns the bodies of the first tasks of s: at least one, and about maxBytes bytes in total. It is called when
 	// a peer fetches bodies, or when Body could not supply them for a grant. It may block briefly.
-	Bodies(job core.JobID, s core.Span, most int) ([][]byte, error)
+	Bodies(job core.JobID, s core.Span, maxBytes int) ([][]byte, error)
 	// Committed receives the single outcome of each task of a piece, with all of its outputs. Home takes ownership of
 	// the outputs and must close them.
 	Committed(c core.Commit, outputs []Output)
@@ -23,8 +23,8 @@ type Home interface {
 }
 
 // Bodies implements Home.Bodies for a home that can produce any body immediately by calling body.
-func Bodies(s core.Span, most int, body func(index uint64) ([]byte, error)) (all [][]byte, err error) {
-	for i := s.Lo; i < s.Hi && most > 0; i++ {
+func Bodies(s core.Span, maxBytes int, body func(index uint64) ([]byte, error)) (all [][]byte, err error) {
+	for i := s.Lo; i < s.Hi && maxBytes > 0; i++ {
 		b, err := body(i)
 		if err != nil && len(all) > 0 {
 			break
@@ -32,7 +32,7 @@ func Bodies(s core.Span, most int, body func(index uint64) ([]byte, error)) (all
 		if err != nil {
 			return nil, err
 		}
-		most -= len(b)
+		maxBytes -= len(b)
 		all = append(all, b)
 	}
 	return all, nil

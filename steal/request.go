@@ -26,11 +26,11 @@ func Ask(ctx context.Context, n Network, to core.PeerID, protocol string, talk f
 }
 
 // Serve handles requests for the given protocol until ctx is done, calling answer to read each request and write its
-// response. At most most requests are handled at a time, each with the timeout within. Serve resets the stream of a
+// response. At most maxConcurrent requests are handled at a time, each with the given timeout. Serve resets the stream of a
 // request that exceeds the limit or for which answer returns an error. It returns once all running handlers have
 // finished.
-func Serve(ctx context.Context, n Network, protocol string, most int, within time.Duration, answer func(ctx context.Context, from core.PeerID, s Stream) error) {
-	room := make(chan struct{}, most)
+func Serve(ctx context.Context, n Network, protocol string, maxConcurrent int, timeout time.Duration, answer func(ctx context.Context, from core.PeerID, s Stream) error) {
+	room := make(chan struct{}, maxConcurrent)
 	n.Handle(protocol, func(from core.PeerID, s Stream) {
 		select {
 		case room <- struct{}{}:
@@ -39,7 +39,7 @@ func Serve(ctx context.Context, n Network, protocol string, most int, within tim
 			s.Reset()
 			return
 		}
-		ctx, cancel := context.WithTimeout(ctx, within)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { s.Reset() })()
 		if answer(ctx, from, s) != nil {
@@ -50,7 +50,7 @@ func Serve(ctx context.Context, n Network, protocol string, most int, within tim
 	})
 	<-ctx.Done()
 	n.Handle(protocol, nil)
-	for range most {
+	for range maxConcurrent {
 		room <- struct{}{}
 	}
 }
@@ -61,16 +61,16 @@ func WriteFrame(w io.Writer, b []byte) error {
 	return err
 }
 
-// ReadFrame reads a frame written by WriteFrame, and fails if it is longer than most bytes. It allocates memory as the
+// ReadFrame reads a frame written by WriteFrame, and fails if it is longer than maxBytes bytes. It allocates memory as the
 // data arrives, instead of trusting the announced length.
-func ReadFrame(r io.Reader, most uint32) ([]byte, error) {
+func ReadFrame(r io.Reader, maxBytes uint32) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return nil, err
 	}
 	n := binary.BigEndian.Uint32(size[:])
-	if n > most {
-		return nil, fmt.Errorf("a message from another node is %d bytes long, and the limit is %d", n, most)
+	if n > maxBytes {
+		return nil, fmt.Errorf("a message from another node is %d bytes long, and the limit is %d", n, maxBytes)
 	}
 	b, err := io.ReadAll(io.LimitReader(r, int64(n)))
 	if err == nil && len(b) < int(n) {

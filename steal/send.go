@@ -163,8 +163,8 @@ func (l *loop) prependBodies(c *controlChannel, records []wire.Bodies) {
 }
 
 // headerAndBodies returns the header of a piece's job and the leading bodies that are available locally. For this process's
-// own jobs it stops after about most bytes, and data is valid only until the next call.
-func (l *loop) headerAndBodies(p core.Piece, most int) (header []byte, data [][]byte, ok bool) {
+// own jobs it stops after about maxBytes bytes, and data is valid only until the next call.
+func (l *loop) headerAndBodies(p core.Piece, maxBytes int) (header []byte, data [][]byte, ok bool) {
 	if p.Job.Home != l.config.Core.ID {
 		header, data, _, noHeader := l.bodies.get(bodyKey{l.grantorOf(p), p.Job}, p.Span)
 		return header, data, !noHeader
@@ -175,7 +175,7 @@ func (l *loop) headerAndBodies(p core.Piece, most int) (header []byte, data [][]
 	}
 	l.scratchBytes = l.scratchBytes[:0]
 	l.scratchOffsets = l.scratchOffsets[:0]
-	for i := p.Lo; i < p.Hi && len(l.scratchBytes) <= most; i++ {
+	for i := p.Lo; i < p.Hi && len(l.scratchBytes) <= maxBytes; i++ {
 		if l.scratchBytes, err = l.config.Home.Body(l.scratchBytes, p.Job, i); err != nil {
 			break
 		}

@@ -27,11 +27,11 @@ func Every(ctx context.Context, period time.Duration) func(yield func() bool) {
 	}
 }
 
-// Until calls look until it reports done or returns an error, and returns that error. The pause between calls starts at
-// first and doubles each time, up to most. If ctx is done during a pause, Until returns ctx.Err().
-func Until(ctx context.Context, first, most time.Duration, look func() (done bool, err error)) error {
-	for pause := first; ; pause = min(2*pause, most) {
-		if done, err := look(); done || err != nil {
+// Until calls check until it reports done or returns an error, and returns that error. The pause between calls starts at
+// firstPause and doubles each time, up to maxPause. If ctx is done during a pause, Until returns ctx.Err().
+func Until(ctx context.Context, firstPause, maxPause time.Duration, check func() (done bool, err error)) error {
+	for pause := firstPause; ; pause = min(2*pause, maxPause) {
+		if done, err := check(); done || err != nil {
 			return err
 		}
 		select {

@@ -85,8 +85,8 @@ func tooLargeError(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrTooLarge}
 }
 
-func tooDeepError(most int) error {
-	return tooLargeError("nested more than %d levels deep, or a cycle", most)
+func tooDeepError(maxDepth int) error {
+	return tooLargeError("nested more than %d levels deep, or a cycle", maxDepth)
 }
 
 func malformedError(what string) error { return &ValueError{What: what, Err: ErrMalformed} }

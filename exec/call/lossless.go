@@ -60,23 +60,23 @@ func (c losslessCodec[T]) Append(b []byte, v T) ([]byte, error) {
 
 func (c losslessCodec[T]) Decode(b []byte) (T, error) { return c.first.Decode(b) }
 
-// containsType reports whether such returns true for t or any type that it contains.
-func containsType(t reflect.Type, seen map[reflect.Type]bool, such func(reflect.Type) bool) bool {
+// containsType reports whether match returns true for t or any type that it contains.
+func containsType(t reflect.Type, seen map[reflect.Type]bool, match func(reflect.Type) bool) bool {
 	if t == timeType || seen[t] {
 		return false
 	}
 	seen[t] = true
-	if such(t) {
+	if match(t) {
 		return true
 	}
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return containsType(t.Elem(), seen, such)
+		return containsType(t.Elem(), seen, match)
 	case reflect.Map:
-		return containsType(t.Key(), seen, such) || containsType(t.Elem(), seen, such)
+		return containsType(t.Key(), seen, match) || containsType(t.Elem(), seen, match)
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if f := t.Field(i); isEncodedField(&f) && containsType(f.Type, seen, such) {
+			if f := t.Field(i); isEncodedField(&f) && containsType(f.Type, seen, match) {
 				return true
 			}
 		}

@@ -51,115 +51,115 @@ type Choice struct {
 // Choose returns the best node for a task among all known members. It records the choice, so later choices count a core
 // of that node as busy and prefer to keep the function on that node for a few runs.
 func (m *Model) Choose(now time.Duration, a *Ask) Choice {
-	s := m.search(now, a)
+	s := m.newSearch(now, a)
 	return s.choose()
 }
 
-func (m *Model) search(now time.Duration, a *Ask) search {
-	f := m.function(a.Function)
-	return search{m: m, f: f, a: a, now: now, view: f.see(now, a)}
+func (m *Model) newSearch(now time.Duration, a *Ask) peerSearch {
+	f := m.ensureFunction(a.Function)
+	return peerSearch{model: m, fn: f, ask: a, now: now, profile: f.profileTask(now, a)}
 }
 
 // choose makes the choice and records it.
-func (s *search) choose() Choice {
-	m, f, a, now := s.m, s.f, s.a, s.now
-	s.all(true)
+func (s *peerSearch) choose() Choice {
+	m, f, a, now := s.model, s.fn, s.ask, s.now
+	s.compareAll(true)
 	if s.best.slot < 0 && a.Deadline > 0 {
-		s.all(false)
-		s.late = true
+		s.compareAll(false)
+		s.ignoreDeadline = true
 	}
-	f.asked = s.view.x
-	f.choices++
-	c := s.settle()
-	c.Guess = s.view.guess
+	f.lastLogInputSize = s.profile.logInputSize
+	f.choiceCount++
+	c := s.makeChoice()
+	c.Guess = s.profile.isGuess
 	if c.Why != Nowhere {
-		m.peers[c.Chosen.slot].place(now, c.Chosen.Run.Mean)
+		m.peers[c.Chosen.slot].recordPlacement(now, c.Chosen.Run.Mean)
 	}
 	return c
 }
 
 // A search compares all peers for one choice.
-type search struct {
-	m    *Model
-	f    *function
-	a    *Ask
-	now  time.Duration
-	view view
-	late bool // no peer meets the deadline
+type peerSearch struct {
+	model          *Model
+	fn             *functionStats
+	ask            *Ask
+	now            time.Duration
+	profile        taskProfile
+	ignoreDeadline bool // no peer meets the deadline
 
-	duplicates bool // the caller sends probes as duplicates, so the choice itself is never a probe
+	probesAreDuplicates bool // the caller sends probes as duplicates, so the choice itself is never a probe
 
-	count        int
-	best, second Estimate // slot is −1 if there is none
-	here, stays  Estimate // this node and the function's last node, if they are candidates
-	try          Estimate // the most promising peer for a trial
-	hope         float64  // optimistic total time of try
+	candidateCount      int
+	best, runnerUp      Estimate // slot is −1 if there is none
+	local, current      Estimate // this node and the function's last node, if they are candidates
+	trialCandidate      Estimate // the most promising peer for a trial
+	trialOptimisticTime float64  // optimistic total time of try
 }
 
-// all compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win, so the
+// compareAll compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win, so the
 // cheap checks come first: a lower bound of the 90th percentile (floor), then the percentile itself, and labels and
 // zones last.
-func (s *search) all(onTime bool) {
-	s.count = 0
-	s.best.slot, s.second.slot, s.here.slot, s.stays.slot, s.try.slot = -1, -1, -1, -1, -1
-	tracks, staying := s.f.tracks, s.f.stay.slot(s.m)
-	from, to := s.window()
-	for k := range s.m.peers {
-		p := &s.m.peers[k]
+func (s *peerSearch) compareAll(onTime bool) {
+	s.candidateCount = 0
+	s.best.slot, s.runnerUp.slot, s.local.slot, s.current.slot, s.trialCandidate.slot = -1, -1, -1, -1, -1
+	tracks, staying := s.fn.tracks, s.fn.placement.currentSlot(s.model)
+	from, to := s.nextTrialWindow()
+	for k := range s.model.peers {
+		p := &s.model.peers[k]
 		if p.ID == "" || p.Away != "" {
 			continue
 		}
-		for len(tracks) > 0 && tracks[0].peer < p.slot {
+		for len(tracks) > 0 && tracks[0].slot < p.slot {
 			tracks = tracks[1:]
 		}
-		var t *track
-		if len(tracks) > 0 && tracks[0].peer == p.slot && tracks[0].born == p.born {
+		var t *runTimeTrack
+		if len(tracks) > 0 && tracks[0].slot == p.slot && tracks[0].generation == p.generation {
 			t = &tracks[0]
 		}
 		special, trial := p.Self || p.slot == staying, p.slot >= from && p.slot < to
-		if !special && !trial && s.second.slot >= 0 && s.view.floor(s.a, p, t) >= s.second.score {
-			s.count++ // assumed to be eligible without checking
+		if !special && !trial && s.runnerUp.slot >= 0 && s.profile.p90LowerBound(s.ask, p, t) >= s.runnerUp.score {
+			s.candidateCount++ // assumed to be eligible without checking
 			continue
 		}
-		parts := s.view.parts(s.now, s.a, p, t)
+		parts := s.profile.estimateParts(s.now, s.ask, p, t)
 		total := parts.total()
 		p90 := total.p90()
-		trial = trial && newcomer(t, parts.run) && !s.f.awaits(p)
-		hopeless := !special && s.second.slot >= 0 && p90 >= s.second.score
-		if hopeless && !(trial && (s.try.slot < 0 || total.hope() < s.hope)) {
-			s.count++
+		trial = trial && isNewcomer(t, parts.run) && !s.fn.hasUnansweredCalls(p)
+		hopeless := !special && s.runnerUp.slot >= 0 && p90 >= s.runnerUp.score
+		if hopeless && !(trial && (s.trialCandidate.slot < 0 || total.optimisticMean() < s.trialOptimisticTime)) {
+			s.candidateCount++
 			continue
 		}
-		if s.a.rejects(p, t) != "" {
+		if s.ask.rejectionReason(p, t) != "" {
 			continue
 		}
-		if onTime && s.a.Deadline > 0 && p90 > float64(s.a.Deadline) {
+		if onTime && s.ask.Deadline > 0 && p90 > float64(s.ask.Deadline) {
 			continue
 		}
-		s.count++
-		e := s.view.estimate(s.now, s.a, p, t)
-		e.score = p90 + s.a.price(p, &e)
-		s.take(p, &e, trial)
+		s.candidateCount++
+		e := s.profile.estimate(s.now, s.ask, p, t)
+		e.score = p90 + s.ask.energyCost(p, &e)
+		s.considerCandidate(p, &e, trial)
 	}
 }
 
-// take compares a candidate with the best candidates so far.
-func (s *search) take(p *peer, e *Estimate, trial bool) {
+// considerCandidate compares a candidate with the best candidates so far.
+func (s *peerSearch) considerCandidate(p *peerStats, e *Estimate, trial bool) {
 	if p.Self {
-		s.here = *e
+		s.local = *e
 	}
-	if p.slot == s.f.stay.peer {
-		s.stays = *e
+	if p.slot == s.fn.placement.peerSlot {
+		s.current = *e
 	}
 	switch {
 	case s.best.slot < 0 || e.score < s.best.score:
-		s.best, s.second = *e, s.best
-	case s.second.slot < 0 || e.score < s.second.score:
-		s.second = *e
+		s.best, s.runnerUp = *e, s.best
+	case s.runnerUp.slot < 0 || e.score < s.runnerUp.score:
+		s.runnerUp = *e
 	}
 	if trial {
-		if hope := e.Total.hope(); s.try.slot < 0 || hope < s.hope {
-			s.try, s.hope = *e, hope
+		if hope := e.Total.optimisticMean(); s.trialCandidate.slot < 0 || hope < s.trialOptimisticTime {
+			s.trialCandidate, s.trialOptimisticTime = *e, hope
 		}
 	}
 }
@@ -204,8 +204,8 @@ const (
 	RejectedDeadline = "would probably miss the deadline"
 )
 
-// rejections maps each task.Bar to the text for Estimate.Rejected.
-var rejections = [...]struct {
+// rejectionByBar maps each task.Bar to the text for Estimate.Rejected.
+var rejectionByBar = [...]struct {
 	bar task.Bar
 	why string
 }{
@@ -214,8 +214,8 @@ var rejections = [...]struct {
 	{task.BarCores, RejectedCores}, {task.BarNamed, "has too little "}, {task.BarKept, "is reserved for jobs that require "},
 }
 
-// rejects returns the reason why the task cannot run on p, or "" if it can. t is the function's track for p, or nil.
-func (a *Ask) rejects(p *peer, t *track) string {
+// rejectionReason returns the reason why the task cannot run on p, or "" if it can. t is the function's track for p, or nil.
+func (a *Ask) rejectionReason(p *peerStats, t *runTimeTrack) string {
 	bounds := task.Bounds[string]{Kind: a.Kind, Needs: &a.Needs, Require: a.Require, On: a.On, Avoid: a.Avoid,
 		Local: a.Local}
 	bar, of := bounds.Bar(&task.Site[string]{ID: p.ID, Home: p.Self, Kinds: p.Kinds, Labels: p.Labels, Cores: p.Cores,
@@ -224,7 +224,7 @@ func (a *Ask) rejects(p *peer, t *track) string {
 	case p.Away != "":
 		return p.Away
 	case bar != "":
-		for _, r := range rejections {
+		for _, r := range rejectionByBar {
 			if r.bar == bar && (bar == task.BarNamed || bar == task.BarKept) {
 				return r.why + of
 			} else if r.bar == bar {

@@ -181,9 +181,9 @@ func TestStaysForAFewRuns(t *testing.T) {
 	m.ran(1, "b", 0, 95*ms, 80)
 	var went []string
 	for range 4 {
-		m.functions["f"].credit = 0
+		m.functions["f"].trialCredit = 0
 		for k := range m.peers {
-			m.peers[k].placed = 0
+			m.peers[k].placedCoreTime = 0
 		}
 		went = append(went, m.Choose(1, askF(0)).Peer)
 	}
@@ -204,8 +204,8 @@ func TestTrialsHaveABudget(t *testing.T) {
 	const runs = 1000
 	for range runs {
 		now += time.Second
-		for id := range m.slots {
-			p := *m.peer(id)
+		for id := range m.slotByID {
+			p := *m.findPeer(id)
 			p.Load.At = now
 			m.Update(p.Peer)
 		}
@@ -329,9 +329,9 @@ func TestChoiceIsTheBestOfTheEstimates(t *testing.T) {
 		now := time.Second + time.Duration(r.Int64N(int64(time.Minute)))
 		a := &Ask{Function: "f", Kind: task.KindFunc, In: r.Int64N(1 << 22), Out: -1, Energy: r.Float64()}
 		best := m.Estimates(now, a, nil)[0]
-		f := m.function("f")
-		s := search{m: m, f: f, a: a, now: now, view: f.see(now, a)}
-		if s.all(true); s.best.Peer != best.Peer {
+		f := m.ensureFunction("f")
+		s := peerSearch{model: m, fn: f, ask: a, now: now, profile: f.profileTask(now, a)}
+		if s.compareAll(true); s.best.Peer != best.Peer {
 			t.Fatalf("seed %d: %s is the best, found was %s", seed, best.Peer, s.best.Peer)
 		}
 	}
@@ -341,10 +341,10 @@ func TestChoiceIsTheBestOfTheEstimates(t *testing.T) {
 func TestAMemberThatLeavesIsForgotten(t *testing.T) {
 	m := pair(0, "a")
 	m.ran(0, "a", 0, time.Second, 20)
-	here := *m.peer("here")
+	here := *m.findPeer("here")
 	m.Meet([]Peer{here.Peer, {ID: "b", Kinds: []task.Kind{task.KindFunc}, Knows: true, Cores: 4}})
-	if e := m.estimateOf(0, "b", askF(0)); e.Samples != 0 || m.peer("a") != nil {
-		t.Errorf("b has %d samples; a is %v", e.Samples, m.peer("a"))
+	if e := m.estimateOf(0, "b", askF(0)); e.Samples != 0 || m.findPeer("a") != nil {
+		t.Errorf("b has %d samples; a is %v", e.Samples, m.findPeer("a"))
 	}
 }
 

@@ -14,8 +14,8 @@ type Dist struct {
 	Doubt float64 // variance of the estimated mean; at most Var
 }
 
-// about returns a Dist with mean ns and standard deviation share*ns. All of its variance is Doubt.
-func about(ns, share float64) Dist {
+// uncertainDist returns a Dist with mean ns and standard deviation share*ns. All of its variance is Doubt.
+func uncertainDist(ns, share float64) Dist {
 	v := ns * ns * share * share
 	return Dist{ns, v, v}
 }
@@ -50,10 +50,10 @@ func (d Dist) logVar(v float64) float64 {
 }
 
 // P50 returns the median.
-func (d Dist) P50() time.Duration { return duration(d.Mean * math.Exp(-d.logVar(d.Var)/2)) }
+func (d Dist) P50() time.Duration { return toDuration(d.Mean * math.Exp(-d.logVar(d.Var)/2)) }
 
 // P90 returns the 90th percentile.
-func (d Dist) P90() time.Duration { return duration(d.p90()) }
+func (d Dist) P90() time.Duration { return toDuration(d.p90()) }
 
 // Sooner returns the probability that d is shorter than e on average. It compares the two means, not two individual
 // durations.
@@ -63,11 +63,11 @@ func (d Dist) Sooner(e Dist) float64 {
 	}
 	vd, ve := d.logVar(d.Doubt), e.logVar(e.Doubt)
 	by := math.Log(e.Mean) - ve/2 - math.Log(d.Mean) + vd/2
-	return normal(by / math.Sqrt(max(vd+ve, 1e-9)))
+	return normalCDF(by / math.Sqrt(max(vd+ve, 1e-9)))
 }
 
-// normal is the standard normal distribution function.
-func normal(z float64) float64 { return 0.5 * math.Erfc(-z/math.Sqrt2) }
+// normalCDF is the standard normal distribution function.
+func normalCDF(z float64) float64 { return 0.5 * math.Erfc(-z/math.Sqrt2) }
 
 func sign(x float64) int {
 	switch {
@@ -79,37 +79,37 @@ func sign(x float64) int {
 	return 0
 }
 
-// duration converts nanoseconds to a Duration, saturating on overflow.
-func duration(ns float64) time.Duration {
+// toDuration converts nanoseconds to a Duration, saturating on overflow.
+func toDuration(ns float64) time.Duration {
 	if ns >= math.MaxInt64 {
 		return math.MaxInt64
 	}
 	return time.Duration(ns)
 }
 
-// ninety maps the squared coefficient of variation of a log-normal distribution to the ratio of its 90th percentile to
+// p90RatioTable maps the squared coefficient of variation of a log-normal distribution to the ratio of its 90th percentile to
 // its mean. It is precomputed because a choice among a thousand peers needs a thousand of these values. The table has a
 // few entries per doubling, and interpolation is accurate to one part in a thousand.
-var ninety = func() (table [octaves*steps + 1]float64) {
+var p90RatioTable = func() (table [tableOctaves*tableStepsPerOctave + 1]float64) {
 	for k := range table {
-		s := math.Log1p(math.Exp2(float64(k)/steps) * lowest * stepError(k))
+		s := math.Log1p(math.Exp2(float64(k)/tableStepsPerOctave) * tableLowestValue * tableSpacingRatio(k))
 		table[k] = math.Exp(z90*math.Sqrt(s) - s/2)
 	}
 	return table
 }()
 
 const (
-	stepBits = 3
-	steps    = 1 << stepBits
-	octaves  = 24
-	lowest   = 1.0 / (1 << 17)
+	tableStepBits       = 3
+	tableStepsPerOctave = 1 << tableStepBits
+	tableOctaves        = 24
+	tableLowestValue    = 1.0 / (1 << 17)
 )
 
-// stepError returns the ratio of the k-th table position to the position on a logarithmic scale. They differ because
+// tableSpacingRatio returns the ratio of the k-th table position to the position on a logarithmic scale. They differ because
 // entries are spaced linearly within each doubling.
-func stepError(k int) float64 {
-	even := 1 + float64(k%steps)/steps
-	return even / math.Exp2(float64(k%steps)/steps)
+func tableSpacingRatio(k int) float64 {
+	even := 1 + float64(k%tableStepsPerOctave)/tableStepsPerOctave
+	return even / math.Exp2(float64(k%tableStepsPerOctave)/tableStepsPerOctave)
 }
 
 // p90 returns the 90th percentile in nanoseconds.
@@ -118,14 +118,14 @@ func (d Dist) p90() float64 {
 		return 0
 	}
 	square := d.Var / (d.Mean * d.Mean)
-	if square < lowest {
+	if square < tableLowestValue {
 		return d.Mean * (1 + z90*math.Sqrt(square))
 	}
-	bits := math.Float64bits(square) - math.Float64bits(lowest)
-	k := bits >> (52 - stepBits)
-	if k >= octaves*steps {
-		return d.Mean * ninety[octaves*steps]
+	bits := math.Float64bits(square) - math.Float64bits(tableLowestValue)
+	k := bits >> (52 - tableStepBits)
+	if k >= tableOctaves*tableStepsPerOctave {
+		return d.Mean * p90RatioTable[tableOctaves*tableStepsPerOctave]
 	}
-	part := float64(bits&(1<<(52-stepBits)-1)) / (1 << (52 - stepBits))
-	return d.Mean * (ninety[k] + part*(ninety[k+1]-ninety[k]))
+	part := float64(bits&(1<<(52-tableStepBits)-1)) / (1 << (52 - tableStepBits))
+	return d.Mean * (p90RatioTable[k] + part*(p90RatioTable[k+1]-p90RatioTable[k]))
 }

@@ -18,14 +18,14 @@
 //     since. As the announcement ages, the estimate moves towards the peer's usual queue and its variance grows
 //     (peer.go). A stale announcement never excludes a peer.
 //   - to and back are each half a round trip plus the time to transfer the input or the result, as measured by earlier
-//     transfers (Way and Pace in way.go).
+//     transfers (Way and Pace in transfer.go).
 //   - cold is the extra time that the first run on a peer takes.
 //
 // # The decision
 //
 // Candidates are compared by the 90th percentile of the total rather than by the mean, which penalizes uncertain
 // estimates (COSMOS, MobiHoc 2014). A task stays on the node where its function last ran, initially the local node. It
-// moves only if the gain is large enough and the other node is probably faster; see settle.go for the thresholds. Peers
+// moves only if the gain is large enough and the other node is probably faster; see move.go for the thresholds. Peers
 // with few samples are tried within a budget (explore.go).
 //
 // # Adapting to change

@@ -18,69 +18,69 @@ type Estimate struct {
 	Samples                          int           // samples of the function on this peer, discounted by age
 	Rejected                         string        // why the peer is not a candidate; empty if it is one
 
-	slot  int32
-	probe bool    // the estimate assumes that the peer has recovered
-	score float64 // ranks the candidates: the 90th percentile of Total plus the price of energy
+	slot    int32
+	isProbe bool    // the estimate assumes that the peer has recovered
+	score   float64 // ranks the candidates: the 90th percentile of Total plus the price of energy
 }
 
-// parts are the components of a total.
-type parts struct {
-	queue, to, cold, run, back Dist
-	toll                       Dist // the part of to that no known cost explains
-	overdue                    Dist // what unanswered calls add to the other parts
+// costParts are the components of a total.
+type costParts struct {
+	queue, transfer, coldStart, run, transferBack Dist
+	unexplained                                   Dist // the part of to that no known cost explains
+	overdue                                       Dist // what unanswered calls add to the other parts
 }
 
-// parts estimates the components for one candidate.
-func (v *view) parts(now time.Duration, a *Ask, p *peer, t *track) parts {
-	e := v.measured(now, a, p, t)
-	if h := v.f.findHealth(p); h != nil {
-		h.correct(now, p, &e)
+// estimateParts estimates the components for one candidate.
+func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) costParts {
+	e := v.partsFromSamples(now, a, p, t)
+	if h := v.fn.findHealth(p); h != nil {
+		h.raiseEstimate(now, p, &e)
 	}
 	return e
 }
 
-// measured estimates the components without regard to unanswered calls.
-func (v *view) measured(now time.Duration, a *Ask, p *peer, t *track) (e parts) {
-	e.run = v.run(now, p, t)
-	if (t == nil || t.n < 0.75) && v.cold > 0 {
-		e.cold = about(e.run.Mean*v.cold, 0.5)
+// partsFromSamples estimates the components without regard to unanswered calls.
+func (v *taskProfile) partsFromSamples(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) (e costParts) {
+	e.run = v.runTime(now, p, t)
+	if (t == nil || t.samples < 0.75) && v.coldStartShare > 0 {
+		e.coldStart = uncertainDist(e.run.Mean*v.coldStartShare, 0.5)
 	}
-	e.queue, e.to, e.back = p.queue(now, e.run.Mean), p.way(float64(a.In)), p.way(v.out)
+	e.queue, e.transfer, e.transferBack = p.queueWait(now, e.run.Mean), p.transferTime(float64(a.In)), p.transferTime(v.resultBytes)
 	if t != nil {
-		e.toll = t.toll.now(now)
-		e.to = e.to.Add(e.toll)
+		e.unexplained = t.unexplained.decayedDist(now)
+		e.transfer = e.transfer.Add(e.unexplained)
 	}
 	return e
 }
 
 // total adds up the components, each once.
-func (e *parts) total() Dist {
-	return e.queue.Add(e.to).Add(e.cold).Add(e.run).Add(e.back).Add(e.overdue)
+func (e *costParts) total() Dist {
+	return e.queue.Add(e.transfer).Add(e.coldStart).Add(e.run).Add(e.transferBack).Add(e.overdue)
 }
 
 // estimate returns a candidate's Estimate with all fields but score.
-func (v *view) estimate(now time.Duration, a *Ask, p *peer, t *track) Estimate {
-	parts := v.parts(now, a, p, t)
-	return parts.estimate(now, p, t)
+func (v *taskProfile) estimate(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) Estimate {
+	parts := v.estimateParts(now, a, p, t)
+	return parts.toEstimate(now, p, t)
 }
 
-// estimate returns the Estimate that consists of these parts.
-func (e *parts) estimate(now time.Duration, p *peer, t *track) Estimate {
+// toEstimate returns the Estimate that consists of these parts.
+func (e *costParts) toEstimate(now time.Duration, p *peerStats, t *runTimeTrack) Estimate {
 	all := Estimate{
-		Peer: p.ID, Total: e.total(), Queue: e.queue, Transfer: e.to, Cold: e.cold, Run: e.run, Back: e.back, Toll: e.toll,
+		Peer: p.ID, Total: e.total(), Queue: e.queue, Transfer: e.transfer, Cold: e.coldStart, Run: e.run, Back: e.transferBack, Toll: e.unexplained,
 		Overdue: e.overdue, RTT: p.RTT, Age: -1, slot: p.slot,
 	}
 	if p.Load.Heard {
 		all.Age = max(0, now-p.Load.At)
 	}
 	if t != nil {
-		all.Samples = int(t.n + 0.5)
+		all.Samples = int(t.samples + 0.5)
 	}
 	return all
 }
 
-// price returns the energy cost that is added to a candidate's score, in nanoseconds.
-func (a *Ask) price(p *peer, e *Estimate) float64 {
+// energyCost returns the energy cost that is added to a candidate's score, in nanoseconds.
+func (a *Ask) energyCost(p *peerStats, e *Estimate) float64 {
 	switch {
 	case a.Energy <= 0:
 		return 0
@@ -95,22 +95,22 @@ func (a *Ask) price(p *peer, e *Estimate) float64 {
 // which would otherwise count the placed task itself as queued. Unlike Choose, Estimates records no choice, and it
 // allocates a slice of all members.
 func (m *Model) Estimates(now time.Duration, a *Ask, decided *Estimate) []Estimate {
-	f := m.function(a.Function)
-	v := f.see(now, a)
-	list := make([]Estimate, 0, len(m.slots))
+	f := m.ensureFunction(a.Function)
+	v := f.profileTask(now, a)
+	list := make([]Estimate, 0, len(m.slotByID))
 	for k := range m.peers {
 		p := &m.peers[k]
 		if p.ID == "" {
 			continue
 		}
-		t := f.find(p)
+		t := f.findTrack(p)
 		e := v.estimate(now, a, p, t)
 		if decided != nil && decided.Peer == p.ID {
 			e = *decided
 		}
 		p90 := e.Total.p90()
-		e.score = p90 + a.price(p, &e)
-		if e.Rejected = a.rejects(p, t); e.Rejected == "" && a.Deadline > 0 && p90 > float64(a.Deadline) {
+		e.score = p90 + a.energyCost(p, &e)
+		if e.Rejected = a.rejectionReason(p, t); e.Rejected == "" && a.Deadline > 0 && p90 > float64(a.Deadline) {
 			e.Rejected = RejectedDeadline
 		}
 		list = append(list, e)

@@ -27,7 +27,7 @@ func TestQuantilesAreThoseOfALogNormal(t *testing.T) {
 // TestSumsOfParts compares with a simulation of a queue, a way and a run.
 func TestSumsOfParts(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	parts := []Dist{logNormal(10e6, 0.3, 0.3), about(5e6, 0.3), logNormal(40e6, 0.2, 0.01)}
+	parts := []Dist{logNormal(10e6, 0.3, 0.3), uncertainDist(5e6, 0.3), logNormal(40e6, 0.2, 0.01)}
 	sum := parts[0].Add(parts[1]).Add(parts[2])
 	below, median := 0, 0
 	const n = 20000
@@ -56,7 +56,7 @@ func TestSumsOfParts(t *testing.T) {
 func TestEveryPartCountsOnce(t *testing.T) {
 	m := pair(0, "there")
 	m.ran(0, "there", 1<<20, 100*ms, 20)
-	there := *m.peer("there")
+	there := *m.findPeer("there")
 	there.RTT = 80 * ms
 	m.Update(there.Peer)
 	a := askF(1 << 20)

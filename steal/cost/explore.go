@@ -9,83 +9,85 @@ import "math"
 // looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
 
 const (
-	earned    = 0.05 // credit per decision, as a fraction of the chosen node's total time
-	maxCredit = 1.0  // the most credit that can be saved up
-	trialCost = 0.1  // minimum price of a trial, so that trials are not too frequent
-	tooFar    = 3.0  // a peer expected to be slower than the choice by more than this factor gets no trial
-	unknown   = 2.0  // a peer with fewer samples than this is a newcomer
-	doubtful  = 0.25 // above this relative variance of its mean, a peer is a newcomer again
-	hopeful   = 1.5  // standard deviations below the mean for the optimistic estimate; see hope
+	creditPerChoice   = 0.05 // credit per decision, as a fraction of the chosen node's total time
+	maxTrialCredit    = 1.0  // the most credit that can be saved up
+	minTrialPrice     = 0.1  // minimum price of a trial, so that trials are not too frequent
+	maxSlowdownFactor = 3.0  // a peer expected to be slower than the choice by more than this factor gets no trial
+	newcomerSamples   = 2.0  // a peer with fewer samples than this is a newcomer
+	newcomerVariance  = 0.25 // above this relative variance of its mean, a peer is a newcomer again
+	optimismStdDevs   = 1.5  // standard deviations below the mean for the optimistic estimate; see hope
 
 	trialWindow = 64 // peers that one choice searches for newcomers
 )
 
-// window returns the range of slots that this choice searches for newcomers, which is empty if there is no credit for a
+// nextTrialWindow returns the range of slots that this choice searches for newcomers, which is empty if there is no credit for a
 // trial. The window advances with each choice, so the cost of the search does not grow with the number of peers.
-func (s *search) window() (from, to int32) {
-	if s.f.credit < trialCost || s.late {
+func (s *peerSearch) nextTrialWindow() (from, to int32) {
+	if s.fn.trialCredit < minTrialPrice || s.ignoreDeadline {
 		return 0, 0
 	}
-	if from = s.f.looked; from >= int32(len(s.m.peers)) {
+	if from = s.fn.trialCursor; from >= int32(len(s.model.peers)) {
 		from = 0
 	}
-	s.f.looked = from + trialWindow
-	return from, s.f.looked
+	s.fn.trialCursor = from + trialWindow
+	return from, s.fn.trialCursor
 }
 
-func (f *function) earn() { f.credit = min(f.credit+earned, maxCredit) }
-
-// newcomer reports whether a trial would improve the estimate.
-func newcomer(t *track, run Dist) bool {
-	return t == nil || t.n < unknown || run.Doubt > doubtful*run.Mean*run.Mean
+func (f *functionStats) earnTrialCredit() {
+	f.trialCredit = min(f.trialCredit+creditPerChoice, maxTrialCredit)
 }
 
-// awaits reports whether p has not answered an earlier call. Such a peer gets no trial, but it may get a probe.
-func (f *function) awaits(p *peer) bool {
+// isNewcomer reports whether a trial would improve the estimate.
+func isNewcomer(t *runTimeTrack, run Dist) bool {
+	return t == nil || t.samples < newcomerSamples || run.Doubt > newcomerVariance*run.Mean*run.Mean
+}
+
+// hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial, but it may get a probe.
+func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
 	h := f.findHealth(p)
-	return h != nil && (h.flying > 0 || h.bound > 0)
+	return h != nil && (h.callsInFlight > 0 || h.longestUnanswered > 0)
 }
 
-// hope returns an optimistic estimate of the mean, given its uncertainty.
-func (d Dist) hope() float64 { return d.Mean - hopeful*math.Sqrt(d.Doubt) }
+// optimisticMean returns an optimistic estimate of the mean, given its uncertainty.
+func (d Dist) optimisticMean() float64 { return d.Mean - optimismStdDevs*math.Sqrt(d.Doubt) }
 
-// tries reports whether the most promising newcomer should replace chosen. If so, it charges the price of the trial.
-func (s *search) tries(chosen *Estimate) bool {
-	if s.try.slot < 0 || s.try.slot == chosen.slot {
+// tryStartTrial reports whether the most promising newcomer should replace chosen. If so, it charges the price of the trial.
+func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
+	if s.trialCandidate.slot < 0 || s.trialCandidate.slot == chosen.slot {
 		return false
 	}
-	best, worst := chosen.Total.Mean, s.try.Total.Mean
-	if s.hope >= best || worst > tooFar*best {
+	best, worst := chosen.Total.Mean, s.trialCandidate.Total.Mean
+	if s.trialOptimisticTime >= best || worst > maxSlowdownFactor*best {
 		return false
 	}
-	price := max(trialCost, (worst-best)/best)
-	if price > s.f.credit {
+	price := max(minTrialPrice, (worst-best)/best)
+	if price > s.fn.trialCredit {
 		return false
 	}
-	s.f.credit -= price
-	s.f.trial = trial{s.try.slot, s.m.peers[s.try.slot].born, chosen.Run.Mean, price}
+	s.fn.trialCredit -= price
+	s.fn.trial = trial{s.trialCandidate.slot, s.model.peers[s.trialCandidate.slot].generation, chosen.Run.Mean, price}
 	return true
 }
 
 // A trial is an exploratory run in progress.
 type trial struct {
-	peer  int32 // slot, or −1 if there is no trial
-	born  uint32
-	base  float64 // expected run time of the displaced choice, in nanoseconds
-	price float64
+	slot             int32 // slot, or −1 if there is no trial
+	generation       uint32
+	displacedRunTime float64 // expected run time of the displaced choice, in nanoseconds
+	price            float64
 }
 
-// tried completes the trial on p, if any, and charges the cost in excess of its price. The credit may become negative.
-func (f *function) tried(p *peer, ran float64) {
+// finishTrial completes the trial on p, if any, and charges the cost in excess of its price. The credit may become negative.
+func (f *functionStats) finishTrial(p *peerStats, ran float64) {
 	t := &f.trial
-	if t.peer != p.slot || t.born != p.born {
+	if t.slot != p.slot || t.generation != p.generation {
 		return
 	}
-	if more := ran/max(t.base, 1) - 1 - t.price; more > 0 {
-		f.credit = max(f.credit-more, -maxDebt)
+	if more := ran/max(t.displacedRunTime, 1) - 1 - t.price; more > 0 {
+		f.trialCredit = max(f.trialCredit-more, -maxTrialDebt)
 	}
-	t.peer = -1
+	t.slot = -1
 }
 
-// maxDebt limits how long one expensive trial can block further trials.
-const maxDebt = 5.0
+// maxTrialDebt limits how long one expensive trial can block further trials.
+const maxTrialDebt = 5.0

@@ -5,27 +5,27 @@ import "time"
 // A Model holds one node's measurements of how long tasks take on each member. All now arguments must come from one
 // monotonic clock. A Model is not safe for concurrent use. Create one with New.
 type Model struct {
-	peers     []peer // indexed by slot; an empty ID marks a free slot
-	slots     map[string]int32
-	free      []int32
-	self      int32                // slot of this node, or −1 if it is not known yet
-	functions map[string]*function // recently used
-	old       map[string]*function // the previous generation; dropped when functions is full
-	errors    errorRatio
+	peers        []peerStats // indexed by slot; an empty ID marks a free slot
+	slotByID     map[string]int32
+	freeSlots    []int32
+	selfSlot     int32                     // slot of this node, or −1 if it is not known yet
+	functions    map[string]*functionStats // recently used
+	oldFunctions map[string]*functionStats // the previous generation; dropped when functions is full
+	accuracy     accuracyStats
 }
 
 // maxFunctions is the size of one generation of the function cache. A Model remembers at most twice as many.
 const maxFunctions = 4096
 
-// notMet is the Away reason of a peer that is known only from outcomes.
-const notMet = "is not known to be in the cluster"
+// awayUnknownMember is the Away reason of a peer that is known only from outcomes.
+const awayUnknownMember = "is not known to be in the cluster"
 
 // MaxPeers bounds the known members.
 const MaxPeers = 1 << 16
 
 // New returns an empty Model.
 func New() *Model {
-	return &Model{slots: make(map[string]int32), self: -1, functions: make(map[string]*function)}
+	return &Model{slotByID: make(map[string]int32), selfSlot: -1, functions: make(map[string]*functionStats)}
 }
 
 // Meet replaces the list of members, which includes this node. Members that are missing from list are forgotten along
@@ -36,52 +36,52 @@ func (m *Model) Meet(list []Peer) {
 		m.Update(list[k])
 		met++
 	}
-	if len(m.slots) <= met {
+	if len(m.slotByID) <= met {
 		return
 	}
 	here := make(map[string]bool, met)
 	for k := range list {
 		here[list[k].ID] = true
 	}
-	for id, slot := range m.slots {
+	for id, slot := range m.slotByID {
 		if !here[id] {
-			m.leave(id, slot)
+			m.removePeer(id, slot)
 		}
 	}
 }
 
 // Update adds a member or replaces its description.
 func (m *Model) Update(from Peer) {
-	slot, known := m.slots[from.ID]
+	slot, known := m.slotByID[from.ID]
 	if !known {
-		if from.ID == "" || len(m.slots) >= MaxPeers {
+		if from.ID == "" || len(m.slotByID) >= MaxPeers {
 			return
 		}
-		if n := len(m.free); n > 0 {
-			slot, m.free = m.free[n-1], m.free[:n-1]
+		if n := len(m.freeSlots); n > 0 {
+			slot, m.freeSlots = m.freeSlots[n-1], m.freeSlots[:n-1]
 		} else {
 			slot = int32(len(m.peers))
-			m.peers = append(m.peers, peer{slot: slot})
+			m.peers = append(m.peers, peerStats{slot: slot})
 		}
-		m.slots[from.ID] = slot
+		m.slotByID[from.ID] = slot
 	}
 	if from.Self {
-		m.self = slot
+		m.selfSlot = slot
 	}
-	m.peers[slot].become(from)
+	m.peers[slot].update(from)
 }
 
-func (m *Model) leave(id string, slot int32) {
-	delete(m.slots, id)
-	m.peers[slot] = peer{slot: slot, born: m.peers[slot].born + 1}
-	m.free = append(m.free, slot)
-	if m.self == slot {
-		m.self = -1
+func (m *Model) removePeer(id string, slot int32) {
+	delete(m.slotByID, id)
+	m.peers[slot] = peerStats{slot: slot, generation: m.peers[slot].generation + 1}
+	m.freeSlots = append(m.freeSlots, slot)
+	if m.selfSlot == slot {
+		m.selfSlot = -1
 	}
 }
 
-func (m *Model) peer(id string) *peer {
-	if slot, ok := m.slots[id]; ok {
+func (m *Model) findPeer(id string) *peerStats {
+	if slot, ok := m.slotByID[id]; ok {
 		return &m.peers[slot]
 	}
 	return nil
@@ -90,32 +90,32 @@ func (m *Model) peer(id string) *peer {
 // Learn records a sample of the named function on a member. The sample of an unknown peer is kept until the next Meet,
 // which either makes the peer a candidate or forgets it.
 func (m *Model) Learn(now time.Duration, name, peer string, s Sample) {
-	p := m.peer(peer)
+	p := m.findPeer(peer)
 	if p == nil {
-		m.Update(Peer{ID: peer, Away: notMet})
-		p = m.peer(peer)
+		m.Update(Peer{ID: peer, Away: awayUnknownMember})
+		p = m.findPeer(peer)
 	}
 	if p == nil || s.Ran < 0 {
 		return
 	}
-	f := m.function(name)
+	f := m.ensureFunction(name)
 	f.learn(now, p, s)
-	t := f.track(p)
-	t.seen, t.ran = max(now, 1), float64(s.Ran)
-	p.settle()
+	t := f.ensureTrack(p)
+	t.lastOutcomeAt, t.lastRunTime = max(now, 1), float64(s.Ran)
+	p.recomputeSpeed()
 }
 
-// function returns the function of that name, and creates it if needed.
-func (m *Model) function(name string) *function {
+// ensureFunction returns the function of that name, and creates it if needed.
+func (m *Model) ensureFunction(name string) *functionStats {
 	f := m.functions[name]
 	if f != nil {
 		return f
 	}
-	if f = m.old[name]; f == nil {
-		f = &function{asked: logSize(0), stay: stay{peer: -1}, trial: trial{peer: -1}}
+	if f = m.oldFunctions[name]; f == nil {
+		f = &functionStats{lastLogInputSize: logSize(0), placement: placement{peerSlot: -1}, trial: trial{slot: -1}}
 	}
 	if len(m.functions) >= maxFunctions {
-		m.old, m.functions = m.functions, make(map[string]*function)
+		m.oldFunctions, m.functions = m.functions, make(map[string]*functionStats)
 	}
 	m.functions[name] = f
 	return f

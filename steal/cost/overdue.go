@@ -16,26 +16,26 @@ import (
 // counts only when more than a tenth of the calls go unanswered, because that affects the 90th percentile.
 
 const (
-	patienceP90s  = 1.5                   // a call is overdue after at least this multiple of its 90th percentile
-	patienceSlack = 10 * time.Millisecond // added for scheduling delays, which would make every short call overdue
-	boundFactor   = 2                     // a call that has gone unanswered for some time is expected to take twice as long
-	boundSpread   = 0.3                   // standard deviation of that expectation, as a fraction of it
-	missMemory    = 20.0                  // calls over which the share of unanswered calls is averaged
-	missLimit     = 0.1                   // share of unanswered calls above which overtaken calls count too
-	flightWindow  = 4                     // oldest flights that an estimate examines, which bounds its cost
+	overdueP90Factor   = 1.5                   // a call is overdue after at least this multiple of its 90th percentile
+	overdueSlack       = 10 * time.Millisecond // added for scheduling delays, which would make every short call overdue
+	unansweredFactor   = 2                     // a call that has gone unanswered for some time is expected to take twice as long
+	unansweredStdDev   = 0.3                   // standard deviation of that expectation, as a fraction of it
+	missRateWindow     = 20.0                  // calls over which the share of unanswered calls is averaged
+	maxMissRate        = 0.1                   // share of unanswered calls above which overtaken calls count too
+	maxFlightsExamined = 4                     // oldest flights that an estimate examines, which bounds its cost
 )
 
-// healthy returns the total time without Overdue. Calls are judged by this time, because a node must not earn more
+// totalWithoutOverdue returns the total time without Overdue. Calls are judged by this time, because a node must not earn more
 // patience by being late.
-func (e *Estimate) healthy() Dist {
+func (e *Estimate) totalWithoutOverdue() Dist {
 	return e.Queue.Add(e.Transfer).Add(e.Cold).Add(e.Run).Add(e.Back)
 }
 
-// patience returns the time after which a call with this estimate is overdue. That is at least the 99.5th percentile.
-func (e *Estimate) patience() time.Duration {
-	total := e.healthy()
+// overdueTimeout returns the time after which a call with this estimate is overdue. That is at least the 99.5th percentile.
+func (e *Estimate) overdueTimeout() time.Duration {
+	total := e.totalWithoutOverdue()
 	p90 := total.p90()
-	return duration(p90*max(patienceP90s, p90/max(float64(total.P50()), 1)) + float64(patienceSlack))
+	return toDuration(p90*max(overdueP90Factor, p90/max(float64(total.P50()), 1)) + float64(overdueSlack))
 }
 
 // A Flight is a call that has been sent to a node. Model.Begin creates it, and Model.End ends it.
@@ -43,12 +43,12 @@ type Flight struct {
 	Expected Estimate
 	Began    time.Duration
 
-	patience time.Duration
-	ended    bool
-	born     uint32 // generation of the node's slot
-	f        *function
-	health   *health       // nil if the node is no longer a member
-	element  *list.Element // in health.waiting
+	overdueTimeout time.Duration
+	ended          bool
+	generation     uint32 // generation of the node's slot
+	fn             *functionStats
+	health         *peerHealth   // nil if the node is no longer a member
+	element        *list.Element // in health.waiting
 }
 
 // An Ending says how a Flight ended.
@@ -62,32 +62,32 @@ const (
 )
 
 // A health records how reliably one node answers the calls of one function.
-type health struct {
-	peer int32  // slot
-	born uint32 // generation of the slot
+type peerHealth struct {
+	slot       int32  // slot
+	generation uint32 // generation of the slot
 
-	flying   int           // flights that have not ended
-	waiting  list.List     // those of them that have not been overtaken, oldest first
-	answered time.Duration // when the most recently sent of the answered calls began
-	landed   time.Duration // when the last flight ended
-	bound    time.Duration // longest time for which a call went unanswered; 0 once the node answers again
-	missed   float64       // discounted share of the calls that went unanswered
-	probing  probing
+	callsInFlight       int           // flights that have not ended
+	pendingFlights      list.List     // those of them that have not been overtaken, oldest first
+	newestAnsweredStart time.Duration // when the most recently sent of the answered calls began
+	lastEndAt           time.Duration // when the last flight ended
+	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
+	missRate            float64       // discounted share of the calls that went unanswered
+	probes              probeSchedule
 }
 
 // Begin records that a call of the named function was sent to the node that e describes. The call counts towards the
 // node's queue, and against the node when it is overdue, until it is passed to End.
 func (m *Model) Begin(now time.Duration, name string, e *Estimate) *Flight {
-	fl := &Flight{Expected: *e, Began: now, patience: e.patience(), f: m.function(name)}
-	p := m.peer(e.Peer)
+	fl := &Flight{Expected: *e, Began: now, overdueTimeout: e.overdueTimeout(), fn: m.ensureFunction(name)}
+	p := m.findPeer(e.Peer)
 	if p == nil {
 		return fl
 	}
-	h := fl.f.healthOf(p)
-	p.flying++
-	h.flying++
-	h.probing.postpone(now, fl.f)
-	fl.born, fl.health, fl.element = p.born, h, h.waiting.PushBack(fl)
+	h := fl.fn.ensureHealth(p)
+	p.callsInFlight++
+	h.callsInFlight++
+	h.probes.postpone(now, fl.fn)
+	fl.generation, fl.health, fl.element = p.generation, h, h.pendingFlights.PushBack(fl)
 	return fl
 }
 
@@ -97,96 +97,96 @@ func (m *Model) End(now time.Duration, fl *Flight, how Ending) {
 	if fl.ended = true; again || h == nil {
 		return
 	}
-	h.flying--
-	h.waiting.Remove(fl.element)
-	h.landed = now
-	if p := &m.peers[h.peer]; p.born == fl.born {
-		p.flying--
-		h.observe(now, p, fl, how)
+	h.callsInFlight--
+	h.pendingFlights.Remove(fl.element)
+	h.lastEndAt = now
+	if p := &m.peers[h.slot]; p.generation == fl.generation {
+		p.callsInFlight--
+		h.observeEnd(now, p, fl, how)
 	}
 }
 
-// observe learns from the end of a call on p.
-func (h *health) observe(now time.Duration, p *peer, fl *Flight, how Ending) {
+// observeEnd learns from the end of a call on p.
+func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how Ending) {
 	took := now - fl.Began
-	h.probing.postpone(now, fl.f)
+	h.probes.postpone(now, fl.fn)
 	switch {
 	case how == Answered:
-		h.answer(now, p, fl)
-	case took > fl.patience, how == TimedOut && took > fl.Expected.healthy().P50():
-		h.missed += (1 - h.missed) / missMemory
-		if overtaken := fl.Began < h.answered; !overtaken || h.missed > missLimit {
-			h.bound = max(h.bound, took)
+		h.observeAnswer(now, p, fl)
+	case took > fl.overdueTimeout, how == TimedOut && took > fl.Expected.totalWithoutOverdue().P50():
+		h.missRate += (1 - h.missRate) / missRateWindow
+		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.missRate > maxMissRate {
+			h.longestUnanswered = max(h.longestUnanswered, took)
 		}
 	}
 }
 
-// answer learns from a call that p has answered.
-func (h *health) answer(now time.Duration, p *peer, fl *Flight) {
-	h.answered = max(h.answered, fl.Began)
-	for e := h.waiting.Front(); e != nil && e.Value.(*Flight).Began < h.answered; e = h.waiting.Front() {
-		h.waiting.Remove(e)
+// observeAnswer learns from a call that p has answered.
+func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) {
+	h.newestAnsweredStart = max(h.newestAnsweredStart, fl.Began)
+	for e := h.pendingFlights.Front(); e != nil && e.Value.(*Flight).Began < h.newestAnsweredStart; e = h.pendingFlights.Front() {
+		h.pendingFlights.Remove(e)
 	}
 	took := now - fl.Began
-	h.probing.repeat = fl.Expected.probe && took < h.probing.rival && !h.probing.repeated
-	if took > fl.patience {
-		h.bound = min(h.bound, took/boundFactor) // the node is slow, but now it is known how slow
+	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.rivalP90 && !h.probes.wasRepeated
+	if took > fl.overdueTimeout {
+		h.longestUnanswered = min(h.longestUnanswered, took/unansweredFactor) // the node is slow, but now it is known how slow
 		return
 	}
-	if fl.Expected.probe {
-		h.passProbe(fl.f.find(p), took <= fl.Expected.Total.P90())
+	if fl.Expected.isProbe {
+		h.observeProbeAnswer(fl.fn.findTrack(p), took <= fl.Expected.Total.P90())
 	}
-	h.probing.forgive(now)
-	if h.missed -= h.missed / missMemory; h.missed <= missLimit {
-		h.bound = 0
+	h.probes.resetBackoffIfStable(now)
+	if h.missRate -= h.missRate / missRateWindow; h.missRate <= maxMissRate {
+		h.longestUnanswered = 0
 	}
 }
 
-// overdue returns the number of overdue calls among the oldest flights, and the longest time for which a call is known
+// overdueCalls returns the number of overdue calls among the oldest flights, and the longest time for which a call is known
 // to have gone unanswered.
-func (h *health) overdue(now time.Duration) (calls int, bound time.Duration) {
-	bound = h.bound
-	for e, k := h.waiting.Front(), 0; e != nil && k < flightWindow; e, k = e.Next(), k+1 {
-		if fl := e.Value.(*Flight); now-fl.Began > fl.patience {
+func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Duration) {
+	bound = h.longestUnanswered
+	for e, k := h.pendingFlights.Front(), 0; e != nil && k < maxFlightsExamined; e, k = e.Next(), k+1 {
+		if fl := e.Value.(*Flight); now-fl.Began > fl.overdueTimeout {
 			calls, bound = calls+1, max(bound, now-fl.Began)
 		}
 	}
 	return calls, bound
 }
 
-// correct raises an estimate for p to what the unanswered calls imply.
-func (h *health) correct(now time.Duration, p *peer, e *parts) {
+// raiseEstimate raises an estimate for p to what the unanswered calls imply.
+func (h *peerHealth) raiseEstimate(now time.Duration, p *peerStats, e *costParts) {
 	// If the flights explain most of the queue, the queue is known better than any announcement shows it.
 	cores := float64(max(1, p.Cores))
-	if wait := (float64(h.flying) - cores + 0.5) * e.run.Mean / cores; wait > (1-saidSpread)*e.queue.Mean {
-		e.queue = about(max(wait, e.queue.Mean), saidSpread)
+	if wait := (float64(h.callsInFlight) - cores + 0.5) * e.run.Mean / cores; wait > (1-announcedQueueError)*e.queue.Mean {
+		e.queue = uncertainDist(max(wait, e.queue.Mean), announcedQueueError)
 	}
-	if _, bound := h.overdue(now); bound > 0 {
-		e.overdue = about(max(0, boundFactor*float64(bound)-e.total().Mean), boundSpread)
+	if _, bound := h.overdueCalls(now); bound > 0 {
+		e.overdue = uncertainDist(max(0, unansweredFactor*float64(bound)-e.total().Mean), unansweredStdDev)
 	}
 }
 
-func (f *function) healthAt(slot int32) (int, bool) {
-	return slices.BinarySearchFunc(f.healths, slot, func(h *health, s int32) int { return cmp.Compare(h.peer, s) })
+func (f *functionStats) healthIndex(slot int32) (int, bool) {
+	return slices.BinarySearchFunc(f.peerHealths, slot, func(h *peerHealth, s int32) int { return cmp.Compare(h.slot, s) })
 }
 
 // findHealth returns the function's health record for p, or nil.
-func (f *function) findHealth(p *peer) *health {
-	if k, ok := f.healthAt(p.slot); ok && f.healths[k].born == p.born {
-		return f.healths[k]
+func (f *functionStats) findHealth(p *peerStats) *peerHealth {
+	if k, ok := f.healthIndex(p.slot); ok && f.peerHealths[k].generation == p.generation {
+		return f.peerHealths[k]
 	}
 	return nil
 }
 
-// healthOf returns the function's health record for p, and creates it if needed.
-func (f *function) healthOf(p *peer) *health {
+// ensureHealth returns the function's health record for p, and creates it if needed.
+func (f *functionStats) ensureHealth(p *peerStats) *peerHealth {
 	if h := f.findHealth(p); h != nil {
 		return h
 	}
-	full := len(f.healths) >= maxTracks
-	f.healths = slices.DeleteFunc(f.healths, func(h *health) bool { return h.peer == p.slot || full && h.flying == 0 })
-	h := &health{peer: p.slot, born: p.born, landed: -1}
-	k, _ := f.healthAt(p.slot)
-	f.healths = slices.Insert(f.healths, k, h)
+	full := len(f.peerHealths) >= maxTracks
+	f.peerHealths = slices.DeleteFunc(f.peerHealths, func(h *peerHealth) bool { return h.slot == p.slot || full && h.callsInFlight == 0 })
+	h := &peerHealth{slot: p.slot, generation: p.generation, lastEndAt: -1}
+	k, _ := f.healthIndex(p.slot)
+	f.peerHealths = slices.Insert(f.peerHealths, k, h)
 	return h
 }

@@ -185,7 +185,7 @@ func TestALateProbeThatWinsIsRepeatedSoon(t *testing.T) {
 		}
 		g.End(g.now, r.First, Abandoned)
 	}
-	if len(at) < 3 || at[1]-at[0] > 2*probeFirst || at[2]-at[1] < probeLongest {
+	if len(at) < 3 || at[1]-at[0] > 2*firstProbeInterval || at[2]-at[1] < maxProbeInterval {
 		t.Errorf("probes are sent at %v, want one early repetition and then the long interval", at)
 	}
 }
@@ -193,7 +193,7 @@ func TestALateProbeThatWinsIsRepeatedSoon(t *testing.T) {
 func TestAWaitingCallEarnsItsDuplicate(t *testing.T) {
 	g := newGateway()
 	g.Update(Peer{ID: "here", Self: true, Cores: 4, Load: Load{Heard: true, Queued: time.Second, At: g.now + 1}})
-	g.function("f").duplicates.spent = duplicateReserve
+	g.ensureFunction("f").duplicateBudget.spent = maxSavedDuplicates
 	r := g.Race(g.now, askF(0))
 	for range 100 {
 		wait, _ := r.Wait(g.now)
@@ -202,19 +202,19 @@ func TestAWaitingCallEarnsItsDuplicate(t *testing.T) {
 		}
 	}
 	if waited := g.now - r.First.Began; waited < time.Second || waited > 3*time.Second {
-		t.Errorf("without budget or an idle core, the backup began after %v, want about 20 times %v", waited, r.First.patience)
+		t.Errorf("without budget or an idle core, the backup began after %v, want about 20 times %v", waited, r.First.overdueTimeout)
 	}
 }
 
 func TestAFlightOutlivesItsPeer(t *testing.T) {
 	g := newGateway()
-	fl, here, other := g.send(), g.peer("here").Peer, g.peer("there").Peer
+	fl, here, other := g.send(), g.findPeer("here").Peer, g.findPeer("there").Peer
 	g.Meet([]Peer{here})
 	other.ID = "other"
 	g.Meet([]Peer{here, other})
 	g.pass(time.Second)
 	g.End(g.now, fl, TimedOut)
-	if e := g.estimateOf(g.now, "other", askF(0)); e.Overdue.Mean > 0 || g.peer("other").flying != 0 {
+	if e := g.estimateOf(g.now, "other", askF(0)); e.Overdue.Mean > 0 || g.findPeer("other").callsInFlight != 0 {
 		t.Errorf("the next member in the slot is blamed: %+v", e)
 	}
 }

@@ -35,70 +35,70 @@ type Load struct {
 }
 
 // A peer is a Peer together with this node's measurements of it.
-type peer struct {
+type peerStats struct {
 	Peer
-	slot int32
-	born uint32 // generation of the slot, so that tracks of its earlier occupants are ignored
+	slot       int32
+	generation uint32 // generation of the slot, so that tracks of its earlier occupants are ignored
 
-	announced float64 // logarithm of the speed it announced
-	by        int     // source of that speed: byScore, byClock or byGuess
-	pull      pull
-	logSpeed  float64 // announced plus pull, as of the beginning of the choice
-	slower    float64 // e^−logSpeed
-	doubt     float64 // variance of logSpeed
-	perByte   float64 // transfer time per byte, in nanoseconds
-	waits     waits
-	placed    float64       // nanoseconds of core time placed on the peer since its last announcement
-	placedAt  time.Duration // when placed was last updated
-	flying    int           // flights of all functions that have not ended
+	announcedLogSpeed float64 // logarithm of the speed it announced
+	speedSource       int     // source of that speed: speedFromScore, speedFromClock or speedUnknown
+	speedCorrection   logCorrection
+	logSpeed          float64 // announced plus pull, as of the beginning of the choice
+	timeFactor        float64 // e^−logSpeed
+	speedVariance     float64 // variance of logSpeed
+	nanosPerByte      float64 // transfer time per byte, in nanoseconds
+	queueWaits        queueWaitStats
+	placedCoreTime    float64       // nanoseconds of core time placed on the peer since its last announcement
+	placedAt          time.Duration // when placed was last updated
+	callsInFlight     int           // flights of all functions that have not ended
 }
 
-// become updates the peer's description. It keeps the previous load unless from has a newer one.
-func (p *peer) become(from Peer) {
+// update updates the peer's description. It keeps the previous load unless from has a newer one.
+func (p *peerStats) update(from Peer) {
 	if from.Load.Heard && from.Load.At > p.Load.At {
-		p.waits.hear(from.Load, from.Cores)
+		p.queueWaits.learnFromLoad(from.Load, from.Cores)
 		if from.Load.At > p.placedAt {
-			p.placed = 0 // the new announcement includes the placed tasks
+			p.placedCoreTime = 0 // the new announcement includes the placed tasks
 		}
 	} else if p.Load.Heard {
 		from.Load = p.Load
 	}
 	p.Peer = from
 	speed, by := from.Machine.speed()
-	p.announced, p.by, p.doubt = math.Log(speed), by, speedDoubt[by]
-	p.settle()
-	p.perByte = from.Pace.perByte()
+	p.announcedLogSpeed, p.speedSource, p.speedVariance = math.Log(speed), by, speedVarianceBySource[by]
+	p.recomputeSpeed()
+	p.nanosPerByte = from.Pace.nanosPerByte()
 }
 
-// settle recomputes logSpeed and slower.
-func (p *peer) settle() {
-	p.logSpeed = p.announced + p.pull.of()
-	p.slower = math.Exp(-p.logSpeed)
+// recomputeSpeed recomputes logSpeed and slower.
+func (p *peerStats) recomputeSpeed() {
+	p.logSpeed = p.announcedLogSpeed + p.speedCorrection.value()
+	p.timeFactor = math.Exp(-p.logSpeed)
 }
 
-// way returns the time to transfer the given number of bytes to or from the peer, like Way.To but as a distribution.
-func (p *peer) way(bytes float64) Dist {
+// transferTime returns the time to transfer the given number of bytes to or from the peer, like Way.To but as a distribution.
+func (p *peerStats) transferTime(bytes float64) Dist {
 	if p.Self {
 		return Dist{}
 	}
-	rtt, sure := p.RTT, rttSpread
+	rtt, sure := p.RTT, measuredRTTStdDev
 	if rtt <= 0 {
-		rtt, sure = RTTGuess, rttGuessed
+		rtt, sure = RTTGuess, guessedRTTStdDev
 	}
-	half := about(float64(rtt)/2, sure)
-	sure = paceGuessed
+	half := uncertainDist(float64(rtt)/2, sure)
+	sure = guessedPaceStdDev
 	if p.Pace.Known() {
-		sure = paceSpread
+		sure = measuredPaceStdDev
 	}
-	return half.Add(about(bytes*p.perByte, sure))
+	return half.Add(uncertainDist(bytes*p.nanosPerByte, sure))
 }
 
 // Standard deviations of transfer times, as fractions of the mean.
 const (
-	rttSpread   = 0.3
-	rttGuessed  = 1.0
-	paceSpread  = 0.3
-	paceGuessed = 0.8
+	measuredRTTStdDev  = 0.3
+	guessedRTTStdDev   = 1.0
+	measuredPaceStdDev = 0.3
+	guessedPaceStdDev  = 0.8
 )
 
 // A Machine describes a member's cores, as the member announces them. Zero fields are unknown.
@@ -111,51 +111,53 @@ type Machine struct {
 // Reference is the clock of the core that has speed 1.
 const Reference = 3000 // MHz, with vectors of 256 bits
 
-// Sources of a peer's announced speed, from most to least accurate. They index speedDoubt, the variance of the speed's
+// Sources of a peer's announced speed, from most to least accurate. They index speedVarianceBySource, the variance of the speed's
 // logarithm.
 const (
-	byScore = iota // a calibration
-	byClock        // the clock rate
-	byGuess        // no information
+	speedFromScore = iota // a calibration
+	speedFromClock        // the clock rate
+	speedUnknown          // no information
 )
 
-var speedDoubt = [...]float64{byScore: 0.3 * 0.3, byClock: 0.5 * 0.5, byGuess: 0.7 * 0.7}
+var speedVarianceBySource = [...]float64{speedFromScore: 0.3 * 0.3, speedFromClock: 0.5 * 0.5, speedUnknown: 0.7 * 0.7}
 
 // speed returns the announced speed of a core relative to the reference, and its source. Individual functions may run
 // faster or slower.
 func (m Machine) speed() (times float64, by int) {
 	switch {
 	case m.Score > 0:
-		return min(max(m.Score, 1.0/64), 64), byScore
+		return min(max(m.Score, 1.0/64), 64), speedFromScore
 	case m.MHz > 0:
 		times = m.MHz / Reference
 		if m.Wide > 0 {
 			times *= math.Pow(float64(m.Wide)/256, 0.25) // most programs gain little from wide vectors
 		}
-		return min(max(times, 1.0/16), 16), byClock
+		return min(max(times, 1.0/16), 16), speedFromClock
 	}
-	return 1, byGuess
+	return 1, speedUnknown
 }
 
 // A pull is a learnt logarithmic correction that is shrunk towards zero while it has few samples. A peer's pull is how
 // much faster than announced it has been across all functions, and serves for functions that have not run on it. A
 // function that has run on the peer uses its own track, because a single speed per peer is misleading (icecream#458).
-type pull struct {
-	n, mean float64
+type logCorrection struct {
+	samples, mean float64
 }
 
-const pullMemory, pullPrior = 64, 4
+const maxCorrectionSamples, correctionPriorWeight = 64, 4
 
-func (p *pull) learn(off float64) {
-	p.n = min(p.n+1, pullMemory)
-	p.mean += (min(max(off, -3), 3) - p.mean) / p.n
+func (p *logCorrection) learn(off float64) {
+	p.samples = min(p.samples+1, maxCorrectionSamples)
+	p.mean += (min(max(off, -3), 3) - p.mean) / p.samples
 }
 
-// of returns the correction.
-func (p *pull) of() float64 { return p.mean * p.n / (p.n + pullPrior) }
+// value returns the correction.
+func (p *logCorrection) value() float64 {
+	return p.mean * p.samples / (p.samples + correctionPriorWeight)
+}
 
-// logOf returns the logarithm of t in nanoseconds. It raises t to at least a microsecond, the resolution of clocks.
-func logOf(t time.Duration) float64 { return math.Log(float64(max(t, time.Microsecond))) }
+// logDuration returns the logarithm of t in nanoseconds. It raises t to at least a microsecond, the resolution of clocks.
+func logDuration(t time.Duration) float64 { return math.Log(float64(max(t, time.Microsecond))) }
 
 // logSize returns the logarithm of an input's size. Below a cache line the size makes no difference.
 func logSize(bytes int64) float64 { return math.Log(float64(max(bytes, 64))) }
@@ -164,19 +166,19 @@ func logSize(bytes int64) float64 { return math.Log(float64(max(bytes, 64))) }
 // announcement. Afterwards the estimate moves towards the peer's usual queue (a mean-reverting walk) and its variance
 // grows. A stale announcement never excludes a peer.
 
-// waits holds the discounted mean and variance of the wait for a core on a peer.
-type waits struct {
-	n, mean, v float64
+// queueWaitStats holds the discounted mean and variance of the wait for a core on a peer.
+type queueWaitStats struct {
+	samples, mean, variance float64
 }
 
 const (
-	waitsMemory = 50
-	stale       = 20 * time.Second // age at which the announcement and the usual queue have equal weight
-	saidSpread  = 0.2              // relative error of the announced queue, which is itself an estimate
+	maxWaitSamples      = 50
+	staleLoadAge        = 20 * time.Second // age at which the announcement and the usual queue have equal weight
+	announcedQueueError = 0.2              // relative error of the announced queue, which is itself an estimate
 )
 
-// hear adds an announced load.
-func (w *waits) hear(l Load, cores int) {
+// learnFromLoad adds an announced load.
+func (w *queueWaitStats) learnFromLoad(l Load, cores int) {
 	each := 0.0
 	if l.Free <= 0 {
 		each = float64(l.Queued) / float64(max(1, cores))
@@ -185,40 +187,40 @@ func (w *waits) hear(l Load, cores int) {
 }
 
 // learn adds a measured wait, in nanoseconds.
-func (w *waits) learn(wait float64) {
-	w.n = min(w.n+1, waitsMemory)
+func (w *queueWaitStats) learn(wait float64) {
+	w.samples = min(w.samples+1, maxWaitSamples)
 	d := wait - w.mean
-	w.mean += d / w.n
-	w.v += (d*d*(1-1/w.n) - w.v) / w.n
+	w.mean += d / w.samples
+	w.variance += (d*d*(1-1/w.samples) - w.variance) / w.samples
 }
 
-// queue returns the estimated wait on p for a task that takes run nanoseconds.
-func (p *peer) queue(now time.Duration, run float64) Dist {
-	usual, spread := p.usually(run)
+// queueWait returns the estimated wait on p for a task that takes run nanoseconds.
+func (p *peerStats) queueWait(now time.Duration, run float64) Dist {
+	usual, spread := p.usualQueueWait(run)
 	if !p.Load.Heard {
 		return Dist{usual, spread, spread}
 	}
-	said := p.said(now, run)
+	said := p.announcedQueueWait(now, run)
 	age := max(0, float64(now-p.Load.At))
-	keep := float64(stale) / (float64(stale) + age)
-	v := keep*said*said*saidSpread*saidSpread + (1-keep)*spread + keep*(1-keep)*(said-usual)*(said-usual)
+	keep := float64(staleLoadAge) / (float64(staleLoadAge) + age)
+	v := keep*said*said*announcedQueueError*announcedQueueError + (1-keep)*spread + keep*(1-keep)*(said-usual)*(said-usual)
 	return Dist{keep*said + (1-keep)*usual, v, v}
 }
 
-// usually returns the mean and variance of the peer's usual wait, for use when there is no recent announcement.
-func (p *peer) usually(run float64) (mean, variance float64) {
+// usualQueueWait returns the mean and variance of the peer's usual wait, for use when there is no recent announcement.
+func (p *peerStats) usualQueueWait(run float64) (mean, variance float64) {
 	const prior = 2.0
-	w := &p.waits
-	count := 1 / (prior + w.n)
-	mean = (prior*run/4 + w.n*w.mean) * count
-	variance = (prior*run*run/4 + w.n*w.v) * count
+	w := &p.queueWaits
+	count := 1 / (prior + w.samples)
+	mean = (prior*run/4 + w.samples*w.mean) * count
+	variance = (prior*run*run/4 + w.samples*w.variance) * count
 	return mean, variance + 2*w.mean*w.mean*count // a few equal samples do not prove a small variance
 }
 
-// said returns the wait implied by the peer's announced load and the tasks placed on it since.
-func (p *peer) said(now time.Duration, run float64) float64 {
+// announcedQueueWait returns the wait implied by the peer's announced load and the tasks placed on it since.
+func (p *peerStats) announcedQueueWait(now time.Duration, run float64) float64 {
 	cores := float64(max(1, p.Cores))
-	placed := max(0, p.placed-cores*float64(now-p.placedAt))
+	placed := max(0, p.placedCoreTime-cores*float64(now-p.placedAt))
 	if free := float64(p.Load.Free) * run; p.Load.Free > 0 {
 		if placed < free {
 			return 0
@@ -229,10 +231,10 @@ func (p *peer) said(now time.Duration, run float64) float64 {
 	return wait + float64(Ahead(time.Duration(run)))/cores
 }
 
-// place records that a task was sent to the peer, so that the next choice does not count on the same free core before
+// recordPlacement records that a task was sent to the peer, so that the next choice does not count on the same free core before
 // the peer's next announcement.
-func (p *peer) place(now time.Duration, run float64) {
+func (p *peerStats) recordPlacement(now time.Duration, run float64) {
 	cores := float64(max(1, p.Cores))
-	p.placed = max(0, p.placed-cores*float64(now-p.placedAt)) + run
+	p.placedCoreTime = max(0, p.placedCoreTime-cores*float64(now-p.placedAt)) + run
 	p.placedAt = now
 }

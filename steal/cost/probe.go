@@ -17,143 +17,147 @@ import (
 // probe and may lose its call, so these probes are also limited to a small and shrinking share of the choices.
 
 const (
-	probeFirst   = time.Second      // interval before the first probe; it doubles with each level
-	probeLongest = 8 * time.Second  // longest interval, which bounds how long a recovery goes unnoticed
-	probeUnknown = 24 * time.Second // the same for a node that has never answered, and may simply be slow
-	probeChoices = 8                // choices before the first probe that is not a duplicate; it doubles with each level
-	slowChoices  = 128              // minimum of that number for a node that does answer, where less is to be gained
-	maxLevel     = 5
-	probeCalm    = time.Minute // time after the last probe at which an answer resets the level
-	probeWindow  = 8           // nodes that one choice examines, which bounds its cost
-	slowdown     = 0.4         // logarithm of the factor (1.5) by which a node must have slowed down to be probed
-	formerCount  = 3.0         // samples that a node's former run time is worth
+	firstProbeInterval        = time.Second      // interval before the first probe; it doubles with each level
+	maxProbeInterval          = 8 * time.Second  // longest interval, which bounds how long a recovery goes unnoticed
+	maxUnsampledProbeInterval = 24 * time.Second // the same for a node that has never answered, and may simply be slow
+	choicesBeforeProbe        = 8                // choices before the first probe that is not a duplicate; it doubles with each level
+	choicesBeforeSlowProbe    = 128              // minimum of that number for a node that does answer, where less is to be gained
+	maxBackoffLevel           = 5
+	backoffResetDelay         = time.Minute // time after the last probe at which an answer resets the level
+	maxProbeCandidates        = 8           // nodes that one choice examines, which bounds its cost
+	slowdownThreshold         = 0.4         // logarithm of the factor (1.5) by which a node must have slowed down to be probed
+	formerRunTimeWeight       = 3.0         // samples that a node's former run time is worth
 )
 
 // A probing is the schedule of the probes of one function on one node.
-type probing struct {
-	level   int
-	last    time.Duration // when the last probe was sent
-	since   time.Duration // when a call to the node last began or ended
-	choices uint64        // function.choices at that time
+type probeSchedule struct {
+	backoffLevel          int
+	lastProbeAt           time.Duration // when the last probe was sent
+	lastActivityAt        time.Duration // when a call to the node last began or ended
+	choicesAtLastActivity uint64        // function.choices at that time
 
-	rival    time.Duration // 90th percentile of the node that was chosen instead at the last probe
-	repeat   bool          // the last probe beat that time, so the next probe follows after the shortest interval
-	repeated bool          // the last probe was such a repetition, which is not repeated again
+	rivalP90     time.Duration // 90th percentile of the node that was chosen instead at the last probe
+	shouldRepeat bool          // the last probe beat that time, so the next probe follows after the shortest interval
+	wasRepeated  bool          // the last probe was such a repetition, which is not repeated again
 }
 
-// send records that a probe is sent.
-func (s *probing) send(now time.Duration, f *function, chosen *Estimate) {
-	s.level, s.last, s.rival = min(s.level+1, maxLevel), now, chosen.Total.P90()
-	s.repeat, s.repeated = false, s.repeat
+// recordProbe records that a probe is sent.
+func (s *probeSchedule) recordProbe(now time.Duration, f *functionStats, chosen *Estimate) {
+	s.backoffLevel, s.lastProbeAt, s.rivalP90 = min(s.backoffLevel+1, maxBackoffLevel), now, chosen.Total.P90()
+	s.shouldRepeat, s.wasRepeated = false, s.shouldRepeat
 	s.postpone(now, f)
 }
 
 // postpone restarts the interval until the next probe.
-func (s *probing) postpone(now time.Duration, f *function) { s.since, s.choices = now, f.choices }
+func (s *probeSchedule) postpone(now time.Duration, f *functionStats) {
+	s.lastActivityAt, s.choicesAtLastActivity = now, f.choiceCount
+}
 
-// forgive resets the level if the node has needed no probe for a while.
-func (s *probing) forgive(now time.Duration) {
-	if now-s.last > probeCalm {
-		s.level = 0
+// resetBackoffIfStable resets the level if the node has needed no probe for a while.
+func (s *probeSchedule) resetBackoffIfStable(now time.Duration) {
+	if now-s.lastProbeAt > backoffResetDelay {
+		s.backoffLevel = 0
 	}
 }
 
-// slower reports whether calls on the node take clearly longer than they used to. t may be nil.
-func (t *track) slower() bool { return t != nil && (t.runsSlower() || t.toll.mean > 0) }
+// hasSlowedDown reports whether calls on the node take clearly longer than they used to. t may be nil.
+func (t *runTimeTrack) hasSlowedDown() bool {
+	return t != nil && (t.runTimeHasRisen() || t.unexplained.mean > 0)
+}
 
-// runsSlower reports whether the 90th percentile of the run time has clearly risen. A few slow runs can raise it through
+// runTimeHasRisen reports whether the 90th percentile of the run time has clearly risen. A few slow runs can raise it through
 // the variance alone.
-func (t *track) runsSlower() bool {
-	return t.slowed+z90*max(0, math.Sqrt(t.variance())-spread) > slowdown
+func (t *runTimeTrack) runTimeHasRisen() bool {
+	return t.logSlowdown+z90*max(0, math.Sqrt(t.variance())-priorStdDev) > slowdownThreshold
 }
 
-// former returns the track as it was before the node slowed down.
-func (t *track) former() track {
+// beforeSlowdown returns the track as it was before the node slowed down.
+func (t *runTimeTrack) beforeSlowdown() runTimeTrack {
 	was := *t
-	if t.runsSlower() {
-		was.y, was.slowed, was.n, was.v, was.side = t.y-t.slowed, 0, formerCount, 0, 0
-		was.mid = math.Exp(was.y)
+	if t.runTimeHasRisen() {
+		was.meanLogTime, was.logSlowdown, was.samples, was.logVariance, was.outlierStreak = t.meanLogTime-t.logSlowdown, 0, formerRunTimeWeight, 0, 0
+		was.medianTime = math.Exp(was.meanLogTime)
 	}
-	was.toll = toll{}
+	was.unexplained = unexplainedDelay{}
 	return was
 }
 
-// passProbe learns from a probe that was answered before it was overdue. t is the node's track, or nil, and fast
+// observeProbeAnswer learns from a probe that was answered before it was overdue. t is the node's track, or nil, and fast
 // reports whether the probe took no longer than calls used to take.
-func (h *health) passProbe(t *track, fast bool) {
+func (h *peerHealth) observeProbeAnswer(t *runTimeTrack, fast bool) {
 	if fast && t != nil {
-		*t = t.former()
+		*t = t.beforeSlowdown()
 	}
-	if !t.slower() && h.missed <= 1/missMemory {
-		h.probing.level = max(h.probing.level-1, 0) // a single straggler is not flapping
+	if !t.hasSlowedDown() && h.missRate <= 1/missRateWindow {
+		h.probes.backoffLevel = max(h.probes.backoffLevel-1, 0) // a single straggler is not flapping
 	}
-	h.missed = 0
-	h.probing.repeat = h.probing.repeat && t.slower()
+	h.missRate = 0
+	h.probes.shouldRepeat = h.probes.shouldRepeat && t.hasSlowedDown()
 }
 
-// probe returns the former estimate of a node that is due for a probe, and records that the probe is sent. chosen is the
+// tryStartProbe returns the former estimate of a node that is due for a probe, and records that the probe is sent. chosen is the
 // node that the call would otherwise go to.
-func (s *search) probe(chosen *Estimate, duplicate bool) (Estimate, bool) {
-	f := s.f
-	for range min(probeWindow, len(f.healths)) {
-		f.nextProbe = (f.nextProbe + 1) % len(f.healths)
-		h := f.healths[f.nextProbe]
-		p := &s.m.peers[h.peer]
-		if p.born != h.born || p.slot == chosen.slot || !s.probeDue(h, f.find(p), duplicate) {
+func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, bool) {
+	f := s.fn
+	for range min(maxProbeCandidates, len(f.peerHealths)) {
+		f.probeCursor = (f.probeCursor + 1) % len(f.peerHealths)
+		h := f.peerHealths[f.probeCursor]
+		p := &s.model.peers[h.slot]
+		if p.generation != h.generation || p.slot == chosen.slot || !s.isProbeDue(h, f.findTrack(p), duplicate) {
 			continue
 		}
-		if e, ok := s.promising(h, p, chosen); ok {
-			h.probing.send(s.now, f, chosen)
-			f.probed = f.choices
+		if e, ok := s.recoveredEstimate(h, p, chosen); ok {
+			h.probes.recordProbe(s.now, f, chosen)
+			f.choicesAtLastProbe = f.choiceCount
 			return e, true
 		}
 	}
 	return Estimate{}, false
 }
 
-// probeDue reports whether a node was given up and has not been heard of for long enough. t is its track, or nil.
-func (s *search) probeDue(h *health, t *track, duplicate bool) bool {
-	overdue, bound := h.overdue(s.now)
-	level := h.probing.level
-	if h.probing.repeat {
+// isProbeDue reports whether a node was given up and has not been heard of for long enough. t is its track, or nil.
+func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) bool {
+	overdue, bound := h.overdueCalls(s.now)
+	level := h.probes.backoffLevel
+	if h.probes.shouldRepeat {
 		level = 0
 	}
-	since, choices, need := h.probing.since, h.probing.choices, uint64(probeChoices)<<level
+	since, choices, need := h.probes.lastActivityAt, h.probes.choicesAtLastActivity, uint64(choicesBeforeProbe)<<level
 	if bound == 0 {
-		if !t.slower() {
+		if !t.hasSlowedDown() {
 			return false
 		}
 		// Tasks that the node steals measure it as well as a probe does.
-		since, choices, need = max(since, t.last), max(choices, t.choices), max(need, slowChoices)
+		since, choices, need = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample), max(need, choicesBeforeSlowProbe)
 	}
-	longest := probeLongest
+	longest := maxProbeInterval
 	if t == nil {
-		longest = probeUnknown
+		longest = maxUnsampledProbeInterval
 	}
-	if s.now-since < min(probeFirst<<level, longest) {
+	if s.now-since < min(firstProbeInterval<<level, longest) {
 		return false
 	}
 	// While several callers are still waiting for the node, their calls serve as probes.
-	return duplicate || overdue < 2 && s.f.choices-max(choices, s.f.probed) >= need
+	return duplicate || overdue < 2 && s.fn.choiceCount-max(choices, s.fn.choicesAtLastProbe) >= need
 }
 
-// promising returns the estimate that p would have if it had recovered, and reports whether p may run the task and might
+// recoveredEstimate returns the estimate that p would have if it had recovered, and reports whether p may run the task and might
 // then be better than chosen.
-func (s *search) promising(h *health, p *peer, chosen *Estimate) (Estimate, bool) {
-	t := s.f.find(p)
-	if s.a.rejects(p, t) != "" {
+func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Estimate) (Estimate, bool) {
+	t := s.fn.findTrack(p)
+	if s.ask.rejectionReason(p, t) != "" {
 		return Estimate{}, false
 	}
 	if t != nil {
-		former := t.former()
+		former := t.beforeSlowdown()
 		t = &former
 	}
-	parts := s.view.measured(s.now, s.a, p, t)
-	e := parts.estimate(s.now, p, t)
-	e.probe, e.score = true, e.Total.p90()+s.a.price(p, &e)
-	hope := e.Total.hope()
-	if _, bound := h.overdue(s.now); bound == 0 {
-		hope = e.Total.Mean / (1 - leaveShare)
+	parts := s.profile.partsFromSamples(s.now, s.ask, p, t)
+	e := parts.toEstimate(s.now, p, t)
+	e.isProbe, e.score = true, e.Total.p90()+s.ask.energyCost(p, &e)
+	hope := e.Total.optimisticMean()
+	if _, bound := h.overdueCalls(s.now); bound == 0 {
+		hope = e.Total.Mean / (1 - minGainToLeave)
 	}
-	return e, hope+s.a.price(p, &e) < chosen.Total.Mean+s.a.price(&s.m.peers[chosen.slot], chosen)
+	return e, hope+s.ask.energyCost(p, &e) < chosen.Total.Mean+s.ask.energyCost(&s.model.peers[chosen.slot], chosen)
 }

@@ -14,30 +14,30 @@ const (
 	// MaxFlights is the largest number of flights in a Race: the first attempt, a probe and two backups.
 	MaxFlights = 2 + maxBackups
 
-	maxBackups       = 2
-	duplicateShare   = 0.05 // duplicates that each call earns
-	duplicateReserve = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
-	probeReserve     = 5.0  // the part of the reserve that probes must leave for backups
-	trialPatience    = 1.5  // a trial is overdue after this multiple of the best known node's time
+	maxBackups         = 2
+	duplicatesPerCall  = 0.05 // duplicates that each call earns
+	maxSavedDuplicates = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
+	reservedForBackups = 5.0  // the part of the reserve that probes must leave for backups
+	trialOverdueFactor = 1.5  // a trial is overdue after this multiple of the best known node's time
 )
 
 // A budget limits the duplicates of one function. The zero budget is full.
-type budget struct {
-	spent    float64
-	refilled time.Duration // time up to which waiting calls have earned their share
+type duplicateBudget struct {
+	spent         float64
+	refilledUntil time.Duration // time up to which waiting calls have earned their share
 }
 
-func (b *budget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicateShare) }
+func (b *duplicateBudget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicatesPerCall) }
 
-// has reports whether the budget can pay for a duplicate and still keep the given number.
-func (b *budget) has(keep float64) bool { return b.spent+1+keep <= duplicateReserve }
+// canAfford reports whether the budget can pay for a duplicate and still keep the given number.
+func (b *duplicateBudget) canAfford(keep float64) bool { return b.spent+1+keep <= maxSavedDuplicates }
 
-// wait earns a call's share for each period of the given length during which any call has been overdue. Without this, a
+// earnWhileOverdue earns a call's share for each period of the given length during which any call has been overdue. Without this, a
 // call could wait forever for the budget when no other calls follow.
-func (b *budget) wait(now, overdueSince, period time.Duration) {
-	if from := max(b.refilled, overdueSince); now > from {
+func (b *duplicateBudget) earnWhileOverdue(now, overdueSince, period time.Duration) {
+	if from := max(b.refilledUntil, overdueSince); now > from {
 		b.earn(float64(now-from) / float64(period))
-		b.refilled = now
+		b.refilledUntil = now
 	}
 }
 
@@ -47,7 +47,7 @@ type Race struct {
 	First  *Flight // on the chosen node; nil if no node may run the call
 	Probe  *Flight // a duplicate to send at once, to a node that was given up; usually nil
 
-	m       *Model
+	model   *Model
 	ask     Ask       // Avoid includes the nodes that have been tried
 	flights []*Flight // First and the backups
 }
@@ -56,32 +56,32 @@ type Race struct {
 // flight, pass each flight to End, and call Backup whenever Wait has elapsed or a node has turned out to be unable to
 // run the call.
 func (m *Model) Race(now time.Duration, a *Ask) *Race {
-	r := &Race{m: m, ask: *a}
-	s := m.search(now, a)
-	s.duplicates = true
+	r := &Race{model: m, ask: *a}
+	s := m.newSearch(now, a)
+	s.probesAreDuplicates = true
 	if r.Choice = s.choose(); r.Choice.Why == Nowhere {
 		return r
 	}
 	c := &r.Choice
-	r.First = r.begin(now, &c.Chosen)
+	r.First = r.beginFlight(now, &c.Chosen)
 	r.flights = append(r.flights, r.First)
 	if c.Why == Explores && c.Other.Peer != "" {
-		r.First.patience = min(r.First.patience, duration(trialPatience*c.Other.Total.Mean)+patienceSlack)
+		r.First.overdueTimeout = min(r.First.overdueTimeout, toDuration(trialOverdueFactor*c.Other.Total.Mean)+overdueSlack)
 	}
-	b := &s.f.duplicates
-	if b.earn(1); !b.has(probeReserve) {
+	b := &s.fn.duplicateBudget
+	if b.earn(1); !b.canAfford(reservedForBackups) {
 		return r
 	}
-	if e, ok := s.probe(&c.Chosen, true); ok {
+	if e, ok := s.tryStartProbe(&c.Chosen, true); ok {
 		b.spent++
-		r.Probe = r.begin(now, &e)
+		r.Probe = r.beginFlight(now, &e)
 	}
 	return r
 }
 
-func (r *Race) begin(now time.Duration, e *Estimate) *Flight {
+func (r *Race) beginFlight(now time.Duration, e *Estimate) *Flight {
 	r.ask.Avoid = append(slices.Clip(r.ask.Avoid), e.Peer)
-	return r.m.Begin(now, r.ask.Function, e)
+	return r.model.Begin(now, r.ask.Function, e)
 }
 
 // Wait returns the time from now after which Backup should be called. It returns false if no backup will follow.
@@ -91,10 +91,10 @@ func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
 	}
 	last := r.flights[len(r.flights)-1]
 	age := now - last.Began
-	if age < last.patience {
-		return last.patience - age, true
+	if age < last.overdueTimeout {
+		return last.overdueTimeout - age, true
 	}
-	return max(last.patience, age) / 4, true // Backup has declined, but a core or the budget may become available
+	return max(last.overdueTimeout, age) / 4, true // Backup has declined, but a core or the budget may become available
 }
 
 // Running reports whether any flight other than the probe has not ended yet.
@@ -108,49 +108,49 @@ func (r *Race) Backup(now time.Duration) *Flight {
 	if len(r.flights) == 0 || len(r.flights) > maxBackups {
 		return nil
 	}
-	s := r.m.search(now, &r.ask)
-	s.late = true // there are no trials, and missing the deadline excludes no node
-	if s.all(false); s.best.slot < 0 {
+	s := r.model.newSearch(now, &r.ask)
+	s.ignoreDeadline = true // there are no trials, and missing the deadline excludes no node
+	if s.compareAll(false); s.best.slot < 0 {
 		return nil
 	}
 	e := &s.best
 	if r.Running() {
-		if e = r.duplicate(&s); e == nil {
+		if e = r.chooseBackupNode(&s); e == nil {
 			return nil
 		}
 	}
-	r.m.peers[e.slot].place(now, e.Run.Mean)
-	fl := r.begin(now, e)
+	r.model.peers[e.slot].recordPlacement(now, e.Run.Mean)
+	fl := r.beginFlight(now, e)
 	r.flights = append(r.flights, fl)
 	return fl
 }
 
-// duplicate chooses the node for a backup that runs beside an overdue flight, and charges the budget. It prefers this
+// chooseBackupNode chooses the node for a backup that runs beside an overdue flight, and charges the budget. It prefers this
 // node, because the network may be what has failed.
-func (r *Race) duplicate(s *search) *Estimate {
-	if r.Choice.Local && !s.view.known && s.a.Hint == 0 {
+func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
+	if r.Choice.Local && !s.profile.hasSamples && s.ask.Hint == 0 {
 		return nil // the run time is unknown, and the caller is no worse off than without offloading
 	}
-	b := &s.f.duplicates
-	b.wait(s.now, r.First.Began+r.First.patience, r.First.patience)
-	e, here := &s.best, s.here.slot >= 0
-	idle := here && r.m.peers[s.here.slot].idle(s.a)
+	b := &s.fn.duplicateBudget
+	b.earnWhileOverdue(s.now, r.First.Began+r.First.overdueTimeout, r.First.overdueTimeout)
+	e, here := &s.best, s.local.slot >= 0
+	idle := here && r.model.peers[s.local.slot].hasFreeCores(s.ask)
 	// A node that has overdue calls itself helps only a call that has waited even longer.
-	usable := b.has(0) && (e.Overdue.Mean == 0 || e.Total.Mean < float64(s.now-r.First.Began))
+	usable := b.canAfford(0) && (e.Overdue.Mean == 0 || e.Total.Mean < float64(s.now-r.First.Began))
 	last := len(r.flights) == maxBackups
 	switch {
-	case idle && (!usable || last || s.here.Total.Mean <= tooFar*e.Total.Mean):
-		return &s.here
+	case idle && (!usable || last || s.local.Total.Mean <= maxSlowdownFactor*e.Total.Mean):
+		return &s.local
 	case !usable:
 		return nil
 	case here && last:
-		e = &s.here
+		e = &s.local
 	}
 	b.spent++
 	return e
 }
 
-// idle reports whether p has enough free cores for the task. Flights that have not started yet count as busy cores.
-func (p *peer) idle(a *Ask) bool {
-	return min(p.Load.Free, p.Cores-p.flying) >= a.Needs.CoresOrOne().Ceil()
+// hasFreeCores reports whether p has enough free cores for the task. Flights that have not started yet count as busy cores.
+func (p *peerStats) hasFreeCores(a *Ask) bool {
+	return min(p.Load.Free, p.Cores-p.callsInFlight) >= a.Needs.CoresOrOne().Ceil()
 }

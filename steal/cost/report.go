@@ -20,34 +20,34 @@ type Report struct {
 //
 // The time until a failure is only a lower bound of the total time; see overdue.go.
 func (m *Model) Report(now time.Duration, r *Report) {
-	p := m.peer(r.Expected.Peer)
+	p := m.findPeer(r.Expected.Peer)
 	if p == nil || r.Took <= 0 {
 		return
 	}
-	f := m.function(r.Ask.Function)
-	h := f.healthOf(p)
-	fl := Flight{Expected: r.Expected, Began: now - r.Took, patience: r.Expected.patience(), f: f}
-	if h.landed < max(fl.Began, 0) { // otherwise End has seen the call
-		h.observe(now, p, &fl, r.ending())
+	f := m.ensureFunction(r.Ask.Function)
+	h := f.ensureHealth(p)
+	fl := Flight{Expected: r.Expected, Began: now - r.Took, overdueTimeout: r.Expected.overdueTimeout(), fn: f}
+	if h.lastEndAt < max(fl.Began, 0) { // otherwise End has seen the call
+		h.observeEnd(now, p, &fl, r.ending())
 	}
 	if r.Failed {
 		return
 	}
-	m.errors.learn(r.Expected.Total, r.Took)
-	if t := f.find(p); t != nil && t.seen > 0 && now-t.seen <= r.Took {
+	m.accuracy.learn(r.Expected.Total, r.Took)
+	if t := f.findTrack(p); t != nil && t.lastOutcomeAt > 0 && now-t.lastOutcomeAt <= r.Took {
 		e := &r.Expected // its outcome arrived meanwhile
-		t.toll.learn(now, float64(r.Took)-t.ran-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
+		t.unexplained.learn(now, float64(r.Took)-t.lastRunTime-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
 		return
 	}
-	if h.bound > 0 && r.Took > fl.patience {
+	if h.longestUnanswered > 0 && r.Took > fl.overdueTimeout {
 		return // the peer did not answer, and the result probably came from another node
 	}
 	e := &r.Expected
 	off := (float64(r.Took) - e.Total.Mean) / max(e.Total.Var, 1)
-	p.waits.learn(max(0, e.Queue.Mean+off*e.Queue.Var))
-	ran := max(duration(e.Run.Mean+off*(e.Run.Var+e.Cold.Var)), time.Duration(leastRun*float64(r.Took)))
+	p.queueWaits.learn(max(0, e.Queue.Mean+off*e.Queue.Var))
+	ran := max(toDuration(e.Run.Mean+off*(e.Run.Var+e.Cold.Var)), time.Duration(minRunTimeShare*float64(r.Took)))
 	f.learn(now, p, Sample{In: r.Ask.In, Out: -1, Ran: ran})
-	p.settle()
+	p.recomputeSpeed()
 }
 
 func (r *Report) ending() Ending {
@@ -60,80 +60,80 @@ func (r *Report) ending() Ending {
 	return Abandoned
 }
 
-// leastRun is the smallest share of the time that counts as run time, however wrong the rest of the estimate was.
-const leastRun = 0.1
+// minRunTimeShare is the smallest share of the time that counts as run time, however wrong the rest of the estimate was.
+const minRunTimeShare = 0.1
 
 // A toll is the time that calls of a function on a peer take beyond the estimated queue, transfers and run. The usual
 // cause is a link that has become slow. Only a node that receives a large transfer measures the link's pace, so a node
 // that sends small inputs notices the slowdown only in the total time of each report. Without the toll, that node would
 // keep expecting the peer to be fast despite the reports.
-type toll struct {
-	n, mean, v float64
-	row        int8 // consecutive reports that far exceeded the estimate
-	last       time.Duration
+type unexplainedDelay struct {
+	samples, mean, variance float64
+	excessStreak            int8 // consecutive reports that far exceeded the estimate
+	updatedAt               time.Duration
 }
 
 const (
-	tollMemory = 4.0              // maximum effective number of reports
-	tollStep   = 8.0              // cap on one report, in expected totals, so that one stall does not dominate
-	tollLife   = 10 * time.Second // half-life; a toll must fade, since only a new call can show a recovery
-	tollClear  = 3.0              // standard deviations of the estimate below which an excess is noise
-	tollRow    = 2                // reports that have to agree: a single call may have waited in a queue
+	maxDelaySamples   = 4.0              // maximum effective number of reports
+	maxDelayFactor    = 8.0              // cap on one report, in expected totals, so that one stall does not dominate
+	delayHalfLife     = 10 * time.Second // half-life; a toll must fade, since only a new call can show a recovery
+	delayNoiseStdDevs = 3.0              // standard deviations of the estimate below which an excess is noise
+	minExcessStreak   = 2                // reports that have to agree: a single call may have waited in a queue
 )
 
 // learn adds a report. over is its unexplained time in nanoseconds, and whole is its expected total.
-func (t *toll) learn(now time.Duration, over float64, whole Dist) {
-	if over < max(whole.Mean, tollClear*math.Sqrt(whole.Var)) {
-		t.row, over = 0, 0
+func (t *unexplainedDelay) learn(now time.Duration, over float64, whole Dist) {
+	if over < max(whole.Mean, delayNoiseStdDevs*math.Sqrt(whole.Var)) {
+		t.excessStreak, over = 0, 0
 		if t.mean == 0 {
 			return
 		}
-	} else if t.row++; t.row < tollRow && t.mean == 0 {
+	} else if t.excessStreak++; t.excessStreak < minExcessStreak && t.mean == 0 {
 		return
 	}
-	over = min(over, tollStep*whole.Mean)
-	t.mean *= t.keep(now)
-	t.last = now
-	t.n = min(t.n+1, tollMemory)
+	over = min(over, maxDelayFactor*whole.Mean)
+	t.mean *= t.decayFactor(now)
+	t.updatedAt = now
+	t.samples = min(t.samples+1, maxDelaySamples)
 	d := over - t.mean
-	t.mean += d / t.n
-	t.v += (d*d*(1-1/t.n) - t.v) / t.n
+	t.mean += d / t.samples
+	t.variance += (d*d*(1-1/t.samples) - t.variance) / t.samples
 }
 
-func (t *toll) keep(now time.Duration) float64 {
-	return math.Exp2(-float64(now-t.last) / float64(tollLife))
+func (t *unexplainedDelay) decayFactor(now time.Duration) float64 {
+	return math.Exp2(-float64(now-t.updatedAt) / float64(delayHalfLife))
 }
 
-// now returns the toll, decayed to the given time.
-func (t *toll) now(now time.Duration) Dist {
+// decayedDist returns the toll, decayed to the given time.
+func (t *unexplainedDelay) decayedDist(now time.Duration) Dist {
 	if t.mean <= 0 {
 		return Dist{}
 	}
-	keep := t.keep(now)
-	return Dist{Mean: keep * t.mean, Var: keep * keep * t.v, Doubt: keep * keep * t.v / t.n}
+	keep := t.decayFactor(now)
+	return Dist{Mean: keep * t.mean, Var: keep * keep * t.variance, Doubt: keep * keep * t.variance / t.samples}
 }
 
-// An errorRatio tracks the error of the estimates as the discounted mean of |log(actual time / expected median)|.
-type errorRatio struct {
-	n, mean float64
-	over    float64 // share of tasks that took longer than their 90th percentile
+// An accuracyStats tracks the error of the estimates as the discounted mean of |log(actual time / expected median)|.
+type accuracyStats struct {
+	samples, meanLogError float64
+	shareOverP90          float64 // share of tasks that took longer than their 90th percentile
 }
 
-const errorMemory = 100
+const maxAccuracySamples = 100
 
 // learn adds an estimate and the real time.
-func (e *errorRatio) learn(expected Dist, took time.Duration) {
+func (e *accuracyStats) learn(expected Dist, took time.Duration) {
 	p50 := float64(expected.P50())
 	if p50 <= 0 || took <= 0 {
 		return
 	}
-	e.n = min(e.n+1, errorMemory)
-	e.mean += (math.Abs(math.Log(float64(took)/p50)) - e.mean) / e.n
+	e.samples = min(e.samples+1, maxAccuracySamples)
+	e.meanLogError += (math.Abs(math.Log(float64(took)/p50)) - e.meanLogError) / e.samples
 	over := 0.0
 	if took > expected.P90() {
 		over = 1
 	}
-	e.over += (over - e.over) / e.n
+	e.shareOverP90 += (over - e.shareOverP90) / e.samples
 }
 
 // Accuracy describes how accurate the recent estimates were.
@@ -145,6 +145,6 @@ type Accuracy struct {
 
 // Accuracy returns the accuracy of the recent estimates.
 func (m *Model) Accuracy() Accuracy {
-	e := &m.errors
-	return Accuracy{int(e.n), math.Expm1(e.mean), e.over}
+	e := &m.accuracy
+	return Accuracy{int(e.samples), math.Expm1(e.meanLogError), e.shareOverP90}
 }

@@ -31,15 +31,15 @@ type Pace struct {
 	took  time.Duration
 }
 
-// usual is the pace assumed before the first measurement: 100 MiB/s, as on a shared gigabit link. It has the weight of
+// defaultPace is the pace assumed before the first measurement: 100 MiB/s, as on a shared gigabit link. It has the weight of
 // a 4 MiB transfer.
-var usual = Pace{4 << 20, 40 * time.Millisecond}
+var defaultPace = Pace{4 << 20, 40 * time.Millisecond}
 
 const (
-	paceMemory = 32 << 20 // bytes after which earlier measurements count half
-	// paceStep is the largest factor by which one transfer may differ from the estimate. Larger deviations are clamped,
+	paceHalfLifeBytes = 32 << 20 // bytes after which earlier measurements count half
+	// maxPaceDeviation is the largest factor by which one transfer may differ from the estimate. Larger deviations are clamped,
 	// so that a single stall does not make a link look slow.
-	paceStep = 8
+	maxPaceDeviation = 8
 )
 
 // Known reports whether there is a measurement.
@@ -51,13 +51,13 @@ func (p *Pace) Learn(bytes int64, took time.Duration) {
 		return
 	}
 	if p.bytes == 0 {
-		*p = usual
+		*p = defaultPace
 	}
-	bytes = min(bytes, paceMemory)
+	bytes = min(bytes, paceHalfLifeBytes)
 	believed := p.Of(bytes)
-	p.took += min(max(took, believed/paceStep, 1), paceStep*believed+1)
+	p.took += min(max(took, believed/maxPaceDeviation, 1), maxPaceDeviation*believed+1)
 	p.bytes += bytes
-	if p.bytes > paceMemory {
+	if p.bytes > paceHalfLifeBytes {
 		p.bytes, p.took = p.bytes/2, p.took/2
 	}
 }
@@ -65,7 +65,7 @@ func (p *Pace) Learn(bytes int64, took time.Duration) {
 // Of returns the time to transfer the given number of bytes.
 func (p Pace) Of(bytes int64) time.Duration {
 	if p.bytes == 0 {
-		p = usual
+		p = defaultPace
 	}
 	hi, lo := bits.Mul64(uint64(min(max(bytes, 0), 1<<32)), uint64(p.took))
 	if hi >= uint64(p.bytes) {
@@ -75,10 +75,10 @@ func (p Pace) Of(bytes int64) time.Duration {
 	return time.Duration(min(ns, uint64(time.Hour)))
 }
 
-// perByte returns the time per byte, in nanoseconds.
-func (p Pace) perByte() float64 {
+// nanosPerByte returns the time per byte, in nanoseconds.
+func (p Pace) nanosPerByte() float64 {
 	if p.bytes == 0 {
-		p = usual
+		p = defaultPace
 	}
 	return float64(p.took) / float64(p.bytes)
 }

@@ -1,0 +1,130 @@
+package cost
+
+import "time"
+
+// This file decides whether a function moves to another node. It stays where it last ran, initially on this node,
+// unless another node is probably better by a sufficient margin. A move has costs that no estimate includes (caches,
+// connections, attention), and noise must not flip the decision.
+
+const (
+	minGainToLeave        = 0.2  // gain required to leave this node, as a fraction of the total time
+	wellSampledCount      = 10   // samples that both nodes need before minGainToLeaveSampled replaces minGainToLeave
+	minGainToLeaveSampled = 0.1  // lower than minGainToLeave, because the samples now include the unmodelled costs
+	minRTTsGainedToLeave  = 2    // the gain of leaving must also exceed this many round trips
+	minGainToMove         = 0.03 // gain required to move between peers or back to this node
+	minConfidenceToLeave  = 0.8  // confidence required to leave this node
+	minConfidenceToMove   = 0.6  // confidence required for any other move
+	stickyRuns            = 3    // number of runs after a move during which minGainWhileSticky replaces minGainToMove
+	minGainWhileSticky    = 0.07 // gain required to move again soon after a move
+)
+
+// A stay is the node where a function ran last, and for how many runs.
+type placement struct {
+	peerSlot   int32 // slot, or −1 before the first choice
+	generation uint32
+	runs       int // consecutive decisions for it
+}
+
+// currentSlot returns the peer's slot, or −1 if another member has it now.
+func (s *placement) currentSlot(m *Model) int32 {
+	if s.peerSlot >= 0 && m.peers[s.peerSlot].generation != s.generation {
+		s.peerSlot = -1
+	}
+	return s.peerSlot
+}
+
+func (s *placement) recordChoice(p *peerStats) {
+	if s.peerSlot == p.slot && s.generation == p.generation {
+		s.runs++
+		return
+	}
+	*s = placement{p.slot, p.generation, 1}
+}
+
+// makeChoice makes a Choice from the result of the search.
+func (s *peerSearch) makeChoice() Choice {
+	c := Choice{Why: Nowhere, Candidates: s.candidateCount}
+	if p := s.model.selfSlot; p >= 0 {
+		c.Here = s.local
+		if s.local.slot < 0 {
+			c.Here = s.profile.estimate(s.now, s.ask, &s.model.peers[p], s.fn.findTrack(&s.model.peers[p]))
+			c.Here.Rejected = s.ask.rejectionReason(&s.model.peers[p], nil)
+		}
+	}
+	if s.best.slot < 0 {
+		return c
+	}
+	chosen, why := s.decideMove()
+	if !s.ignoreDeadline && s.tryStartTrial(chosen) {
+		chosen, why = &s.trialCandidate, Explores
+	}
+	var probe Estimate
+	if why != Explores && !s.probesAreDuplicates {
+		var due bool
+		if probe, due = s.tryStartProbe(chosen, false); due {
+			chosen, why = &probe, Probes
+		}
+	}
+	s.fn.earnTrialCredit()
+	if why != Explores && why != Probes {
+		s.fn.placement.recordChoice(&s.model.peers[chosen.slot])
+	}
+	if s.ignoreDeadline && why != Probes {
+		why = Hurries
+	}
+	c.Why, c.Chosen, c.Peer, c.Local = why, *chosen, chosen.Peer, chosen.slot == s.model.selfSlot
+	c.compareWithBestOther(s)
+	return c
+}
+
+// compareWithBestOther sets Other, Confidence and Margin by comparing the chosen node with the best other candidate.
+func (c *Choice) compareWithBestOther(s *peerSearch) {
+	other := &s.best
+	if other.slot == c.Chosen.slot {
+		other = &s.runnerUp
+	}
+	c.Confidence = 1
+	if other.slot < 0 {
+		return
+	}
+	c.Other = *other
+	c.Confidence = c.Chosen.Total.Sooner(other.Total)
+	c.Margin = time.Duration(min(max(other.score-c.Chosen.score, -1e18), 1e18))
+}
+
+// decideMove decides whether the function stays on its current node or moves to the best candidate, and returns that node's
+// estimate and the reason.
+func (s *peerSearch) decideMove() (*Estimate, Why) {
+	from := &s.current
+	if s.fn.placement.peerSlot < 0 || from.slot < 0 {
+		from = &s.local
+	}
+	switch {
+	case s.runnerUp.slot < 0:
+		return &s.best, Only
+	case from.slot < 0 || from.slot == s.best.slot:
+		return &s.best, Best
+	}
+	gain, need, sure := from.score-s.best.score, minGainToMove*from.score, minConfidenceToMove
+	leaving := from.slot == s.model.selfSlot
+	staying := !leaving && s.fn.placement.runs < stickyRuns
+	switch {
+	case leaving:
+		share := minGainToLeave
+		if min(from.Samples, s.best.Samples) >= wellSampledCount {
+			share = minGainToLeaveSampled
+		}
+		need, sure = max(share*from.score, float64(minRTTsGainedToLeave*s.best.RTT)), minConfidenceToLeave
+	case staying:
+		need = minGainWhileSticky * from.score
+	}
+	switch {
+	case gain <= need && staying:
+		return from, Stays
+	case gain <= need:
+		return from, TooLittle
+	case s.best.Total.Sooner(from.Total) < sure:
+		return from, TooUnsure
+	}
+	return &s.best, Best
+}
