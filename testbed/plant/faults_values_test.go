@@ -71,7 +71,7 @@ var valueFaults = []fault{
 	},
 	{
 		name: "a cycle through a type's own encoder is followed",
-		file: "exec/call/marshalers.go",
+		file: "exec/call/customencoder.go",
 		old:  `if s.depth >= s.maxDepth {`,
 		new:  `if s.depth >= s.maxDepth && len(s.buf) > 1<<10 {`,
 		test: valueCycle,
