@@ -53,8 +53,8 @@ func (b *bodyCache) putHeader(k bodyKey, header []byte) {
 	j.header, j.hasHeader = header, true
 }
 
-// makeRoomFor reports whether k is already cached or another job fits. If the cache is full, it evicts the jobs that have
-// only a header; such a header is fetched again if a later task arrives without it. The caller must hold b.mu.
+// makeRoomFor reports whether k is already cached or another job fits. If the cache is full, it evicts the jobs that
+// have only a header; such a header is fetched again if a later task arrives without it. The caller must hold b.mu.
 func (b *bodyCache) makeRoomFor(k bodyKey) bool {
 	if len(b.byKey) < maxCachedHeaders || b.byKey[k] != nil {
 		return true
@@ -90,7 +90,7 @@ func (b *bodyCache) get(k bodyKey, s core.Span) (header []byte, data [][]byte, m
 	if j == nil {
 		return nil, nil, s, true
 	}
-	data = make([][]byte, 0, min(s.Len(), uint64(len(j.byIndex)))) // a peer chose the length of the piece
+	data = make([][]byte, 0, min(s.Len(), uint64(len(j.byIndex)))) // a peer chose s, so its length cannot be trusted
 	for i := s.Lo; i < s.Hi; i++ {
 		d, ok := j.byIndex[i]
 		if !ok {
@@ -120,7 +120,7 @@ func (b *bodyCache) getFromAnyPeer(job core.JobID, s core.Span) (header []byte, 
 	return nil, nil, false
 }
 
-// dropSpan forgets the bodies of a span.
+// dropSpan forgets the cached bodies of a span.
 func (b *bodyCache) dropSpan(k bodyKey, s core.Span) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

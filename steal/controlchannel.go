@@ -12,25 +12,25 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A channel is the control stream of one epoch with one peer.
+// A controlChannel is the control stream of one epoch with one peer.
 type controlChannel struct {
 	driver          *Driver
 	peer            core.PeerID
 	toGrantor       bool // this process is the holder and opened the stream
 	epoch           uint64
-	peerIncarnation uint64 // the peer's incarnation; if up, unknown until the peer's preface arrives
+	peerIncarnation uint64 // the peer's incarnation; if toGrantor, unknown until the peer's preface arrives
 	protocolVersion uint8  // protocol version
 
 	// Owned by the loop.
 	unflushed          []byte                  // encoded frames not yet handed to the writer
-	delayedFrame       core.Frame              // if Msg is set, a delayed frame to write next; see supersedes
-	needsFlush         bool                    // listed in loop.written
+	delayedFrame       core.Frame              // if Msg is set, a delayed frame to write next; see supersedesOffer
+	needsFlush         bool                    // listed in loop.unflushedChannels
 	urgency            urgency                 // urgency of the most urgent unflushed frame
-	flushAt            time.Duration           // when fresh is due to be flushed
+	flushAt            time.Duration           // when unflushed is due to be flushed
 	lastSeq            uint64                  // sequence number of the last frame written
 	sentHeaders        map[core.JobID]struct{} // jobs whose header has been sent
 	abandoned          bool
-	noDirectWriteUntil time.Duration // until this time, tryDirectWrite is disabled
+	noDirectWriteUntil time.Duration // a failed write disables tryDirectWrite until this time
 
 	grantsAwaitingBodies int           // grants that wait for their bodies; see awaitBodies
 	bodiesDeadline       time.Duration // when the wait for them ends
@@ -38,7 +38,7 @@ type controlChannel struct {
 	mu          sync.Mutex
 	writeQueue  []byte        // bytes queued for the writer
 	spareBuffer []byte        // buffer that the writer has returned for reuse
-	wakeWriter  chan struct{} // signals that next is not empty
+	wakeWriter  chan struct{} // signals that writeQueue is not empty
 	done        chan struct{} // closed when the channel shuts down
 	closed      bool
 	isWriting   bool   // the writer is in the middle of a write
@@ -96,7 +96,8 @@ func (c *controlChannel) dial() {
 	c.writeLoop(s)
 }
 
-// attachStream sets the channel's stream. If the channel or the driver has already shut down, it resets s and returns false.
+// attachStream sets the channel's stream. If the channel or the driver has already shut down, it resets s and returns
+// false.
 func (c *controlChannel) attachStream(s Stream) bool {
 	if !c.driver.trackStream(s) {
 		return false
@@ -111,7 +112,8 @@ func (c *controlChannel) attachStream(s Stream) bool {
 	return !closed
 }
 
-// abandon closes the channel on behalf of the loop. Its goroutines exit soon afterwards, and no Broken event is generated.
+// abandon closes the channel on behalf of the loop. Its goroutines exit soon afterwards, and no Broken event is
+// generated.
 func (c *controlChannel) abandon() {
 	c.abandoned = true
 	c.close()
@@ -241,8 +243,8 @@ type deadlineStream interface {
 }
 
 const (
-	// maxDirectWriteBytes is the most that the loop writes directly. It fits into one packet, so a stream without a backlog
-	// accepts it immediately.
+	// maxDirectWriteBytes is the most that the loop writes directly. It fits into one packet, so a stream without a
+	// backlog accepts it immediately.
 	maxDirectWriteBytes = 1200
 	// directWriteTimeout is the timeout of a direct write. After a failed one, the channel uses only its writer for
 	// directWriteBackoff.
@@ -298,8 +300,8 @@ func (d *Driver) handleControlStream(from core.PeerID, s Stream) {
 	})
 }
 
-// protocolVersion returns the protocol version for streams to a peer. If there is no common version, it returns the oldest,
-// which the peer will refuse.
+// protocolVersion returns the protocol version for streams to a peer. If there is no common version, it returns the
+// oldest, which the peer will refuse.
 func (d *Driver) protocolVersion(to core.PeerID) uint8 {
 	v, err := d.config.Versions.With(d.config.Speaks(to))
 	if err != nil {
@@ -346,7 +348,8 @@ func (d *Driver) countProtocolError(from core.PeerID, err error) {
 	}
 }
 
-// acceptChannel registers c as the channel on which this process grants tasks to the peer, unless a newer channel exists.
+// acceptChannel registers c as the channel on which this process grants tasks to the peer, unless a newer channel
+// exists.
 func (l *loop) acceptChannel(c *controlChannel) {
 	c.mu.Lock()
 	closed := c.closed
@@ -433,8 +436,8 @@ func (c *controlChannel) readFrames(r *bufio.Reader) error {
 	}
 }
 
-// deliverFrames delivers a batch of frames to the loop, and returns false if the loop has stopped. If quiet is set, no more
-// input is buffered, so the calling goroutine tries to handle the frames itself.
+// deliverFrames delivers a batch of frames to the loop, and returns false if the loop has stopped. If quiet is set, no
+// more input is buffered, so the calling goroutine tries to handle the frames itself.
 func (c *controlChannel) deliverFrames(batch []mail, used *streamCredit, quiet bool) bool {
 	sum := 0
 	for k := range batch {
@@ -448,8 +451,8 @@ func (c *controlChannel) deliverFrames(batch []mail, used *streamCredit, quiet b
 	return c.driver.loop.postAndHandle(batch...)
 }
 
-// validateFrame validates a frame and reassembles split grants in whole. It reports whether the returned frame is complete and
-// ready for the core.
+// validateFrame validates a frame and reassembles split grants in whole. It reports whether the returned frame is
+// complete and ready for the core.
 func (c *controlChannel) validateFrame(f wire.Frame, whole *core.Grant) (core.Frame, bool, error) {
 	switch {
 	case f.Inc != c.peerIncarnation:

@@ -12,7 +12,8 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// handleDataStream serves a data stream that a peer has opened. It answers fetches, and receives outputs and their reports.
+// handleDataStream serves a data stream that a peer has opened. It answers fetches, and receives outputs and their
+// reports.
 func (d *Driver) handleDataStream(from core.PeerID, s Stream) {
 	d.spawn(func() {
 		if !d.trackStream(s) {
@@ -40,7 +41,7 @@ func (d *Driver) handleDataStream(from core.PeerID, s Stream) {
 	})
 }
 
-// A server is our end of a data stream that a peer has opened.
+// A dataServer is this process's end of a data stream that a peer has opened.
 type dataServer struct {
 	driver          *Driver
 	from            core.PeerID
@@ -53,7 +54,7 @@ type dataServer struct {
 
 	partialOutputs  map[partialOutputKey]*proc.Spool // incomplete outputs
 	completeOutputs []completeOutput                 // complete outputs that are waiting for their report
-	reservedBytes   int64                            // bytes reserved for arriving and whole
+	reservedBytes   int64                            // bytes reserved for partialOutputs and completeOutputs
 	throughput      throughputMeter                  // measures how fast the outputs arrive
 }
 
@@ -104,8 +105,8 @@ func (v *dataServer) serve(r *bufio.Reader) error {
 	}
 }
 
-// keepAliveWhileReceiving sends a sign of life every keepaliveInterval while a single record is arriving. On a slow link, the sender would
-// otherwise time out before the record is complete and can be acknowledged.
+// keepAliveWhileReceiving sends a keepalive every keepaliveInterval while a single record is arriving. On a slow link,
+// the sender would otherwise time out before the record is complete and can be acknowledged.
 func (v *dataServer) keepAliveWhileReceiving() {
 	switch now := v.driver.config.Clock(); {
 	case v.lastKeepalive == 0:
@@ -166,8 +167,8 @@ func (v *dataServer) handleChunk(c *wire.Chunk) error {
 	return nil
 }
 
-// handleReport validates a report of size bytes against the outputs that preceded it, stores them, and passes the report to
-// the loop.
+// handleReport validates a report of size bytes against the outputs that preceded it, stores them, and passes the
+// report to the loop.
 func (v *dataServer) handleReport(f *wire.Frame, size int) error {
 	m, ok := f.Msg.(core.Report)
 	switch {

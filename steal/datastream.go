@@ -13,7 +13,8 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A dataStreamKind is the purpose of a data stream. Each kind has its own stream, so fetches do not wait behind long outputs.
+// A dataStreamKind is the purpose of a data stream. Each kind has its own stream, so fetches do not wait behind long
+// outputs.
 type dataStreamKind uint8
 
 const (
@@ -26,8 +27,8 @@ type dataStreamKey struct {
 	kind dataStreamKind
 }
 
-// A feed is an outgoing data stream to a peer, with its send queue. It closes when it is idle or broken, and the next
-// use opens a new feed.
+// A dataStream is an outgoing data stream to a peer, with its send queue. It closes when it is idle or broken, and the
+// next use opens a new one.
 type dataStream struct {
 	driver *Driver
 	key    dataStreamKey
@@ -38,12 +39,12 @@ type dataStream struct {
 	closed          bool
 	wakeWriter      chan struct{}
 
-	unanswered   []core.Piece  // the piece of each parcel that the peer has not answered yet, oldest first
+	unanswered   []core.Piece  // the piece of each request that the peer has not answered yet, oldest first
 	silenceTimer *time.Timer   // resets the stream if an answer is overdue; nil until the stream is open
 	receivedAt   time.Duration // when bytes last arrived from the peer, by Config.Clock
 }
 
-// A parcel is an entry in a feed's queue: either a fetch or a report with its outputs.
+// A dataRequest is an entry in a dataStream's queue: either a fetch or a report with its outputs.
 type dataRequest struct {
 	fetch   *wire.Fetch
 	piece   core.Piece // the piece that the report is about
@@ -51,13 +52,13 @@ type dataRequest struct {
 	outputs []borrowedOutput
 }
 
-// A sending is an output borrowed from the output store while it is being sent.
+// A borrowedOutput is an output borrowed from the output store while it is being sent.
 type borrowedOutput struct {
 	key    outputKey
 	stored *storedOutput
 }
 
-// sendOnDataStream queues a parcel on the feed k, opening the feed if necessary.
+// sendOnDataStream queues a request on the data stream k, opening the stream if necessary.
 func (l *loop) sendOnDataStream(k dataStreamKey, p dataRequest) {
 	f := l.dataStreams[k]
 	if f != nil && f.enqueue(p) {
@@ -71,7 +72,7 @@ func (l *loop) sendOnDataStream(k dataStreamKey, p dataRequest) {
 	}
 }
 
-// enqueue queues a parcel. It returns false if the feed is closed.
+// enqueue queues a request. It returns false if the stream is closed.
 func (f *dataStream) enqueue(p dataRequest) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -89,8 +90,8 @@ func (f *dataStream) enqueue(p dataRequest) bool {
 	return true
 }
 
-// isSendingOutputs reports whether the outputs of a piece are already queued or on their way. The core resends an outcome that is
-// not recorded within one heartbeat, and long outputs can take longer than that.
+// isSendingOutputs reports whether the outputs of a piece are already queued or on their way. The core resends an
+// outcome that is not recorded within one heartbeat, and long outputs can take longer than that.
 func (f *dataStream) isSendingOutputs(p core.Piece) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,7 +99,7 @@ func (f *dataStream) isSendingOutputs(p core.Piece) bool {
 	return ok && !f.closed
 }
 
-// expectAnswer counts a parcel that the peer must answer and starts the silence timer. The timer is needed because a
+// expectAnswer counts a request that the peer must answer and starts the silence timer. The timer is needed because a
 // half-open connection accepts writes without returning an error.
 func (f *dataStream) expectAnswer(p core.Piece) {
 	f.mu.Lock()
@@ -108,8 +109,8 @@ func (f *dataStream) expectAnswer(p core.Piece) {
 	}
 }
 
-// noteReceived restarts the silence timer after bytes from the peer, or stops it if no answers are outstanding. last indicates
-// that the bytes complete an answer.
+// noteReceived restarts the silence timer after bytes from the peer, or stops it if no answers are outstanding. last
+// indicates that the bytes complete an answer.
 func (f *dataStream) noteReceived(last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,8 +131,8 @@ func (f *dataStream) lastReceived() time.Duration {
 	return f.receivedAt
 }
 
-// takeQueue removes and returns the queued parcels. If idle is set, the queue is empty and no answer is outstanding, it
-// closes the feed.
+// takeQueue removes and returns the queued requests. If idle is set, the queue is empty and no answer is outstanding,
+// it closes the stream.
 func (f *dataStream) takeQueue(idle bool) (queue []dataRequest, closed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -153,7 +154,8 @@ func (f *dataStream) run() {
 	f.failRequests(left, err)
 }
 
-// failRequests releases parcels that were not sent completely, and fails their fetches. The core resends their reports.
+// failRequests releases requests that were not sent completely, and fails their fetches. The core resends their
+// reports.
 func (f *dataStream) failRequests(parcels []dataRequest, err error) {
 	for _, p := range parcels {
 		for _, s := range p.outputs {
@@ -166,7 +168,7 @@ func (f *dataStream) failRequests(parcels []dataRequest, err error) {
 	}
 }
 
-// openAndWrite opens the stream and writes parcels to it until it breaks or has been idle for dataIdleTimeout.
+// openAndWrite opens the stream and writes requests to it until it breaks or has been idle for dataIdleTimeout.
 func (f *dataStream) openAndWrite() error {
 	ctx, cancel := context.WithTimeout(f.driver.ctx, dialTimeout)
 	s, err := f.driver.config.Network.Open(ctx, f.key.peer, dataProtocol)
@@ -226,9 +228,10 @@ func (f *dataStream) openAndWrite() error {
 	}
 }
 
-// writeRequest writes one parcel. Outputs precede their report, so the receiver has all of them when the report arrives.
+// writeRequest writes one request. Outputs precede their report, so the receiver has all of them when the report
+// arrives.
 func (f *dataStream) writeRequest(w *bufio.Writer, enc *wire.Encoder, p dataRequest) error {
-	f.expectAnswer(p.piece) // the peer answers each parcel, and acknowledges each chunk as a sign of life
+	f.expectAnswer(p.piece) // the peer answers each request, and acknowledges each chunk as a keepalive
 	if p.fetch != nil {
 		return writeRecord(w, enc, *p.fetch)
 	}
@@ -304,7 +307,7 @@ func (f *dataStream) readAnswers(s Stream, version uint8) {
 	}
 }
 
-// An assembly collects the chunks of a long body.
+// A partialBody collects the chunks of a long body.
 type partialBody struct {
 	lastChunk wire.Chunk
 	data      []byte
@@ -317,7 +320,7 @@ func (f *dataStream) handleAnswer(rec wire.Record, long *partialBody) error {
 	case wire.Bodies:
 		f.driver.bodies.put(bodyKey{f.key.peer, rec.Job}, rec.Lo, rec.Data)
 	case wire.Missing:
-		if f.key.kind == outputStream || rec.N == wire.Alive { // an acknowledgement or a sign of life needs no action
+		if f.key.kind == outputStream || rec.N == wire.Alive { // an acknowledgement or a keepalive needs no action
 			return nil
 		}
 		f.driver.mailbox.put(mail{do: func(l *loop) { l.finishFetch(rec.N, rec.Why) }})

@@ -6,15 +6,15 @@
 // A Driver's loop (loop.go) owns the core. Stream readers, the executor and the API put events into a mailbox
 // (mailbox.go), which the loop drains in batches. The loop handles pending events before timers, so a process that was
 // frozen reads its peers' frames before it declares any peer dead. All frames that a batch produces for one peer are
-// sent with a single Write (controlchannel.go). Frames that the peer is not waiting for are sent together with more urgent
-// frames, or after a short delay (flush.go).
+// sent with a single Write (controlchannel.go). Frames that the peer is not waiting for are sent together with more
+// urgent frames, or after a short delay (flush.go).
 //
 // The loop has its own goroutine, but two shortcuts avoid goroutine switches. A reader with no more buffered input
-// handles its frames itself if the loop is idle (loop.bring), and the loop writes up to one packet itself if the writer
-// is idle (channel.tryDirectWrite). Each switch adds about 5% to the time of a remote call, mostly because Go wakes a thread
-// for it. API callers do not run the loop, because their calls would then be sent one by one instead of in batches.
-// Neither do the engine's workers: the core's CPU time would be charged to their task, and a panic in the core would be
-// attributed to the task.
+// handles its frames itself if the loop is idle (loop.postAndHandle), and the loop writes up to one packet itself if
+// the writer is idle (controlChannel.tryDirectWrite). Each switch adds about 5% to the time of a remote call, mostly
+// because Go wakes a thread for it. API callers do not run the loop, because their calls would then be sent one by one
+// instead of in batches. Neither do the engine's workers: the core's CPU time would be charged to their task, and a
+// panic in the core would be attributed to the task.
 //
 // A process without peers uses a Local instead of a Driver (local.go). A Local has no loop and no mailbox; the caller
 // that delivers an event handles it. Switching goroutines twice per command would cost more than all the scheduling
@@ -33,16 +33,16 @@
 //
 // The core knows tasks only by job ID and index. A task is described by a header, which all tasks of the job share, and
 // by its own body. Short descriptions precede the grant on the control stream (send.go). Longer descriptions are
-// fetched over a data stream (fetch.go, dataserver.go) from the grantor, or from the home node if the grantor cannot supply
-// them. The holder stores descriptions in a cache (bodycache.go) and fetches them again if they did not fit. Only a task's
-// grantor is trusted to describe it (origins.go). If the home node has to ask another process for the bodies, it delays
-// the grant briefly (loop.awaitBodies).
+// fetched over a data stream (fetch.go, dataserver.go) from the grantor, or from the home node if the grantor cannot
+// supply them. The holder stores descriptions in a cache (bodycache.go) and fetches them again if they did not fit.
+// Only a task's grantor is trusted to describe it (origins.go). If the home node has to ask another process for the
+// bodies, it delays the grant briefly (loop.awaitBodies).
 //
 // # Task results
 //
 // Short values are sent inside reports. Longer outputs are sent ahead of their report on the data stream, so the home
-// node has the complete outcome when the report arrives (datastream.go, dataserver.go). A holder stores outputs (outputstore.go) until
-// its grantor has recorded the outcome.
+// node has the complete outcome when the report arrives (datastream.go, dataserver.go). A holder stores outputs
+// (outputstore.go) until its grantor has recorded the outcome.
 //
 // # Trust
 //

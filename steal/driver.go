@@ -144,7 +144,7 @@ func (d *Driver) spawn(f func()) bool {
 	return true
 }
 
-// trackStream registers a stream to be reset at shutdown. If the driver has already shut down, own resets the stream and
+// trackStream registers a stream to be reset at shutdown. If the driver has already shut down, it resets the stream and
 // returns false.
 func (d *Driver) trackStream(s Stream) bool {
 	d.mu.Lock()

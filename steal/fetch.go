@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A fetching is a fetch that has not been answered yet.
+// A pendingFetch is a fetch that has not been answered yet.
 type pendingFetch struct {
 	id         uint64
 	from       core.PeerID
@@ -36,8 +36,9 @@ func (l *loop) startFetch(from core.PeerID, job core.JobID, s core.Span, header,
 	l.watchFetch(f.id, l.dataStreams[dataStreamKey{from, fetchStream}], fetchStallTimeout)
 }
 
-// watchFetch fails fetch number n once its feed has received nothing for fetchStallTimeout, and first checks this after the
-// given delay. Bytes of earlier answers count as progress too, because the peer answers fetches in order.
+// watchFetch fails fetch number n once its data stream has received nothing for fetchStallTimeout, and first checks
+// this after the given delay. Bytes of earlier answers count as progress too, because the peer answers fetches in
+// order.
 func (l *loop) watchFetch(n uint64, on *dataStream, after time.Duration) {
 	l.afterDelay(after, func(l *loop) {
 		pending := slices.ContainsFunc(l.pendingFetches, func(f *pendingFetch) bool { return f.id == n })
@@ -97,8 +98,8 @@ func (l *loop) startWaitingRuns(from core.PeerID, job core.JobID) {
 	})
 }
 
-// handleFailedFetch handles the runs that were waiting for a failed fetch. A run tries its grantor maxFetchAttempts times, then its
-// home node, and then fails.
+// handleFailedFetch handles the runs that were waiting for a failed fetch. A run tries its grantor maxFetchAttempts
+// times, then its home node, and then fails.
 func (l *loop) handleFailedFetch(f *pendingFetch, why string) {
 	wait := false
 	l.waitingRuns = slices.DeleteFunc(l.waitingRuns, func(w *waitingRun) bool {
@@ -125,7 +126,8 @@ func (l *loop) handleFailedFetch(f *pendingFetch, why string) {
 	l.stepDeferredEvents()
 }
 
-// missingSpan returns the part of s that begins at the first task without a cached body, and whether the header is missing.
+// missingSpan returns the part of s that begins at the first task without a cached body, and whether the header is
+// missing.
 func (b *bodyCache) missingSpan(k bodyKey, s core.Span) (missing core.Span, noHeader bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

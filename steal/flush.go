@@ -16,11 +16,11 @@ import (
 type urgency uint8
 
 const (
-	// sendEventually marks a frame that only lets the receiver release state. It is sent with the next more urgent frame to
-	// that peer, or after lull.
+	// sendEventually marks a frame that only lets the receiver release state. It is sent with the next more urgent
+	// frame to that peer, or after maxFlushDelay.
 	sendEventually urgency = iota
-	// sendAfterShortRuns marks a request for more work that is made in advance because a run has started. If the run finishes
-	// immediately, its report is sent in the same write.
+	// sendAfterShortRuns marks a request for more work that is made in advance because a run has started. If the run
+	// finishes immediately, its report is sent in the same write.
 	sendAfterShortRuns
 	// sendImmediately marks a frame that is sent at the end of the current batch.
 	sendImmediately
@@ -47,8 +47,8 @@ func urgencyOf(m core.Message) urgency {
 	return sendImmediately
 }
 
-// supersedesOffer reports whether m makes the immediately preceding offer or withdrawal obsolete. A thief has only one offer
-// at a time at each peer, and a withdrawal covers that offer and all earlier offers.
+// supersedesOffer reports whether m makes the immediately preceding offer or withdrawal obsolete. A thief has only one
+// offer at a time at each peer, and a withdrawal covers that offer and all earlier offers.
 //
 // This case is common with short runs: a thief asks for more work when a run starts and withdraws the offer when the
 // run ends, microseconds later.
@@ -106,15 +106,17 @@ func (l *loop) nextFlushTime(before time.Duration) time.Duration {
 	return before
 }
 
-// noteRunStart notes that a run is starting, and sets l.quick if it is expected to finish within shortRunThreshold.
+// noteRunStart notes that a run is starting, and sets l.shortRunStarted if it is expected to finish within
+// shortRunThreshold.
 func (l *loop) noteRunStart(r *core.Run) {
 	if r.Terms.Kind == task.KindFunc && time.Duration(r.Piece.Len())*l.lastTaskDuration < shortRunThreshold {
 		l.shortRunStarted = true
 	}
 }
 
-// yieldToShortRun yields the processor once if a short run has just started and no urgent frame is pending, so that the run's
-// report can join the pending frames. It reports whether it yielded, in which case the caller postpones the flush.
+// yieldToShortRun yields the processor once if a short run has just started and no urgent frame is pending, so that the
+// run's report can join the pending frames. It reports whether it yielded, in which case the caller postpones the
+// flush.
 //
 // If the run takes longer than expected, the loop continues on another processor: the process has one more processor
 // than it has workers.

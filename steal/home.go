@@ -11,7 +11,7 @@ type Home interface {
 	// Body appends the encoded description of one task to b and returns the result. It is called when the task is
 	// granted to a peer or starts locally, and may be called again until the task is committed.
 	Body(b []byte, job core.JobID, index uint64) ([]byte, error)
-	// Bodies returns the bodies of the first tasks of s: at least one, and about maxBytes bytes in total. It is called when
+	// Bodies returns the bodies of the first tasks of s: at least one, and about maxBytes in total. It is called when
 	// a peer fetches bodies, or when Body could not supply them for a grant. It may block briefly.
 	Bodies(job core.JobID, s core.Span, maxBytes int) ([][]byte, error)
 	// Committed receives the single outcome of each task of a piece, with all of its outputs. Home takes ownership of

@@ -74,8 +74,8 @@ func (d *Local) Tell(events ...core.Event) error {
 	return nil
 }
 
-// enqueue queues an event, merging consecutive Extend events of one job. Without merging, a caller that reports the end of
-// a command could spend seconds on tasks added one at a time before it starts the next command. The caller must hold
+// enqueue queues an event, merging consecutive Extend events of one job. Without merging, a caller that reports the end
+// of a command could spend seconds on tasks added one at a time before it starts the next command. The caller must hold
 // d.mu.
 func (d *Local) enqueue(ev core.Event) {
 	if x, ok := ev.(core.Extend); ok && x.Past == 0 && len(d.events) > 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A lock is a mutex that may be held during a slow stream write. It is a channel because the fake clock of
+// A chanMutex is a mutex that may be held during a slow stream write. It is a channel because the fake clock of
 // testing/synctest advances while goroutines block on a channel, and that clock has to advance for the write to time
 // out.
 type chanMutex chan struct{}
@@ -25,20 +25,20 @@ func (l chanMutex) TryLock() bool {
 	}
 }
 
-// A loop holds the state machine and the driver's related state. Only the goroutine that holds turns may use it.
+// A loop holds the state machine and the driver's related state. Only the goroutine that holds turnLock may use it.
 type loop struct {
 	*Driver
 	core *core.Core
 
 	turnLock   chanMutex   // held by the goroutine that handles mail; guards all of the loop's state
-	wakeTimer  *time.Timer // wakes run
+	wakeTimer  *time.Timer // wakes the goroutine in loop.run
 	spareBatch []mail      // buffer of an earlier batch, for reuse
-	exited     bool        // run has returned
+	exited     bool        // loop.run has returned
 
 	now time.Duration // time of the current step
 	enc *wire.Encoder
 
-	grantorChannels, holderChannels map[core.PeerID]*controlChannel // channels to grantors (ups) and to holders (downs)
+	grantorChannels, holderChannels map[core.PeerID]*controlChannel // open control channels, by peer
 	unflushedChannels               []*controlChannel               // channels with unflushed frames
 	shortRunStarted                 bool                            // a run has started that may finish immediately
 	lastTaskDuration                time.Duration                   // mean time per task of the last run
@@ -53,7 +53,7 @@ type loop struct {
 	lastFetchID    uint64
 	deferredEvents []core.Event // events to step after the effects of the current step
 
-	reaches          map[core.Piece]*Reach   // for the runs that can be shortened
+	reaches          map[core.Piece]*Reach   // the Reach of each run that can be shortened
 	sweepScheduled   bool                    // a sweep is scheduled
 	hasOutputBacklog bool                    // the core accepts no work because too many outputs are waiting
 	idleJobs         map[core.JobID]struct{} // jobs that had bodies and no origin at the last sweep
@@ -75,7 +75,7 @@ func newLoop(d *Driver) *loop {
 	return l
 }
 
-// run handles mail and timers until ctx ends. The caller has locked turns.
+// run handles mail and timers until ctx ends. The caller has locked turnLock.
 func (l *loop) run(ctx context.Context) {
 	defer l.wakeTimer.Stop()
 	defer l.turnLock.Unlock()
@@ -98,8 +98,8 @@ func (l *loop) run(ctx context.Context) {
 	}
 }
 
-// postAndHandle is like mailbox.put, but the caller handles the mail itself if the loop is idle, which saves a switch to the
-// loop's goroutine. Mail that remains after maxInlineTurns turns is left to that goroutine.
+// postAndHandle is like mailbox.put, but the caller handles the mail itself if the loop is idle, which saves a switch
+// to the loop's goroutine. Mail that remains after maxInlineTurns turns is left to that goroutine.
 func (l *loop) postAndHandle(more ...mail) bool {
 	first, ok := l.mailbox.putWithoutWake(more...)
 	if !first {
@@ -122,12 +122,12 @@ func (l *loop) postAndHandle(more ...mail) bool {
 	return true
 }
 
-// maxInlineTurns limits the turns that bring takes. It typically needs one for its own mail, one for the result of a short
-// run, and one that finds the mailbox empty.
+// maxInlineTurns limits the turns that postAndHandle takes. It typically needs one for its own mail, one for the result
+// of a short run, and one that finds the mailbox empty.
 const maxInlineTurns = 4
 
-// runTurn handles the pending mail and the timers that are due. It returns how long the loop may sleep; a result of 0 or
-// less means that another turn must follow immediately.
+// runTurn handles the pending mail and the timers that are due. It returns how long the loop may sleep; a result of 0
+// or less means that another turn must follow immediately.
 func (l *loop) runTurn() (sleep time.Duration) {
 	// Read the clock before taking the mail, so that frames that arrived while the process was frozen are handled
 	// before the timers that expired.
@@ -205,8 +205,8 @@ func (l *loop) step(ev core.Event) {
 	l.stepDeferredEvents()
 }
 
-// stepDeferredEvents steps the events that were queued while effects were being carried out. They cannot be stepped earlier, because
-// the core reuses the memory of one step's effects in the next step.
+// stepDeferredEvents steps the events that were queued while effects were being carried out. They cannot be stepped
+// earlier, because the core reuses the memory of one step's effects in the next step.
 func (l *loop) stepDeferredEvents() {
 	for len(l.deferredEvents) > 0 {
 		ev := l.deferredEvents[0]
@@ -280,7 +280,7 @@ func (l *loop) probePeer(peer core.PeerID) {
 
 // receiveFrame passes a frame to the core, and does the driver's bookkeeping for grants and recorded outcomes.
 func (l *loop) receiveFrame(r core.Received) {
-	if r.Frame.Data { // number them on arrival: a stream never loses or repeats, but two streams have no common order
+	if r.Frame.Data { // number these frames on arrival: a stream never loses or repeats, but two streams have no common order
 		l.dataSeq++
 		r.Frame.Seq = l.dataSeq
 	}

@@ -12,12 +12,12 @@ type mail struct {
 	do    func(*loop)
 	// runResult is the result of a run. The receiver must close its outputs.
 	runResult *End
-	// extend adds tasks to a job, and is used instead of ev. Consecutive extensions of a job are merged unless they
+	// extend adds tasks to a job, and is used instead of event. Consecutive extensions of a job are merged unless they
 	// skip indices (Past).
 	extend core.Extend
 	// more, if not nil, returns the number of tasks to add to extend.Job. The loop calls it when it handles the mail.
 	countNewTasks func() uint64
-	// credit, if not nil, has bytes released to it once the mail has been handled.
+	// credit, if not nil, gets creditBytes back once the mail has been handled.
 	credit      *streamCredit
 	creditBytes int
 }
@@ -28,7 +28,7 @@ type mailbox struct {
 	mu     sync.Mutex
 	queue  []mail // appended to by any goroutine, taken by the loop
 	closed bool
-	wake   chan struct{} // signals that list may be non-empty
+	wake   chan struct{} // signals that queue may be non-empty
 	done   chan struct{} // closed when the loop has ended
 }
 
@@ -53,8 +53,8 @@ func (b *mailbox) put(more ...mail) bool {
 	return ok
 }
 
-// putWithoutWake appends mail without waking the loop. If first is true, the mailbox was empty and the caller must see to it that
-// the mail is handled. ok is false if the loop has stopped.
+// putWithoutWake appends mail without waking the loop. If first is true, the mailbox was empty and the caller must see
+// to it that the mail is handled. ok is false if the loop has stopped.
 func (b *mailbox) putWithoutWake(more ...mail) (first, ok bool) {
 	b.mu.Lock()
 	if b.closed {
@@ -74,7 +74,7 @@ func (b *mailbox) putWithoutWake(more ...mail) (first, ok bool) {
 	return first, true
 }
 
-// takeAll returns the list and puts an empty one in its place.
+// takeAll returns the queued mail, and uses empty as the new queue.
 func (b *mailbox) takeAll(empty []mail) []mail {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,8 +92,8 @@ func (b *mailbox) close() []mail {
 	return b.queue
 }
 
-// A credit limits the bytes that one stream has in the mailbox. At the limit, the stream's reader waits for the loop,
-// which never waits for a peer.
+// A streamCredit limits the bytes that one stream has in the mailbox. At the limit, the stream's reader waits for the
+// loop, which never waits for a peer.
 type streamCredit struct {
 	mu        sync.Mutex
 	hasRoom   sync.Cond

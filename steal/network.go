@@ -37,8 +37,8 @@ type Stream interface {
 const (
 	// maxUnhandledBytes limits the bytes of frames from one stream that wait in the mailbox.
 	maxUnhandledBytes = 4 << 20
-	// maxWriteQueueBytes limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have stopped
-	// reading, and its channel is closed and reopened.
+	// maxWriteQueueBytes limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have
+	// stopped reading, and its channel is closed and reopened.
 	maxWriteQueueBytes = 8 << 20
 	// maxInlineBodyBytes limits the bytes of headers and bodies that are sent with one grant.
 	maxInlineBodyBytes = 32 << 10
@@ -46,13 +46,15 @@ const (
 	maxBodyBytes = 16 << 20
 	// maxFetchAnswerBytes is the approximate number of bytes of bodies in the answer to one fetch.
 	maxFetchAnswerBytes = 512 << 10
-	// maxBodyCacheBytes is the size of the body cache in bytes. Bodies that do not fit are fetched again when they are needed.
+	// maxBodyCacheBytes is the size of the body cache in bytes. Bodies that do not fit are fetched again when they are
+	// needed.
 	maxBodyCacheBytes = 64 << 20
 	// maxCachedHeaders is the maximum number of cached headers.
 	maxCachedHeaders = 4096
 	// MaxValues limits the total bytes of one outcome's values in a report. Longer values are sent as outputs.
 	MaxValues = 16 << 10
-	// maxStoredOutputBytes limits the bytes of stored outputs, in memory and in files. Beyond it, outputs from peers are refused.
+	// maxStoredOutputBytes limits the bytes of stored outputs, in memory and in files. Beyond it, outputs from peers
+	// are refused.
 	maxStoredOutputBytes = 4 << 30
 	// maxInMemoryOutput is the size in bytes beyond which a received output moves from memory to a file.
 	maxInMemoryOutput = 64 << 10
@@ -66,7 +68,8 @@ const (
 	dataSilenceTimeout = 12 * time.Second
 	// fetchStallTimeout is how long a fetch may go without receiving a byte. There is no limit on its total duration.
 	fetchStallTimeout = 5 * time.Second
-	// keepaliveInterval is the interval between the signs of life of a peer that is working on a request but cannot answer yet.
+	// keepaliveInterval is the interval between the keepalives of a peer that is working on a request but cannot answer
+	// yet.
 	keepaliveInterval = 2 * time.Second
 	// sweepInterval is the interval between sweeps. The header of a job with no held tasks stays cached for one to two
 	// intervals.

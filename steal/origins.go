@@ -7,15 +7,15 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An origin records the grantor of a held piece. Only that peer is trusted to describe the piece's tasks.
+// A pieceOrigin records the grantor of a held piece. Only that peer is trusted to describe the piece's tasks.
 type pieceOrigin struct {
 	core.Span
 	attempt core.Attempt
 	peer    core.PeerID
 }
 
-// maxOriginsPerJob limits the origins recorded per job. The bodies of a piece whose origin was evicted are fetched from its
-// home node.
+// maxOriginsPerJob limits the origins recorded per job. The bodies of a piece whose origin was evicted are fetched from
+// its home node.
 const maxOriginsPerJob = 1 << 14
 
 // recordOrigins records the origin of each part of a grant.
@@ -89,9 +89,9 @@ func (l *loop) scheduleSweep() {
 	l.afterDelay(sweepInterval, (*loop).sweepCaches)
 }
 
-// sweepCaches removes the bodies and outputs of pieces that are no longer held. Most pieces are cleaned up when they finish,
-// but the core drops unstarted pieces without notifying the driver when a lease expires, a peer leaves, or a grantor
-// does not recognize them.
+// sweepCaches removes the bodies and outputs of pieces that are no longer held. Most pieces are cleaned up when they
+// finish, but the core drops unstarted pieces without notifying the driver when a lease expires, a peer leaves, or a
+// grantor does not recognize them.
 //
 // A job's header is removed only by the second sweep that finds no origin for the job. The peer will not resend the
 // header in this epoch, so it stays cached for a while in case more tasks of the job arrive.

@@ -16,30 +16,30 @@ type outputKey struct {
 	attempt core.Attempt
 }
 
-// outputStore stores long outputs until Home or the task's grantor has received them. An output that is being sent stays
-// open until the send has finished.
+// outputStore stores long outputs until Home or the task's grantor has received them. An output that is being sent
+// stays open until the send has finished.
 type outputStore struct {
 	mu         sync.Mutex
 	byKey      map[outputKey][]*storedOutput
-	totalBytes int64        // bytes stored, plus bytes reserved by book
-	keyCount   atomic.Int64 // len(of), readable without the lock
-	backlogged bool         // the last result of backlog
+	totalBytes int64        // bytes stored, plus bytes reserved for outputs that are arriving
+	keyCount   atomic.Int64 // len(byKey), readable without the lock
+	backlogged bool         // the last result of updateBacklog
 	closed     bool
 }
 
-// A kept is a stored output. It is reference-counted and closed after its last use.
+// A storedOutput is an entry of an outputStore. It is reference-counted and closed after its last use.
 type storedOutput struct {
 	Output
-	refCount   int // unsettled reports that delivered it, plus one if retained; guarded by outputs.mu
-	claimCount int // reports that brought it and have no settle yet, and one more if it is retained; guarded by outputs.mu
+	refCount   int // one for the store, plus one for each send in progress; guarded by outputStore.mu
+	claimCount int // unreleased reports that delivered it, plus one if retained; guarded by outputStore.mu
 }
 
 func newOutputStore() *outputStore { return &outputStore{byKey: make(map[outputKey][]*storedOutput)} }
 
 func (o *outputStore) hasAny() bool { return o.keyCount.Load() > 0 }
 
-// put stores an output and takes ownership of it. The output stays until take or drop removes it, or until settle has
-// been called once for each put.
+// put stores an output and takes ownership of it. The output stays until take or drop removes it, or until releaseClaim
+// has been called once for each put.
 func (o *outputStore) put(k outputKey, x Output) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -83,8 +83,8 @@ const (
 	minBacklogBytes = 16 << 20
 )
 
-// updateBacklog reports whether the stored outputs exceed maxBacklogBytes, or exceed both minBacklogBytes and the free disk space. Once
-// it has returned true, the volume must fall to half the threshold before it returns false again.
+// updateBacklog reports whether the stored outputs exceed maxBacklogBytes, or exceed both minBacklogBytes and the free
+// disk space. Once it has returned true, the volume must fall to half the threshold before it returns false again.
 func (o *outputStore) updateBacklog(spare func() int64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -167,9 +167,9 @@ func (o *outputStore) keys() []outputKey {
 	return slices.Collect(maps.Keys(o.byKey))
 }
 
-// releaseClaim releases one report's claim on the outputs of a piece that were neither committed nor forwarded. Outputs that
-// another report also delivered stay for that report: an outcome is resent when a channel reconnects, and the first
-// report may be obsolete while the second is still waiting to be handled.
+// releaseClaim releases one report's claim on the outputs of a piece that were neither committed nor forwarded. Outputs
+// that another report also delivered stay for that report: an outcome is resent when a channel reconnects, and the
+// first report may be obsolete while the second is still waiting to be handled.
 func (o *outputStore) releaseClaim(p core.Piece) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 // owner of a proof holds a lock on the file, so an unlocked file has no owner.
 //
 // On a network file system, locks may be invisible to other machines, so only proofs from the current boot of this
-// machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of boot, "-" and a
+// machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of bootID, "-" and a
 // random number. Earlier releases neither put the boot into the name nor lock the file, so their proofs are left alone.
 
 // maxSweptEntries limits the directory entries that one sweep reads.

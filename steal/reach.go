@@ -33,7 +33,7 @@ func (r *Reach) Begin() bool {
 // gone back to the driver, and the run's End must not include them.
 func (r *Reach) End(p core.Piece) core.Piece {
 	if r != nil {
-		s := r.state.Add(p.Len() << 32) // as if all had begun: nothing can be taken back any more
+		s := r.state.Add(p.Len() << 32) // count all tasks as started, so that shorten takes none back
 		p.Hi = p.Lo + s&(1<<32-1)
 	}
 	return p
@@ -68,7 +68,7 @@ func (l *loop) registerReach(r *core.Run) *Reach {
 func (l *loop) shortenRun(p core.Piece) {
 	r := l.reaches[p]
 	if r == nil {
-		return // it has ended
+		return // the run has ended
 	}
 	if left := r.shorten(); left > 0 {
 		delete(l.reaches, p)

@@ -7,8 +7,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A relay is a peer's pending fetch for tasks that this process has sub-granted but has no bodies for yet. It waits for
-// this process's own fetch from its grantor.
+// A relayedFetch is a peer's pending fetch for tasks that this process has granted on to that peer but has no bodies
+// for yet. It waits for this process's own fetch from its grantor.
 type relayedFetch struct {
 	job  core.JobID
 	span core.Span
@@ -16,8 +16,8 @@ type relayedFetch struct {
 	done chan struct{}
 }
 
-// relayFetch fetches the first bodies of s from their grantor, and waits until the fetch completes or fails. Meanwhile it
-// calls alive every keepaliveInterval.
+// relayFetch fetches the first bodies of s from their grantor, and waits until the fetch completes or fails. Meanwhile
+// it calls alive every keepaliveInterval.
 func (d *Driver) relayFetch(job core.JobID, s core.Span, alive func()) {
 	r := &relayedFetch{job: job, span: s, done: make(chan struct{})}
 	if !d.mailbox.put(mail{do: func(l *loop) { l.beginRelayedFetch(r) }}) {

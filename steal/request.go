@@ -26,8 +26,8 @@ func Ask(ctx context.Context, n Network, to core.PeerID, protocol string, talk f
 }
 
 // Serve handles requests for the given protocol until ctx is done, calling answer to read each request and write its
-// response. At most maxConcurrent requests are handled at a time, each with the given timeout. Serve resets the stream of a
-// request that exceeds the limit or for which answer returns an error. It returns once all running handlers have
+// response. At most maxConcurrent requests are handled at a time, each with the given timeout. Serve resets the stream
+// of a request that exceeds the limit or for which answer returns an error. It returns once all running handlers have
 // finished.
 func Serve(ctx context.Context, n Network, protocol string, maxConcurrent int, timeout time.Duration, answer func(ctx context.Context, from core.PeerID, s Stream) error) {
 	room := make(chan struct{}, maxConcurrent)
@@ -61,7 +61,7 @@ func WriteFrame(w io.Writer, b []byte) error {
 	return err
 }
 
-// ReadFrame reads a frame written by WriteFrame, and fails if it is longer than maxBytes bytes. It allocates memory as the
+// ReadFrame reads a frame written by WriteFrame, and fails if it is longer than maxBytes. It allocates memory as the
 // data arrives, instead of trusting the announced length.
 func ReadFrame(r io.Reader, maxBytes uint32) ([]byte, error) {
 	var size [4]byte

@@ -160,7 +160,7 @@ func (l *loop) commitOutcome(e core.Commit) {
 		}
 	}
 	for k := range outputs {
-		if o := &outputs[k]; o.Name == wire.NameValue && o.Data.Len() > maxInMemoryOutput { // it may be on disk
+		if o := &outputs[k]; o.Name == wire.NameValue && o.Data.Len() > maxInMemoryOutput { // the value may be on disk
 			o.Name = LongValue
 		}
 	}
@@ -185,9 +185,9 @@ func (l *loop) commitOutcome(e core.Commit) {
 	l.config.Home.Committed(e, outputs)
 }
 
-// handleRecorded releases the bodies and outputs of pieces whose end a grantor has acknowledged. The acknowledged end need
-// not be the outcome; it may be the notice that the piece was referred to its home node. In that case the outputs stay
-// until the home node records the outcome.
+// handleRecorded releases the bodies and outputs of pieces whose end a grantor has acknowledged. The acknowledged end
+// need not be the outcome; it may be the notice that the piece was referred to its home node. In that case the outputs
+// stay until the home node records the outcome.
 func (l *loop) handleRecorded(pieces []core.Piece) {
 	any := l.outputs.hasAny()
 	for _, p := range pieces {

@@ -38,8 +38,8 @@ func (l *loop) sendFrame(e core.Send) {
 	l.appendFrame(c, e.Frame)
 }
 
-// appendFrame adds a frame to a channel. Withdrawals and advance offers are held back until the next frame or flush, because
-// the next frame may supersede them.
+// appendFrame adds a frame to a channel. Withdrawals and advance offers are held back until the next frame or flush,
+// because the next frame may supersede them.
 func (l *loop) appendFrame(c *controlChannel, f core.Frame) {
 	h := urgencyOf(f.Msg)
 	if c.delayedFrame.Msg != nil {
@@ -57,8 +57,8 @@ func (l *loop) appendFrame(c *controlChannel, f core.Frame) {
 	l.scheduleFlush(c, h)
 }
 
-// encodeFrame encodes a frame into the channel's buffer, splitting it if necessary. It assigns new sequence numbers, because
-// some of the core's frames use the data stream or are never sent.
+// encodeFrame encodes a frame into the channel's buffer, splitting it if necessary. It assigns new sequence numbers,
+// because some of the core's frames use the data stream or are never sent.
 func (l *loop) encodeFrame(c *controlChannel, f core.Frame) {
 	var err error
 	c.unflushed, err = l.enc.AppendSplit(c.unflushed, f, func() uint64 { c.lastSeq++; return c.lastSeq })
@@ -76,8 +76,8 @@ func (l *loop) encodeFrame(c *controlChannel, f core.Frame) {
 	}
 }
 
-// sendInlineBodies writes the headers and bodies of granted tasks ahead of the grant, up to maxInlineBodyBytes bytes. The holder fetches
-// the rest.
+// sendInlineBodies writes the headers and bodies of granted tasks ahead of the grant, up to maxInlineBodyBytes bytes.
+// The holder fetches the rest.
 func (l *loop) sendInlineBodies(c *controlChannel, m *core.Grant) {
 	left := maxInlineBodyBytes
 	var undescribed []core.Piece
@@ -120,8 +120,8 @@ func bodiesThatFit(bodies [][]byte, room int) (fit [][]byte, left int) {
 	return bodies, room
 }
 
-// grantBodiesTimeout is how long a grant waits for its bodies. Later frames on the channel wait behind it, so this must be
-// short compared with a heartbeat.
+// grantBodiesTimeout is how long a grant waits for its bodies. Later frames on the channel wait behind it, so this must
+// be short compared with a heartbeat.
 const grantBodiesTimeout = 50 * time.Millisecond
 
 // awaitBodies delays the channel's frames while it asks Home for bodies that were not immediately available, and then
@@ -162,8 +162,8 @@ func (l *loop) prependBodies(c *controlChannel, records []wire.Bodies) {
 	c.grantsAwaitingBodies--
 }
 
-// headerAndBodies returns the header of a piece's job and the leading bodies that are available locally. For this process's
-// own jobs it stops after about maxBytes bytes, and data is valid only until the next call.
+// headerAndBodies returns the header of a piece's job and the leading bodies that are available locally. For this
+// process's own jobs it stops after about maxBytes, and data is valid only until the next call.
 func (l *loop) headerAndBodies(p core.Piece, maxBytes int) (header []byte, data [][]byte, ok bool) {
 	if p.Job.Home != l.config.Core.ID {
 		header, data, _, noHeader := l.bodies.get(bodyKey{l.grantorOf(p), p.Job}, p.Span)
@@ -209,7 +209,8 @@ func (l *loop) appendRecord(c *controlChannel, r wire.Record) {
 	}
 }
 
-// sendWithoutEpoch sends a frame that belongs to no epoch. It uses any open channel to the peer, or else a temporary stream.
+// sendWithoutEpoch sends a frame that belongs to no epoch. It uses any open channel to the peer, or else a temporary
+// stream.
 func (l *loop) sendWithoutEpoch(e core.Send) {
 	for _, c := range []*controlChannel{l.grantorChannels[e.To], l.holderChannels[e.To]} {
 		if c != nil && !c.abandoned {

@@ -42,8 +42,8 @@ func (d *Driver) Stats() Stats {
 	}
 }
 
-// A gauge measures the throughput of one transfer. Timing starts when the first part arrives, to exclude any wait
-// before the transfer began.
+// A throughputMeter measures the throughput of one transfer. Timing starts when the first part arrives, to exclude any
+// wait before the transfer began.
 type throughputMeter struct {
 	started   bool
 	startTime time.Duration

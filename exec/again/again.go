@@ -27,8 +27,8 @@ func Every(ctx context.Context, period time.Duration) func(yield func() bool) {
 	}
 }
 
-// Until calls check until it reports done or returns an error, and returns that error. The pause between calls starts at
-// firstPause and doubles each time, up to maxPause. If ctx is done during a pause, Until returns ctx.Err().
+// Until calls check until it reports done or returns an error, and returns that error. The pause between calls starts
+// at firstPause and doubles each time, up to maxPause. If ctx is done during a pause, Until returns ctx.Err().
 func Until(ctx context.Context, firstPause, maxPause time.Duration, check func() (done bool, err error)) error {
 	for pause := firstPause; ; pause = min(2*pause, maxPause) {
 		if done, err := check(); done || err != nil {

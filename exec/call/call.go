@@ -71,7 +71,7 @@ func (r *Registry) Names() []string {
 	return names
 }
 
-// Lookup returns the function of a name, or nil.
+// Lookup returns the function registered under name, or nil.
 func (r *Registry) Lookup(name string) Func {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

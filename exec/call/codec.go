@@ -73,8 +73,8 @@ type valueCodec[T any] struct {
 	statePool sync.Pool // of *holder[T]
 }
 
-// A holder stores a value while it is being encoded. The value must be addressable, or methods with pointer receivers
-// would not be found.
+// An encodeState stores a value while it is being encoded. The value must be addressable, or methods with pointer
+// receivers would not be found.
 type encodeState[T any] struct {
 	value T
 	enc   encoder

@@ -11,12 +11,12 @@ import (
 // customWriterPool pools the writers for EncodeMsgpack and MarshalMsgpack.
 var customWriterPool = sync.Pool{New: func() any { return &customEncoderWriter{enc: msgpack.NewEncoder(nil)} }}
 
-// A sink receives the output of a custom encoder. It tracks the nesting as the output is written, so that a cyclic or
-// too deeply nested value causes an error instead of a stack overflow.
+// A customEncoderWriter receives the output of a custom encoder. It tracks the nesting as the output is written, so
+// that a cyclic or too deeply nested value causes an error instead of a stack overflow.
 type customEncoderWriter struct {
 	enc               *msgpack.Encoder
 	buf               []byte
-	startOffset       int // offset in b of the outermost value
+	startOffset       int // offset in buf of the outermost value
 	maxDepth          int // maximum number of open containers
 	started           bool
 	depth             int                    // number of open containers
@@ -65,14 +65,14 @@ func (s *customEncoderWriter) Write(p []byte) (int, error) {
 	return len(p), s.trackNesting(p)
 }
 
-// WriteByte implements io.ByteWriter. Without it, the encoder would wrap the sink in another writer.
+// WriteByte implements io.ByteWriter. Without it, the encoder would wrap s in another writer.
 func (s *customEncoderWriter) WriteByte(c byte) error {
 	_, err := s.Write([]byte{c})
 	return err
 }
 
-// trackNesting updates the nesting for the newly written bytes p. It relies on encoders writing each header in a single call,
-// except for the type byte of an extension.
+// trackNesting updates the nesting for the newly written bytes p. It relies on encoders writing each header in a single
+// call, except for the type byte of an extension.
 func (s *customEncoderWriter) trackNesting(p []byte) error {
 	for len(p) > 0 {
 		if s.remainingPayload > 0 {

@@ -12,7 +12,7 @@ import (
 // MB, panics on a nil in place of a time, and leaks a goroutine for each embedded pointer. Its encoder crashes on a
 // cycle.
 
-// A decoder reads values from b, starting at the offset at.
+// A decoder reads values from input, starting at offset.
 type decoder struct {
 	input        []byte
 	offset       int
@@ -22,8 +22,8 @@ type decoder struct {
 	types        *Types // types allowed in interfaces; exact form only
 }
 
-// peekHeader returns the header of the next value without consuming it. It checks that the remaining input is long enough for
-// the lengths that the header declares.
+// peekHeader returns the header of the next value without consuming it. It checks that the remaining input is long
+// enough for the lengths that the header declares.
 func (d *decoder) peekHeader() (pack.Head, error) {
 	h := pack.HeadOf(d.input[d.offset:])
 	rest := len(d.input) - d.offset - h.N
@@ -51,8 +51,8 @@ func (d *decoder) chargeMemory(n, size int) error {
 	return nil
 }
 
-// enterContainer reads the header of an array or map. ok is false if the value is nil. Otherwise the caller must decrement depth
-// after reading the elements.
+// enterContainer reads the header of an array or map. ok is false if the value is nil. Otherwise the caller must
+// decrement depth after reading the elements.
 func (d *decoder) enterContainer(want pack.Kind) (n int, ok bool, err error) {
 	h, err := d.peekHeader()
 	if err != nil {

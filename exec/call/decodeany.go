@@ -53,7 +53,8 @@ func (d *decoder) readAny() (any, error) {
 	return nil, nil
 }
 
-// integerOfWidth returns an integer as the Go type that matches its encoded width. Integers stored in the header become int8.
+// integerOfWidth returns an integer as the Go type that matches its encoded width. Integers stored in the header become
+// int8.
 func integerOfWidth(k pack.Kind, body []byte, width int) any {
 	n, _ := pack.Number(k, body)
 	switch {

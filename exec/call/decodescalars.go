@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// A number is a decoded integer. If negative is set, bits holds a negative number in two's complement.
+// A decodedInt is a decoded integer. If negative is set, bits holds a negative number in two's complement.
 type decodedInt struct {
 	bits     uint64
 	negative bool
@@ -74,8 +74,8 @@ func decodeFloat(d *decoder, v reflect.Value) error {
 	return err
 }
 
-// readFloat64 reads a float. It also accepts an integer, which some encoders send for whole numbers, if the conversion is
-// exact.
+// readFloat64 reads a float. It also accepts an integer, which some encoders send for whole numbers, if the conversion
+// is exact.
 func (d *decoder) readFloat64() (float64, error) {
 	h, body, err := d.readHeaderAndPayload()
 	if err != nil {
@@ -96,8 +96,8 @@ func (d *decoder) readFloat32() (float32, error) {
 	return float32(f), err
 }
 
-// convertToFloat converts a nil, a float32 or an integer to a float64. It rejects integers with a magnitude above exact, the
-// limit up to which the target type represents every integer.
+// convertToFloat converts a nil, a float32 or an integer to a float64. It rejects integers with a magnitude above
+// exact, the limit up to which the target type represents every integer.
 func convertToFloat(k pack.Kind, body []byte, exact int64, name string) (float64, error) {
 	switch k {
 	case pack.Nil:
@@ -128,8 +128,8 @@ func decodeBool(d *decoder, v reflect.Value) error {
 	return nil
 }
 
-// readStringOrBytes reads a string or byte string, which older writers do not distinguish. It returns nil for a nil. The result
-// aliases d.b.
+// readStringOrBytes reads a string or byte string, which older writers do not distinguish. It returns nil for a nil.
+// The result aliases d.input.
 func (d *decoder) readStringOrBytes(want string) ([]byte, error) {
 	h, body, err := d.readHeaderAndPayload()
 	switch {

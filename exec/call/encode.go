@@ -29,11 +29,11 @@ import (
 // MarshalText) are used only if the type's fields are not sufficient, because such methods are often meant for human
 // readers or are promoted from an embedded field.
 //
-// A struct without exported fields is called a black box. It is encoded by its own methods if it has any, and otherwise
-// by its fields. A black box from the standard library without such methods, such as a mutex, can be sent only while it
-// is zero. Channels and functions can be sent only as nil, and so can an interface value of a type that the reader
-// could not look up. In every other case the encoder returns an error that wraps ErrStays, and the call runs in its own
-// process, so no value ever arrives changed.
+// A struct without exported fields is called opaque. It is encoded by its own methods if it has any, and otherwise
+// by its fields. An opaque struct from the standard library without such methods, such as a mutex, can be sent only
+// while it is zero. Channels and functions can be sent only as nil, and so can an interface value of a type that the
+// reader could not look up. In every other case the encoder returns an error that wraps ErrStays, and the call runs in
+// its own process, so no value ever arrives changed.
 //
 // Extending the first form was rejected. Released nodes refuse or drop data that they do not recognise, and that form
 // has no room for the type of a number.
@@ -45,11 +45,11 @@ func unsendableError(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrStays}
 }
 
-// maxExactDepth is the maximum nesting of containers in the exact form. It exceeds MaxDepth because an interface takes up
-// to two levels, where the first form takes one.
+// maxExactDepth is the maximum nesting of containers in the exact form. It exceeds MaxDepth because an interface takes
+// up to two levels, where the first form takes one.
 const maxExactDepth = 4 * MaxDepth
 
-// An encoder appends values to b. depth and memory mirror the counts that the decoder will make.
+// An encoder appends values to buf. depth and decodedMemory mirror the counts that the decoder will make.
 type encoder struct {
 	buf           []byte
 	startOffset   int
@@ -135,7 +135,7 @@ func encodeComplex(e *encoder, v reflect.Value) error {
 
 func encodeString(e *encoder, v reflect.Value) error { return e.writeString(v.String()) }
 
-// encodeBytes is for slices and arrays of bytes.
+// encodeBytes encodes a slice or array of bytes.
 func encodeBytes(e *encoder, v reflect.Value) error { return e.writeBytes(v.Bytes()) }
 
 // encodeError writes the text of an error, in the first form.
@@ -172,8 +172,8 @@ func encodeAny(e *encoder, v reflect.Value) error {
 	return e.writeDynamicValue(v.Elem())
 }
 
-// writeDynamicValue encodes a value taken from an interface. Such a value is not addressable, so structs and arrays are copied
-// first.
+// writeDynamicValue encodes a value taken from an interface. Such a value is not addressable, so structs and arrays are
+// copied first.
 func (e *encoder) writeDynamicValue(v reflect.Value) error {
 	if k := v.Kind(); k == reflect.Struct || k == reflect.Array {
 		v = addressable(v)

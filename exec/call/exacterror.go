@@ -25,8 +25,8 @@ var builtinSentinels = []error{ // append only: the indices are part of the wire
 // ErrGone is the error for a call with an argument that was stored on another node and is no longer available.
 var ErrGone = errors.New("the call's argument was stored on another node, which no longer has it")
 
-// A known is a sentinel error and the number that identifies it on the wire. builtinSentinels are numbered from 0, and the
-// program's errors from firstProgramSentinel or firstPointerSentinel.
+// A sentinelError is a sentinel error and the number that identifies it on the wire. builtinSentinels are numbered from
+// 0, and the program's errors from firstProgramSentinel or firstPointerSentinel.
 type sentinelError struct {
 	number int
 	err    error
@@ -90,7 +90,8 @@ func (e *encoder) writeInt(n int) error {
 	return nil
 }
 
-// matchingSentinels returns the numbers of the known errors that err matches. If err is itself known error n, it returns only
+// matchingSentinels returns the numbers of the known errors that err matches. If err is itself known error n, it
+// returns only
 // -1-n.
 func (s *Types) matchingSentinels(err error) (is []int) {
 	for _, k := range s.sentinels {

@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// The exact form preserves a time's instant, the name of its location, and the name and offset of its zone. It drops
+// encodeExactTime preserves a time's instant, the name of its location, and the name and offset of its zone. It drops
 // the monotonic reading, which is meaningful only on the machine that took it.
 func encodeExactTime(e *encoder, v reflect.Value) error {
 	t := *v.Addr().Interface().(*time.Time)
@@ -36,8 +36,8 @@ func encodeExactTime(e *encoder, v reflect.Value) error {
 	return e.writeString(name)
 }
 
-// localZonePrefix is the prefix that encodes time.Local, which differs between machines. The name of the sender's time zone
-// follows it.
+// localZonePrefix is the prefix that encodes time.Local, which differs between machines. The name of the sender's time
+// zone follows it.
 const localZonePrefix = "Local="
 
 // localZoneName returns the name of this machine's time zone, such as "Europe/Berlin", or "" if it is unknown.

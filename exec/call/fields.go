@@ -24,7 +24,7 @@ type structPlan struct {
 type structField struct {
 	name        string
 	encodedName []byte // the encoded name
-	position    int    // index in the list, for detecting duplicates in the input
+	position    int    // index in structPlan.fields, for detecting duplicates in the input
 	index       []int  // as for reflect.Value.FieldByIndex
 	typ         reflect.Type
 	plan        *codecPlan
@@ -101,9 +101,9 @@ func exactFormFields(t reflect.Type) *structPlan {
 	return s
 }
 
-// firstFormFields returns the fields of t in the first form. It follows the rules of vmihailenco/msgpack, which the first
-// release used: an embedded struct is inlined into its parent unless a name would be shadowed, and tags can rename,
-// alias or omit a field. parents lists the structs in which t is embedded.
+// firstFormFields returns the fields of t in the first form. It follows the rules of vmihailenco/msgpack, which the
+// first release used: an embedded struct is inlined into its parent unless a name would be shadowed, and tags can
+// rename, alias or omit a field. parents lists the structs in which t is embedded.
 func firstFormFields(t reflect.Type, parents []reflect.Type) *structPlan {
 	s := &structPlan{byName: make(map[string]*structField)}
 	for _, p := range parents {
@@ -181,8 +181,8 @@ func (s *structPlan) inlineEmbedded(f reflect.StructField, forced bool, parents 
 	return true
 }
 
-// valueIn returns field f of the struct v. If the path to it passes through a nil embedded pointer, it returns that pointer
-// and false.
+// valueIn returns field f of the struct v. If the path to it passes through a nil embedded pointer, it returns that
+// pointer and false.
 func (f *structField) valueIn(v reflect.Value) (reflect.Value, bool) {
 	for i, at := range f.index {
 		if i > 0 && v.Kind() == reflect.Pointer {

@@ -9,7 +9,7 @@ import (
 // interfaces. It is safe for concurrent use.
 type Finder struct {
 	target          reflect.Type
-	mayContainCache sync.Map // reflect.Type to bool: whether values of the type can contain a part
+	mayContainCache sync.Map // reflect.Type to bool: whether values of the type can contain the target
 }
 
 // NewFinder returns a Finder for values of type part, or nil if none of types contains part. Only static types are

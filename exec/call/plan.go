@@ -9,7 +9,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// A dialect is one of the two encodings of values: the first form (MsgPack) or the exact form (Exact).
+// An encodingForm is one of the two encodings of values: the first form (MsgPack) or the exact form (Exact).
 type encodingForm struct {
 	exact    bool
 	maxDepth int      // maximum nesting of containers
@@ -21,7 +21,7 @@ var (
 	exactForm = &encodingForm{maxDepth: maxExactDepth, exact: true}
 )
 
-// A plan holds the functions that encode and decode one type in one dialect. It is built once and is then read-only.
+// A codecPlan holds the functions that encode and decode one type in one form. It is built once and is then read-only.
 type codecPlan struct {
 	encode func(e *encoder, v reflect.Value) error // structs and arrays are addressable
 	decode func(d *decoder, v reflect.Value) error // v is zero and addressable
@@ -33,8 +33,8 @@ type codecPlan struct {
 	err error
 }
 
-// A compiler builds the plans for a type and all its parts. Plans of recursive types refer to each other before they
-// are complete, so only the outermost plan has correct loose and err fields, and only that plan is cached.
+// A planCompiler builds the plans for a type and all its parts. Plans of recursive types refer to each other before
+// they are complete, so only the outermost plan has correct containsAny and err fields, and only that plan is cached.
 type planCompiler struct {
 	*encodingForm
 	planByType map[reflect.Type]*codecPlan
@@ -59,7 +59,8 @@ func (m *planCompiler) compile(t reflect.Type) *codecPlan {
 	return p
 }
 
-// compilePart returns the plan for t, a part of p's type at the path step, and merges its loose and err fields into p.
+// compilePart returns the plan for t, a part of p's type at the path step, and merges its containsAny and err fields
+// into p.
 func (m *planCompiler) compilePart(p *codecPlan, t reflect.Type, step string) *codecPlan {
 	q := m.compile(t)
 	p.containsAny = p.containsAny || q.containsAny
@@ -117,8 +118,8 @@ func (m *planCompiler) fillPlan(p *codecPlan, t reflect.Type) {
 	}
 }
 
-// compileZeroOnly fills in the plan of a type that the exact form can send only as its zero value, and the first form not at
-// all.
+// compileZeroOnly fills in the plan of a type that the exact form can send only as its zero value, and the first form
+// not at all.
 func (m *planCompiler) compileZeroOnly(p *codecPlan, t reflect.Type) {
 	p.mayEncodeAsNil = true
 	p.err = wrongTypeError("a %s (%s) cannot be sent to another node", t.Kind(), t)
@@ -272,7 +273,7 @@ func (m *planCompiler) compileMap(p *codecPlan, t reflect.Type) {
 			return err
 		}
 		k, x := reflect.New(kt).Elem(), reflect.New(et).Elem()
-		var starts []int // of the entries in e.b, if they are to be sorted
+		var starts []int // of the entries in e.buf, if they are to be sorted
 		for at := v.MapRange(); at.Next(); {
 			if e.sortMaps && v.Len() > 1 {
 				starts = append(starts, len(e.buf))

@@ -125,10 +125,10 @@ func prefixTypeName(what, elem string) string {
 
 const (
 	maxTypeNesting = 8       // limits composite types in a name, since Go never frees a type built from a peer's input
-	maxArrayLen    = 1 << 12 // likewise
+	maxArrayLen    = 1 << 12 // limits array types in a name, for the same reason
 )
 
-// lookup returns the type of a name, or nil.
+// lookup returns the type with the given name, or nil.
 func (s *Types) lookup(name string, nested int) reflect.Type {
 	if t := s.byName[name]; t != nil || nested == maxTypeNesting {
 		return t

@@ -26,7 +26,8 @@ func (w *Wrapping) Error() string { return w.Err.Error() }
 // Unwrap returns the function's error.
 func (w *Wrapping) Unwrap() error { return w.Err }
 
-// wrappedErrors is the wire format of the known errors. Decoders skip fields, numbers and types that they do not recognise.
+// wrappedErrors is the wire format of the known errors. Decoders skip fields, numbers and types that they do not
+// recognise.
 type wrappedErrors struct {
 	Is []int    // numbers of sentinel errors
 	As [][]byte // error values, each encoded as an any in the exact form

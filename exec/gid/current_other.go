@@ -19,6 +19,6 @@ func Stack() uintptr {
 	return uintptr(n) * usual
 }
 
-// Locked reports whether the calling goroutine is locked to its thread, by runtime.LockOSThread or by a call from C. It is
-// safe for concurrent use.
+// Locked reports whether the calling goroutine is locked to its thread, by runtime.LockOSThread or by a call from C. It
+// is safe for concurrent use.
 func Locked() bool { return lockedFromStackTrace() }

@@ -27,8 +27,8 @@ import (
 	"strconv"
 )
 
-// lockedFromStackTrace reports whether the goroutine is locked to its thread, judging by its stack trace, which then begins with
-// "goroutine 18 [running, locked to thread]:".
+// lockedFromStackTrace reports whether the goroutine is locked to its thread, judging by its stack trace, which then
+// begins with "goroutine 18 [running, locked to thread]:".
 func lockedFromStackTrace() bool {
 	var head [128]byte
 	line, _, _ := bytes.Cut(head[:runtime.Stack(head[:], false)], []byte("\n"))

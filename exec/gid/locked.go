@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Locked reports whether the calling goroutine is locked to its thread, by runtime.LockOSThread or by a call from C. It is
-// safe for concurrent use.
+// Locked reports whether the calling goroutine is locked to its thread, by runtime.LockOSThread or by a call from C. It
+// is safe for concurrent use.
 func Locked() bool {
 	i := lockedWordIndex()
 	if i < 0 {
@@ -17,11 +17,11 @@ func Locked() bool {
 	return word(i) != 0
 }
 
-// word returns a word of the calling goroutine's g.
+// word returns the i-th word of the calling goroutine's g.
 func word(i int) uintptr
 
-// lockedWordIndex returns the index of the word in g that is nonzero only while the goroutine is locked, or -1 if it cannot
-// find exactly one such word.
+// lockedWordIndex returns the index of the word in g that is nonzero only while the goroutine is locked, or -1 if it
+// cannot find exactly one such word.
 var lockedWordIndex = sync.OnceValue(func() int {
 	const (
 		words = 50 // fewer than a g has

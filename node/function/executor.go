@@ -61,7 +61,7 @@ type Executor struct {
 
 var _ steal.Executor = (*Executor)(nil)
 
-// A run is a piece that has been started.
+// A pieceRun is a piece that has been started.
 type pieceRun struct {
 	steal.Run
 	onEnd     func(steal.End)
@@ -191,8 +191,8 @@ func (x *Executor) executePiece(c *exec.Ctx, u *pieceRun) {
 	}
 }
 
-// runAllCalls runs the piece's calls, starting at index next. If a function calls runtime.Goexit, only its own call fails,
-// because a deferred function runs the remaining calls.
+// runAllCalls runs the piece's calls, starting at index next. If a function calls runtime.Goexit, only its own call
+// fails, because a deferred function runs the remaining calls.
 func (u *pieceRun) runAllCalls(ctx context.Context, t *Task, next int, e *steal.End) {
 	defer func() {
 		if next < u.callCount && ctx.Err() == nil {
@@ -204,8 +204,8 @@ func (u *pieceRun) runAllCalls(ctx context.Context, t *Task, next int, e *steal.
 	}
 }
 
-// runUntilPanic runs the calls starting at index *next until one panics, all are done or ctx is done. It leaves the index at
-// which to continue in *next.
+// runUntilPanic runs the calls starting at index *next until one panics, all are done or ctx is done. It leaves the
+// index at which to continue in *next.
 func (u *pieceRun) runUntilPanic(ctx context.Context, t *Task, next *int, e *steal.End) {
 	finished := false
 	defer func() {
@@ -299,8 +299,8 @@ func (x *Executor) Close() {
 	}
 }
 
-// Interrupt cancels the calls of other home nodes, and reports whether there were any. Each call ends without an outcome
-// when its function returns, so its home node restarts it without counting a failure.
+// Interrupt cancels the calls of other home nodes, and reports whether there were any. Each call ends without an
+// outcome when its function returns, so its home node restarts it without counting a failure.
 func (x *Executor) Interrupt() (some bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -365,7 +365,7 @@ type Task struct {
 	Piece core.Piece
 	Index uint64      // the call's index in Piece.Job
 	Name  string      // the function's name
-	From  core.PeerID // the node that lent the call; "" if this node is its home
+	From  core.PeerID // the node that granted the call; "" if this node is its home
 	Nice  int8        // the job's nice value at its home
 	Root  core.JobID  // the job that is charged for the call and its descendants
 	Owner any         // the executor's Owner, which is the node

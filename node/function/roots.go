@@ -16,7 +16,7 @@ import (
 // idleJobSweepThreshold is the number of engine jobs at which the idle jobs are closed.
 const idleJobSweepThreshold = 64
 
-// A key holds the settings of an engine job. It includes cores because all tasks of a bag have equal needs.
+// jobSettings holds the settings of an engine job. It includes cores because all tasks of a bag have equal needs.
 type jobSettings struct {
 	isHome bool // the root's home node is this node
 	nice   int8
@@ -32,7 +32,7 @@ type rootJob struct {
 
 	root            core.JobID
 	runningPieces   int           // number of running pieces
-	peakPieces      int           // the highest value of out since the last measurement
+	peakPieces      int           // the highest value of runningPieces since the last measurement
 	spawnsChildren  bool          // the root's calls have spawned children on this node, or are descendants
 	measuredAt      time.Time     // time of the last measurement; zero if there is none for this root
 	lastServiceTime time.Duration // the job's service time at the last measurement
@@ -131,8 +131,8 @@ func (x *Executor) Measure() (uses []core.WorkerUse) {
 	return uses
 }
 
-// measureWorkerUse returns the job's use of workers since the last measurement. The first measurement assumes that each piece
-// uses the cores it holds.
+// measureWorkerUse returns the job's use of workers since the last measurement. The first measurement assumes that each
+// piece uses the cores it holds.
 func (j *rootJob) measureWorkerUse(now time.Time) core.WorkerUse {
 	use := core.WorkerUse{Root: j.root, Cores: task.Count(j.runningPieces * j.settings.cores)}
 	served := j.job.Stats().Service

@@ -78,14 +78,14 @@ func (s *peerSearch) choose() Choice {
 	return c
 }
 
-// A search compares all peers for one choice.
+// A peerSearch compares all peers for one choice.
 type peerSearch struct {
 	model          *Model
 	fn             *functionStats
 	ask            *Ask
 	now            time.Duration
 	profile        taskProfile
-	ignoreDeadline bool // no peer meets the deadline
+	ignoreDeadline bool // no peer meets the deadline, or the search is for a backup
 
 	probesAreDuplicates bool // the caller sends probes as duplicates, so the choice itself is never a probe
 
@@ -93,12 +93,12 @@ type peerSearch struct {
 	best, runnerUp      Estimate // slot is −1 if there is none
 	local, current      Estimate // this node and the function's last node, if they are candidates
 	trialCandidate      Estimate // the most promising peer for a trial
-	trialOptimisticTime float64  // optimistic total time of try
+	trialOptimisticTime float64  // optimistic total time of trialCandidate
 }
 
-// compareAll compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win, so the
-// cheap checks come first: a lower bound of the 90th percentile (floor), then the percentile itself, and labels and
-// zones last.
+// compareAll compares all peers. If onTime is set, it skips peers that would miss the deadline. Most peers cannot win,
+// so the cheap checks come first: a lower bound of the 90th percentile (p90LowerBound), then the percentile itself, and
+// labels and zones last.
 func (s *peerSearch) compareAll(onTime bool) {
 	s.candidateCount = 0
 	s.best.slot, s.runnerUp.slot, s.local.slot, s.current.slot, s.trialCandidate.slot = -1, -1, -1, -1, -1
@@ -214,7 +214,8 @@ var rejectionByBar = [...]struct {
 	{task.BarCores, RejectedCores}, {task.BarNamed, "has too little "}, {task.BarKept, "is reserved for jobs that require "},
 }
 
-// rejectionReason returns the reason why the task cannot run on p, or "" if it can. t is the function's track for p, or nil.
+// rejectionReason returns the reason why the task cannot run on p, or "" if it can. t is the function's track for p, or
+// nil.
 func (a *Ask) rejectionReason(p *peerStats, t *runTimeTrack) string {
 	bounds := task.Bounds[string]{Kind: a.Kind, Needs: &a.Needs, Require: a.Require, On: a.On, Avoid: a.Avoid,
 		Local: a.Local}

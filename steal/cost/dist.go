@@ -46,7 +46,7 @@ func (d Dist) logVar(v float64) float64 {
 	if d.Mean <= 0 {
 		return 0
 	}
-	return math.Log1p(min(v/(d.Mean*d.Mean), 64)) // capped to the range of the table ninety, where P90 is at least Mean
+	return math.Log1p(min(v/(d.Mean*d.Mean), 64)) // capped to the range of p90RatioTable, where P90 is at least Mean
 }
 
 // P50 returns the median.
@@ -87,9 +87,9 @@ func toDuration(ns float64) time.Duration {
 	return time.Duration(ns)
 }
 
-// p90RatioTable maps the squared coefficient of variation of a log-normal distribution to the ratio of its 90th percentile to
-// its mean. It is precomputed because a choice among a thousand peers needs a thousand of these values. The table has a
-// few entries per doubling, and interpolation is accurate to one part in a thousand.
+// p90RatioTable maps the squared coefficient of variation of a log-normal distribution to the ratio of its 90th
+// percentile to its mean. It is precomputed because a choice among a thousand peers needs a thousand of these values.
+// The table has a few entries per doubling, and interpolation is accurate to one part in a thousand.
 var p90RatioTable = func() (table [tableOctaves*tableStepsPerOctave + 1]float64) {
 	for k := range table {
 		s := math.Log1p(math.Exp2(float64(k)/tableStepsPerOctave) * tableLowestValue * tableSpacingRatio(k))
@@ -105,8 +105,8 @@ const (
 	tableLowestValue    = 1.0 / (1 << 17)
 )
 
-// tableSpacingRatio returns the ratio of the k-th table position to the position on a logarithmic scale. They differ because
-// entries are spaced linearly within each doubling.
+// tableSpacingRatio returns the ratio of the k-th table position to the position on a logarithmic scale. They differ
+// because entries are spaced linearly within each doubling.
 func tableSpacingRatio(k int) float64 {
 	even := 1 + float64(k%tableStepsPerOctave)/tableStepsPerOctave
 	return even / math.Exp2(float64(k%tableStepsPerOctave)/tableStepsPerOctave)

@@ -36,10 +36,10 @@
 //
 // # Failures
 //
-// A node that hangs sends no samples, and a failure detector needs seconds or never notices. The model therefore follows
-// each call from Begin to End, and raises the estimate of a node as soon as a call to it is overdue (overdue.go). A node
-// that was given up is probed at growing intervals (probe.go). A Race also protects the overdue call itself, by starting
-// it on another node within a budget (race.go).
+// A node that hangs sends no samples, and a failure detector needs seconds or never notices. The model therefore
+// follows each call from Begin to End, and raises the estimate of a node as soon as a call to it is overdue
+// (overdue.go). A node that was given up is probed at growing intervals (probe.go). A Race also protects the overdue
+// call itself, by starting it on another node within a budget (race.go).
 //
 // # Performance
 //

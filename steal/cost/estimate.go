@@ -26,8 +26,8 @@ type Estimate struct {
 // costParts are the components of a total.
 type costParts struct {
 	queue, transfer, coldStart, run, transferBack Dist
-	unexplained                                   Dist // the part of to that no known cost explains
-	overdue                                       Dist // what unanswered calls add to the other parts
+	unexplained                                   Dist // the part of transfer that no known cost explains
+	overdue                                       Dist // the time that unanswered calls add to the other parts
 }
 
 // estimateParts estimates the components for one candidate.

@@ -5,8 +5,8 @@ import "math"
 // This file decides when to try a peer with few samples. Until a function has run on a peer, its estimate rests on the
 // peer's announced speed, and only a trial run can improve it. Each decision earns a little credit, and a trial costs
 // the fraction by which it is expected to be slower than the choice that it displaces. Exploration therefore takes at
-// most a fixed share (earned) of the total time, however many new peers there are, and costs nothing when a new peer
-// looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
+// most a fixed share (creditPerChoice) of the total time, however many new peers there are, and costs nothing when a
+// new peer looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
 
 const (
 	creditPerChoice   = 0.05 // credit per decision, as a fraction of the chosen node's total time
@@ -15,13 +15,14 @@ const (
 	maxSlowdownFactor = 3.0  // a peer expected to be slower than the choice by more than this factor gets no trial
 	newcomerSamples   = 2.0  // a peer with fewer samples than this is a newcomer
 	newcomerVariance  = 0.25 // above this relative variance of its mean, a peer is a newcomer again
-	optimismStdDevs   = 1.5  // standard deviations below the mean for the optimistic estimate; see hope
+	optimismStdDevs   = 1.5  // standard deviations below the mean for the optimistic estimate; see optimisticMean
 
 	trialWindow = 64 // peers that one choice searches for newcomers
 )
 
-// nextTrialWindow returns the range of slots that this choice searches for newcomers, which is empty if there is no credit for a
-// trial. The window advances with each choice, so the cost of the search does not grow with the number of peers.
+// nextTrialWindow returns the range of slots that this choice searches for newcomers, which is empty if there is no
+// credit for a trial. The window advances with each choice, so the cost of the search does not grow with the number of
+// peers.
 func (s *peerSearch) nextTrialWindow() (from, to int32) {
 	if s.fn.trialCredit < minTrialPrice || s.ignoreDeadline {
 		return 0, 0
@@ -42,7 +43,8 @@ func isNewcomer(t *runTimeTrack, run Dist) bool {
 	return t == nil || t.samples < newcomerSamples || run.Doubt > newcomerVariance*run.Mean*run.Mean
 }
 
-// hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial, but it may get a probe.
+// hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial, but it may get a
+// probe.
 func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
 	h := f.findHealth(p)
 	return h != nil && (h.callsInFlight > 0 || h.longestUnanswered > 0)
@@ -51,7 +53,8 @@ func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
 // optimisticMean returns an optimistic estimate of the mean, given its uncertainty.
 func (d Dist) optimisticMean() float64 { return d.Mean - optimismStdDevs*math.Sqrt(d.Doubt) }
 
-// tryStartTrial reports whether the most promising newcomer should replace chosen. If so, it charges the price of the trial.
+// tryStartTrial reports whether the most promising newcomer should replace chosen. If so, it charges the price of the
+// trial.
 func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 	if s.trialCandidate.slot < 0 || s.trialCandidate.slot == chosen.slot {
 		return false
@@ -71,13 +74,14 @@ func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 
 // A trial is an exploratory run in progress.
 type trial struct {
-	slot             int32 // slot, or −1 if there is no trial
+	slot             int32 // index in Model.peers, or −1 if there is no trial
 	generation       uint32
 	displacedRunTime float64 // expected run time of the displaced choice, in nanoseconds
 	price            float64
 }
 
-// finishTrial completes the trial on p, if any, and charges the cost in excess of its price. The credit may become negative.
+// finishTrial completes the trial on p, if any, and charges the cost in excess of its price. The credit may become
+// negative.
 func (f *functionStats) finishTrial(p *peerStats, ran float64) {
 	t := &f.trial
 	if t.slot != p.slot || t.generation != p.generation {

@@ -7,32 +7,32 @@ import (
 	"time"
 )
 
-// A function is the measured cost of one function, or of one program.
+// functionStats holds the measured cost of one function, or of one program.
 type functionStats struct {
 	tracks              []runTimeTrack // sorted by peer slot
 	overall             runTimeTrack   // over all peers, converted to a core of speed 1
 	sumSquaresSize      float64        // discounted sum of squared deviations of log input size
 	sumProductsSizeTime float64        // discounted sum of products of the deviations of log input size and log time
 	meanResultBytes     float64        // discounted mean size of a result, in bytes
-	resultSamples       float64        // number of samples in out
+	resultSamples       float64        // number of samples in meanResultBytes
 	coldStart           logCorrection  // logarithm of the factor by which the first run on a peer is slower
 	placement           placement
-	trialCredit         float64 // for trials; see explore.go
+	trialCredit         float64 // credit that can be spent on trials; see explore.go
 	lastLogInputSize    float64 // log input size of the last choice
 	trial               trial
 	trialCursor         int32 // slot up to which newcomers were searched for
 
-	peerHealths        []*peerHealth // of the nodes that calls were sent to, sorted by peer slot
+	peerHealths        []*peerHealth // for each node that calls were sent to, sorted by peer slot
 	choiceCount        uint64        // number of choices so far
-	choicesAtLastProbe uint64        // choices at the last probe
-	probeCursor        int           // index in healths at which the search for a probe continues
+	choicesAtLastProbe uint64        // choiceCount at the last probe
+	probeCursor        int           // index in peerHealths at which the search for a probe continues
 	duplicateBudget    duplicateBudget
 }
 
 const (
 	defaultRunTime   = 100 * time.Millisecond // run time assumed before the first sample
 	slopePrior       = 1.0                    // most functions read their input once, in linear time
-	slopePriorWeight = 2.0                    // weight of slopePrior relative to sxx
+	slopePriorWeight = 2.0                    // weight of slopePrior relative to sumSquaresSize
 	slopeDecay       = 0.99
 	maxTracks        = 1024 // peers per function; the least recently sampled track is evicted
 )
@@ -123,41 +123,42 @@ func (f *functionStats) learn(now time.Duration, p *peerStats, s Sample) {
 	}
 }
 
-// coldStartThreshold is the logarithm of the factor (1.5) by which a first run must be slower than the second to be discarded as
-// a cold start.
+// coldStartThreshold is the logarithm of the factor (1.5) by which a first run must be slower than the second to be
+// discarded as a cold start.
 const coldStartThreshold = 0.4
 
-// A view holds the peer-independent values for one function and input size. It is computed once per choice.
+// A taskProfile holds the peer-independent values for one function and input size. It is computed once per choice.
 type taskProfile struct {
 	fn                        *functionStats
 	logInputSize              float64
 	slope                     float64
 	slopeVariance             float64 // variance of slope
-	referenceRunTime          float64 // nanoseconds on a core of speed 1
-	logRunTime                float64 // logarithm of usual
-	meanVariance, runVariance float64 // variances of log: of its estimate, and of individual runs
+	referenceRunTime          float64 // run time in nanoseconds on a core of speed 1
+	logRunTime                float64 // logarithm of referenceRunTime
+	meanVariance, runVariance float64 // variances of logRunTime: of its estimate, and of individual runs
 	coldStartShare            float64 // extra time of a first run, as a fraction of the run time
 	resultBytes               float64 // bytes of the result
-	// unsampledP90 is the 90th percentile of the run time, in nanoseconds, on a peer of speed 1 that has no samples. It is
-	// indexed by the source of the peer's speed.
+	// unsampledP90 is the 90th percentile of the run time, in nanoseconds, on a peer of speed 1 that has no samples. It
+	// is indexed by the source of the peer's speed.
 	unsampledP90    [len(speedVarianceBySource)]float64
 	hasSamples      bool
 	maxLogSizeDelta float64 // how far the slope is extrapolated from the sampled input sizes, as a logarithm
-	isGuess         bool    // the input size is beyond reach
+	isGuess         bool    // the input size is beyond maxLogSizeDelta
 }
 
-// maxExtrapolation limits extrapolation to inputs within this log distance of the sampled sizes, or further if those sizes varied.
-// Otherwise a function that has only seen a few bytes of parameters would be expected to take weeks on a file.
+// maxExtrapolation limits extrapolation to inputs within this log distance of the sampled sizes, or further if those
+// sizes varied. Otherwise a function that has only seen a few bytes of parameters would be expected to take weeks on a
+// file.
 const maxExtrapolation = 2.8 // a factor of 16
 
-// clampedSizeDelta returns the log input size minus x, clamped to the reach.
+// clampedSizeDelta returns the log input size minus x, clamped to ±maxLogSizeDelta.
 func (v *taskProfile) clampedSizeDelta(x float64) float64 {
 	return min(max(v.logInputSize-x, -v.maxLogSizeDelta), v.maxLogSizeDelta)
 }
 
 func square(x float64) float64 { return x * x }
 
-// profileTask computes the view for a choice.
+// profileTask computes the taskProfile for a choice.
 func (f *functionStats) profileTask(now time.Duration, a *Ask) taskProfile {
 	v := taskProfile{fn: f, logInputSize: logSize(a.In), runVariance: priorStdDev * priorStdDev, resultBytes: float64(a.Out)}
 	if a.Out < 0 {
@@ -184,9 +185,9 @@ func (f *functionStats) profileTask(now time.Duration, a *Ask) taskProfile {
 	return v
 }
 
-// p90LowerBound returns a cheap lower bound of the 90th percentile of the total time on p. If the function has not run on p,
-// the bound is the 90th percentile of the run alone, since the other parts can only add to it. Otherwise it is the
-// lowest possible mean, since a mean never exceeds the 90th percentile.
+// p90LowerBound returns a cheap lower bound of the 90th percentile of the total time on p. If the function has not run
+// on p, the bound is the 90th percentile of the run alone, since the other parts can only add to it. Otherwise it is
+// the lowest possible mean, since a mean never exceeds the 90th percentile.
 func (v *taskProfile) p90LowerBound(a *Ask, p *peerStats, t *runTimeTrack) float64 {
 	if t == nil {
 		return v.unsampledP90[p.speedSource] * p.timeFactor
@@ -212,39 +213,39 @@ func (v *taskProfile) runTime(now time.Duration, p *peerStats, t *runTimeTrack) 
 	return logNormal(math.Exp(log), t.variance()+doubt, doubt)
 }
 
-// A track summarizes the run times of one function on one peer. It works with logarithms, because run times vary by
-// factors. The environment is assumed to be piecewise stationary, that is, constant between abrupt changes (arXiv
-// 2008.06302). Old samples therefore lose weight with time and with each new sample, two consecutive surprises
-// (outliers) in the same direction reset the track, and its variance grows while no samples arrive.
+// A runTimeTrack summarizes the run times of one function on one peer. It works with logarithms, because run times vary
+// by factors. The environment is assumed to be piecewise stationary, that is, constant between abrupt changes (arXiv
+// 2008.06302). Old samples therefore lose weight with time and with each new sample, two consecutive outliers in the
+// same direction reset the track, and its variance grows while no samples arrive.
 type runTimeTrack struct {
-	slot                     int32  // slot
+	slot                     int32  // index in Model.peers
 	generation               uint32 // generation of the slot
-	outlierStreak            int8   // number of consecutive surprises; the sign is their direction
+	outlierStreak            int8   // number of consecutive outliers; the sign is their direction
 	samples                  float64
 	meanLogTime, meanLogSize float64 // discounted means of log run time and log input size
-	medianTime               float64 // e^y
-	logVariance              float64 // discounted variance around y
+	medianTime               float64 // e^meanLogTime
+	logVariance              float64 // discounted variance around meanLogTime
 	lastSampleAt             time.Duration
 	lastOutcomeAt            time.Duration // when the last outcome with a run time arrived; 0 if all times were inferred from reports
 	lastRunTime              float64       // run time of one task in that outcome, in nanoseconds
 	unexplained              unexplainedDelay
 
 	logSlowdown         float64 // logarithm of the factor by which the run time exceeds its lowest level so far
-	choicesAtLastSample uint64  // function.choices at the last sample
+	choicesAtLastSample uint64  // functionStats.choiceCount at the last sample
 }
 
 const (
 	maxEffectiveSamples = 20.0 // maximum effective number of samples
 	sampleHalfLife      = 10 * time.Minute
 	priorStdDev         = 0.25 // prior standard deviation of log run time
-	priorStdDevWeight   = 4.0  // weight of spread, in samples
-	outlierStdDevs      = 2.5  // standard deviations that make a first surprise; the next needs only half
-	outliersToReset     = 2    // surprises that reset the track
+	priorStdDevWeight   = 4.0  // weight of priorStdDev, in samples
+	outlierStdDevs      = 2.5  // standard deviations that make a first outlier; the next needs only half
+	outliersToReset     = 2    // consecutive outliers that reset the track
 	driftPerSecond      = 4e-4 // growth of the log variance per second without a sample: a factor of 1.5 in 7 minutes
 	maxDriftVariance    = 1.0
 )
 
-// learn adds a sample with log run time y and log input size x. slope is the result of function.slope.
+// learn adds a sample with log run time y and log input size x. slope is the result of functionStats.slope.
 func (t *runTimeTrack) learn(now time.Duration, y, x, slope float64) {
 	if t.samples == 0 {
 		t.samples, t.meanLogTime, t.meanLogSize, t.logVariance, t.outlierStreak, t.lastSampleAt, t.medianTime = 1, y, x, 0, 0, now, math.Exp(y)
@@ -272,7 +273,7 @@ func (t *runTimeTrack) learn(now time.Duration, y, x, slope float64) {
 func (t *runTimeTrack) detectChange(r float64) bool {
 	side, bound := int8(sign(r)), outlierStdDevs
 	if side*t.outlierStreak > 0 {
-		bound = outlierStdDevs / 2 // the earlier surprises have already widened the variance
+		bound = outlierStdDevs / 2 // the earlier outliers have already widened the variance
 	}
 	switch {
 	case r*r < bound*bound*t.variance():

@@ -9,7 +9,7 @@ type Model struct {
 	slotByID     map[string]int32
 	freeSlots    []int32
 	selfSlot     int32                     // slot of this node, or −1 if it is not known yet
-	functions    map[string]*functionStats // recently used
+	functions    map[string]*functionStats // recently used functions, by name
 	oldFunctions map[string]*functionStats // the previous generation; dropped when functions is full
 	accuracy     accuracyStats
 }
@@ -105,7 +105,7 @@ func (m *Model) Learn(now time.Duration, name, peer string, s Sample) {
 	p.recomputeSpeed()
 }
 
-// ensureFunction returns the function of that name, and creates it if needed.
+// ensureFunction returns the statistics of the named function, and creates them if needed.
 func (m *Model) ensureFunction(name string) *functionStats {
 	f := m.functions[name]
 	if f != nil {

@@ -18,11 +18,11 @@ const (
 	minGainWhileSticky    = 0.07 // gain required to move again soon after a move
 )
 
-// A stay is the node where a function ran last, and for how many runs.
+// A placement is the node where a function ran last, and for how many runs.
 type placement struct {
-	peerSlot   int32 // slot, or −1 before the first choice
+	peerSlot   int32 // index in Model.peers, or −1 before the first choice
 	generation uint32
-	runs       int // consecutive decisions for it
+	runs       int // consecutive choices of that node
 }
 
 // currentSlot returns the peer's slot, or −1 if another member has it now.
@@ -92,8 +92,8 @@ func (c *Choice) compareWithBestOther(s *peerSearch) {
 	c.Margin = time.Duration(min(max(other.score-c.Chosen.score, -1e18), 1e18))
 }
 
-// decideMove decides whether the function stays on its current node or moves to the best candidate, and returns that node's
-// estimate and the reason.
+// decideMove decides whether the function stays on its current node or moves to the best candidate, and returns that
+// node's estimate and the reason.
 func (s *peerSearch) decideMove() (*Estimate, Why) {
 	from := &s.current
 	if s.fn.placement.peerSlot < 0 || from.slot < 0 {

@@ -25,13 +25,14 @@ const (
 	maxFlightsExamined = 4                     // oldest flights that an estimate examines, which bounds its cost
 )
 
-// totalWithoutOverdue returns the total time without Overdue. Calls are judged by this time, because a node must not earn more
-// patience by being late.
+// totalWithoutOverdue returns the total time without Overdue. Calls are judged by this time, because a node must not
+// earn a longer timeout by being late.
 func (e *Estimate) totalWithoutOverdue() Dist {
 	return e.Queue.Add(e.Transfer).Add(e.Cold).Add(e.Run).Add(e.Back)
 }
 
-// overdueTimeout returns the time after which a call with this estimate is overdue. That is at least the 99.5th percentile.
+// overdueTimeout returns the time after which a call with this estimate is overdue. That is at least the 99.5th
+// percentile.
 func (e *Estimate) overdueTimeout() time.Duration {
 	total := e.totalWithoutOverdue()
 	p90 := total.p90()
@@ -48,7 +49,7 @@ type Flight struct {
 	generation     uint32 // generation of the node's slot
 	fn             *functionStats
 	health         *peerHealth   // nil if the node is no longer a member
-	element        *list.Element // in health.waiting
+	element        *list.Element // in peerHealth.pendingFlights
 }
 
 // An Ending says how a Flight ended.
@@ -61,13 +62,13 @@ const (
 	Abandoned               // the call failed, was cancelled, or ran on another node
 )
 
-// A health records how reliably one node answers the calls of one function.
+// A peerHealth records how reliably one node answers the calls of one function.
 type peerHealth struct {
-	slot       int32  // slot
+	slot       int32  // index in Model.peers
 	generation uint32 // generation of the slot
 
 	callsInFlight       int           // flights that have not ended
-	pendingFlights      list.List     // those of them that have not been overtaken, oldest first
+	pendingFlights      list.List     // flights that have neither ended nor been overtaken, oldest first
 	newestAnsweredStart time.Duration // when the most recently sent of the answered calls began
 	lastEndAt           time.Duration // when the last flight ended
 	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
@@ -142,8 +143,8 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 	}
 }
 
-// overdueCalls returns the number of overdue calls among the oldest flights, and the longest time for which a call is known
-// to have gone unanswered.
+// overdueCalls returns the number of overdue calls among the oldest flights, and the longest time for which a call is
+// known to have gone unanswered.
 func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Duration) {
 	bound = h.longestUnanswered
 	for e, k := h.pendingFlights.Front(), 0; e != nil && k < maxFlightsExamined; e, k = e.Next(), k+1 {

@@ -10,7 +10,7 @@ import (
 // A Peer describes a member of the cluster: its announced properties, its distance and its load.
 type Peer struct {
 	ID        string
-	Self      bool   // it is this node
+	Self      bool   // the member is this node
 	Away      string // why the peer cannot take tasks, such as "it does not answer"; empty if it can
 	Machine   Machine
 	Cores     int           // 0 if unknown
@@ -19,7 +19,7 @@ type Peer struct {
 	Kinds     []task.Kind   // kinds of tasks that it accepts from other nodes; ignored for this node
 	Labels    []string      // "key=value"
 	Zone      string        // zone of the data sent to it; empty if not announced
-	Knows     bool          // it has all the functions of this node
+	Knows     bool          // the member has all the functions of this node
 	Functions []uint32      // hashes of other functions that it has
 	RTT       time.Duration // 0 if not measured
 	Pace      Pace
@@ -34,26 +34,26 @@ type Load struct {
 	At     time.Duration // time of the announcement, by this node's clock
 }
 
-// A peer is a Peer together with this node's measurements of it.
+// peerStats holds a Peer together with this node's measurements of it.
 type peerStats struct {
 	Peer
 	slot       int32
 	generation uint32 // generation of the slot, so that tracks of its earlier occupants are ignored
 
-	announcedLogSpeed float64 // logarithm of the speed it announced
+	announcedLogSpeed float64 // logarithm of the speed that the peer announced
 	speedSource       int     // source of that speed: speedFromScore, speedFromClock or speedUnknown
 	speedCorrection   logCorrection
-	logSpeed          float64 // announced plus pull, as of the beginning of the choice
+	logSpeed          float64 // announcedLogSpeed plus speedCorrection, as of the beginning of the choice
 	timeFactor        float64 // e^−logSpeed
 	speedVariance     float64 // variance of logSpeed
 	nanosPerByte      float64 // transfer time per byte, in nanoseconds
 	queueWaits        queueWaitStats
 	placedCoreTime    float64       // nanoseconds of core time placed on the peer since its last announcement
-	placedAt          time.Duration // when placed was last updated
+	placedAt          time.Duration // when placedCoreTime was last updated
 	callsInFlight     int           // flights of all functions that have not ended
 }
 
-// update updates the peer's description. It keeps the previous load unless from has a newer one.
+// update replaces the peer's description. It keeps the previous load unless from has a newer one.
 func (p *peerStats) update(from Peer) {
 	if from.Load.Heard && from.Load.At > p.Load.At {
 		p.queueWaits.learnFromLoad(from.Load, from.Cores)
@@ -70,13 +70,14 @@ func (p *peerStats) update(from Peer) {
 	p.nanosPerByte = from.Pace.nanosPerByte()
 }
 
-// recomputeSpeed recomputes logSpeed and slower.
+// recomputeSpeed recomputes logSpeed and timeFactor.
 func (p *peerStats) recomputeSpeed() {
 	p.logSpeed = p.announcedLogSpeed + p.speedCorrection.value()
 	p.timeFactor = math.Exp(-p.logSpeed)
 }
 
-// transferTime returns the time to transfer the given number of bytes to or from the peer, like Way.To but as a distribution.
+// transferTime returns the time to transfer the given number of bytes to or from the peer, like Way.To but as a
+// distribution.
 func (p *peerStats) transferTime(bytes float64) Dist {
 	if p.Self {
 		return Dist{}
@@ -111,8 +112,8 @@ type Machine struct {
 // Reference is the clock of the core that has speed 1.
 const Reference = 3000 // MHz, with vectors of 256 bits
 
-// Sources of a peer's announced speed, from most to least accurate. They index speedVarianceBySource, the variance of the speed's
-// logarithm.
+// Sources of a peer's announced speed, from most to least accurate. They index speedVarianceBySource, the variance of
+// the speed's logarithm.
 const (
 	speedFromScore = iota // a calibration
 	speedFromClock        // the clock rate
@@ -137,9 +138,10 @@ func (m Machine) speed() (times float64, by int) {
 	return 1, speedUnknown
 }
 
-// A pull is a learnt logarithmic correction that is shrunk towards zero while it has few samples. A peer's pull is how
-// much faster than announced it has been across all functions, and serves for functions that have not run on it. A
-// function that has run on the peer uses its own track, because a single speed per peer is misleading (icecream#458).
+// A logCorrection is a learnt logarithmic correction that is shrunk towards zero while it has few samples. A peer's
+// speedCorrection is how much faster than announced it has been across all functions, and serves for functions that
+// have not run on it. A function that has run on the peer uses its own track, because a single speed per peer is
+// misleading (icecream#458).
 type logCorrection struct {
 	samples, mean float64
 }
@@ -156,7 +158,8 @@ func (p *logCorrection) value() float64 {
 	return p.mean * p.samples / (p.samples + correctionPriorWeight)
 }
 
-// logDuration returns the logarithm of t in nanoseconds. It raises t to at least a microsecond, the resolution of clocks.
+// logDuration returns the logarithm of t in nanoseconds. It raises t to at least a microsecond, the resolution of
+// clocks.
 func logDuration(t time.Duration) float64 { return math.Log(float64(max(t, time.Microsecond))) }
 
 // logSize returns the logarithm of an input's size. Below a cache line the size makes no difference.
@@ -231,8 +234,8 @@ func (p *peerStats) announcedQueueWait(now time.Duration, run float64) float64 {
 	return wait + float64(Ahead(time.Duration(run)))/cores
 }
 
-// recordPlacement records that a task was sent to the peer, so that the next choice does not count on the same free core before
-// the peer's next announcement.
+// recordPlacement records that a task was sent to the peer, so that the next choice does not count on the same free
+// core before the peer's next announcement.
 func (p *peerStats) recordPlacement(now time.Duration, run float64) {
 	cores := float64(max(1, p.Cores))
 	p.placedCoreTime = max(0, p.placedCoreTime-cores*float64(now-p.placedAt)) + run

@@ -17,24 +17,24 @@ import (
 // probe and may lose its call, so these probes are also limited to a small and shrinking share of the choices.
 
 const (
-	firstProbeInterval        = time.Second      // interval before the first probe; it doubles with each level
+	firstProbeInterval        = time.Second      // interval before the first probe; it doubles with each backoff level
 	maxProbeInterval          = 8 * time.Second  // longest interval, which bounds how long a recovery goes unnoticed
-	maxUnsampledProbeInterval = 24 * time.Second // the same for a node that has never answered, and may simply be slow
-	choicesBeforeProbe        = 8                // choices before the first probe that is not a duplicate; it doubles with each level
+	maxUnsampledProbeInterval = 24 * time.Second // longest interval for a node that has never answered and may simply be slow
+	choicesBeforeProbe        = 8                // choices before the first probe that is not a duplicate; it doubles with each backoff level
 	choicesBeforeSlowProbe    = 128              // minimum of that number for a node that does answer, where less is to be gained
 	maxBackoffLevel           = 5
-	backoffResetDelay         = time.Minute // time after the last probe at which an answer resets the level
+	backoffResetDelay         = time.Minute // time after the last probe at which an answer resets the backoff level
 	maxProbeCandidates        = 8           // nodes that one choice examines, which bounds its cost
 	slowdownThreshold         = 0.4         // logarithm of the factor (1.5) by which a node must have slowed down to be probed
 	formerRunTimeWeight       = 3.0         // samples that a node's former run time is worth
 )
 
-// A probing is the schedule of the probes of one function on one node.
+// A probeSchedule is the schedule of the probes of one function on one node.
 type probeSchedule struct {
 	backoffLevel          int
 	lastProbeAt           time.Duration // when the last probe was sent
 	lastActivityAt        time.Duration // when a call to the node last began or ended
-	choicesAtLastActivity uint64        // function.choices at that time
+	choicesAtLastActivity uint64        // functionStats.choiceCount at that time
 
 	rivalP90     time.Duration // 90th percentile of the node that was chosen instead at the last probe
 	shouldRepeat bool          // the last probe beat that time, so the next probe follows after the shortest interval
@@ -53,7 +53,7 @@ func (s *probeSchedule) postpone(now time.Duration, f *functionStats) {
 	s.lastActivityAt, s.choicesAtLastActivity = now, f.choiceCount
 }
 
-// resetBackoffIfStable resets the level if the node has needed no probe for a while.
+// resetBackoffIfStable resets the backoff level if the node has needed no probe for a while.
 func (s *probeSchedule) resetBackoffIfStable(now time.Duration) {
 	if now-s.lastProbeAt > backoffResetDelay {
 		s.backoffLevel = 0
@@ -65,8 +65,8 @@ func (t *runTimeTrack) hasSlowedDown() bool {
 	return t != nil && (t.runTimeHasRisen() || t.unexplained.mean > 0)
 }
 
-// runTimeHasRisen reports whether the 90th percentile of the run time has clearly risen. A few slow runs can raise it through
-// the variance alone.
+// runTimeHasRisen reports whether the 90th percentile of the run time has clearly risen. A few slow runs can raise it
+// through the variance alone.
 func (t *runTimeTrack) runTimeHasRisen() bool {
 	return t.logSlowdown+z90*max(0, math.Sqrt(t.variance())-priorStdDev) > slowdownThreshold
 }
@@ -82,8 +82,8 @@ func (t *runTimeTrack) beforeSlowdown() runTimeTrack {
 	return was
 }
 
-// observeProbeAnswer learns from a probe that was answered before it was overdue. t is the node's track, or nil, and fast
-// reports whether the probe took no longer than calls used to take.
+// observeProbeAnswer learns from a probe that was answered before it was overdue. t is the node's track, or nil, and
+// fast reports whether the probe took no longer than calls used to take.
 func (h *peerHealth) observeProbeAnswer(t *runTimeTrack, fast bool) {
 	if fast && t != nil {
 		*t = t.beforeSlowdown()
@@ -95,8 +95,8 @@ func (h *peerHealth) observeProbeAnswer(t *runTimeTrack, fast bool) {
 	h.probes.shouldRepeat = h.probes.shouldRepeat && t.hasSlowedDown()
 }
 
-// tryStartProbe returns the former estimate of a node that is due for a probe, and records that the probe is sent. chosen is the
-// node that the call would otherwise go to.
+// tryStartProbe returns the former estimate of a node that is due for a probe, and records that the probe is sent.
+// chosen is the node that the call would otherwise go to.
 func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, bool) {
 	f := s.fn
 	for range min(maxProbeCandidates, len(f.peerHealths)) {
@@ -141,8 +141,8 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) 
 	return duplicate || overdue < 2 && s.fn.choiceCount-max(choices, s.fn.choicesAtLastProbe) >= need
 }
 
-// recoveredEstimate returns the estimate that p would have if it had recovered, and reports whether p may run the task and might
-// then be better than chosen.
+// recoveredEstimate returns the estimate that p would have if it had recovered, and reports whether p may run the task
+// and might then be better than chosen.
 func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Estimate) (Estimate, bool) {
 	t := s.fn.findTrack(p)
 	if s.ask.rejectionReason(p, t) != "" {

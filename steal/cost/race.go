@@ -21,7 +21,7 @@ const (
 	trialOverdueFactor = 1.5  // a trial is overdue after this multiple of the best known node's time
 )
 
-// A budget limits the duplicates of one function. The zero budget is full.
+// A duplicateBudget limits the duplicates of one function. The zero value is full.
 type duplicateBudget struct {
 	spent         float64
 	refilledUntil time.Duration // time up to which waiting calls have earned their share
@@ -32,8 +32,8 @@ func (b *duplicateBudget) earn(calls float64) { b.spent = max(0, b.spent-calls*d
 // canAfford reports whether the budget can pay for a duplicate and still keep the given number.
 func (b *duplicateBudget) canAfford(keep float64) bool { return b.spent+1+keep <= maxSavedDuplicates }
 
-// earnWhileOverdue earns a call's share for each period of the given length during which any call has been overdue. Without this, a
-// call could wait forever for the budget when no other calls follow.
+// earnWhileOverdue earns a call's share for each period of the given length during which any call has been overdue.
+// Without this, a call could wait forever for the budget when no other calls follow.
 func (b *duplicateBudget) earnWhileOverdue(now, overdueSince, period time.Duration) {
 	if from := max(b.refilledUntil, overdueSince); now > from {
 		b.earn(float64(now-from) / float64(period))
@@ -125,8 +125,8 @@ func (r *Race) Backup(now time.Duration) *Flight {
 	return fl
 }
 
-// chooseBackupNode chooses the node for a backup that runs beside an overdue flight, and charges the budget. It prefers this
-// node, because the network may be what has failed.
+// chooseBackupNode chooses the node for a backup that runs beside an overdue flight, and charges the budget. It prefers
+// this node, because the network may be what has failed.
 func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	if r.Choice.Local && !s.profile.hasSamples && s.ask.Hint == 0 {
 		return nil // the run time is unknown, and the caller is no worse off than without offloading
@@ -150,7 +150,8 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	return e
 }
 
-// hasFreeCores reports whether p has enough free cores for the task. Flights that have not started yet count as busy cores.
+// hasFreeCores reports whether p has enough free cores for the task. Flights that have not started yet count as busy
+// cores.
 func (p *peerStats) hasFreeCores(a *Ask) bool {
 	return min(p.Load.Free, p.Cores-p.callsInFlight) >= a.Needs.CoresOrOne().Ceil()
 }

@@ -11,12 +11,13 @@ type Report struct {
 	Expected Estimate      // for the chosen node
 	Took     time.Duration // from the decision to the outcome
 	Failed   bool
-	TimedOut bool // it failed because its deadline passed
+	TimedOut bool // the task failed because its deadline passed
 }
 
 // Report learns from the total time of a placed task, which does not reveal the run time. If Learn has meanwhile
-// received a run time from the peer, the report only contributes the unexplained remainder (see toll). Otherwise the
-// difference between the expected and the actual time is split between run and queue in proportion to their variances.
+// received a run time from the peer, the report only contributes the unexplained remainder (see unexplainedDelay).
+// Otherwise the difference between the expected and the actual time is split between run and queue in proportion to
+// their variances.
 //
 // The time until a failure is only a lower bound of the total time; see overdue.go.
 func (m *Model) Report(now time.Duration, r *Report) {
@@ -35,7 +36,7 @@ func (m *Model) Report(now time.Duration, r *Report) {
 	}
 	m.accuracy.learn(r.Expected.Total, r.Took)
 	if t := f.findTrack(p); t != nil && t.lastOutcomeAt > 0 && now-t.lastOutcomeAt <= r.Took {
-		e := &r.Expected // its outcome arrived meanwhile
+		e := &r.Expected // Learn has received the task's run time meanwhile
 		t.unexplained.learn(now, float64(r.Took)-t.lastRunTime-(e.Total.Mean-e.Run.Mean-e.Toll.Mean), e.Total)
 		return
 	}
@@ -60,13 +61,14 @@ func (r *Report) ending() Ending {
 	return Abandoned
 }
 
-// minRunTimeShare is the smallest share of the time that counts as run time, however wrong the rest of the estimate was.
+// minRunTimeShare is the smallest share of the time that counts as run time, however wrong the rest of the estimate
+// was.
 const minRunTimeShare = 0.1
 
-// A toll is the time that calls of a function on a peer take beyond the estimated queue, transfers and run. The usual
-// cause is a link that has become slow. Only a node that receives a large transfer measures the link's pace, so a node
-// that sends small inputs notices the slowdown only in the total time of each report. Without the toll, that node would
-// keep expecting the peer to be fast despite the reports.
+// An unexplainedDelay is the time that calls of a function on a peer take beyond the estimated queue, transfers and
+// run. The usual cause is a link that has become slow. Only a node that receives a large transfer measures the link's
+// pace, so a node that sends small inputs notices the slowdown only in the total time of each report. Without this
+// term, that node would keep expecting the peer to be fast despite the reports.
 type unexplainedDelay struct {
 	samples, mean, variance float64
 	excessStreak            int8 // consecutive reports that far exceeded the estimate
@@ -76,7 +78,7 @@ type unexplainedDelay struct {
 const (
 	maxDelaySamples   = 4.0              // maximum effective number of reports
 	maxDelayFactor    = 8.0              // cap on one report, in expected totals, so that one stall does not dominate
-	delayHalfLife     = 10 * time.Second // half-life; a toll must fade, since only a new call can show a recovery
+	delayHalfLife     = 10 * time.Second // the delay must fade, since only a new call can show a recovery
 	delayNoiseStdDevs = 3.0              // standard deviations of the estimate below which an excess is noise
 	minExcessStreak   = 2                // reports that have to agree: a single call may have waited in a queue
 )
@@ -104,7 +106,7 @@ func (t *unexplainedDelay) decayFactor(now time.Duration) float64 {
 	return math.Exp2(-float64(now-t.updatedAt) / float64(delayHalfLife))
 }
 
-// decayedDist returns the toll, decayed to the given time.
+// decayedDist returns the delay, decayed to the given time.
 func (t *unexplainedDelay) decayedDist(now time.Duration) Dist {
 	if t.mean <= 0 {
 		return Dist{}
@@ -113,7 +115,7 @@ func (t *unexplainedDelay) decayedDist(now time.Duration) Dist {
 	return Dist{Mean: keep * t.mean, Var: keep * keep * t.variance, Doubt: keep * keep * t.variance / t.samples}
 }
 
-// An accuracyStats tracks the error of the estimates as the discounted mean of |log(actual time / expected median)|.
+// accuracyStats tracks the error of the estimates as the discounted mean of |log(actual time / expected median)|.
 type accuracyStats struct {
 	samples, meanLogError float64
 	shareOverP90          float64 // share of tasks that took longer than their 90th percentile

@@ -31,14 +31,14 @@ type Pace struct {
 	took  time.Duration
 }
 
-// defaultPace is the pace assumed before the first measurement: 100 MiB/s, as on a shared gigabit link. It has the weight of
-// a 4 MiB transfer.
+// defaultPace is the pace assumed before the first measurement: 100 MiB/s, as on a shared gigabit link. It has the
+// weight of a 4 MiB transfer.
 var defaultPace = Pace{4 << 20, 40 * time.Millisecond}
 
 const (
 	paceHalfLifeBytes = 32 << 20 // bytes after which earlier measurements count half
-	// maxPaceDeviation is the largest factor by which one transfer may differ from the estimate. Larger deviations are clamped,
-	// so that a single stall does not make a link look slow.
+	// maxPaceDeviation is the largest factor by which one transfer may differ from the estimate. Larger deviations are
+	// clamped, so that a single stall does not make a link look slow.
 	maxPaceDeviation = 8
 )
 

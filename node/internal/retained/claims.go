@@ -19,11 +19,11 @@ type Claim interface {
 type claimEntry struct {
 	Claim
 	size      int64
-	takenOver bool // counted in claims.taken
+	takenOver bool // counted in claimTable.takenOverBytes
 }
 
 type claimTable struct {
-	mu             sync.Mutex // guards the fields below and claim.taken
+	mu             sync.Mutex // guards the fields below and claimEntry.takenOver
 	byKey          map[Key]*claimEntry
 	takenOverBytes int64 // bytes of the wanted results that were taken over
 }
@@ -74,8 +74,8 @@ func (s *claimTable) reserveTakeover(key Key, limit int64) bool {
 }
 
 const (
-	// gcBeforeTakeoverBytes is the size in bytes above which a handover begins with a garbage collection. A result counts as wanted
-	// until its future has been collected, so the collection can save most of the transfer.
+	// gcBeforeTakeoverBytes is the size in bytes above which a handover begins with a garbage collection. A result
+	// counts as wanted until its future has been collected, so the collection can save most of the transfer.
 	gcBeforeTakeoverBytes = 16 << 20
 	// maxConcurrentTakeovers is the number of results that are fetched concurrently in a handover.
 	maxConcurrentTakeovers = 8

@@ -4,12 +4,12 @@
 // # Life of a result
 //
 // The node that ran the call, the keeper, puts the result into its store (store.go) under a random key. It answers the
-// call with a Receipt, which holds the key and a digest of the result. The caller's node, the home node, records a Claim
-// for the key (claims.go). Any node that knows the key can fetch the result (fetch.go).
+// call with a Receipt, which holds the key and a digest of the result. The caller's node, the home node, records a
+// Claim for the key (claims.go). Any node that knows the key can fetch the result (fetch.go).
 //
-// The keeper drops a result when the home node no longer wants it, when the home node is gone, or when the store is full
-// and the result has been used at least once. The home node then runs the call again if it needs the result, and uses
-// the digest to check that the new result equals the old one.
+// The keeper drops a result when the home node no longer wants it, when the home node is gone, or when the store is
+// full and the result has been used at least once. The home node then runs the call again if it needs the result, and
+// uses the digest to check that the new result equals the old one.
 //
 // A keeper asks the home node now and then which results it still wants. A keeper that shuts down gracefully asks the
 // home node to fetch them. Both requests are lists of keys (keys.go).

@@ -46,7 +46,8 @@ func (x Exchange) Probe(ctx context.Context, node string, timeout time.Duration)
 	}
 }
 
-// askAboutKeys asks a question about keys. If it fails, it returns the answers for the leading keys that it has received.
+// askAboutKeys asks a question about keys. If it fails, it returns the answers for the leading keys that it has
+// received.
 func (x Exchange) askAboutKeys(ctx context.Context, node string, question byte, keys []Key) (answers []bool, err error) {
 	for some := range slices.Chunk(keys, maxKeysPerRequest) {
 		b, err := x.askAboutBatch(ctx, node, question, some)

@@ -8,8 +8,8 @@ import (
 // A Key identifies a retained result. It is random, and knowing it gives access to the result.
 type Key [16]byte
 
-// A Digest identifies the encoding of a result. It detects accidental differences, not forged ones. The zero value means
-// that the digest is unknown.
+// A Digest identifies the encoding of a result. It detects accidental differences, not forged ones. The zero value
+// means that the digest is unknown.
 type Digest struct {
 	Size int64 // bytes
 	Sum  uint64

@@ -8,10 +8,11 @@ import (
 )
 
 const (
-	// resultTTL is how long a result is kept after its last use, or after its home node last confirmed that it is wanted.
+	// resultTTL is how long a result is kept after its last use, or after its home node last confirmed that it is
+	// wanted.
 	resultTTL = 10 * time.Minute
-	// usedResultTTL replaces resultTTL for a result of an earlier release, once it has been used. The call that used it may be
-	// retried meanwhile. It is also the time after which a home node is first asked about a result.
+	// usedResultTTL replaces resultTTL for a result of an earlier release, once it has been used. The call that used it
+	// may be retried meanwhile. It is also the time after which a home node is first asked about a result.
 	usedResultTTL = 10 * time.Second
 	// confirmInterval is the interval at which a home node is asked again.
 	confirmInterval = time.Minute
@@ -29,19 +30,19 @@ type Result struct {
 type storedResult struct {
 	Result
 	key           Key
-	lastUsed      time.Time     // when it was last stored, used or confirmed
+	lastUsed      time.Time     // when the result was last stored, used or confirmed
 	nextConfirmAt time.Time     // when its home node is asked whether it is still wanted
-	evictableElem *list.Element // its place in store.spent; nil if it has not been used
+	evictableElem *list.Element // its place in resultStore.evictable; nil if it has not been used
 	handedOver    bool          // its home node has taken it over
 }
 
-// A store holds the results that this node keeps for other nodes.
+// A resultStore holds the results that this node keeps for other nodes.
 type resultStore struct {
 	mu          sync.Mutex // guards the fields below and those of the entries, except for Result and key
 	byKey       map[Key]*storedResult
-	evictable   list.List // of *entry: the results that may be evicted, least recently used first
+	evictable   list.List // of *storedResult: the results that may be evicted, least recently used first
 	totalBytes  int64
-	unusedBytes int64 // bytes of the results that are not in spent
+	unusedBytes int64 // bytes of the results that are not in evictable
 	closed      bool
 }
 
@@ -116,8 +117,8 @@ func (s *resultStore) has(key Key) bool {
 	return s.byKey[key] != nil
 }
 
-// dropExpired drops the results that have expired or whose home node is gone. It returns the keys that are due to be confirmed,
-// by home node.
+// dropExpired drops the results that have expired or whose home node is gone. It returns the keys that are due to be
+// confirmed, by home node.
 func (s *resultStore) dropExpired(now time.Time, present func(home string) bool) map[string][]Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -134,7 +135,8 @@ func (s *resultStore) dropExpired(now time.Time, present func(home string) bool)
 	return due
 }
 
-// applyConfirmations applies a home node's answers about the leading keys: it renews the wanted results and drops the others.
+// applyConfirmations applies a home node's answers about the leading keys: it renews the wanted results and drops the
+// others.
 func (s *resultStore) applyConfirmations(now time.Time, keys []Key, wanted []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,8 +149,8 @@ func (s *resultStore) applyConfirmations(now time.Time, keys []Key, wanted []boo
 	}
 }
 
-// closeForHandover makes put fail, and returns the keys of the results that have yet to be handed over, by home node. The most
-// recently used results come first, because there may not be enough time for all.
+// closeForHandover makes put fail, and returns the keys of the results that have yet to be handed over, by home node.
+// The most recently used results come first, because there may not be enough time for all.
 func (s *resultStore) closeForHandover() map[string][]Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,7 +169,8 @@ func (s *resultStore) closeForHandover() map[string][]Key {
 	return keys
 }
 
-// markHandedOver records which of the leading keys their home node has taken. The results stay for calls that are under way.
+// markHandedOver records which of the leading keys their home node has taken. The results stay for calls that are under
+// way.
 func (s *resultStore) markHandedOver(keys []Key, taken []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

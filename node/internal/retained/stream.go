@@ -57,7 +57,7 @@ func (x Exchange) openStream(ctx context.Context, node, protocol string) (s *idl
 	return s, func() { stop(); s.idleTimer.Stop(); raw.Reset() }, nil
 }
 
-// A stream is reset when it has made no progress for idleTimeout.
+// An idleTimeoutStream is reset when it has made no progress for idleTimeout.
 type idleTimeoutStream struct {
 	raw       steal.Stream
 	idleTimer *time.Timer // must be stopped by the stream's owner
