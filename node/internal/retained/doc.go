@@ -4,12 +4,12 @@
 // # Life of a result
 //
 // The node that ran the call, the keeper, puts the result into its store (store.go) under a random key. It answers the
-// call with a Receipt, which holds the key and a digest of the result. The caller's node, the home node, records a Claim
-// for the key (claims.go). Any node that knows the key can fetch the result (fetch.go).
+// call with a Receipt, which holds the key and a digest of the result. The caller's node, the home node, records a
+// Claim for the key (claims.go). Any node that knows the key can fetch the result (fetch.go).
 //
-// The keeper drops a result when the home node no longer wants it, when the home node is gone, or when the store is full
-// and the result has been used at least once. The home node then runs the call again if it needs the result, and uses
-// the digest to check that the new result equals the old one.
+// The keeper drops a result when the home node no longer wants it, when the home node is gone, or when the store is
+// full and the result has been used at least once. The home node then runs the call again if it needs the result, and
+// uses the digest to check that the new result equals the old one.
 //
 // A keeper asks the home node now and then which results it still wants. A keeper that shuts down gracefully asks the
 // home node to fetch them. Both requests are lists of keys (keys.go).
@@ -50,11 +50,11 @@ type Host interface {
 
 // State is the state of an Exchange. The zero value is ready.
 type State struct {
-	store  store
-	claims claims
+	store  resultStore
+	claims claimTable
 
-	mu     sync.Mutex
-	silent map[string]time.Time // when a node last failed to answer; guarded by mu
+	mu               sync.Mutex
+	unreachableSince map[string]time.Time // when a node last failed to answer; guarded by mu
 }
 
 // An Exchange is one node's part in keeping results, both as a keeper and as a home node. It is safe for concurrent
@@ -66,17 +66,21 @@ type Exchange struct {
 
 // Limits on the requests that a node serves.
 const (
-	maxServed = 1024           // concurrent requests for each protocol
-	serveTime = 24 * time.Hour // duration of a request that keeps making progress
+	maxConcurrentRequests = 1024           // concurrent requests for each protocol
+	requestTimeout        = 24 * time.Hour // duration of a request that keeps making progress
 )
 
 // Run serves other nodes and drops the results that are no longer needed, until ctx is done.
 func (x Exchange) Run(ctx context.Context) {
 	var all sync.WaitGroup
 	defer all.Wait()
-	all.Go(func() { steal.Serve(ctx, x.Host.Network(), fetchProtocol, maxServed, serveTime, x.serveFetch) })
-	all.Go(func() { steal.Serve(ctx, x.Host.Network(), keysProtocol, maxServed, serveTime, x.serveKeys) })
-	tick := time.NewTicker(spentFor / 2)
+	all.Go(func() {
+		steal.Serve(ctx, x.Host.Network(), fetchProtocol, maxConcurrentRequests, requestTimeout, x.serveFetch)
+	})
+	all.Go(func() {
+		steal.Serve(ctx, x.Host.Network(), keysProtocol, maxConcurrentRequests, requestTimeout, x.serveKeys)
+	})
+	tick := time.NewTicker(usedResultTTL / 2)
 	defer tick.Stop()
 	for {
 		select {
@@ -84,11 +88,11 @@ func (x Exchange) Run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		x.claims.sweep()
-		for home, keys := range x.store.tidy(time.Now(), x.Host.Present) {
+		x.claims.dropUnwanted()
+		for home, keys := range x.store.dropExpired(time.Now(), x.Host.Present) {
 			all.Go(func() {
-				wanted, _ := x.askKeys(ctx, home, askWanted, keys) // keys without an answer are asked about again
-				x.store.confirm(time.Now(), keys, wanted)
+				wanted, _ := x.askAboutKeys(ctx, home, askWanted, keys) // keys without an answer are asked about again
+				x.store.applyConfirmations(time.Now(), keys, wanted)
 			})
 		}
 	}
@@ -99,13 +103,13 @@ func (x Exchange) Run(ctx context.Context) {
 func (x Exchange) HandOver(ctx context.Context) (unanswered int) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
-	for home, keys := range x.store.close() {
+	for home, keys := range x.store.closeForHandover() {
 		if !x.Reachable(home) {
 			continue
 		}
 		all.Go(func() {
-			taken, _ := x.askKeys(ctx, home, askTake, keys)
-			x.store.handedOver(keys, taken)
+			taken, _ := x.askAboutKeys(ctx, home, askTakeOver, keys)
+			x.store.markHandedOver(keys, taken)
 			mu.Lock()
 			defer mu.Unlock()
 			unanswered += len(keys) - len(taken)
