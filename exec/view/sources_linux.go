@@ -38,6 +38,9 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 	names := make(map[uint64]string) // by inode of a hard-linked file, the home node's path with its contents
 	for n := range l.present {
 		i := &l.present[n]
+		if i.File == "" { // it is not a regular file, or it has moved along with its directory and has From already
+			continue
+		}
 		if !i.isCopiedUp && !l.deletedHardLinks[fileVersion{i.Size, i.MTime}] || i.linkedInode != 0 && names[i.linkedInode] != "" {
 			continue
 		}

@@ -413,3 +413,17 @@ func TestACancelledCommandHasNoChanges(t *testing.T) {
 		t.Errorf("%v, %v, %v", res.State, res.Err, res.Changes)
 	}
 }
+
+// TestADirectoryWithAHardLinkCanBeMoved moves a file that is not in the upper layer, although it loses one of its names.
+func TestADirectoryWithAHardLinkCanBeMoved(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only a node that runs as root can move directories")
+	}
+	h := newHome(t)
+	h.begin(t, "mkdir d; echo 1 >d/a; ln d/a b")
+	res := h.view(t).Run(t.Context(), newRunner(t), proc.Command{Argv: []string{"mv", "d", "e"}, Dir: project, Env: environ})
+	defer res.Close()
+	if n := len(res.Changes); res.Err != nil || n == 0 || res.Changes[n-1].Path != project+"/e/a" || res.Changes[n-1].From != project+"/d/a" {
+		t.Errorf("error %v, needs %v, changes:\n%s", res.Err, res.Needs, summary(res.Changes))
+	}
+}
