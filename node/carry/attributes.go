@@ -104,7 +104,7 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	case s.Was.Path != "" && s.old.Mode().Perm() != s.Was.Mode.Perm():
 		doubt(replace.ErrChanged)
 	}
-	if replace.Links(s.old) > 1 && s.Link == "" && f.isMachineRoot { // in directory mode, the other names may be outside
+	if replace.Links(s.old) > 1 && s.Link == "" && f.isMachineRoot || f.hasUnsentLinks(d, s.old) {
 		doubt(errLinked)
 	}
 }

@@ -142,7 +142,7 @@ func (f *Folder) checkAttributes(d *delivery, c *fileChange) error {
 
 // checkMoves records a conflict if the command may have renamed a file or directory that has special attributes.
 // Renamed directories, and files that were both renamed and changed, arrive as a deletion and a new entry, which would
-// lose the attributes.
+// lose the attributes, and any hard links that the command has not seen.
 func (f *Folder) checkMoves(d *delivery) {
 	moved := make(map[bool]map[string]bool) // the parents of such new entries, by whether the entries are directories
 	add := func(c *fileChange) {
@@ -169,6 +169,10 @@ func (f *Folder) checkMoves(d *delivery) {
 		info, err := d.tx.Lstat(c.Path)
 		if err != nil {
 			continue
+		}
+		if !d.mayGuess && !d.intoSnapshot && f.hasUnsentLinks(d, info) {
+			d.noteConflict(c.Path, errLinked)
+			return
 		}
 		attributes := d.tx.Attributes(c.Path, info)
 		for dir := range moved[c.Mode.IsDir()] {

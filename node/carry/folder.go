@@ -157,7 +157,16 @@ func (f *Folder) Close() error {
 // Entries lists the files that are sent to peers, with each directory before its contents. It skips entries that cannot
 // be read, and entries other than regular files, directories and symbolic links.
 func (f *Folder) Entries() ([]view.Entry, error) {
-	l := listBuilder{Folder: f, seen: make(map[string]bool), namesByInode: make(map[store.Inode][]string)}
+	l, err := f.walk()
+	if err != nil {
+		return nil, err
+	}
+	return appendHardLinks(l.entries, l.namesByInode), nil
+}
+
+// walk finds all files that are sent to peers.
+func (f *Folder) walk() (*listBuilder, error) {
+	l := &listBuilder{Folder: f, seen: make(map[string]bool), namesByInode: make(map[store.Inode][]string)}
 	starts := []string{""}
 	if f.send != nil {
 		starts = f.send.roots()
@@ -195,7 +204,7 @@ func (f *Folder) Entries() ([]view.Entry, error) {
 	if len(l.entries) > maxEntries {
 		return nil, fmt.Errorf("%s has more than %d files: use --carry in a smaller directory", f.dir, maxEntries)
 	}
-	return appendHardLinks(l.entries, l.namesByInode), nil
+	return l, nil
 }
 
 // maxLookupsPerDir is how many named result files in one directory are looked up one by one. If there are more,

@@ -1,9 +1,11 @@
 package carry
 
 import (
+	"io/fs"
 	"slices"
 
 	"github.com/filchsched/filch/exec/view"
+	"github.com/filchsched/filch/node/carry/internal/replace"
 	"github.com/filchsched/filch/node/store"
 )
 
@@ -54,6 +56,23 @@ func (b *pooledSandbox) plantedEntry(path string) (view.Entry, bool) {
 		return first, true
 	}
 	return e, ok
+}
+
+// hasUnsentLinks reports whether a file has hard links that a command in directory mode cannot have seen, because they
+// are outside the folder or are not sent. The folder is walked at most once for each delivery.
+func (f *Folder) hasUnsentLinks(d *delivery, info fs.FileInfo) bool {
+	inode, several := store.HasNames(info)
+	if !several || f.isMachineRoot || !info.Mode().IsRegular() {
+		return false
+	}
+	if d.sentLinks == nil {
+		l, err := f.walk()
+		if err != nil {
+			return true
+		}
+		d.sentLinks = l.namesByInode
+	}
+	return len(d.sentLinks[inode]) < replace.Links(info)
 }
 
 // isExtraLink reports whether a change is a further hard link to a file that occurs earlier in the results.

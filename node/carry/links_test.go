@@ -208,3 +208,27 @@ func boxesOf(t *testing.T, f *Folder, whole bool) *Sandboxes {
 	t.Cleanup(s.Close)
 	return s
 }
+
+// TestALinkOutsideTheDirectoryIsNotBroken writes to files with a hard link that directory mode does not show.
+func TestALinkOutsideTheDirectoryIsNotBroken(t *testing.T) {
+	inModes(t, map[string]string{"single": "1", "pair": "1", "inside": "1"}, []string{onDemand, inAdvance}, func(h *checking) {
+		outside := h.t.TempDir()
+		h.must(os.Link(h.dir+"/single", outside+"/single"), os.Link(h.dir+"/pair", outside+"/pair"),
+			os.Link(h.dir+"/pair", h.dir+"/pair2"), os.Link(h.dir+"/inside", h.dir+"/inside2"))
+		h.reruns("echo 2 >single", nil, errLinked.Error())
+		h.reruns("echo 2 >>single; mv single moved", nil, errLinked.Error())
+		if h.Plain { // without a mount, an append looks like any other write
+			h.must(os.WriteFile(h.dir+"/single", []byte("12"), 0o644))
+		} else {
+			h.prints("printf 2 >>single", "")
+		}
+		h.pinned = true
+		h.reruns("echo 3 >single", nil, errLinked.Error())
+		h.pinned = false
+		h.reruns("echo 2 >pair", nil, errLinked.Error())
+		h.prints("printf 3 >inside", "")
+		if got := textOf(h.dir, "single") + textOf(outside, "single") + textOf(h.dir, "pair") + textOf(h.dir, "inside2"); got != "121213" {
+			h.t.Errorf("the files contain %q", got)
+		}
+	})
+}

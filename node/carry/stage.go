@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/carry/internal/replace"
+	"github.com/filchsched/filch/node/store"
 )
 
 // A stagedFile is a result file that is stored under a temporary name until all results of its command have arrived.
@@ -51,6 +52,8 @@ type delivery struct {
 	conflict     error // the first reason why the results cannot be committed
 	settled      bool  // the changes can no longer be undone
 	numTempNames int   // how many temporary names have been used
+
+	sentLinks map[store.Inode][]string // the names that peers get of each hard-linked file; see hasUnsentLinks
 
 	files                           []stagedFile
 	deleted, dirs, attributeChanges []fileChange
