@@ -59,23 +59,11 @@ func (a *appendTracker) isAppendOnly(path string) bool {
 // targetPath returns the path of the file that a system call opens or renames, as the command sees it and with symbolic
 // links resolved. It returns "" if the path cannot be determined.
 func (c *pathSyscall) targetPath(n *seccompNotification) string {
-	self := "/proc/" + strconv.Itoa(int(n.thread))
-	path, err := readPath(int(n.thread), n.args[c.pathArg])
-	if err != nil || path == "" {
+	path := absolutePathArg(n, c.dirfdArg, c.pathArg)
+	if path == "" {
 		return ""
 	}
-	if path[0] != '/' {
-		base := self + "/cwd"
-		if c.dirfdArg != noArg && int32(n.args[c.dirfdArg]) != unix.AT_FDCWD {
-			base = self + "/fd/" + strconv.Itoa(int(int32(n.args[c.dirfdArg])))
-		}
-		from, err := os.Readlink(base)
-		if err != nil {
-			return ""
-		}
-		path = from + "/" + path
-	}
-	root, err := unix.Open(self+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
+	root, err := openRootOf(n)
 	if err != nil {
 		return ""
 	}
@@ -92,6 +80,39 @@ func (c *pathSyscall) targetPath(n *seccompNotification) string {
 		return filepath.Join(folder, path[i+1:])
 	}
 	return ""
+}
+
+// absolutePathArg returns the path in the argument pathArg of a waiting thread's system call, or "" if it is empty or
+// cannot be read. A relative path starts at the descriptor in dirfdArg, or at the working directory for noArg.
+func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
+	path, err := readPath(int(n.thread), n.args[pathArg])
+	if err != nil || path == "" {
+		return ""
+	}
+	if path[0] == '/' {
+		return path
+	}
+	var base string
+	if dirfdArg != noArg && int32(n.args[dirfdArg]) != unix.AT_FDCWD {
+		base = descriptorPath(n, dirfdArg)
+	} else {
+		base, _ = os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/cwd")
+	}
+	if base == "" {
+		return ""
+	}
+	return base + "/" + path
+}
+
+// descriptorPath returns the path of the descriptor in an argument of a waiting thread's system call, or "".
+func descriptorPath(n *seccompNotification, arg int) string {
+	path, _ := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/fd/" + strconv.Itoa(int(int32(n.args[arg]))))
+	return path
+}
+
+// openRootOf opens the root directory of a waiting thread. The caller closes the descriptor.
+func openRootOf(n *seccompNotification) (int, error) {
+	return unix.Open("/proc/"+strconv.Itoa(int(n.thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
 }
 
 // resolveInRoot resolves the symbolic links in a path as a process would that has the descriptor root as its root

@@ -75,3 +75,45 @@ func TestCopiesOfSystemFilesAreWritable(t *testing.T) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }
+
+// TestAFailedChangeOfAttributesRunsAtHome covers system calls that fail in a view and so leave no trace in its files.
+// Programs that copy files with their attributes make similar calls, and must not be sent home.
+func TestAFailedChangeOfAttributesRunsAtHome(t *testing.T) {
+	h := newHome(t)
+	h.begin(t, "echo 1 >a; mkdir d; echo 2 >d/b; ln -s a l")
+	r := newRunner(t)
+	python := func(code string) string { return `/usr/bin/python3 -ISc "import os; ` + code + `"; true` }
+	const (
+		owner, user, group = "01000600ffffffff", "0200040005000000", "04000400ffffffff" // entries of an ACL
+		mask, other        = "10000400ffffffff", "20000400ffffffff"
+	)
+	setACL := func(entries string) string {
+		return python("os.setxattr('a', '" + accessACL + "', bytes.fromhex('02000000" + entries + "'))")
+	}
+	guest := h.viewAs(t, &proc.User{Name: "guest", UID: 2345, GID: 2345})
+	for _, c := range []struct {
+		view         *View
+		script, path string
+		want         error
+	}{
+		{guest, "chgrp 100 a; true", "a", ErrAttributes},
+		{guest, "chgrp -h 100 l; true", "l", ErrAttributes},
+		{guest, python("os.fchown(os.open('d/b', 0), -1, 100)"), "d/b", ErrAttributes},
+		{guest, "chown 5 a; true", "a", errOwnerChange},
+		{guest, setACL(owner + user + group + mask + other), "a", ErrAttributes},
+		{guest, python("os.removexattr('a', 'user.k')"), "a", ErrAttributes},
+		{h.view(t), python("os.removexattr('l', 'user.k')"), "a", ErrAttributes},
+		{guest, setACL(owner + group + other), "", nil},
+		{guest, "chgrp 100 missing; chown 1234:1234 a; cp -a d e; cp -a d/. e; cp -p /etc/passwd p; install a i; sed -i s/1/2/ a; tar c d | tar xp -C e", "", nil},
+	} {
+		res := c.view.Run(t.Context(), r, proc.Command{Argv: []string{"sh", "-c", c.script}, Dir: project, Env: environ})
+		var got Need
+		if len(res.Needs) > 0 {
+			got = res.Needs[0]
+		}
+		if got.Why != c.want || strings.TrimPrefix(got.Path, project+"/") != c.path || c.want == nil && res.Err != nil {
+			t.Errorf("%s: needs %v, want %q: %v; %v: %s", c.script, res.Needs, c.path, c.want, res.Err, text(res.Stderr))
+		}
+		res.Close()
+	}
+}

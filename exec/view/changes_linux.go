@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -87,6 +88,22 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 		all = append(all, i.Change)
 	}
 	return slices.Clip(all), nil
+}
+
+// listWrittenTimeout bounds how long listWritten waits for the home node, which the upper layer is compared with.
+const listWrittenTimeout = 2 * time.Second
+
+// listWritten returns the value of Result.Abandoned. Unlike collect, it reads no contents.
+func (l *changeCollector) listWritten(ctx context.Context) (all []Change) {
+	ctx, cancel := context.WithTimeout(ctx, listWrittenTimeout)
+	defer cancel()
+	_ = l.scanDir(ctx, "/", l.upperDir, "/", &tree.Entry{Mode: unix.S_IFDIR}) // an incomplete list is still useful
+	for _, i := range l.present {
+		if i.Op == Created || i.Op == Changed {
+			all = append(all, Change{Entry: i.Entry, Op: i.Op})
+		}
+	}
+	return all
 }
 
 // scanDir scans the directory that the command sees at path. at is its location in the upper layer. shows is the home

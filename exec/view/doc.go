@@ -64,7 +64,8 @@
 //   - Commands see the machine's real process IDs. A PID namespace was rejected because its first process cannot be
 //     killed from within (kill -9 $$), and package proc would see none of the other processes.
 //   - Pipes, sockets and devices are not transferred. Neither are owners, ACLs and extended attributes: a command that
-//     sets them has to run on the home node.
+//     sets them has to run on the home node. The seccomp filter reports the attempts that fail in a view
+//     (attributecalls_linux.go), except for the removal of an ACL.
 //
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package view

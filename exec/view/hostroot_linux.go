@@ -18,7 +18,12 @@ import (
 // and need not exist on this machine; the mount hides any local files below it. If programs need those files, as they
 // do for / or /home, only the working directory and the outermost directories that contain files are mounted. Call At
 // before the first Run.
-func (v *View) At(path string) { v.mountPoint = filepath.Clean(path) }
+func (v *View) At(path string) {
+	v.mountPoint = filepath.Clean(path)
+	if v.mappedIDs != nil {
+		v.mappedIDs.ignoresOverflow = true // this machine's own files have owners that are not mapped
+	}
+}
 
 // fallbackMountPoint is where the home node's files are mounted if their own path cannot be used: either programs need
 // this machine's files in the working directory, as with /tmp, or the mount point cannot be created.
@@ -63,7 +68,7 @@ func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, bef
 	}
 	defer namespaces[len(namespaces)-1].Close()
 	v.prepareCommand(&c, namespaces)
-	c.Watch.Filter = appendFilter()
+	c.Watch.Filter = filterProgram(v.mappedIDs, true, false)
 	a := &appendTracker{upperDir: v.Plain(), initialFiles: before, sizeByPath: make(map[string]int64)}
 	if err := v.execute(ctx, r, c, nil, a, at, &res); err != nil {
 		res.fail(err)

@@ -36,11 +36,11 @@ func Probe(dir string) error {
 		return fmt.Errorf(what, dir, err, errors.ErrUnsupported)
 	}
 	defer namespaces[len(namespaces)-1].Close()
-	s, socket, err := newSeccompServer(nil, "", nil, func(Lock) {})
+	s, socket, err := newSeccompServer(nil, "", nil, func(Lock) {}, func(*seccompNotification) {})
 	if err != nil {
 		return err
 	}
-	err = (&proc.Watch{Filter: renameFilter(), Listener: socket, Namespaces: namespaces}).Try()
+	err = (&proc.Watch{Filter: filterProgram(nil, false, true), Listener: socket, Namespaces: namespaces}).Try()
 	socket.Close()
 	if err = errors.Join(err, s.shutdown(&leftoverReaper{ctx: context.Background()})); err != nil {
 		return fmt.Errorf("%w (%w)", err, errors.ErrUnsupported)

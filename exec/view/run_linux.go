@@ -41,7 +41,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a}
 	var renames func(string)
 	if v.xattrPrefix == userXattrPrefix && m != nil {
-		c.Watch.Filter = renameFilter()
+		c.Watch.Filter = filterProgram(v.mappedIDs, false, true)
 		renames = func(path string) {
 			if v.isUnrenamableDir(ctx, m, a.upperDir, path) {
 				one.abort(path, ErrRename)
@@ -53,6 +53,10 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 		if !locks[l] {
 			locks[l] = true
 			v.checkLock(ctx, m, one, l)
+		}
+	}, func(n *seccompNotification) {
+		if need, ok := attributeNeed(n, v.mappedIDs, at); ok {
+			one.abort(need.Path, need.Why)
 		}
 	})
 	if err != nil {

@@ -3,7 +3,6 @@ package view
 import (
 	"encoding/binary"
 	"runtime"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -40,46 +39,52 @@ func pathSyscallOf(n *seccompNotification) *pathSyscall {
 	return nil
 }
 
-// These functions return the seccomp filters for commands, as BPF programs in the kernel's memory layout. All of them
-// report file locks. A reported system call can fail with EINTR if the command handles signals, so each command gets
-// the filter that reports the fewest calls.
-var (
-	baseFilter   = sync.OnceValue(func() []byte { return filterProgram(false, false) })
-	appendFilter = sync.OnceValue(func() []byte { return filterProgram(true, false) }) // adds opens with O_APPEND
-	renameFilter = sync.OnceValue(func() []byte { return filterProgram(false, true) }) // adds renames
-)
-
-// filterProgram assembles a seccomp filter that reports locks and, if asked, opens with O_APPEND and renames.
-func filterProgram(appends, renames bool) (b []byte) {
-	const (
-		load     = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-		ifEqual  = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
-		ifAny    = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
-		end      = unix.BPF_RET | unix.BPF_K
-		atNumber = 0 // offsets in struct seccomp_data
-		atArch   = 4
-		atArgs   = 16 // each argument has 8 bytes, the low half first
-	)
-	notify := unix.SockFilter{Code: end, K: unix.SECCOMP_RET_USER_NOTIF}
-	program := lockFilter()
+// filterProgram returns a seccomp filter for a command, as a BPF program in the kernel's memory layout. It reports file
+// locks, the calls that attributeFilter selects for ids and, if asked, opens with O_APPEND and renames. A reported
+// system call can fail with EINTR if the command handles signals, so a filter should report as few calls as possible.
+func filterProgram(ids *mappedIDs, appends, renames bool) (b []byte) {
+	program := append(lockFilter(), attributeFilter(ids)...)
 	for _, c := range pathSyscalls {
 		if c.flagsArg == noArg && !renames || c.flagsArg != noArg && !appends {
 			continue
 		}
-		what := []unix.SockFilter{notify}
+		tests := []unix.SockFilter{bpfNotify}
 		if c.flagsArg != noArg {
-			what = []unix.SockFilter{{Code: load, K: atArgs + 8*uint32(c.flagsArg)}, {Code: ifAny, K: unix.O_APPEND, Jf: 1}, notify}
+			tests = []unix.SockFilter{bpfLoadArg(c.flagsArg), {Code: bpfIfAny, K: unix.O_APPEND, Jf: 1}, bpfNotify}
 		}
-		program = append(program,
-			unix.SockFilter{Code: load, K: atNumber},
-			unix.SockFilter{Code: ifEqual, K: uint32(c.number), Jf: uint8(2 + len(what))},
-			unix.SockFilter{Code: load, K: atArch},
-			unix.SockFilter{Code: ifEqual, K: c.arch, Jf: uint8(len(what))})
-		program = append(program, what...)
+		program = append(program, bpfIfSyscall(c.arch, c.number, tests)...)
 	}
-	for _, f := range append(program, unix.SockFilter{Code: end, K: unix.SECCOMP_RET_ALLOW}) {
+	for _, f := range append(program, unix.SockFilter{Code: bpfReturn, K: unix.SECCOMP_RET_ALLOW}) {
 		b = binary.NativeEndian.AppendUint16(b, f.Code)
 		b = binary.NativeEndian.AppendUint32(append(b, f.Jt, f.Jf), f.K)
 	}
 	return b
+}
+
+// These are the BPF operations of the filters.
+const (
+	bpfLoad    = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+	bpfIfEqual = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+	bpfIfAny   = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
+	bpfReturn  = unix.BPF_RET | unix.BPF_K
+)
+
+// bpfNotify is the instruction that reports a system call.
+var bpfNotify = unix.SockFilter{Code: bpfReturn, K: unix.SECCOMP_RET_USER_NOTIF}
+
+// bpfLoadArg returns the instruction that loads the low half of a system call's argument.
+func bpfLoadArg(arg int) unix.SockFilter {
+	const atArgs = 16 // the offset in struct seccomp_data; each argument has 8 bytes, the low half first
+	return unix.SockFilter{Code: bpfLoad, K: atArgs + 8*uint32(arg)}
+}
+
+// bpfIfSyscall returns instructions that run body for one system call, and skip it for all others.
+func bpfIfSyscall(arch uint32, number int32, body []unix.SockFilter) []unix.SockFilter {
+	const atNumber, atArch = 0, 4 // offsets in struct seccomp_data
+	return append([]unix.SockFilter{
+		{Code: bpfLoad, K: atNumber},
+		{Code: bpfIfEqual, K: uint32(number), Jf: uint8(2 + len(body))},
+		{Code: bpfLoad, K: atArch},
+		{Code: bpfIfEqual, K: arch, Jf: uint8(len(body))},
+	}, body...)
 }

@@ -14,22 +14,23 @@ import (
 // A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
 // a socket. A listener hangs up when the last process under its filter has exited.
 type seccompServer struct {
-	mountPoint     string         // where the home node's files are mounted; "" if they are the root
-	appends        *appendTracker // read it after shutdown
-	onRename       func(string)   // called before a file is renamed; nil if the filter does not report renames
-	onLock         func(Lock)     // called before a lock is taken
-	listenerSocket int            // delivers the listener descriptors
-	stopFD         int            // an eventfd that becomes readable when the server has to stop
-	done           chan struct{}  // closed when serve returns
+	mountPoint     string                     // where the home node's files are mounted; "" if they are the root
+	appends        *appendTracker             // read it after shutdown
+	onRename       func(string)               // called before a file is renamed; nil if the filter does not report renames
+	onLock         func(Lock)                 // called before a lock is taken
+	onOther        func(*seccompNotification) // called before any other reported call
+	listenerSocket int                        // delivers the listener descriptors
+	stopFD         int                        // an eventfd that becomes readable when the server has to stop
+	done           chan struct{}              // closed when serve returns
 }
 
 // newSeccompServer starts a server and returns it, with the socket to which the command sends its listeners.
-func newSeccompServer(a *appendTracker, at string, renames func(path string), locks func(Lock)) (*seccompServer, *os.File, error) {
+func newSeccompServer(a *appendTracker, at string, renames func(path string), locks func(Lock), other func(*seccompNotification)) (*seccompServer, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, err
 	}
-	s := &seccompServer{mountPoint: at, appends: a, onRename: renames, onLock: locks, listenerSocket: pair[0], done: make(chan struct{})}
+	s := &seccompServer{mountPoint: at, appends: a, onRename: renames, onLock: locks, onOther: other, listenerSocket: pair[0], done: make(chan struct{})}
 	if s.stopFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		unix.Close(pair[0])
 		unix.Close(pair[1])
@@ -143,8 +144,7 @@ func (s *seccompServer) answerNext(listener int) bool {
 	return true
 }
 
-// handleSyscall reports the lock, rename or append that a thread is about to perform. The thread waits until
-// handleSyscall returns.
+// handleSyscall reports the system call that a thread is about to make. The thread waits until handleSyscall returns.
 func (s *seccompServer) handleSyscall(n *seccompNotification) {
 	if l, ok := lockOf(n, s.mountPoint); ok {
 		s.onLock(l)
@@ -152,6 +152,7 @@ func (s *seccompServer) handleSyscall(n *seccompNotification) {
 	}
 	c := pathSyscallOf(n)
 	if c == nil {
+		s.onOther(n)
 		return
 	}
 	switch path, ok := strings.CutPrefix(c.targetPath(n), s.mountPoint); {

@@ -15,6 +15,9 @@ import (
 // View and creates a new one.
 var ErrGone = holder.ErrGone
 
+// ErrCollect is wrapped by the error of a command that has run, but whose changes could not be determined.
+var ErrCollect = errors.New("cannot collect the command's result files")
+
 // An Entry describes a file, a directory or a symbolic link.
 type Entry struct {
 	Path  string      // absolute, as the command sees it
@@ -118,6 +121,9 @@ type Result struct {
 	Locks   []Lock
 	Aside   error  // why the files could not be mounted at View.At's path, so that only relative paths worked
 	Needs   []Need // if not empty, the command was aborted, has no results and has to run elsewhere
+	// Abandoned lists the paths that a command had created or written when it was aborted. It may be incomplete, and
+	// only Entry and Op are meaningful.
+	Abandoned []Change
 
 	removeFiles     func()
 	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied up

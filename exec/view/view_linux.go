@@ -38,6 +38,7 @@ type View struct {
 	notifyAppend   func(path string) // nil unless the files.Home is a files.Appender
 	locker         Locker            // nil unless the files.Home is a Locker
 	mountPoint     string            // see At
+	mappedIDs      *mappedIDs        // nil if there is no user namespace
 	fileCreator    *proc.User        // owns the files that commands create; nil if commands cannot change owners
 
 	driverMu sync.Mutex
@@ -107,6 +108,7 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	v := &View{dir: dir, xattrPrefix: rootXattrPrefix, running: make(map[uint64]*runningCommand)}
 	if p.Own {
 		v.xattrPrefix = userXattrPrefix
+		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, ignoresOverflow: o.UID != 0} // root owns all files that it sees
 		if int(p.Runs.UID) != os.Geteuid() {
 			v.layerOwner = &p.Runs
 		}
@@ -196,11 +198,14 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	switch ctx, wanted := Collection(ctx, res.State); {
 	case err != nil:
 		res.fail(err)
-	case len(res.Needs) > 0 || !wanted || errors.As(res.Err, new(*proc.StartError)):
+	case len(res.Needs) > 0:
+		l := changeCollector{moment: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix}
+		res.Abandoned = l.listWritten(ctx)
+	case !wanted || errors.As(res.Err, new(*proc.StartError)):
 	default:
 		l := changeCollector{moment: m, upperDir: a.upperDir, xattrPrefix: v.xattrPrefix, appends: a, fileCreator: v.fileCreator, commandFailed: res.State == task.Failed, copiedHardLinks: res.copiedHardLinks}
 		if res.Changes, err = l.collect(ctx, filepath.Join(scratch, "root")); err != nil {
-			res.fail(fmt.Errorf("cannot collect the command's result files: %w", err))
+			res.fail(fmt.Errorf("%w: %w", ErrCollect, err))
 		} else if res.Needs = l.needs; len(l.needs) > 0 {
 			res.Changes = nil
 		} else {
@@ -229,7 +234,7 @@ func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err err
 
 // prepareCommand sets c up to enter the namespaces and to run as the view's user.
 func (v *View) prepareCommand(c *proc.Command, namespaces []*os.File) {
-	c.Watch = &proc.Watch{Filter: baseFilter(), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
+	c.Watch = &proc.Watch{Filter: filterProgram(v.mappedIDs, false, false), MaxFiles: v.holder.MaxFiles, Namespaces: namespaces, Owner: v.layerOwner}
 	c.User = v.user
 	if c.Env != nil && !slices.ContainsFunc(c.Env, func(kv string) bool { return strings.HasPrefix(kv, "PWD=") }) {
 		c.Env = append(slices.Clone(c.Env), "PWD="+c.Dir)

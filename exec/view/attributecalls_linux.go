@@ -1,0 +1,183 @@
+package view
+
+import (
+	"math"
+	"runtime"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file detects system calls that would change a file's owner or attributes on the home node, but fail in a view
+// and so leave no trace in the upper layer. A user namespace refuses IDs that it does not map, in chown(2) and in ACLs.
+// And no attribute of the home node's files can be removed, because a view shows none.
+
+// An attributeSyscall describes a system call of the chown, setxattr or removexattr family.
+type attributeSyscall struct {
+	arch   uint32
+	number int32
+	kind   attributeCallKind
+	target callTarget
+}
+
+type attributeCallKind int
+
+const (
+	chownCall attributeCallKind = iota
+	setxattrCall
+	removexattrCall
+)
+
+// A callTarget says how the first arguments of a system call select a file.
+type callTarget int
+
+const (
+	byPath     callTarget = iota // a path
+	byLinkPath                   // a path, and a symbolic link at its end is not followed
+	byFD                         // a descriptor
+	byDirFD                      // a directory's descriptor and a path, as in fchownat(2)
+)
+
+// attributeSyscalls omits setxattrat(2), removexattrat(2) and the calls with 16-bit IDs.
+var attributeSyscalls = map[string][]attributeSyscall{
+	"amd64": slices.Concat(
+		attributeSyscallsOf(unix.AUDIT_ARCH_X86_64, [4]int32{92, 94, 93, 260}, 188, 197),
+		attributeSyscallsOf(unix.AUDIT_ARCH_I386, [4]int32{212, 198, 207, 298}, 226, 235)),
+	"arm64": attributeSyscallsOf(unix.AUDIT_ARCH_AARCH64, [4]int32{byFD: 55, byDirFD: 54}, 5, 14),
+}[runtime.GOARCH]
+
+// attributeSyscallsOf returns the calls of one architecture. chown has the numbers by callTarget, with 0 for a missing
+// call. The three forms of setxattr and of removexattr have consecutive numbers.
+func attributeSyscallsOf(arch uint32, chown [4]int32, setxattr, removexattr int32) (all []attributeSyscall) {
+	for target, number := range chown {
+		if number != 0 {
+			all = append(all, attributeSyscall{arch, number, chownCall, callTarget(target)})
+		}
+	}
+	for target := range byDirFD {
+		all = append(all,
+			attributeSyscall{arch, setxattr + int32(target), setxattrCall, target},
+			attributeSyscall{arch, removexattr + int32(target), removexattrCall, target})
+	}
+	return all
+}
+
+// firstOperand returns the position of the first argument after those that select the file.
+func (c *attributeSyscall) firstOperand() int {
+	if c.target == byDirFD {
+		return 2
+	}
+	return 1
+}
+
+// mappedIDs are the only user and group IDs that a view's user namespace maps.
+type mappedIDs struct {
+	uid, gid uint32
+	// ignoresOverflow is set if commands see files with the owner overflowID. cp -p tries to give that owner to its
+	// copy, and carries on when that fails, as it does with the true owner on the home node.
+	ignoresOverflow bool
+}
+
+const (
+	unchangedID = math.MaxUint32 // makes chown(2) keep an ID
+	overflowID  = 65534          // the kernel's default substitute for an ID that a user namespace does not map
+
+	// minNamedACLSize is the size in bytes of the shortest ACL that names a user or a group: a header and five entries.
+	// Programs that copy files set shorter ones, which are equivalent to a mode.
+	minNamedACLSize = 4 + 5*8
+)
+
+// harmless returns the IDs that a command may pass to chown(2) and still run in the view, given the mapped one.
+func (m *mappedIDs) harmless(mapped uint32) []uint32 {
+	if m.ignoresOverflow {
+		return []uint32{unchangedID, mapped, overflowID}
+	}
+	return []uint32{unchangedID, mapped}
+}
+
+// attributeFilter returns the part of a seccomp filter that reports attributeSyscalls. Other calls fall through it. ids
+// is nil if there is no user namespace, and then only removexattr is reported.
+func attributeFilter(ids *mappedIDs) (program []unix.SockFilter) {
+	for _, c := range attributeSyscalls {
+		var tests []unix.SockFilter
+		switch {
+		case c.kind == removexattrCall:
+			tests = append(tests, bpfNotify)
+		case ids == nil:
+			continue
+		case c.kind == setxattrCall:
+			const sizeArg = 3
+			tests = append(tests, bpfLoadArg(sizeArg), unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: minNamedACLSize, Jf: 1}, bpfNotify)
+		default:
+			tests = append(notifyUnless(c.firstOperand(), ids.harmless(ids.uid)), notifyUnless(c.firstOperand()+1, ids.harmless(ids.gid))...)
+		}
+		program = append(program, bpfIfSyscall(c.arch, c.number, tests)...)
+	}
+	return program
+}
+
+// notifyUnless returns BPF instructions that report a call unless its argument arg has one of the values.
+func notifyUnless(arg int, values []uint32) []unix.SockFilter {
+	tests := []unix.SockFilter{bpfLoadArg(arg)}
+	for i, value := range values {
+		tests = append(tests, unix.SockFilter{Code: bpfIfEqual, K: value, Jt: uint8(len(values) - i)})
+	}
+	return append(tests, bpfNotify)
+}
+
+// attributeNeed returns why a waiting thread's command has to run on the home node, whose files are mounted at the path
+// at. It returns false if the thread is not about to change the owner or the attributes of one of these files.
+func attributeNeed(n *seccompNotification, ids *mappedIDs, at string) (need Need, ok bool) {
+	i := slices.IndexFunc(attributeSyscalls, func(c attributeSyscall) bool { return c.arch == n.arch && c.number == n.number })
+	if i < 0 {
+		return need, false
+	}
+	c := &attributeSyscalls[i]
+	operand := n.args[c.firstOperand()]
+	need.Why = ErrAttributes
+	if c.kind != chownCall {
+		// Other attributes than ACLs are found in the upper layer once they are set. cp -a, mv and install remove
+		// the ACLs of their copies whether or not there are any, so that is no reason to stop a command.
+		name, err := readPath(int(n.thread), operand)
+		if isACL := name == accessACL || name == defaultACL; err != nil || isACL != (c.kind == setxattrCall) {
+			return need, false
+		}
+	} else if !slices.Contains(ids.harmless(ids.uid), uint32(operand)) {
+		need.Why = errOwnerChange
+	}
+	need.Path, ok = strings.CutPrefix(c.targetPath(n), at)
+	if ok && at != "" && need.Path == "" {
+		need.Path = "/"
+	}
+	return need, ok && strings.HasPrefix(need.Path, "/")
+}
+
+// targetPath returns the path of the file that the call acts on, as the command sees it and with symbolic links
+// resolved. It returns "" if there is no such file.
+func (c *attributeSyscall) targetPath(n *seccompNotification) string {
+	if c.target == byFD {
+		return descriptorPath(n, 0)
+	}
+	dirfdArg, pathArg, flags := noArg, 0, 0
+	if c.target == byDirFD {
+		dirfdArg, pathArg = 0, 1
+	}
+	const flagsArg = 4 // of fchownat
+	if c.target == byLinkPath || c.target == byDirFD && n.args[flagsArg]&unix.AT_SYMLINK_NOFOLLOW != 0 {
+		flags = unix.O_NOFOLLOW
+	}
+	path := absolutePathArg(n, dirfdArg, pathArg)
+	if path == "" {
+		if c.target == byDirFD && n.args[flagsArg]&unix.AT_EMPTY_PATH != 0 {
+			return descriptorPath(n, 0)
+		}
+		return ""
+	}
+	root, err := openRootOf(n)
+	if err != nil {
+		return ""
+	}
+	defer unix.Close(root)
+	return resolveInRoot(root, path, flags)
+}
