@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
 // Apply validates the changes of a command, and commits all or none of them. Each call of results must return a reader
@@ -32,6 +34,9 @@ func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	}
 	rescue := &delivery{suffix: name, mayGuess: true, afterConflict: true, keepExisting: v.conflict != nil}
 	if t, err = v.folder.deliver(v.Changes(), rescue); err != nil || t.Err() != nil {
+		if cause := new(ConflictError); errors.As(conflict, &cause) && cause.Reason != replace.ErrChanged.Error() {
+			t.cause = cause
+		}
 		return t, err
 	}
 	return t, cannotRerun(conflict)

@@ -107,7 +107,7 @@ func (o *machineClient) resultIfInUse(ctx context.Context, r *proc.Result, n *vi
 	reason := reasonLocked
 	if errors.Is(n.Why, errInUse) {
 		reason = reasonBeingWritten
-		ctx, cancel := context.WithTimeout(ctx, homeAwayTimeout)
+		ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 		defer cancel()
 		_, _, _ = o.ask(ctx, machineQuery{Kind: queryInUse, Path: at}) // only the notice to the user depends on this query
 	} else if !errors.Is(n.Why, errLocked) {

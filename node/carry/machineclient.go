@@ -308,6 +308,9 @@ func (o *machineClient) askMayChange(ctx context.Context, changes []view.Change,
 
 // Open implements files.Home.
 func (o *machineClient) Open(ctx context.Context, path string, e *tree.Entry) (files.Contents, error) {
+	if isAttributeTool(path) {
+		return nil, errAttributeTool
+	}
 	f := o.homeEntry(path, e)
 	o.addToTrail(path)
 	o.noteRead(path)

@@ -223,7 +223,7 @@ func (s *Sandboxes) runInView(ctx context.Context, r *proc.Runner, c proc.Comman
 		return s.runInView(ctx, r, c, at)
 	}
 	if len(ran.Needs) > 0 {
-		return s.resultForNeed(soon, sc, &ran.Result, &ran.Needs[0]), nil
+		return s.resultForNeed(ctx, sc, &ran, began), nil
 	}
 	if ran.State == task.Failed && ran.Exit == proc.ExitNotFound && sc.remote.isProgramLocalOnly(ctx, &c, at.Env) {
 		closeOutput(&ran.Result)
@@ -265,7 +265,7 @@ func (s *Sandboxes) collectViewChanges(ctx context.Context, c *machineView, ran 
 	}
 	refused, first, err := c.remote.askMayChange(ctx, ran.Changes, began)
 	if len(refused) > 0 {
-		return withheldResult(&ran.Result, refused, true), nil
+		return refusedResult(ran, refused), nil
 	}
 	ahead := c.remote.client.clockOffset
 	first.backdate(ran, ahead)

@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -225,14 +226,22 @@ func (s *mountedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command
 	s.mu.Unlock()
 	res := s.view.Run(ctx, r, s.withMountPaths(c))
 	if len(res.Needs) > 0 && !needsPlainDir(&res) {
-		end, ok := s.remote.resultIfInUse(ctx, &res.Result, &res.Needs[0], strings.TrimPrefix(res.Needs[0].Path, "/"))
-		if !ok {
-			end = s.remote.resultForNeed(&res.Result, &res.Needs[0])
-		}
-		res.Result, res.Needs = end, nil
+		s.resolveNeed(ctx, &res)
 	}
 	s.remote.appendOnly.Clear() // the next command may read these files
 	return res
+}
+
+// resolveNeed replaces the result of an aborted command with one that restarts it or sends it home. The reason names the
+// file by its path in the folder.
+func (s *mountedSandbox) resolveNeed(ctx context.Context, res *view.Result) {
+	need := res.Needs[0]
+	need.Path = cmp.Or(strings.TrimPrefix(need.Path, "/"), ".")
+	end, ok := s.remote.resultIfInUse(ctx, &res.Result, &need, need.Path)
+	if !ok {
+		end = s.remote.resultForNeed(&res.Result, &need)
+	}
+	res.Result, res.Needs = end, nil
 }
 
 // withMountPaths returns c with its working directory below the mount point, and without the home's PWD.
@@ -255,9 +264,7 @@ func withoutPWD(env []string, more ...string) []string {
 func (s *mountedSandbox) runPlain(ctx context.Context, r *proc.Runner, c proc.Command, was map[string]view.Entry) (view.Result, func(path string) bool) {
 	res, appended := s.view.RunPlain(ctx, r, s.withMountPaths(c), was)
 	if len(res.Needs) > 0 {
-		if end, ok := s.remote.resultIfInUse(ctx, &res.Result, &res.Needs[0], strings.TrimPrefix(res.Needs[0].Path, "/")); ok {
-			res.Result, res.Needs = end, nil
-		}
+		s.resolveNeed(ctx, &res)
 	}
 	return res, appended
 }

@@ -2,14 +2,19 @@ package carry
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"path"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/machine"
 	"github.com/filchsched/filch/steal/core"
 )
@@ -17,23 +22,28 @@ import (
 // This file tells the home why a peer has sent a command back to run there, so that the user can be informed. The peer
 // sends one of two queries:
 //
-//   - In queryNeeds, Path is a withheld path. Knows is empty if the command wanted to read it, and otherwise lists
-//     the paths that the command wanted to change. The reply has the arguments for --show in Paths, or sets Missing
-//     if there is no advice. Earlier releases set neither.
-//   - In queryReturned, Path is the text of any other reason. Earlier releases reject this query.
+//   - In queryNeeds, Knows lists the withheld paths that the command wanted to change. Path is the first of them, or
+//     else a withheld path that the command wanted to read. The reply has the arguments for --show in Paths, or sets
+//     Missing if there is no advice. Earlier releases set neither.
+//   - In queryReturned, Path is the text of any other reason. If the reason is a failure of the peer, Knows has the
+//     peer's name. Earlier releases reject this query.
 const queryReturned = 16
 
 const (
-	// returnTimeout is how long a peer tries to tell the home. The command is sent back in any case.
-	returnTimeout = 5 * time.Second
+	// returnTimeout is how long a peer tries to tell the home. The command is sent back in any case, but without a
+	// notice, so the limit must be generous enough for a busy machine.
+	returnTimeout = homeTimeout
 	// maxNeeds bounds the paths that are reported for one command.
 	maxNeeds = 64
 )
 
-// A Return says why a command was sent back to run at home. One of its fields is set.
+// A Return says why a command was sent back to run at home. Either Needs or Reason is set.
 type Return struct {
 	Needs  []machine.Need // paths that the home withholds from other nodes
 	Reason string         // any other reason; it usually begins with a path and a colon
+	// IsNodeFailure is set if the peer has failed, so that any other node may run the command. Reason then begins with
+	// "node NAME: ".
+	IsNodeFailure bool
 }
 
 // WhenReturned sets a function that is called for each command that a peer sends back. It must be called before Serve.
@@ -57,15 +67,15 @@ func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
 
 // A withheldError means that a command needs to read or change paths that its home withholds from other nodes.
 type withheldError struct {
-	paths       []string
-	wantsChange bool
-	showArgs    []string // the arguments for --show that the home advises
+	read     string   // the path that the command wanted to read, or ""
+	changes  []string // the paths that it wanted to change
+	showArgs []string // the arguments for --show that the home advises
 }
 
 func (e *withheldError) Error() string {
-	why, effect := e.paths[0], adviceReadSuffix
-	if e.wantsChange {
-		why, effect = "the right to change "+why, adviceChangeSuffix
+	why, effect := e.read, adviceReadSuffix
+	if len(e.changes) > 0 {
+		why, effect = cmp.Or(e.read, "the right to change "+e.changes[0]), adviceChangeSuffix
 	}
 	if len(e.showArgs) == 0 {
 		return why
@@ -73,13 +83,14 @@ func (e *withheldError) Error() string {
 	return why + advicePrefix + strings.Join(e.showArgs, " --show ") + effect
 }
 
-// withheldResult returns the result of a command that must run at home because it needs withheld paths.
-func withheldResult(r *proc.Result, paths []string, change bool) proc.Result {
-	e := &withheldError{wantsChange: change}
+// withheldResult returns the result of a command that must run at home because it needs withheld paths: read,
+// which may be "", and the paths in changes.
+func withheldResult(r *proc.Result, read string, changes []string) proc.Result {
+	e := &withheldError{read: read}
 	dirs := make(map[string]bool)
-	for _, at := range paths { // report only one path for each directory
-		if dir := path.Dir(at); !dirs[dir] && len(e.paths) < maxNeeds {
-			e.paths = append(e.paths, at)
+	for _, at := range changes { // report only one path for each directory
+		if dir := path.Dir(at); !dirs[dir] && len(e.changes) < maxNeeds {
+			e.changes = append(e.changes, at)
 			dirs[dir] = true
 		}
 		dirs[at] = true
@@ -87,10 +98,29 @@ func withheldResult(r *proc.Result, paths []string, change bool) proc.Result {
 	return replaceResult(r, &proc.Failure{Op: core.AtHome, Err: e})
 }
 
-// reportReturn tells the home if err sends a command back to it, and adds the home's advice to err.
+// errSetID is the reason for sending a command back that no --show can remove.
+var errSetID = errors.New("the file is setuid or setgid, and commands on other nodes can neither use nor create such files")
+
+func isSetID(mode fs.FileMode) bool {
+	return mode.IsRegular() && mode&(fs.ModeSetuid|fs.ModeSetgid) != 0
+}
+
+// refusedResult returns the result of a command that must run at home because the home refuses some of its changes.
+func refusedResult(ran *view.Result, refused []string) proc.Result {
+	for i := range ran.Changes {
+		if c := &ran.Changes[i]; c.Op != view.Deleted && isSetID(c.Mode) && slices.Contains(refused, c.Path) {
+			return replaceResult(&ran.Result, &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", c.Path, errSetID)})
+		}
+	}
+	return withheldResult(&ran.Result, "", refused)
+}
+
+// reportReturn tells the home if err sends a command back to it, or if this node has lost the work of a command. It adds
+// the home's advice to err.
 func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 	var back *proc.Failure
-	if !errors.As(err, &back) || back.Op != core.AtHome {
+	isNodeFailure := errors.Is(err, view.ErrCollect) || errors.As(err, new(fetchError))
+	if !errors.As(err, &back) || back.Op != core.AtHome && !isNodeFailure {
 		return
 	}
 	reason := back.Err.Error()
@@ -98,11 +128,14 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 		return // the home already knows; see WhenInUse
 	}
 	l := machineQuery{Kind: queryReturned, Path: reason[:min(len(reason), maxPathLen)]}
+	if isNodeFailure {
+		l.Knows = []pathValue{{Path: s.Name}}
+	}
 	var needs *withheldError
 	if errors.As(err, &needs) {
-		l = machineQuery{Kind: queryNeeds, Path: needs.paths[0]}
-		for i := 0; needs.wantsChange && i < len(needs.paths); i++ {
-			l.Knows = append(l.Knows, pathValue{Path: needs.paths[i]})
+		l = machineQuery{Kind: queryNeeds, Path: needs.read}
+		for _, at := range needs.changes {
+			l.Path, l.Knows = cmp.Or(l.Path, at), append(l.Knows, pathValue{Path: at})
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, returnTimeout)
@@ -118,24 +151,14 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 		needs.showArgs = append(needs.showArgs, ShellWord(at))
 	}
 	if needs.showArgs == nil {
-		needs.showArgs = needs.paths[:1]
+		needs.showArgs = []string{l.Path}
 	}
 }
 
 // answerReturn answers a queryNeeds or a queryReturned.
 func (f *Folder) answerReturn(l *machineQuery, w *bufio.Writer) error {
-	var back Return
+	back := returnOf(l)
 	var answer queryReply
-	switch {
-	case l.Kind == queryReturned:
-		back.Reason = l.Path
-	case len(l.Knows) == 0:
-		back.Needs = []machine.Need{{Path: l.Path}}
-	default:
-		for _, k := range l.Knows[:min(len(l.Knows), maxNeeds)] {
-			back.Needs = append(back.Needs, machine.Need{Path: k.Path, Change: true})
-		}
-	}
 	if f.onReturned != nil {
 		f.onReturned(back)
 	}
@@ -144,4 +167,24 @@ func (f *Folder) answerReturn(l *machineQuery, w *bufio.Writer) error {
 		answer.Missing = len(answer.Paths) == 0
 	}
 	return writeQueryReply(w, &answer)
+}
+
+// returnOf returns the Return that a queryNeeds or a queryReturned describes.
+func returnOf(l *machineQuery) (back Return) {
+	switch {
+	case l.Kind == queryReturned && len(l.Knows) > 0:
+		return Return{Reason: "node " + l.Knows[0].Path + ": " + l.Path, IsNodeFailure: true}
+	case l.Kind == queryReturned:
+		return Return{Reason: l.Path}
+	case len(l.Knows) == 0 || l.Knows[0].Path != l.Path:
+		// Look now, because the command may change the mode when it runs at home.
+		if info, err := os.Lstat(l.Path); err == nil && isSetID(info.Mode()) && info.Mode()&0o111 != 0 {
+			return Return{Reason: l.Path + ": " + errSetID.Error()}
+		}
+		back.Needs = []machine.Need{{Path: l.Path}}
+	}
+	for _, k := range l.Knows[:min(len(l.Knows), maxNeeds)] {
+		back.Needs = append(back.Needs, machine.Need{Path: k.Path, Change: true})
+	}
+	return back
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/filchsched/filch/exec/task"
 	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/store"
+	"github.com/filchsched/filch/steal/core"
 )
 
 // Sandboxes is a peer's side of this package: it runs commands with the files of other nodes. Its methods may be called
@@ -141,6 +142,9 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 
 // runInDirMode executes c in a sandbox that has only the files of the home's folder.
 func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
+	if tool := attributeToolOf(&c); tool != "" {
+		return notStartedResult(&proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", tool, errAttributeTool)}), nil
+	}
 	if len(at.Env) > 0 { // in machine mode, all directories share one key, but in directory mode each needs its own
 		sum := sha256.Sum256(append(at.Folder[:], at.Path+"/./"+at.Dir...))
 		copy(at.Folder[:], sum[:])

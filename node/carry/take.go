@@ -25,6 +25,8 @@ type Taken struct {
 	Secret   []string // skipped, because they are Secret or outside the working directory, and not named
 	Refused  []string // paths that peers may not change; if there are any, nothing was applied
 	Conflict []string // files that another process wrote meanwhile; the new versions have other names
+
+	cause *ConflictError // the reason for Conflict if it is not a write by another process; may be nil
 }
 
 // Err returns the error with which the task fails because of refused or conflicting files, or nil if there are none.
@@ -34,6 +36,9 @@ func (t *Taken) Err() error {
 	}
 	if len(t.Conflict) == 0 {
 		return nil
+	}
+	if t.cause != nil {
+		return fmt.Errorf("%v, and the command cannot be restarted on the machine that has the file; its result was saved as %s.filch-*", t.cause, Printable(t.Conflict[0]))
 	}
 	more := ""
 	if n := len(t.Conflict) - 1; n > 0 {

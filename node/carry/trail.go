@@ -310,6 +310,9 @@ func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
 // prefetchFile implements prefetchTarget. It also passes most fetched files to the kernel, so that the command can read
 // them without a call to this process.
 func (o *machineClient) prefetchFile(ctx context.Context, e *view.Entry) {
+	if isAttributeTool(e.Path) { // once the kernel has the contents, Open cannot refuse them
+		return
+	}
 	there := *e
 	there.MTime += o.client.clockOffset
 	o.noteRead(e.Path)

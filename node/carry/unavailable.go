@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,7 +25,7 @@ import (
 // as one that keeps changing.
 const volatileFileTTL = time.Minute
 
-// resultForNeed returns the result for a command in machine mode that could not get the file n. It depends on the
+// resultForNeed returns the result for a command in machine mode that could not get a file. It depends on the
 // cause:
 //
 //   - If the file has changed since the command began, the command restarts on any node. If that happens twice, it
@@ -31,7 +34,8 @@ const volatileFileTTL = time.Minute
 //     are no such files, another node runs it.
 //   - If this node could not fetch the file, another node runs the command.
 //   - If the home withholds the file or does not have it, the command runs at home.
-func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, r *proc.Result, n *view.Need) proc.Result {
+func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, ran *view.Result, began startState) proc.Result {
+	r, n := &ran.Result, &ran.Needs[0]
 	if res, ok := c.remote.resultIfInUse(ctx, r, n, n.Path); ok {
 		return res
 	}
@@ -43,7 +47,14 @@ func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, r *proc.R
 		}
 		return replaceResult(r, &proc.Failure{Op: core.NoRoom, Err: full})
 	case errors.Is(n.Why, files.ErrWithheld), errors.Is(n.Why, files.ErrUnlisted), errors.Is(n.Why, machine.ErrWithheld):
-		return withheldResult(r, []string{n.Path}, false)
+		// The user should not need a second run to learn about the files that the command has already begun to write.
+		var refused []string
+		if len(ran.Abandoned) > 0 {
+			ctx, cancel := context.WithTimeout(ctx, returnTimeout)
+			defer cancel()
+			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began) // only the advice depends on this query
+		}
+		return withheldResult(r, n.Path, refused)
 	}
 	return c.remote.resultForNeed(r, n)
 }
@@ -57,10 +68,40 @@ func (o *machineClient) resultForNeed(r *proc.Result, n *view.Need) proc.Result 
 		return replaceResult(r, &Later{fmt.Errorf("%s changed after the command started, so the command is restarted", n.Path)})
 	case changed:
 		why = &proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: the file keeps changing while other nodes read it", n.Path)}
-	case n.AtHome(), errors.As(n.Why, new(*remoteError)):
+	case n.AtHome(), errors.Is(n.Why, errAttributeTool), errors.As(n.Why, new(*remoteError)):
 		why.Op = core.AtHome
+	default:
+		why.Err = fetchError{why.Err}
 	}
 	return replaceResult(r, why)
+}
+
+// A fetchError means that a command was stopped because this node could not fetch one of its files.
+type fetchError struct{ error }
+
+func (e fetchError) Unwrap() error { return e.error }
+
+// attributeTools are the programs that exist to read and change ACLs and extended attributes. They run at home, because
+// no system call would reveal their wrong results on a peer: setfacl -b, for one, does nothing if it sees no ACL.
+var attributeTools = []string{"setfacl", "getfacl", "chacl", "setfattr", "getfattr"}
+
+var errAttributeTool = errors.New("the program works on ACLs or extended attributes, which a command on another node cannot see")
+
+// isAttributeTool reports whether the file at a path is one of the attributeTools. In machine mode, a peer refuses to
+// open these files, which also stops scripts that start them.
+func isAttributeTool(at string) bool {
+	return slices.Contains(attributeTools, path.Base(at)) && strings.HasSuffix(path.Dir(at), "bin")
+}
+
+// attributeToolOf returns one of the attributeTools that a command line starts, or "". In directory mode, the programs
+// are the peer's own, so only the command line can tell.
+func attributeToolOf(c *proc.Command) string {
+	for _, program := range Programs(c.Argv, c.Shell) {
+		if slices.Contains(attributeTools, program) {
+			return program
+		}
+	}
+	return ""
 }
 
 // hasChanged reports whether err means that a file is no longer the version that the command has seen.

@@ -29,6 +29,7 @@ type returnStats struct {
 	withheldCount int                  // commands that needed paths which are not sent to other nodes
 	neededPaths   map[machine.Need]int // how many of those commands needed each path
 	reasons       []returnReason       // the causes for all other commands, in order of appearance
+	nodeFailures  returnReason         // commands that were restarted because another node failed
 }
 
 // A returnReason counts the commands that were sent back for the same reason, apart from the path that it names.
@@ -40,6 +41,10 @@ type returnReason struct {
 func (r *returnStats) add(back carry.Return) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if back.IsNodeFailure {
+		r.nodeFailures = returnReason{cmp.Or(r.nodeFailures.example, back.Reason), r.nodeFailures.count + 1}
+		return
+	}
 	if len(back.Needs) == 0 {
 		r.addReason(back.Reason)
 		return
@@ -95,6 +100,12 @@ func (r *returnStats) notices(advise func([]machine.Need) []string) (lines []str
 		} else {
 			lines = append(lines, fmt.Sprintf("%d commands ran on this machine, for reasons such as this one: %s", reason.count, reason.example))
 		}
+	}
+	switch failures := r.nodeFailures; {
+	case failures.count == 1:
+		lines = append(lines, "one attempt was discarded because of a failure on "+failures.example)
+	case failures.count > 1:
+		lines = append(lines, fmt.Sprintf("%d attempts were discarded because of failures such as this one on %s", failures.count, failures.example))
 	}
 	return lines
 }

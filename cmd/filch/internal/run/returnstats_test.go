@@ -17,6 +17,7 @@ func TestEveryReturnedCommandIsInANotice(t *testing.T) {
 	for _, reason := range []string{"/p/a: it has hard links", "/p/d: it is a directory", "/p/b: it has hard links"} {
 		r.add(carry.Return{Reason: reason})
 	}
+	r.add(carry.Return{Reason: "node n2: cannot collect", IsNodeFailure: true})
 	got := r.notices(func(needs []machine.Need) []string {
 		if slices.ContainsFunc(needs, func(n machine.Need) bool { return strings.HasPrefix(n.Path, "/my data/") }) {
 			return []string{"/my data"}
@@ -28,6 +29,7 @@ func TestEveryReturnedCommandIsInANotice(t *testing.T) {
 			"commands that need private files such as /keys/id will still run here",
 		"2 commands ran on this machine, for reasons such as this one: /p/a: it has hard links",
 		"one command ran on this machine: /p/d: it is a directory",
+		"one attempt was discarded because of a failure on node n2: cannot collect",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
