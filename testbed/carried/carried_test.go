@@ -11,6 +11,7 @@
 //   - [TestDailyWork]: so do six pipelines of "filch run", in which no file is named.
 //   - [TestChoresBesideOthers]: five scripts beside GNU parallel and xargs, which leave the same.
 //   - [TestCarryIsNamedWhereItHelps]: and without --carry a line says that it would help.
+//   - [TestCommandsThatShareALogSpread]: commands that share a directory and a log run on all nodes.
 //   - [TestSpeed] prints a table of what --carry costs: a build, single commands, many results, large and small files, each beside the same without it. "make carry-speed"
 //     runs it alone. On a machine with other work the ratios mean little, so it only reports goals as met or missed.
 //   - [TestNothingIsLostOrHalf]: nodes are killed, disks are full, and an input changes while commands read it.

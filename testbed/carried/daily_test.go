@@ -5,6 +5,7 @@ package carried
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"slices"
@@ -98,6 +99,47 @@ func TestCarryIsNamedWhereItHelps(t *testing.T) {
 			}
 			t.Logf("%s: %q", flag, errs)
 		}
+	})
+}
+
+// TestCommandsThatShareALogSpread runs 30 commands that write different files in one directory and append to one log.
+// None of them may conflict, and every node must get some.
+func TestCommandsThatShareALogSpread(t *testing.T) {
+	isolated(t, func(t *testing.T, r *rig) {
+		dir := r.folder(t, "spread", map[string]string{"log": ""})
+		var inputs []string
+		for i := range 30 {
+			inputs = append(inputs, fmt.Sprintf("%02d", i))
+		}
+		_, errs, code := r.run(t, dir, append([]string{"run", "--carry", "--joblog", "/run/log", "sleep 1; echo {} >{}.out; echo {} >>log", ":::"}, inputs...)...)
+		if code != 0 || strings.Contains(errs, "this machine") {
+			t.Errorf("exit %d: %s", code, errs)
+		}
+		for _, input := range inputs {
+			if text, err := os.ReadFile(dir + "/" + input + ".out"); string(text) != input+"\n" {
+				t.Errorf("%s.out contains %q: %v", input, text, err)
+			}
+		}
+		log, _ := os.ReadFile(dir + "/log")
+		if lines := slices.Sorted(strings.FieldsSeq(string(log))); !slices.Equal(lines, inputs) {
+			t.Errorf("the log has the lines %q, want each input once", lines)
+		}
+		jobLog, _ := os.ReadFile("/run/log")
+		byNode := make(map[string]int)
+		for _, line := range strings.Split(string(jobLog), "\n")[1:] {
+			if fields := strings.Split(line, "\t"); len(fields) > 1 {
+				byNode[fields[1]]++
+			}
+		}
+		want := 3
+		if r.far == nil {
+			want = 2
+		}
+		// A node starts with one command for each of its workers, and has at most two. It must get more after these.
+		if len(byNode) != want || slices.Min(slices.Collect(maps.Values(byNode))) <= 2 {
+			t.Errorf("want more than two commands on each of %d nodes", want)
+		}
+		t.Logf("commands by node: %v", byNode)
 	})
 }
 
