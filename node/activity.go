@@ -19,8 +19,8 @@ import (
 // This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
 // looked up when a viewer asks.
 
-// maxUnderWay is how many running pieces one answer has.
-const maxUnderWay = 100
+// maxActiveTasks is how many running pieces one answer has.
+const maxActiveTasks = 100
 
 // Activity implements control.Backend.
 func (a api) Activity(ctx context.Context) (control.Activity, error) { return a.activity(ctx, false) }
@@ -33,7 +33,7 @@ func (a api) BriefActivity(ctx context.Context) (control.Activity, error) {
 func (a api) activity(ctx context.Context, brief bool) (control.Activity, error) {
 	n := a.node
 	is := control.Activity{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Jobs: []control.ActiveJob{}, Running: []control.ActiveTask{}}
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return is, err
 	}
 	is.Cores = n.cores()
@@ -50,15 +50,15 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	}
 	var begun []proc.Process // of the commands in is.Running
 	for k := range running {
-		if k == maxUnderWay {
+		if k == maxActiveTasks {
 			is.More = len(running) - k
 			break
 		}
 		r := &running[k]
-		t, first := n.underWay(r, now, silent)
-		t.Job = jobs.of(r.Job)
+		t, first := n.describeRunning(r, now, silent)
+		t.Job = jobs.indexOf(r.Job)
 		hides := jobs.hides(t.Job)
-		holds(use, &t, r.Job.Tenant, !hides)
+		recordDeviceUse(use, &t, r.Job.Tenant, !hides)
 		if hides {
 			t.Task, t.Runs, t.Devices, first = 0, control.Private, nil, proc.Process{}
 		}
@@ -78,7 +78,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	}
 	is.Past.WindowSeconds = history.Window.Seconds()
 	for _, e := range ended {
-		job := jobs.of(e.Job)
+		job := jobs.indexOf(e.Job)
 		if jobs.hides(job) {
 			e.Task, e.Exit = 0, 0
 		}
@@ -92,9 +92,9 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 
 var stateNames = map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}
 
-// underWay describes a piece that runs, but for its job, and returns the first process of its command, if it is known. Its commands run one after the other: those that have ended are
+// describeRunning describes a piece that runs, but for its job, and returns the first process of its command, if it is known. Its commands run one after the other: those that have ended are
 // left out.
-func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
+func (n *Node) describeRunning(r *history.Running, now time.Duration, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
 	t = control.ActiveTask{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), RanSeconds: (now - r.Start).Seconds()}
 	for _, g := range r.Rows {
 		t.Cores = append(t.Cores, [2]int{g.First, g.N})
@@ -144,20 +144,20 @@ func showLine(b *command.Body) string {
 
 // activeJobs lists the jobs of an Activity once each.
 type activeJobs struct {
-	ctx     context.Context // of the request
-	node    *Node
-	is      *control.Activity
-	members []Member
-	index   map[core.JobID]int
-	hidden  []bool // by index: the request gets only names and counts
+	ctx      context.Context // of the request
+	node     *Node
+	activity *control.Activity
+	members  []Member
+	index    map[core.JobID]int
+	hidden   []bool // by index: the request gets only names and counts
 }
 
 func (n *Node) newActiveJobs(ctx context.Context, is *control.Activity) *activeJobs {
-	return &activeJobs{ctx: ctx, node: n, is: is, members: n.Members(), index: make(map[core.JobID]int)}
+	return &activeJobs{ctx: ctx, node: n, activity: is, members: n.Members(), index: make(map[core.JobID]int)}
 }
 
-// of returns the index of a job in the list; -1: the attempt is of several.
-func (a *activeJobs) of(j history.Job) int {
+// indexOf returns the index of a job in the list; -1: the attempt is of several.
+func (a *activeJobs) indexOf(j history.Job) int {
 	if j.ID == (core.JobID{}) {
 		return -1
 	}
@@ -178,16 +178,16 @@ func (a *activeJobs) of(j history.Job) int {
 	}
 	a.hidden = append(a.hidden, hidden)
 	is.Name, is.Runs = task.Clip(is.Name, apiview.MaxLine), task.Clip(is.Runs, apiview.MaxLine)
-	k = len(a.is.Jobs)
-	a.index[j.ID], a.is.Jobs = k, append(a.is.Jobs, is)
+	k = len(a.activity.Jobs)
+	a.index[j.ID], a.activity.Jobs = k, append(a.activity.Jobs, is)
 	return k
 }
 
 // hides reports whether the request gets only the name of the job with that index, and how many of its tasks run.
 func (a *activeJobs) hides(index int) bool { return index >= 0 && a.hidden[index] }
 
-// holds records that a task of Activity.Jobs has devices. seen: the request may know more of the job than its name.
-func holds(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
+// recordDeviceUse records that a task of Activity.Jobs has devices. seen: the request may know more of the job than its name.
+func recordDeviceUse(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
 	for i := range u.Devices {
 		if d := &u.Devices[i]; slices.Contains(t.Devices, d.Name) {
 			if d.Job = t.Job; seen {

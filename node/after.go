@@ -61,22 +61,22 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 	}
 	switch {
 	case f.d == nil:
-		return failed[R](errNoFunction)
+		return failedFuture[R](errNoFunction)
 	case n == nil:
-		return failed[R](errNoNode)
+		return failedFuture[R](errNoNode)
 	case !n.isReady():
-		return failed[R](errNotReady)
+		return failedFuture[R](errNotReady)
 	case a == nil:
-		return failed[R](errNilFuture)
+		return failedFuture[R](errNilFuture)
 	}
-	if opt, err := f.d.options(o); err != nil || opt.durable != "" {
-		return failed[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
+	if opt, err := f.d.options(o); err != nil || opt.durableName != "" {
+		return failedFuture[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &step[A, R]{f: f, node: n, options: o, bringing: make(chan struct{}, 1)}
+	s := &step[A, R]{f: f, node: n, options: o, fetchLock: make(chan struct{}, 1)}
 	own, cancel := context.WithCancelCause(ctx)
 	future := new(Future[R])
-	future.far = &far[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
-	n.work.watch(func() {
+	future.live = &liveState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
+	n.work.goTracked(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { cancel(ErrDraining) })()
 		future.err = s.begin(own, a, future)
 		cancel(nil)
@@ -89,29 +89,29 @@ var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
 // A step is a call of After. Once the call has ended, it is the source of the result.
 type step[A, R any] struct {
-	f        Func[A, R]
-	node     *Node
-	options  []CallOption
-	bringing chan struct{}             // held while the result is fetched or computed again
-	running  atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
+	f         Func[A, R]
+	node      *Node
+	options   []CallOption
+	fetchLock chan struct{}             // held while the result is fetched or computed again
+	running   atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
-	mu      sync.Mutex // guards the fields below; never held during a call or a transfer
-	input   source[A]  // nil once the result is here
-	at      heldRef    // where another node keeps the result; zero if none does
-	digest  retained.Digest
-	used    bool  // a call has been told where the result is
-	changed error // the result was computed again and differed
-	here    bool  // result and err are final
-	result  R
-	err     error
-	stake   stake
+	mu         sync.Mutex  // guards the fields below; never held during a call or a transfer
+	input      source[A]   // nil once the result is here
+	location   retainedRef // where another node keeps the result; zero if none does
+	digest     retained.Digest
+	used       bool  // a call has been told where the result is
+	changedErr error // the result was computed again and differed
+	isLocal    bool  // result and err are final
+	result     R
+	err        error
+	stake      workAtRisk
 }
 
 // begin waits for the input and runs the call for the first time. It returns the call's error.
 func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Future[R]) error {
 	defer runtime.KeepAlive(before) // its result must be kept until the call has ended
-	if err := before.until(ctx); err != nil {
-		s.keepHere(*new(R), err)
+	if err := before.waitDone(ctx); err != nil {
+		s.setResult(*new(R), err)
 		return err
 	}
 	input, start := before.source(), time.Now()
@@ -119,47 +119,47 @@ func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Futur
 		exchangeOf(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
 	})
 	if stays == nil {
-		s.keepHere(v, err)
+		s.setResult(v, err)
 		return err
 	}
-	stake := input.atStake().add(max(stepCost, time.Since(start)), &s.node.held.work)
+	stake := input.atStake().add(max(stepCost, time.Since(start)), &s.node.retained.work)
 	needsCopy := stake.work > copyAfter
 	if needsCopy {
 		stake.work = 0 // later calls need no copy for the work up to here
 	}
 	s.mu.Lock()
-	s.input, s.at, s.digest, s.stake = input, stays.at, stays.digest, stake
+	s.input, s.location, s.digest, s.stake = input, stays.at, stays.digest, stake
 	s.mu.Unlock()
 	if stays.digest == (retained.Digest{}) { // an earlier release may drop the result at any time, and sends no digest
 		_ = s.fetch(ctx)
 	} else if needsCopy {
-		s.node.work.watch(func() { _ = s.fetch(s.node.work.table.Life()) })
+		s.node.work.goTracked(func() { _ = s.fetch(s.node.work.table.Life()) })
 	}
 	return nil
 }
 
-// keepHere records the final value or error, unless there already is one.
-func (s *step[A, R]) keepHere(v R, err error) {
+// setResult records the final value or error, unless there already is one.
+func (s *step[A, R]) setResult(v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keepHereLocked(v, err)
+	s.setResultLocked(v, err)
 }
 
-func (s *step[A, R]) keepHereLocked(v R, err error) {
-	if !s.here {
-		s.here, s.result, s.err, s.input, s.stake = true, v, err, nil, stake{}
+func (s *step[A, R]) setResultLocked(v R, err error) {
+	if !s.isLocal {
+		s.isLocal, s.result, s.err, s.input, s.stake = true, v, err, nil, workAtRisk{}
 	}
 }
 
 // run runs the call, preferably where most of its input is. If claim is not nil, a large result may stay on the node
 // that computes it; run then calls claim, and returns the result's location instead of its value.
-func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retained.Receipt)) (stays *staysThere, v R, err error) {
+func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retained.Receipt)) (stays *remoteResult, v R, err error) {
 	x := exchangeOf(s.node)
-	byValue := false          // the input must be sent with the call
-	var gone map[heldRef]bool // inputs that their nodes no longer have
+	byValue := false              // the input must be sent with the call
+	var gone map[retainedRef]bool // inputs that their nodes no longer have
 	plain := hasFirstRelease(s.node)
 	for {
-		a, holes, err := resolve(ctx, input, func(at heldRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
+		a, holes, err := resolve(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
 		if err != nil {
 			return nil, v, err
 		}
@@ -167,7 +167,7 @@ func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retain
 			claim = nil
 		}
 		v, err = s.call(ctx, input, a, holes, claim)
-		if stays, ok := err.(*staysThere); ok || err == nil {
+		if stays, ok := err.(*remoteResult); ok || err == nil {
 			s.running.Store(nil)
 			return stays, v, nil
 		}
@@ -187,24 +187,24 @@ func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retain
 // call makes one call with the argument a, whose holes the executing node has to fill.
 func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hole, claim func(retained.Receipt)) (R, error) {
 	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
-	var from heldRef
+	var from retainedRef
 	var inputs string
 	switch {
 	case len(holes) == 1 && len(holes[0].path) == 0:
 		from = holes[0].at
 	case len(holes) > 0:
 		local, _ := s.f.d.args.Append(nil, a) // the call itself reports an error
-		from.node, inputs = mostBytes(string(s.node.peer()), int64(len(local)), holes), encodeHoles(holes)
+		from.node, inputs = nodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), encodeHoles(holes)
 	}
 	placed := func(o *callOptions) {
-		o.from, o.step = from, stepOptions{inputs, claim}
+		o.argRef, o.step = from, stepOptions{inputs, claim}
 		if claim != nil {
-			rand.Read(o.keep[:]) // never fails
+			rand.Read(o.resultKey[:]) // never fails
 		}
 		if len(holes) == 0 {
 			return
 		}
-		o.source = func(ctx context.Context) (any, error) {
+		o.fetchArg = func(ctx context.Context) (any, error) {
 			a, err := valueOf(ctx, input)
 			if err != nil && ctx.Err() == nil {
 				lost.Store(&err)
@@ -228,28 +228,28 @@ type stepOptions struct {
 }
 
 // hasFirstRelease reports whether a member refuses calls with what After adds. Later releases that know nothing of
-// After skip most of it. The answer may be up to releaseCheckEvery old, which at worst costs a refused call.
+// After skip most of it. The answer may be up to releaseCheckTTL old, which at worst costs a refused call.
 func hasFirstRelease(n *Node) bool {
 	if n.network == nil {
 		return false
 	}
-	if c := n.held.releases.Load(); c != nil && time.Since(c.at) < releaseCheckEvery {
-		return c.first
+	if c := n.retained.releases.Load(); c != nil && time.Since(c.at) < releaseCheckTTL {
+		return c.hasFirst
 	}
 	first := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
 		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
 	})
-	n.held.releases.Store(&releaseCheck{time.Now(), first})
+	n.retained.releases.Store(&releaseCheck{time.Now(), first})
 	return first
 }
 
 // A releaseCheck caches the result of hasFirstRelease, because listing the members costs more than a short call.
 type releaseCheck struct {
-	at    time.Time
-	first bool
+	at       time.Time
+	hasFirst bool
 }
 
-const releaseCheckEvery = 100 * time.Millisecond
+const releaseCheckTTL = 100 * time.Millisecond
 
 // lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
 func (s *step[A, R]) lastFailure() error {
@@ -263,40 +263,40 @@ func (s *step[A, R]) lastFailure() error {
 func (s *step[A, R]) locate(l *layout, path []int) (v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	byValue := s.here && len(path) > 0 && s.digest == retained.Digest{} // an earlier release serves only whole arguments
+	byValue := s.isLocal && len(path) > 0 && s.digest == retained.Digest{} // an earlier release serves only whole arguments
 	switch {
-	case s.at != heldRef{} && !byValue && l.usable(s.at):
+	case s.location != retainedRef{} && !byValue && l.usable(s.location):
 		s.used = true
-		l.holes = append(l.holes, hole{at: s.at, function: s.f.d.wire, path: slices.Clone(path), size: s.digest.Size, copied: s.here})
-	case s.here:
+		l.holes = append(l.holes, hole{at: s.location, function: s.f.d.wireName, path: slices.Clone(path), size: s.digest.Size, copied: s.isLocal})
+	case s.isLocal:
 		return s.result, s.err
 	default:
-		l.missing = append(l.missing, s.bring)
+		l.missing = append(l.missing, s.fetchOrRecompute)
 	}
 	return v, nil
 }
 
 // atStake implements source.
-func (s *step[A, R]) atStake() stake {
+func (s *step[A, R]) atStake() workAtRisk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.stake
 }
 
-// bring makes the result available on this node. If it cannot be fetched, the call runs again.
-func (s *step[A, R]) bring(ctx context.Context) error {
+// fetchOrRecompute makes the result available on this node. If it cannot be fetched, the call runs again.
+func (s *step[A, R]) fetchOrRecompute(ctx context.Context) error {
 	select {
-	case s.bringing <- struct{}{}:
-		defer func() { <-s.bringing }()
+	case s.fetchLock <- struct{}{}:
+		defer func() { <-s.fetchLock }()
 	case <-ctx.Done():
-		return whyOver(ctx)
+		return contextError(ctx)
 	}
 	err := s.fetch(ctx)
 	if err == nil || errors.Is(err, ErrResult) { // calls on its node can still use a result that cannot be sent
 		return err
 	}
 	s.mu.Lock()
-	input, changed := s.input, s.changed
+	input, changed := s.input, s.changedErr
 	s.mu.Unlock()
 	switch {
 	case input == nil: // a copy has arrived meanwhile
@@ -308,28 +308,28 @@ func (s *step[A, R]) bring(ctx context.Context) error {
 	if err != nil { // not final: another caller may wait longer, or find a node that can run the call
 		return err
 	}
-	return s.recomputed(v)
+	return s.recordRecomputed(v)
 }
 
-// recomputed records the result of a repeated call, unless it contradicts a value that has been used.
-func (s *step[A, R]) recomputed(v R) error {
+// recordRecomputed records the result of a repeated call, unless it contradicts a value that has been used.
+func (s *step[A, R]) recordRecomputed(v R) error {
 	b, err := s.f.d.canonical.Append(nil, v)
 	digest := retained.DigestOf(b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.here && s.used && s.digest != (retained.Digest{}) && (err != nil || digest != s.digest) {
-		s.changed = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.shown(), ErrResultChanged)
-		return s.changed
+	if !s.isLocal && s.used && s.digest != (retained.Digest{}) && (err != nil || digest != s.digest) {
+		s.changedErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.fullName(), ErrResultChanged)
+		return s.changedErr
 	}
-	s.at = heldRef{}
-	s.keepHereLocked(v, nil)
+	s.location = retainedRef{}
+	s.setResultLocked(v, nil)
 	return nil
 }
 
 // fetch copies the result to this node, unless it is here already.
 func (s *step[A, R]) fetch(ctx context.Context) error {
 	s.mu.Lock()
-	at, here := s.at, s.here
+	at, here := s.location, s.isLocal
 	s.mu.Unlock()
 	if here {
 		return nil
@@ -338,30 +338,30 @@ func (s *step[A, R]) fetch(ctx context.Context) error {
 	b, err := exchangeOf(s.node).Fetch(ctx, at.node, at.key, "")
 	if no, ok := err.(*retained.Refusal); ok {
 		why := "the result cannot be sent from the node that computed it: " + no.Reason
-		return withNodeName(s.node, home.Failed(d.wire, core.PeerID(at.node), 0, call.BadResult, why))
+		return withNodeName(s.node, home.Failed(d.wireName, core.PeerID(at.node), 0, call.BadResult, why))
 	}
 	if err != nil {
 		return err
 	}
 	v, err := d.result.Decode(b)
 	if err == nil {
-		s.keepHere(v, nil)
+		s.setResult(v, nil)
 	}
 	return err
 }
 
-// A staysThere is the outcome of a call whose result has stayed on the node that ran it.
-type staysThere struct {
-	at     heldRef
+// A remoteResult is the outcome of a call whose result has stayed on the node that ran it.
+type remoteResult struct {
+	at     retainedRef
 	digest retained.Digest // zero if that node runs an earlier release
 }
 
-func (s *staysThere) Error() string { return "the result is stored on node " + s.at.node }
+func (s *remoteResult) Error() string { return "the result is stored on node " + s.at.node }
 
 // A futureClaim is a retained.Claim that lasts while the Future of a step is reachable.
 type futureClaim[A, R any] struct {
 	future weak.Pointer[Future[R]]
-	key    heldKey
+	key    retainedKey
 }
 
 // Wanted implements retained.Claim.
@@ -370,17 +370,17 @@ func (c futureClaim[A, R]) Wanted() bool { return c.future.Value() != nil }
 // TakeOver implements retained.Claim.
 func (c futureClaim[A, R]) TakeOver(ctx context.Context) bool {
 	f := c.future.Value()
-	if f == nil || f.until(ctx) != nil {
+	if f == nil || f.waitDone(ctx) != nil {
 		return false
 	}
-	s := f.far.source.(*step[A, R])
+	s := f.live.source.(*step[A, R])
 	if s.node.leaving.Load() || s.fetch(ctx) != nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.at.key == c.key {
-		s.at = heldRef{} // later calls must not wait for the node that is leaving
+	if s.location.key == c.key {
+		s.location = retainedRef{} // later calls must not wait for the node that is leaving
 	}
 	return true
 }

@@ -19,7 +19,7 @@ import (
 // futures.
 func All[R any](futures ...*Future[R]) *Future[[]R] {
 	if slices.Contains(futures, nil) {
-		return failed[[]R](errNilFuture)
+		return failedFuture[[]R](errNilFuture)
 	}
 	if len(futures) == 0 {
 		return Ready([]R{})
@@ -47,7 +47,7 @@ type Pair[A, B any] struct {
 // Both is like [All] for two futures of different types. Nest it to combine more than two.
 func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 	if first == nil || second == nil {
-		return failed[Pair[A, B]](errNilFuture)
+		return failedFuture[Pair[A, B]](errNilFuture)
 	}
 	j := newFanIn(2, func() source[Pair[A, B]] { return pairSource[A, B]{first.source(), second.source()} })
 	addInput(j, first)
@@ -58,15 +58,15 @@ func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 // A fanIn is a future that ends when all its inputs have succeeded, or one has failed. It needs no goroutine.
 type fanIn[R any] struct {
 	Future[R]
-	pending atomic.Int64     // inputs that have not succeeded yet
-	over    atomic.Bool      // set by the goroutine that ends the future
-	combine func() source[R] // refers to the input futures, which keeps their results for as long as the fanIn is reachable
+	pending  atomic.Int64     // inputs that have not succeeded yet
+	finished atomic.Bool      // set by the goroutine that ends the future
+	combine  func() source[R] // refers to the input futures, which keeps their results for as long as the fanIn is reachable
 }
 
 func newFanIn[R any](inputs int, combine func() source[R]) *fanIn[R] {
 	j := &fanIn[R]{combine: combine}
 	j.pending.Store(int64(inputs))
-	j.far = &far[R]{cancel: func(cause error) {
+	j.live = &liveState[R]{cancel: func(cause error) {
 		j.fail(func() error { return cmp.Or(cause, context.Canceled) })
 	}}
 	return j
@@ -78,8 +78,8 @@ func addInput[R, T any](j *fanIn[R], f *Future[T]) {
 		switch {
 		case failed:
 			j.fail(func() error { _, err := f.Wait(context.Background()); return err })
-		case j.pending.Add(-1) == 0 && j.over.CompareAndSwap(false, true):
-			j.far.source = j.combine()
+		case j.pending.Add(-1) == 0 && j.finished.CompareAndSwap(false, true):
+			j.live.source = j.combine()
 			j.settle()
 		}
 	})
@@ -87,8 +87,8 @@ func addInput[R, T any](j *fanIn[R], f *Future[T]) {
 
 // fail ends the future with the error that why returns. It does not call why, which may need the lock of an input.
 func (j *fanIn[R]) fail(why func() error) {
-	if j.over.CompareAndSwap(false, true) {
-		j.far.source, j.err = failedSource[R](why), ErrCancelled // j.err only marks the failure
+	if j.finished.CompareAndSwap(false, true) {
+		j.live.source, j.err = failedSource[R](why), ErrCancelled // j.err only marks the failure
 		j.settle()
 	}
 }
@@ -97,7 +97,7 @@ func (j *fanIn[R]) fail(why func() error) {
 type failedSource[R any] func() error
 
 func (s failedSource[R]) locate(*layout, []int) (v R, err error) { return v, s() }
-func (s failedSource[R]) atStake() stake                         { return stake{} }
+func (s failedSource[R]) atStake() workAtRisk                    { return workAtRisk{} }
 
 // A sliceSource is the source of All.
 type sliceSource[R any] []source[R]
@@ -113,7 +113,7 @@ func (s sliceSource[R]) locate(l *layout, path []int) (all []R, err error) {
 	return all, nil
 }
 
-func (s sliceSource[R]) atStake() (sum stake) {
+func (s sliceSource[R]) atStake() (sum workAtRisk) {
 	for _, part := range s {
 		sum = sum.plus(part.atStake())
 	}
@@ -133,4 +133,4 @@ func (s pairSource[A, B]) locate(l *layout, path []int) (p Pair[A, B], err error
 	return p, err
 }
 
-func (s pairSource[A, B]) atStake() stake { return s.first.atStake().plus(s.second.atStake()) }
+func (s pairSource[A, B]) atStake() workAtRisk { return s.first.atStake().plus(s.second.atStake()) }

@@ -24,8 +24,8 @@ import (
 // api is a node as the control API sees it.
 type api struct{ node *Node }
 
-// up returns an error for a node that cannot answer yet.
-func (a api) up() error {
+// checkReady returns an error for a node that cannot answer yet.
+func (a api) checkReady() error {
 	if a.node.isReady() {
 		return nil
 	}
@@ -35,14 +35,14 @@ func (a api) up() error {
 // Node implements control.Backend.
 func (a api) Node(context.Context) (control.Node, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.Node{}, err
 	}
 	v := control.Node{
 		ID: n.self.identity.ID().String(), Name: n.config.Name,
 		Ready: n.isReady(), Joined: n.Joined(), Leaving: n.leaving.Load(),
-		Listen: []string{}, Addrs: []string{}, Labels: orEmpty(n.config.Labels),
-		Workers: n.cores(), MemoryBytes: n.memory, Kinds: orNone(n.kinds()), WebAssembly: true, Has: orNone(texts(n.config.supplies)),
+		Listen: []string{}, Addrs: []string{}, Labels: nonNilMap(n.config.Labels),
+		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.kinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.config.supplies)),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),
 		Started: apiview.ByClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.List(),
 		DrainTimeoutSeconds: n.config.DrainTimeout.Seconds(),
@@ -50,18 +50,18 @@ func (a api) Node(context.Context) (control.Node, error) {
 	if slices.Contains(n.config.Accept, KindExec) {
 		v.RunsAs = n.config.users.String()
 	}
-	if why := n.work.fullJournal(); why != "" {
+	if why := n.work.journalProblem(); why != "" {
 		v.Problems = append(v.Problems, "submitted jobs: no tasks can start: "+why+"; free up space on the disk that holds "+n.self.dir)
 	}
 	if n.work.cordoned.Load() {
 		v.Problems = append(v.Problems, "cordoned: this node starts no new tasks; run \"filch uncordon\" to resume")
 	}
-	if n.work.copies != nil {
-		if p := n.work.copies.Waiting(); p != "" {
+	if n.work.replicas != nil {
+		if p := n.work.replicas.Waiting(); p != "" {
 			v.Problems = append(v.Problems, "job replicas: "+p)
 		}
 	}
-	if p := n.lostJobs(); p != "" {
+	if p := n.lostJobsProblem(); p != "" {
 		v.Problems = append(v.Problems, p)
 	}
 	if p := n.backlogProblem(); p != "" {
@@ -72,7 +72,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 		v.Cluster = n.keyring().Cluster().ID()
 		v.Problems = append(v.Problems, n.reachProblems()...)
 		addrs := n.network.wire.Addrs()
-		v.Addrs = orNone(announced(addrs))
+		v.Addrs = nonNilList(announcedAddrs(addrs))
 		v.Listen = control.HostPorts(v.Addrs)
 	}
 	return v, nil
@@ -83,33 +83,33 @@ func (n *Node) About(ctx context.Context) (control.Node, error) { return api{n}.
 
 // Members implements control.Backend.
 func (a api) Members(ctx context.Context) ([]control.Member, error) {
-	members := a.node.introduced(ctx)
+	members := a.node.namedMembers(ctx)
 	if len(members) > 0 { // the node is ready
 		a.node.work.recorder.AddGauges(members)
 	}
-	return members, a.up()
+	return members, a.checkReady()
 }
 
 // Leave implements control.Backend: it announces the departure first, so that the caller's answer means that the node
 // is out, and then ends the node.
 func (a api) Leave(_ context.Context, within time.Duration) error {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return err
 	}
-	n.sayGoodbye(cmp.Or(within, n.config.DrainTimeout)) // also when the caller is gone: leaving cannot be taken back
-	n.beginEnd()
+	n.shutDownGracefully(cmp.Or(within, n.config.DrainTimeout)) // also when the caller is gone: leaving cannot be taken back
+	n.requestStop()
 	return nil
 }
 
-// invitedMembers is how many members a join string names besides this one. More of them help a node that joins later,
+// maxInvitedMembers is how many members a join string names besides this one. More of them help a node that joins later,
 // when some have left; fewer keep the string short enough to paste.
-const invitedMembers = 2
+const maxInvitedMembers = 2
 
 // JoinString implements control.Backend.
 func (a api) JoinString(context.Context) (control.JoinString, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.JoinString{}, err
 	}
 	if n.network == nil {
@@ -124,13 +124,13 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: n.self.identity.ID(), Addrs: addrs})
 	}
 	for _, m := range n.network.cluster.Members() {
-		if len(inv.Peers) > invitedMembers {
+		if len(inv.Peers) > maxInvitedMembers {
 			break
 		}
 		if m.Self || !m.State.Present() || len(m.Addrs) == 0 {
 			continue
 		}
-		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: m.ID, Addrs: parsed(m.Addrs)})
+		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: m.ID, Addrs: parseMultiaddrs(m.Addrs)})
 	}
 	j := control.JoinString{JoinString: inv.Encode(), Cluster: ring.Cluster().ID()}
 	for _, p := range inv.Peers {
@@ -139,8 +139,8 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 	return j, nil
 }
 
-// parsed returns the multiaddrs among texts.
-func parsed(texts []string) (all []multiaddr.Multiaddr) {
+// parseMultiaddrs returns the multiaddrs among texts.
+func parseMultiaddrs(texts []string) (all []multiaddr.Multiaddr) {
 	for _, t := range texts {
 		if a, err := multiaddr.NewMultiaddr(t); err == nil {
 			all = append(all, a)
@@ -149,14 +149,14 @@ func parsed(texts []string) (all []multiaddr.Multiaddr) {
 	return all
 }
 
-// forgotten is an event's view of a member that is forgotten.
-func forgotten(id peer.ID) *control.Member {
+// forgottenMember is an event's view of a member that is forgotten.
+func forgottenMember(id peer.ID) *control.Member {
 	return &control.Member{ID: id.String(), Addrs: []string{}, Labels: map[string]string{}, Kinds: []string{}}
 }
 
-// serve opens the control API where the configuration asks for it. Requests that arrive before
+// serveControlAPI opens the control API where the configuration asks for it. Requests that arrive before
 // the node is ready wait.
-func (n *Node) serve(dir *datadir.Dir, begin func(string, func(context.Context) error)) error {
+func (n *Node) serveControlAPI(dir *datadir.Dir, begin func(string, func(context.Context) error)) error {
 	server := control.NewServer(api{n}, n.log)
 	if path := n.config.Socket; path != "" {
 		socket, err := control.Listen(path)

@@ -16,25 +16,25 @@ import (
 // An attempt is one run of a typed function, and the context that the function gets. A child that stays on its stack
 // costs no context beside it: Done makes one when it is asked, and Cancel.
 type attempt struct {
-	parent context.Context // what it is cancelled by, and what it has its values from
-	tree   *callTree
-	node   *Node
-	stack  *exec.Ctx      // that it runs on
-	of     *function.Task // of one that the engine runs, as it was at the start; nil for a child that stayed
-	above  *attempt       // its parent, if that runs on this node
-	root   string         // its parent's name, if that runs elsewhere
-	depth  int32          // of tasks above it
-	number uint32         // among the children of above
-	born   uint32         // children so far; only the function's own goroutine counts
-	over   atomic.Bool
-	own    atomic.Pointer[ownContext] // nil until Done or Cancel needs it
-	child  bool                       // Done is own's: ctx does not end with the function
+	parent       context.Context // what it is cancelled by, and what it has its values from
+	tree         *callTree
+	node         *Node
+	stack        *exec.Ctx      // that it runs on
+	engineTask   *function.Task // of one that the engine runs, as it was at the start; nil for a child that stayed
+	caller       *attempt       // its parent, if that runs on this node
+	remoteID     string         // its parent's name, if that runs elsewhere
+	depth        int32          // of tasks above it
+	number       uint32         // among the children of above
+	childCount   uint32         // children so far; only the function's own goroutine counts
+	returned     atomic.Bool
+	ownCtx       atomic.Pointer[ownContext] // nil until Done or Cancel needs it
+	needsOwnDone bool                       // Done is own's: ctx does not end with the function
 
-	self spawned // the child that it is part of; constant
-	next spawned // in its parent's spare
+	self     spawnedChild // the child that it is part of; constant
+	nextFree spawnedChild // in its parent's spare
 	// Only the function's own goroutine uses them.
-	spare spawned // children whose memory is free: a list by next
-	kept  uint32  // children whose memory is in use
+	freeChildren  spawnedChild // children whose memory is free: a list by next
+	childrenInUse uint32       // children whose memory is in use
 }
 
 type ownContext struct {
@@ -45,13 +45,13 @@ type ownContext struct {
 // A callTree is attempts one inside of the other, with nothing between their contexts, so that none has to ask all
 // those above it whether it is cancelled. While none has a context of its own, what holds for the first holds for all.
 type callTree struct {
-	base context.Context // of the first
-	top  *attempt        // the one that the engine runs, to which trees of children lead back
-	owns atomic.Int32    // attempts that have a context of their own
+	base        context.Context // of the first
+	top         *attempt        // the one that the engine runs, to which trees of children lead back
+	ownContexts atomic.Int32    // attempts that have a context of their own
 }
 
 // A running call is one that the engine runs: the first attempt of a tree, in one piece of memory.
-type running struct {
+type rootAttempt struct {
 	attempt
 	first callTree
 	task  function.Task
@@ -59,19 +59,19 @@ type running struct {
 
 // newAttempt is the attempt of a call that the engine runs. id and depth are those of a child of another node's task.
 func newAttempt(ctx context.Context, n *Node, t *function.Task, id string, depth int32) *attempt {
-	r := &running{task: *t}
+	r := &rootAttempt{task: *t}
 	r.first.base, r.first.top = ctx, &r.attempt
-	r.parent, r.tree, r.node, r.stack, r.of, r.root, r.depth = ctx, &r.first, n, t.Stack, &r.task, id, depth
-	r.child = t.Piece.Len() > 1 // ctx goes on with the next call
+	r.parent, r.tree, r.node, r.stack, r.engineTask, r.remoteID, r.depth = ctx, &r.first, n, t.Stack, &r.task, id, depth
+	r.needsOwnDone = t.Piece.Len() > 1 // ctx goes on with the next call
 	return &r.attempt
 }
 
 // nextAttempt is newAttempt for calls of one piece, one after the other. The memory of the call before is used again if nothing
 // can refer to it that is still of use: no child, and no context made from it.
 func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
-	if at, ok := t.Kept.(*attempt); ok && at.parent == ctx && at.born == 0 && at.own.Load() == nil {
-		at.of.Index = t.Index
-		at.over.Store(false)
+	if at, ok := t.Kept.(*attempt); ok && at.parent == ctx && at.childCount == 0 && at.ownCtx.Load() == nil {
+		at.engineTask.Index = t.Index
+		at.returned.Store(false)
 		return at
 	}
 	at := newAttempt(ctx, n, t, "", 0)
@@ -79,13 +79,13 @@ func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
 	return at
 }
 
-// grow puts a child into the tree of the attempt above it, or begins another one where a context lies between.
-func (a *attempt) grow() {
-	if a.parent == context.Context(a.above) {
-		a.tree = a.above.tree
+// joinTree puts a child into the tree of the attempt above it, or begins another one where a context lies between.
+func (a *attempt) joinTree() {
+	if a.parent == context.Context(a.caller) {
+		a.tree = a.caller.tree
 		return
 	}
-	a.tree = &callTree{base: a.parent, top: a.above.tree.top}
+	a.tree = &callTree{base: a.parent, top: a.caller.tree.top}
 }
 
 type attemptKey struct{}
@@ -104,7 +104,7 @@ func (a *attempt) Deadline() (time.Time, bool) { return a.tree.base.Deadline() }
 
 // Done implements context.Context.
 func (a *attempt) Done() <-chan struct{} {
-	if a.child {
+	if a.needsOwnDone {
 		return a.cancellable().Done()
 	}
 	return a.parent.Done()
@@ -112,32 +112,32 @@ func (a *attempt) Done() <-chan struct{} {
 
 // Err implements context.Context.
 func (a *attempt) Err() error {
-	if err := a.told(); err != nil {
+	if err := a.contextErr(); err != nil {
 		return err
 	}
-	if a.left() {
+	if a.isOrphaned() {
 		return context.Canceled
 	}
 	return nil
 }
 
-// told is Err, but for whether functions above it have returned, at a cost that depth does not raise while none has a context.
-func (a *attempt) told() error {
-	switch own := a.own.Load(); {
+// contextErr is Err, but for whether functions above it have returned, at a cost that depth does not raise while none has a context.
+func (a *attempt) contextErr() error {
+	switch own := a.ownCtx.Load(); {
 	case own != nil:
 		return own.Err()
-	case a.tree.owns.Load() == 0:
+	case a.tree.ownContexts.Load() == 0:
 		return a.tree.base.Err()
-	case a.above != nil && a.above.tree == a.tree:
-		return a.above.told()
+	case a.caller != nil && a.caller.tree == a.tree:
+		return a.caller.contextErr()
 	}
 	return a.parent.Err()
 }
 
-// left reports whether a function above it in its tree has returned and not waited. Beyond the tree the base decides.
-func (a *attempt) left() bool {
-	for p := a.above; p != nil && p.tree == a.tree; p = p.above {
-		if p.over.Load() {
+// isOrphaned reports whether a function above it in its tree has returned and not waited. Beyond the tree the base decides.
+func (a *attempt) isOrphaned() bool {
+	for p := a.caller; p != nil && p.tree == a.tree; p = p.caller {
+		if p.returned.Load() {
 			return true
 		}
 	}
@@ -149,7 +149,7 @@ func (a *attempt) Value(key any) any {
 	if _, ok := key.(attemptKey); ok {
 		return a
 	}
-	if own := a.own.Load(); own != nil {
+	if own := a.ownCtx.Load(); own != nil {
 		return own.Value(key)
 	}
 	return a.parent.Value(key)
@@ -160,17 +160,17 @@ func (a *attempt) String() string { return "filch task " + a.id() }
 
 // cancellable is the attempt's own context.
 func (a *attempt) cancellable() *ownContext {
-	if own := a.own.Load(); own != nil {
+	if own := a.ownCtx.Load(); own != nil {
 		return own
 	}
 	own := new(ownContext)
 	own.Context, own.cancel = context.WithCancelCause(a.parent)
-	a.tree.owns.Add(1)
-	if !a.own.CompareAndSwap(nil, own) {
+	a.tree.ownContexts.Add(1)
+	if !a.ownCtx.CompareAndSwap(nil, own) {
 		own.cancel(nil)
-		return a.own.Load()
+		return a.ownCtx.Load()
 	}
-	if a.over.Load() {
+	if a.returned.Load() {
 		own.cancel(errReturned)
 	}
 	return own
@@ -180,8 +180,8 @@ var errReturned = fmt.Errorf("%w: a task's context was used after the task's fun
 
 // end is called when the function has returned.
 func (a *attempt) end() {
-	a.over.Store(true)
-	if own := a.own.Load(); own != nil {
+	a.returned.Store(true)
+	if own := a.ownCtx.Load(); own != nil {
 		own.cancel(errReturned)
 	}
 }
@@ -189,7 +189,7 @@ func (a *attempt) end() {
 // nice is the weight of the call that it is part of, which that of its children is, too. What came from another node gets no
 // more of this one than its own work has, whatever it was worth at home.
 func (a *attempt) nice() int {
-	t := a.tree.top.of
+	t := a.tree.top.engineTask
 	if t.From != "" {
 		return max(0, int(t.Nice))
 	}
@@ -197,20 +197,20 @@ func (a *attempt) nice() int {
 }
 
 // rootJob returns the job that is charged for the call and its descendants.
-func (a *attempt) rootJob() core.JobID { return a.tree.top.of.Root }
+func (a *attempt) rootJob() core.JobID { return a.tree.top.engineTask.Root }
 
-// here reports whether the function's own goroutine asks, so that the stack may be used.
-func (a *attempt) here() bool { return a.stack != nil && a.stack.Current() }
+// onOwnGoroutine reports whether the function's own goroutine asks, so that the stack may be used.
+func (a *attempt) onOwnGoroutine() bool { return a.stack != nil && a.stack.Current() }
 
 // id is a name of the task for people: that of its parent and its number among the children, or home and number.
 func (a *attempt) id() string {
 	switch {
-	case a.above != nil:
-		return a.above.id() + "." + strconv.FormatUint(uint64(a.number), 10)
-	case a.root != "":
-		return a.root
+	case a.caller != nil:
+		return a.caller.id() + "." + strconv.FormatUint(uint64(a.number), 10)
+	case a.remoteID != "":
+		return a.remoteID
 	}
-	return a.of.Piece.Job.String() + "/" + strconv.FormatUint(a.of.Index, 10)
+	return a.engineTask.Piece.Job.String() + "/" + strconv.FormatUint(a.engineTask.Index, 10)
 }
 
 // Here returns the node that runs the function that ctx was given to, or nil outside of one.
@@ -239,7 +239,7 @@ func TaskID(ctx context.Context) string {
 // one was tried.
 func Attempt(ctx context.Context) task.Attempt {
 	if a := attemptOf(ctx); a != nil {
-		return a.tree.top.of.Piece.Attempt
+		return a.tree.top.engineTask.Piece.Attempt
 	}
 	return task.Attempt{}
 }
@@ -248,7 +248,7 @@ func Attempt(ctx context.Context) task.Attempt {
 // them. Children that run on its node may use them, too. It is nil outside of a task, and for a resource without devices.
 func Indices(ctx context.Context, resource string) []int {
 	if a := attemptOf(ctx); a != nil {
-		return a.tree.top.of.Devices.Of(resource)
+		return a.tree.top.engineTask.Devices.Of(resource)
 	}
 	if t := function.TaskOf(ctx); t != nil {
 		return t.Devices.Of(resource)
@@ -263,7 +263,7 @@ func ShouldYield(ctx context.Context) bool {
 	if a == nil {
 		return ctx.Err() != nil
 	}
-	return a.Err() != nil || a.here() && a.stack.ShouldYield()
+	return a.Err() != nil || a.onOwnGoroutine() && a.stack.ShouldYield()
 }
 
 // Hungry reports whether an idle core, here or at a peer, would take the other half if the function split what it has
@@ -271,13 +271,13 @@ func ShouldYield(ctx context.Context) bool {
 // few nanoseconds, and splits only then; so tasks are as large as can be.
 func Hungry(ctx context.Context) bool {
 	a := attemptOf(ctx)
-	return a != nil && a.here() && (a.stack.Hungry() || a.node.exporter.wanted.Load() && a.stack.Queued() == 0)
+	return a != nil && a.onOwnGoroutine() && (a.stack.Hungry() || a.node.exporter.wanted.Load() && a.stack.Queued() == 0)
 }
 
 // Blocking runs fn, which may wait for something outside of the program, and lends the function's core to others
 // for as long. fn must not call functions of nodes with this ctx. Outside of a task it just runs fn.
 func Blocking(ctx context.Context, fn func()) {
-	if a := attemptOf(ctx); a != nil && a.here() {
+	if a := attemptOf(ctx); a != nil && a.onOwnGoroutine() {
 		a.stack.Block(fn)
 		return
 	}

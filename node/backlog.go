@@ -12,8 +12,8 @@ import (
 
 // This file reports that the node takes no work of others, since too many outputs of their tasks wait here (steal/core/cordon.go).
 
-// spareRoom is how many bytes are free where outputs wait that do not fit into memory.
-func spareRoom() int64 {
+// freeTempBytes is how many bytes are free where outputs wait that do not fit into memory.
+func freeTempBytes() int64 {
 	_, free, err := store.DiskOf(os.TempDir())
 	if err != nil {
 		return math.MaxInt64
@@ -21,14 +21,14 @@ func spareRoom() int64 {
 	return free
 }
 
-// tellBacklog logs a change, and has the others hear of it: such a node has no free cores for them.
-func (w *work) tellBacklog(n *Node, on bool) {
+// reportBacklog logs a change, and has the others hear of it: such a node has no free cores for them.
+func (w *work) reportBacklog(n *Node, on bool) {
 	w.load.Stir()
 	if !on {
 		n.log.Info("this node accepts tasks from other nodes again")
 		return
 	}
-	w.watch(func() { // the driver waits for this call
+	w.goTracked(func() { // the driver waits for this call
 		if p := n.backlogProblem(); p != "" {
 			n.log.Warn(p)
 		}

@@ -32,25 +32,25 @@ func (f Func[A, R]) Call(ctx context.Context, n *Node, a A, o ...CallOption) (R,
 // cancelled.
 func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Future[R] {
 	if f.d == nil {
-		return failed[R](errNoFunction)
+		return failedFuture[R](errNoFunction)
 	}
 	above := attemptOf(ctx)
 	if above != nil {
 		if n == nil {
 			n = above.node
 		}
-		if n == above.node && len(o)+len(f.d.with) == 0 && above.here() {
+		if n == above.node && len(o)+len(f.d.defaultOptions) == 0 && above.onOwnGoroutine() {
 			return f.d.spawn(ctx, above, a)
 		}
 	}
 	if n == nil {
-		return failed[R](errNoNode)
+		return failedFuture[R](errNoNode)
 	}
 	opt, err := f.d.options(o)
 	if err != nil {
-		return failed[R](err)
+		return failedFuture[R](err)
 	}
-	if opt.durable != "" {
+	if opt.durableName != "" {
 		return f.d.durableCall(ctx, n, a, &opt)
 	}
 	if opt.offload {
@@ -68,8 +68,8 @@ func (f Func[A, R]) TryGo(ctx context.Context, n *Node, a A, o ...CallOption) (*
 	if attemptOf(ctx) != nil {
 		return f.Go(ctx, n, a, o...), true
 	}
-	future := f.Go(ctx, n, a, append(slices.Clip(o), atOnce)...)
-	if future.has() && future.err == home.ErrFull {
+	future := f.Go(ctx, n, a, append(slices.Clip(o), withoutWaiting)...)
+	if future.isDone() && future.err == home.ErrFull {
 		return nil, false
 	}
 	return future, true
@@ -81,45 +81,45 @@ var errNoFunction = errors.New("the Func is uninitialized: create it with Define
 
 // An outside call is in the table of its node: called from outside of a function, or with options, or taken out of
 // a deque for a peer.
-type outside[A, R any] struct {
+type liveCall[A, R any] struct {
 	Future[R]
-	far         far[R]
-	d           *definition[A, R]
-	by          *codecs[A, R] // that the call travels by
-	node        *Node
-	arg         A
-	encoded     []byte // before the first run, so that what a run changes does not reach the next; nil: when needed
-	deadline    time.Time
-	place       atomic.Pointer[home.Place] // in the table; nil until it is known
-	depth       int32
-	id          string                             // as a child; "": none
-	traceparent string                             // of the caller; "": none
-	ctx         context.Context                    // the caller's
-	stop        func()                             // ctx is not to be watched any more; guarded by far.mu
-	cause       error                              // of Future.Cancel; guarded by far.mu
-	ran         bool                               // a run on this node has left the result; guarded by far.mu
-	wraps       []error                            // known errors in that of the last run on this node; guarded by far.mu
-	files       []*fileRef                         // that came for the result, until it is decoded; guarded by far.mu
-	from        heldRef                            // where the argument lies; zero: in arg
-	source      func(context.Context) (any, error) // brings it here
-	key         heldKey                            // under which the result may stay where it is made; zero: it comes here
-	step        stepOptions                        // of After
-	done        func()                             // called behind the future; nil: nothing
-	leave       func()                             // gives up its place in a bound; nil: it has none
-	settled     func(node string, err error)       // see callOptions.settled; may be nil
+	live         liveState[R]
+	def          *definition[A, R]
+	codecs       *codecs[A, R] // that the call travels by
+	node         *Node
+	arg          A
+	encoded      []byte // before the first run, so that what a run changes does not reach the next; nil: when needed
+	deadline     time.Time
+	place        atomic.Pointer[home.Place] // in the table; nil until it is known
+	depth        int32
+	id           string                             // as a child; "": none
+	traceparent  string                             // of the caller; "": none
+	ctx          context.Context                    // the caller's
+	stopWatching func()                             // ctx is not to be watched any more; guarded by far.mu
+	cause        error                              // of Future.Cancel; guarded by far.mu
+	ranLocally   bool                               // a run on this node has left the result; guarded by far.mu
+	knownErrors  []error                            // known errors in that of the last run on this node; guarded by far.mu
+	files        []*fileRef                         // that came for the result, until it is decoded; guarded by far.mu
+	argRef       retainedRef                        // where the argument lies; zero: in arg
+	fetchArg     func(context.Context) (any, error) // brings it here
+	resultKey    retainedKey                        // under which the result may stay where it is made; zero: it comes here
+	step         stepOptions                        // of After
+	afterSettle  func()                             // called behind the future; nil: nothing
+	releaseSlot  func()                             // gives up its place in a bound; nil: it has none
+	onSettle     func(node string, err error)       // see callOptions.settled; may be nil
 }
 
-func newOutside[A, R any](d *definition[A, R], n *Node, a A) *outside[A, R] {
-	u := &outside[A, R]{d: d, by: &d.codecs, node: n, arg: a}
-	u.Future.far = &u.far
-	u.far.decode = func(b []byte, err error) (v R, _ error) {
+func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
+	u := &liveCall[A, R]{def: d, codecs: &d.codecs, node: n, arg: a}
+	u.Future.live = &u.live
+	u.live.decode = func(b []byte, err error) (v R, _ error) {
 		if err != nil {
-			return v, d.why(err, b)
+			return v, d.withDecodedErrors(err, b)
 		}
-		if r, ok := retained.ParseReceipt(u.key, b); ok {
-			return v, &staysThere{heldRef{u.far.from, r.Key}, r.Digest}
+		if r, ok := retained.ParseReceipt(u.resultKey, b); ok {
+			return v, &remoteResult{retainedRef{u.live.ranOn, r.Key}, r.Digest}
 		}
-		v, err = d.decoded(n, u.by, b)
+		v, err = d.decodeResult(n, u.codecs, b)
 		u.files = nil
 		return v, err
 	}
@@ -128,51 +128,51 @@ func newOutside[A, R any](d *definition[A, R], n *Node, a A) *outside[A, R] {
 
 func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
 	if err := ctx.Err(); err != nil {
-		return failed[R](whyOver(ctx))
+		return failedFuture[R](contextError(ctx))
 	}
-	u := newOutside(d, n, a)
-	u.settled = o.settled
+	u := newLiveCall(d, n, a)
+	u.onSettle = o.onSettle
 	if above != nil {
 		u.depth, u.id = above.depth+1, above.id()
-		if !o.weighted {
+		if !o.hasWeight {
 			o.Nice = above.nice()
 		}
-		if above.here() {
-			above.born++
-			u.id = fmt.Sprint(u.id, ".", above.born)
+		if above.onOwnGoroutine() {
+			above.childCount++
+			u.id = fmt.Sprint(u.id, ".", above.childCount)
 		}
 		if u.depth > MaxNesting {
-			return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
+			return failedFuture[R](home.Failed(d.wireName, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
 		}
 	}
 	if o.timeout > 0 {
-		ctx, u.stop = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
+		ctx, u.stopWatching = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
 	}
 	u.ctx, u.traceparent = ctx, n.traceparent(ctx)
 	u.deadline, _ = ctx.Deadline()
 	calls, by, err := d.callsOf(ctx, n, above, o)
 	if err == nil {
-		if u.by, u.from, u.source, u.step = by, o.from, o.source, o.step; by == &d.codecs {
-			u.key = o.keep
+		if u.codecs, u.argRef, u.fetchArg, u.step = by, o.argRef, o.fetchArg, o.step; by == &d.codecs {
+			u.resultKey = o.resultKey
 		}
 		if u.step.holes != "" {
-			u.from = heldRef{}
+			u.argRef = retainedRef{}
 		}
 		err = u.encodeNow(o)
 	}
 	if err != nil {
-		return u.notBegun(err)
+		return u.failStart(err)
 	}
 	return u.begin(func() (home.Place, error) {
 		if above != nil {
 			return calls.GoInside(u)
 		}
-		return u.within(n.bound(d.wire, o.inFlight), calls, !o.atOnce)
+		return u.enqueue(n.inFlightLimiter(d.wireName, o.inFlight), calls, !o.noWait)
 	})
 }
 
-// within puts a call that was made outside of a function into the table when there is room, also within the caller's own bound; nil: there is none.
-func (u *outside[A, R]) within(bound *home.Flight, calls home.LiveCalls, wait bool) (at home.Place, err error) {
+// enqueue puts a call that was made outside of a function into the table when there is room, also within the caller's own bound; nil: there is none.
+func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait bool) (at home.Place, err error) {
 	put := calls.Go
 	if !wait {
 		put = calls.TryGo
@@ -183,53 +183,53 @@ func (u *outside[A, R]) within(bound *home.Flight, calls home.LiveCalls, wait bo
 	if err := bound.Enter(u.ctx, wait); err != nil {
 		return at, err
 	}
-	u.leave = func() { bound.Leave(1) }
+	u.releaseSlot = func() { bound.Leave(1) }
 	if at, err = put(u.ctx, u); err != nil {
-		u.leave()
+		u.releaseSlot()
 	}
 	return at, err
 }
 
-// bound returns what counts the calls of a function that at most so many are to be under way of; nil: there is no such bound.
-func (n *Node) bound(wire string, most int) *home.Flight {
+// inFlightLimiter returns what counts the calls of a function that at most so many are to be under way of; nil: there is no such bound.
+func (n *Node) inFlightLimiter(wire string, most int) *home.Flight {
 	if most == 0 {
 		return nil
 	}
-	key := boundKey{wire, most}
-	if f, ok := n.plainCalls.Load(key); ok {
+	key := limiterKey{wire, most}
+	if f, ok := n.callCache.Load(key); ok {
 		return f.(*home.Flight)
 	}
-	f, _ := n.plainCalls.LoadOrStore(key, n.work.table.NewFlight(most))
+	f, _ := n.callCache.LoadOrStore(key, n.work.table.NewFlight(most))
 	return f.(*home.Flight)
 }
 
-// A boundKey finds them in Node.plainCalls.
-type boundKey struct {
+// A limiterKey finds them in Node.callCache.
+type limiterKey struct {
 	function string
-	most     int
+	limit    int
 }
 
-// notBegun is the future of a call that has not begun.
-func (u *outside[A, R]) notBegun(err error) *Future[R] {
-	err = u.node.notBegun(u.ctx, err) // before the context ends here
-	if u.stop != nil {
-		u.stop()
+// failStart is the future of a call that has not begun.
+func (u *liveCall[A, R]) failStart(err error) *Future[R] {
+	err = u.node.startError(u.ctx, err) // before the context ends here
+	if u.stopWatching != nil {
+		u.stopWatching()
 	}
-	return failed[R](err)
+	return failedFuture[R](err)
 }
 
 // encodeNow encodes the argument at once if a run could change it for the next, or if the call has to leave: then the caller gets
 // the error at once if it cannot.
-func (u *outside[A, R]) encodeNow(o *callOptions) error {
-	if o.encoded != nil && u.by == &u.d.codecs {
+func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
+	if o.encoded != nil && u.codecs == &u.def.codecs {
 		u.encoded = o.encoded
 		return nil
 	}
 	leaves := len(o.Where.On) > 0 && !slices.Contains(o.Where.On, u.node.ID()) && !slices.Contains(o.Where.On, u.node.config.Name)
-	if o.Retries == 0 && !leaves || u.from.node != "" {
+	if o.Retries == 0 && !leaves || u.argRef.node != "" {
 		return nil
 	}
-	b, err := u.by.args.Append([]byte{}, u.arg)
+	b, err := u.codecs.args.Append([]byte{}, u.arg)
 	n := len(b)
 	if u.encoded = b; leaves && err == nil && n <= home.MaxArgument && n > home.MaxArgument-maxEnvelope {
 		all, _ := u.Encode(nil)
@@ -244,9 +244,9 @@ func (u *outside[A, R]) encodeNow(o *callOptions) error {
 	switch {
 	case err == nil:
 	case leaves:
-		return home.Failed(u.d.wire, "", 0, call.BadArgument, fmt.Sprintf("the argument cannot be encoded: %v", err))
+		return home.Failed(u.def.wireName, "", 0, call.BadArgument, fmt.Sprintf("the argument cannot be encoded: %v", err))
 	case !errors.Is(err, call.ErrStays) && !errors.Is(err, call.ErrTooLarge):
-		return fmt.Errorf("%s: the argument cannot be encoded: %w", u.d.shown(), err)
+		return fmt.Errorf("%s: the argument cannot be encoded: %w", u.def.fullName(), err)
 	}
 	return nil // else it stays here, and is tried again with the same value
 }
@@ -255,51 +255,51 @@ func (u *outside[A, R]) encodeNow(o *callOptions) error {
 const maxEnvelope = 1 << 10
 
 // begin puts the call into the table, and has it cancelled with its context.
-func (u *outside[A, R]) begin(put func() (home.Place, error)) *Future[R] {
-	u.far.cancel = func(cause error) {
-		u.far.mu.Lock()
+func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
+	u.live.cancel = func(cause error) {
+		u.live.mu.Lock()
 		u.cause = cmp.Or(cause, context.Canceled)
-		u.far.mu.Unlock()
+		u.live.mu.Unlock()
 		u.cancelInTable()
 	}
 	at, err := put()
 	if err != nil {
-		return u.notBegun(err)
+		return u.failStart(err)
 	}
 	u.place.CompareAndSwap(nil, &at) // it may have moved already
 	if u.ctx.Done() != nil {
-		u.stopWith(context.AfterFunc(u.ctx, u.cancelInTable))
+		u.addStopFunc(context.AfterFunc(u.ctx, u.cancelInTable))
 	}
 	return &u.Future
 }
 
-func (u *outside[A, R]) cancelInTable() {
+func (u *liveCall[A, R]) cancelInTable() {
 	if at := u.place.Load(); at != nil {
 		at.Cancel()
 	}
 }
 
 // Moved implements home.Live.
-func (u *outside[A, R]) Moved(to home.Place) {
+func (u *liveCall[A, R]) Moved(to home.Place) {
 	u.place.Store(&to)
-	u.far.mu.Lock()
+	u.live.mu.Lock()
 	cancelled := u.cause != nil
-	u.far.mu.Unlock()
+	u.live.mu.Unlock()
 	if cancelled || u.ctx.Err() != nil {
 		to.Cancel()
 	}
 }
 
-// stopWith has the context not watched any more when the call has ended.
-func (u *outside[A, R]) stopWith(watch func() bool) {
-	u.far.mu.Lock()
-	defer u.far.mu.Unlock()
-	if u.has() {
+// addStopFunc has the context not watched any more when the call has ended.
+func (u *liveCall[A, R]) addStopFunc(watch func() bool) {
+	u.live.mu.Lock()
+	defer u.live.mu.Unlock()
+	if u.isDone() {
 		watch()
 		return
 	}
-	timer := u.stop
-	u.stop = func() {
+	timer := u.stopWatching
+	u.stopWatching = func() {
 		watch()
 		if timer != nil {
 			timer()
@@ -310,13 +310,13 @@ func (u *outside[A, R]) stopWith(watch func() bool) {
 // callsOf returns the calls of the function under options, and how their values travel. Calls without options are
 // cached. above is the running call that makes this one, or nil.
 func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
-	plain, descends := o.plain(), above != nil && above.node == n && !o.weighted
+	plain, descends := o.isPlain(), above != nil && above.node == n && !o.hasWeight
 	if plain && descends {
 		c, err := d.descendantCalls(n, above, false)
 		return c, &d.codecs, err
 	}
 	if plain {
-		if c, ok := n.plainCalls.Load(d.wire); ok {
+		if c, ok := n.callCache.Load(d.wireName); ok {
 			return c.(home.LiveCalls), &d.codecs, nil
 		}
 	}
@@ -328,10 +328,10 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt,
 	if descends && t.As == "" && t.Every == 0 && t.Spread == "" && t.Where.MaxRunning == 0 {
 		t.Root = above.rootJob()
 	}
-	t, otherwise := o.advised(n, t)
+	t, otherwise := o.applyDecision(n, t)
 	c, err := n.work.table.LiveCalls(ctx, t, otherwise)
 	if err == nil && plain {
-		n.plainCalls.Store(d.wire, c)
+		n.callCache.Store(d.wireName, c)
 	}
 	return c, by, err
 }
@@ -341,56 +341,56 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt,
 // knows it, with an argument that arrives as it is.
 func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
 	o.Where.On, o.Where.Avoid = withoutDeadNamesakes(n, o.Where.On), withoutDeadNamesakes(n, o.Where.Avoid)
-	t, err := o.terms(n, d.wire)
-	if d.first == nil || !errors.Is(err, ErrNoCapableNode) {
+	t, err := o.terms(n, d.wireName)
+	if d.legacy == nil || !errors.Is(err, ErrNoCapableNode) {
 		return t, &d.codecs, err
 	}
-	first, other := o.terms(n, d.shown())
+	first, other := o.terms(n, d.fullName())
 	switch {
 	case other != nil:
 		return t, &d.codecs, err
-	case d.first.changes != nil:
-		return t, &d.codecs, fmt.Errorf("%w: all nodes that may run %s have an old release of filch, which could alter the function's result in transit (%v): upgrade those nodes", ErrNoCapableNode, d.shown(), d.first.changes)
+	case d.legacy.lossyResult != nil:
+		return t, &d.codecs, fmt.Errorf("%w: all nodes that may run %s have an old release of filch, which could alter the function's result in transit (%v): upgrade those nodes", ErrNoCapableNode, d.fullName(), d.legacy.lossyResult)
 	}
-	return first, &d.first.calling, nil
+	return first, &d.legacy.outgoing, nil
 }
 
-// plain reports whether nothing was asked for of where or how a call runs.
-func (o *callOptions) plain() bool {
-	return len(o.zones) == 0 && o.follow == "" && !o.offload && o.from.node == "" && o.Common.Plain()
+// isPlain reports whether nothing was asked for of where or how a call runs.
+func (o *callOptions) isPlain() bool {
+	return len(o.zones) == 0 && o.target == "" && !o.offload && o.argRef.node == "" && o.Common.Plain()
 }
 
-// decoded returns a result, and has the node keep the Files in it for as long as there are copies of them.
-func (d *definition[A, R]) decoded(n *Node, by *codecs[A, R], b []byte) (R, error) {
+// decodeResult returns a result, and has the node keep the Files in it for as long as there are copies of them.
+func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R, error) {
 	v, err := by.result.Decode(b)
-	for _, r := range refsIn(d.files, v) {
-		n.files.referTo(r)
+	for _, r := range refsIn(d.resultFiles, v) {
+		n.files.addRef(r)
 	}
 	if err != nil {
-		err = home.Failed(d.wire, "", 0, call.BadResult, fmt.Sprintf("the result cannot be decoded: %v", err))
+		err = home.Failed(d.wireName, "", 0, call.BadResult, fmt.Sprintf("the result cannot be decoded: %v", err))
 	}
 	return v, err
 }
 
 // Encode implements home.Live.
-func (u *outside[A, R]) Encode(b []byte) ([]byte, error) {
-	e := envelope{depth: u.depth, parent: u.id, traceparent: u.traceparent, keep: u.key, claims: true, from: u.from, holes: u.step.holes}
+func (u *liveCall[A, R]) Encode(b []byte) ([]byte, error) {
+	e := envelope{depth: u.depth, parent: u.id, traceparent: u.traceparent, resultKey: u.resultKey, claims: true, argRef: u.argRef, holes: u.step.holes}
 	if !u.deadline.IsZero() {
-		e.left = max(1, time.Until(u.deadline))
+		e.timeLeft = max(1, time.Until(u.deadline))
 	}
 	b = e.append(b)
-	if u.encoded != nil || u.from.node != "" {
+	if u.encoded != nil || u.argRef.node != "" {
 		return append(b, u.encoded...), nil
 	}
-	return u.by.args.Append(b, u.arg)
+	return u.codecs.args.Append(b, u.arg)
 }
 
 // Run implements function.Local.
-func (u *outside[A, R]) Run(ctx context.Context, t *function.Task) error {
+func (u *liveCall[A, R]) Run(ctx context.Context, t *function.Task) error {
 	a := u.arg
 	if u.encoded != nil {
 		var err error
-		if a, err = u.by.args.Decode(u.encoded); err != nil {
+		if a, err = u.codecs.args.Decode(u.encoded); err != nil {
 			return call.Errorf(call.BadArgument, "%w", err)
 		}
 	}
@@ -401,95 +401,95 @@ func (u *outside[A, R]) Run(ctx context.Context, t *function.Task) error {
 	}
 	at := newAttempt(ctx, u.node, t, u.id, u.depth)
 	defer at.end()
-	if u.source != nil {
+	if u.fetchArg != nil {
 		var v any
 		var err error
-		if Blocking(at, func() { v, err = u.source(ctx) }); err != nil {
+		if Blocking(at, func() { v, err = u.fetchArg(ctx) }); err != nil {
 			return err
 		}
 		a, _ = v.(A)
 	}
-	v, err := u.d.call(at, u.traceparent, a)
+	v, err := u.def.call(at, u.traceparent, a)
 	if err == nil {
-		u.far.mu.Lock()
-		if !u.has() && !u.ran {
-			u.value, u.ran = v, true
+		u.live.mu.Lock()
+		if !u.isDone() && !u.ranLocally {
+			u.value, u.ranLocally = v, true
 		}
-		u.far.mu.Unlock()
+		u.live.mu.Unlock()
 		return nil
 	}
-	wraps := u.d.knownIn(err)
-	u.far.mu.Lock()
-	u.wraps = wraps
-	u.far.mu.Unlock()
-	return classified(ctx, err)
+	wraps := u.def.knownErrorsIn(err)
+	u.live.mu.Lock()
+	u.knownErrors = wraps
+	u.live.mu.Unlock()
+	return classifyError(ctx, err)
 }
 
 // Retried implements home.RetryWatcher.
-func (u *outside[A, R]) Retried(_ uint64, r home.Reply) {
-	u.far.mu.Lock()
-	defer u.far.mu.Unlock()
-	if r.Node == u.node.peer() {
-		r.Err = home.Wrapping(r.Err, u.wraps)
+func (u *liveCall[A, R]) Retried(_ uint64, r home.Reply) {
+	u.live.mu.Lock()
+	defer u.live.mu.Unlock()
+	if r.Node == u.node.peerID() {
+		r.Err = home.Wrapping(r.Err, u.knownErrors)
 	}
-	u.far.lastFailure = func() error { return u.d.why(r.Err, r.Value) }
+	u.live.lastFailure = func() error { return u.def.withDecodedErrors(r.Err, r.Value) }
 }
 
 // keep implements fileKeeper.
-func (u *outside[A, R]) keep(files []*fileRef) {
-	u.far.mu.Lock()
-	defer u.far.mu.Unlock()
+func (u *liveCall[A, R]) keep(files []*fileRef) {
+	u.live.mu.Lock()
+	defer u.live.mu.Unlock()
 	u.files = append(u.files, files...)
 }
 
 // Settle implements home.Live.
-func (u *outside[A, R]) Settle(r home.Reply) {
+func (u *liveCall[A, R]) Settle(r home.Reply) {
 	f := &u.Future
-	if receipt, ok := retained.ParseReceipt(u.key, r.Value); ok && r.Err == nil {
+	if receipt, ok := retained.ParseReceipt(u.resultKey, r.Value); ok && r.Err == nil {
 		u.step.claim(receipt) // before the keeper learns that the outcome is recorded, and may ask about it
 	}
-	u.far.mu.Lock()
+	u.live.mu.Lock()
 	switch {
 	case r.Err != nil:
-		f.value, f.err = *new(R), u.node.draining(u.why(r.Err))
-		if u.far.raw = r.Value; r.Node == u.node.peer() {
-			f.err = home.Wrapping(f.err, u.wraps)
+		f.value, f.err = *new(R), u.node.translateEnded(u.explainError(r.Err))
+		if u.live.raw = r.Value; r.Node == u.node.peerID() {
+			f.err = home.Wrapping(f.err, u.knownErrors)
 		}
-	case !u.ran:
-		if u.far.raw = r.Value; u.far.raw == nil {
-			u.far.raw = []byte{}
+	case !u.ranLocally:
+		if u.live.raw = r.Value; u.live.raw == nil {
+			u.live.raw = []byte{}
 		}
 	}
-	u.far.from = string(r.Node)
-	stop := u.stop
-	if u.leave != nil {
-		u.leave() // before Wait returns: then there is room for another call
+	u.live.ranOn = string(r.Node)
+	stop := u.stopWatching
+	if u.releaseSlot != nil {
+		u.releaseSlot() // before Wait returns: then there is room for another call
 	}
-	if u.settled != nil {
-		u.settled(u.far.from, f.err)
+	if u.onSettle != nil {
+		u.onSettle(u.live.ranOn, f.err)
 	}
 	f.settle()
-	u.far.mu.Unlock()
+	u.live.mu.Unlock()
 	if stop != nil {
 		stop()
 	}
-	if u.done != nil {
-		u.done()
+	if u.afterSettle != nil {
+		u.afterSettle()
 	}
 }
 
-// why is what has cancelled the call, in place of that it was. far.mu is held.
-func (u *outside[A, R]) why(err error) error {
+// explainError is what has cancelled the call, in place of that it was. far.mu is held.
+func (u *liveCall[A, R]) explainError(err error) error {
 	switch {
 	case !errors.Is(err, ErrCancelled):
-		return late(err, u.deadline)
+		return markTimedOut(err, u.deadline)
 	case u.cause != nil:
 		return u.cause
 	case u.ctx.Err() != nil:
-		return whyOver(u.ctx)
+		return contextError(u.ctx)
 	}
 	return err
 }
 
-// peer is this node's name among nodes.
-func (n *Node) peer() core.PeerID { return core.PeerID(n.self.identity.ID().String()) }
+// peerID is this node's name among nodes.
+func (n *Node) peerID() core.PeerID { return core.PeerID(n.self.identity.ID().String()) }

@@ -15,30 +15,30 @@ type CallOption func(*callOptions)
 
 type callOptions struct {
 	Common
-	timeout   time.Duration
-	inFlight  int
-	zones     []string
-	energy    float64
-	asTheyEnd bool
-	weighted  bool   // by Weight
-	follow    string // peer ID of the node that a decision chose, which is advice; "": none
-	durable   string
-	atOnce    bool // or not at all: TryGo
+	timeout     time.Duration
+	inFlight    int
+	zones       []string
+	energy      float64
+	asTheyEnd   bool
+	hasWeight   bool   // by Weight
+	target      string // peer ID of the node that a decision chose, which is advice; "": none
+	durableName string
+	noWait      bool // or not at all: TryGo
 
 	decision    *Decision // that follow comes from
 	offload     bool
 	onPlacement func(Placement)
 	encoded     []byte                       // the argument, if Offload has encoded it already
-	settled     func(node string, err error) // called just before a call that has begun ends; must not block
+	onSettle    func(node string, err error) // called just before a call that has begun ends; must not block
 
 	// Of After: where the argument lies, and what brings it here; and the key under which a large result may stay where it is made.
-	from   heldRef
-	source func(context.Context) (any, error)
-	keep   heldKey
-	step   stepOptions
+	argRef    retainedRef
+	fetchArg  func(context.Context) (any, error)
+	resultKey retainedKey
+	step      stepOptions
 
-	rest    time.Duration
-	longest time.Duration // rest
+	firstBackoff time.Duration
+	maxBackoff   time.Duration // rest
 }
 
 // Timeout bounds how long a call may take from now on, queueing included. The deadline travels with the call, and ends its
@@ -53,7 +53,7 @@ func Retries(n int) CallOption { return func(o *callOptions) { o.Retries = n } }
 // longer than about longest. Without Retries it has no effect. Each pause is up to a quarter shorter or longer, so that calls that failed together do not come back together. It holds no core, but counts as
 // under way: a Map of many calls that pause should have AsTheyEnd and a larger MaxInFlight.
 func Backoff(first, longest time.Duration) CallOption {
-	return func(o *callOptions) { o.rest, o.longest = first, longest }
+	return func(o *callOptions) { o.firstBackoff, o.maxBackoff = first, longest }
 }
 
 // Require names labels that a node must have to run the call, "key=value" each.
@@ -76,7 +76,7 @@ func Local() CallOption { return func(o *callOptions) { o.Where.Local = true } }
 
 // Weight is the nice value of the call among others of its node, from -20 to 19: each step is worth a factor of 1.25. Children
 // have that of their parent unless they are given another.
-func Weight(nice int) CallOption { return func(o *callOptions) { o.Nice, o.weighted = nice, true } }
+func Weight(nice int) CallOption { return func(o *callOptions) { o.Nice, o.hasWeight = nice, true } }
 
 // Cores is how many cores the function holds while it runs; 0 is one.
 func Cores(n int) CallOption { return func(o *callOptions) { o.Cores = n } }
@@ -107,11 +107,11 @@ func As(tenant string) CallOption { return func(o *callOptions) { o.Common.As = 
 // MapSlice so many run at once. For Call, Go and TryGo they are all that are made by way of the node, from outside of functions, of the same function and with the same bound.
 func MaxInFlight(n int) CallOption { return func(o *callOptions) { o.inFlight = n } }
 
-// atOnce is for TryGo.
-func atOnce(o *callOptions) { o.atOnce = true }
+// withoutWaiting is for TryGo.
+func withoutWaiting(o *callOptions) { o.noWait = true }
 
-// unbounded is for the calls of a Map, which counts them itself.
-func unbounded(o *callOptions) { o.inFlight = 0 }
+// withoutInFlightLimit is for the calls of a Map, which counts them itself.
+func withoutInFlightLimit(o *callOptions) { o.inFlight = 0 }
 
 // AsTheyEnd has Map yield outcomes as calls end, instead of in the order of the inputs.
 func AsTheyEnd() CallOption { return func(o *callOptions) { o.asTheyEnd = true } }
@@ -121,7 +121,7 @@ const (
 	maxInFlight     = 1 << 16
 )
 
-func options(list []CallOption) (o callOptions, err error) {
+func applyOptions(list []CallOption) (o callOptions, err error) {
 	for _, set := range list {
 		if set != nil {
 			set(&o)
@@ -130,22 +130,22 @@ func options(list []CallOption) (o callOptions, err error) {
 	switch {
 	case o.inFlight < 0 || o.inFlight > maxInFlight:
 		return o, fmt.Errorf("max in flight: %d is not between 1 and %d", o.inFlight, maxInFlight)
-	case o.rest < 0 || o.longest < o.rest:
-		return o, fmt.Errorf("the retry backoff from %v to %v is invalid: the first delay must be between 0 and the longest delay", o.rest, o.longest)
+	case o.firstBackoff < 0 || o.maxBackoff < o.firstBackoff:
+		return o, fmt.Errorf("the retry backoff from %v to %v is invalid: the first delay must be between 0 and the longest delay", o.firstBackoff, o.maxBackoff)
 	}
 	return o, o.checkOffload()
 }
 
 // options are those of a call, behind those of the function.
 func (d *definition[A, R]) options(list []CallOption) (callOptions, error) {
-	if len(d.with) > 0 {
-		list = slices.Concat(d.with, list)
+	if len(d.defaultOptions) > 0 {
+		list = slices.Concat(d.defaultOptions, list)
 	}
-	return options(list)
+	return applyOptions(list)
 }
 
-// bounded reports whether not every member may run a job's tasks.
-func bounded(w *core.Where) bool { return len(w.Require)+len(w.On)+len(w.Avoid) > 0 || w.Local }
+// restrictsNodes reports whether not every member may run a job's tasks.
+func restrictsNodes(w *core.Where) bool { return len(w.Require)+len(w.On)+len(w.Avoid) > 0 || w.Local }
 
 // terms are what a call of a function is leased by.
 func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
@@ -153,15 +153,15 @@ func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
 	if err != nil {
 		return t, err
 	}
-	t.Name, t.Rest, t.LongestRest, t.Near = wire, o.rest, o.longest, core.PeerID(o.from.node)
-	if err := n.zoned(&t, o.zones); err != nil {
+	t.Name, t.Rest, t.LongestRest, t.Near = wire, o.firstBackoff, o.maxBackoff, core.PeerID(o.argRef.node)
+	if err := n.restrictToZones(&t, o.zones); err != nil {
 		return t, err
 	}
-	if err := n.startsAt(wire, &t); err != nil {
+	if err := n.checkCallTerms(wire, &t); err != nil {
 		return t, err
 	}
-	if !bounded(&t.Where) && t.Needs.Equal(&task.Resources{}) {
+	if !restrictsNodes(&t.Where) && t.Needs.Equal(&task.Resources{}) {
 		return t, nil // this node runs it
 	}
-	return t, n.capable(&t)
+	return t, n.checkCapable(&t)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// acceptPatience is how long a cancel waits to be accepted by a node that is busy.
-const acceptPatience = 5 * time.Second
+// cancelAcceptTimeout is how long a cancel waits to be accepted by a node that is busy.
+const cancelAcceptTimeout = 5 * time.Second
 
 // withTimeToAccept returns a context in which a cancel can be accepted even if ctx has ended, because that takes a step
 // of the scheduler.
@@ -17,12 +17,12 @@ func withTimeToAccept(ctx context.Context) (context.Context, context.CancelFunc)
 	if ctx.Err() == nil {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(context.WithoutCancel(ctx), acceptPatience)
+	return context.WithTimeout(context.WithoutCancel(ctx), cancelAcceptTimeout)
 }
 
 // Cancel implements control.Backend.
 func (a api) Cancel(ctx context.Context, name string) (control.Cancelled, error) {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return control.Cancelled{}, err
 	}
@@ -41,14 +41,14 @@ func (a api) CancelJobs(ctx context.Context, names []string) (map[string]control
 	var jobs []*Job
 	var found []string
 	for _, name := range names {
-		if j, err := a.find(name); err == nil {
+		if j, err := a.findJob(name); err == nil {
 			a.node.work.files.BeginCancel(j)
 			jobs, found = append(jobs, j), append(found, name)
 		}
 	}
 	answers := make(map[string]control.Cancelled, len(jobs))
 	if len(jobs) == 0 {
-		return answers, a.up()
+		return answers, a.checkReady()
 	}
 	ctx, cancel := withTimeToAccept(ctx)
 	defer cancel()

@@ -15,9 +15,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// capable returns why no known member could run a call, or nil. A member that has not announced its functions yet may
+// checkCapable returns why no known member could run a call, or nil. A member that has not announced its functions yet may
 // be able.
-func (n *Node) capable(t *core.Terms) error {
+func (n *Node) checkCapable(t *core.Terms) error {
 	if !n.Joined() {
 		return nil // an able member may still appear
 	}
@@ -47,7 +47,7 @@ func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) 
 	if n.network == nil {
 		return func(m *control.Member) (bool, bool) { return m.Self, true }
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), gatherPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), gatherTimeout)
 	defer cancel()
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		for p, functions := range c.Known() {
@@ -56,7 +56,7 @@ func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) 
 	}); err != nil {
 		return func(*control.Member) (bool, bool) { return false, false }
 	}
-	digest, first, same := n.functionDigest(), n.firstFormDigest(), make(map[string]bool)
+	digest, first, same := n.functionDigest(), n.legacyFormDigest(), make(map[string]bool)
 	for _, m := range n.network.cluster.Members() {
 		if m.Record == nil {
 			continue
@@ -87,16 +87,16 @@ func (n *Node) failStranded(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-again.C:
-		case <-n.work.changed:
+		case <-n.work.membersChanged:
 		}
-		n.work.table.FailStranded(time.Now(), func(t core.Terms) error { return n.capable(&t) })
+		n.work.table.FailStranded(time.Now(), func(t core.Terms) error { return n.checkCapable(&t) })
 	}
 }
 
 // memberChanged has failStranded look at once.
 func (w *work) memberChanged() {
 	select {
-	case w.changed <- struct{}{}:
+	case w.membersChanged <- struct{}{}:
 	default:
 	}
 }
@@ -111,12 +111,12 @@ func (n *Node) mayRunHere(t *core.Terms) bool {
 	return false
 }
 
-// keepsHere logs, once for each function, that calls do not leave this node.
-func (n *Node) keepsHere(function string, why error) {
-	if _, told := n.plainCalls.LoadOrStore(keptKey(function), true); !told {
+// warnLocalOnly logs, once for each function, that calls do not leave this node.
+func (n *Node) warnLocalOnly(function string, why error) {
+	if _, told := n.callCache.LoadOrStore(localOnlyKey(function), true); !told {
 		n.log.Warn("some calls of a function run only on this node, because their arguments or results cannot be sent to other nodes", "function", function, "err", why)
 	}
 }
 
-// A keptKey marks, in Node.plainCalls, a function of which this was logged.
-type keptKey string
+// A localOnlyKey marks, in Node.callCache, a function of which this was logged.
+type localOnlyKey string

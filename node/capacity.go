@@ -27,10 +27,10 @@ import (
 // secret does not leave the machine: hashes do, under a label of ours.
 func hostID() core.HostID {
 	machine, boot := machineAndBoot()
-	return core.HostID{Machine: hashed("machine", machine), Boot: hashed("boot", boot)}
+	return core.HostID{Machine: hashHostID("machine", machine), Boot: hashHostID("boot", boot)}
 }
 
-func hashed(label, value string) (h [core.HostIDLen]byte) {
+func hashHostID(label, value string) (h [core.HostIDLen]byte) {
 	if value == "" {
 		return h
 	}
@@ -39,8 +39,8 @@ func hashed(label, value string) (h [core.HostIDLen]byte) {
 	return h
 }
 
-// announcement is what a node tells of itself, apart from where it listens.
-func announcement(c Config, workers int, memory int64) core.Record {
+// newRecord is what a node tells of itself, apart from where it listens.
+func newRecord(c Config, workers int, memory int64) core.Record {
 	return core.Record{
 		Name:    c.Name,
 		Labels:  c.Labels,
@@ -50,7 +50,7 @@ func announcement(c Config, workers int, memory int64) core.Record {
 		Cores:   workers,
 		Memory:  memory,
 		Kinds:   c.Accept,
-		Has:     texts(c.supplies),
+		Has:     formatSupplies(c.supplies),
 		Version: version(),
 		Speed:   coreSpeed(),
 
@@ -61,11 +61,11 @@ func announcement(c Config, workers int, memory int64) core.Record {
 // capacity is what this machine has for tasks: workers and bytes of memory. cpus is how many the whole machine has.
 func capacity(c Config) (workers, cpus int, memory int64) {
 	t, _ := topology.Read() // always something, and less where the machine cannot be read
-	return workersOf(c, t.Workers()), t.Limits.Total - len(t.Limits.Offline), cmp.Or(c.memory, usableMemory(t.Memory, proc.MemoryLimit()))
+	return workerCount(c, t.Workers()), t.Limits.Total - len(t.Limits.Offline), cmp.Or(c.memory, usableMemory(t.Memory, proc.MemoryLimit()))
 }
 
-// readHas reads Has. A later entry replaces an earlier one of the same name. GPUs of which it says nothing are found.
-func (c *Config) readHas() error {
+// parseHas reads Has. A later entry replaces an earlier one of the same name. GPUs of which it says nothing are found.
+func (c *Config) parseHas() error {
 	c.supplies, c.memory = nil, 0
 	for _, text := range c.Has {
 		var r task.Resources
@@ -91,7 +91,7 @@ func (c *Config) readHas() error {
 			c.Workers = r.Cores.Ceil()
 		}
 	}
-	c.addFound(proc.Devices())
+	c.addDetectedDevices(proc.Devices())
 	if len(c.supplies) > task.MaxNamed {
 		return fmt.Errorf("the node declares too many resources: %d (the limit is %d)", len(c.supplies), task.MaxNamed)
 	}
@@ -99,9 +99,9 @@ func (c *Config) readHas() error {
 	return nil
 }
 
-// addFound adds devices that were found and of which Has says nothing. A mere number in Has stands for the first of
+// addDetectedDevices adds devices that were found and of which Has says nothing. A mere number in Has stands for the first of
 // them.
-func (c *Config) addFound(found []task.Supply) {
+func (c *Config) addDetectedDevices(found []task.Supply) {
 	for _, s := range found {
 		k := slices.IndexFunc(c.supplies, func(o task.Supply) bool { return o.Name == s.Name })
 		if k < 0 {
@@ -115,8 +115,8 @@ func (c *Config) addFound(found []task.Supply) {
 	}
 }
 
-// readShares reads Shares. A later entry replaces an earlier one of the same tenant.
-func (c *Config) readShares() error {
+// parseShares reads Shares. A later entry replaces an earlier one of the same tenant.
+func (c *Config) parseShares() error {
 	c.shares = nil
 	for _, text := range c.Shares {
 		s, err := task.ParseShare(text)
@@ -146,7 +146,7 @@ func (c *Config) peersWeight() float64 {
 	return float64(nice) / float64(own)
 }
 
-func texts(all []task.Supply) (list []string) {
+func formatSupplies(all []task.Supply) (list []string) {
 	for _, s := range all {
 		list = append(list, s.String())
 	}
@@ -182,14 +182,14 @@ func machineAndBoot() (machine, boot string) {
 		return "", ""
 	}
 	for _, path := range []string{"/etc/machine-id", "/var/lib/dbus/machine-id"} {
-		if machine = oneLine(path); machine != "" {
+		if machine = readIDFile(path); machine != "" {
 			break
 		}
 	}
-	return machine, oneLine("/proc/sys/kernel/random/boot_id")
+	return machine, readIDFile("/proc/sys/kernel/random/boot_id")
 }
 
-func oneLine(path string) string {
+func readIDFile(path string) string {
 	text, err := os.ReadFile(path)
 	// systemd writes "uninitialized" into images that have not booted yet.
 	if line := strings.TrimSpace(string(text)); err == nil && line != "uninitialized" {
@@ -202,8 +202,8 @@ func oneLine(path string) string {
 // how many cores it has: a bit of arithmetic that waits for itself, memory that does not fit into the nearest cache, and
 // hashing, which shows vector and crypto units. What a certain function makes of the core is learnt from its runs.
 const (
-	calibrationRounds = 5                      // of which the quickest counts: the others were disturbed
-	calibrationUsual  = 420 * time.Microsecond // what a round takes on the core of speed 1, one of 3 GHz of 2020
+	calibrationRounds  = 5                      // of which the quickest counts: the others were disturbed
+	referenceRoundTime = 420 * time.Microsecond // what a round takes on the core of speed 1, one of 3 GHz of 2020
 )
 
 // coreSpeed is how fast a core of this machine is, 1000 being the core of speed 1. The first call measures; the others
@@ -216,7 +216,7 @@ var coreSpeed = sync.OnceValue(func() int {
 		calibrate(memory)
 		best = min(best, time.Since(began))
 	}
-	return int(min(max(1000*calibrationUsual/max(best, 1), 16), 64_000, core.MaxSpeed))
+	return int(min(max(1000*referenceRoundTime/max(best, 1), 16), 64_000, core.MaxSpeed))
 })
 
 // calibrate is one round.
@@ -243,10 +243,10 @@ func calibrate(memory []uint64) (sum uint64) {
 }
 
 // coresInterval is how often a node looks whether its affinity mask or the quota of
-// its cgroup has changed. An idle node wakes up for it. sharedInterval is that of a node that shares cores, while it uses some.
+// its cgroup has changed. An idle node wakes up for it. sharedCoresInterval is that of a node that shares cores, while it uses some.
 const (
-	coresInterval  = 10 * time.Second
-	sharedInterval = time.Second
+	coresInterval       = 10 * time.Second
+	sharedCoresInterval = time.Second
 )
 
 // followCores resizes a node that was not told its workers when the machine allows
@@ -267,7 +267,7 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 		woken := n.work.exec.NextStart()
 		if n.config.ShareCores && !soon && n.work.exec.BusyCores() > 0 {
 			soon = true
-			look.Reset(sharedInterval)
+			look.Reset(sharedCoresInterval)
 		}
 		select {
 		case <-ctx.Done():
@@ -281,12 +281,12 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 		now := n.shareCores(cpus)
 		soon = n.config.ShareCores && n.work.exec.BusyCores() > 0
 		if look.Reset(coresInterval); soon {
-			look.Reset(sharedInterval)
+			look.Reset(sharedCoresInterval)
 		}
 		if now == last || now == 0 || n.config.Workers != 0 {
 			continue
 		}
-		workers := workersOf(n.config, now)
+		workers := workerCount(n.config, now)
 		if cpus != before {
 			n.log.Info("the number of usable CPUs has changed", "cpus", cpus, "before", before, "workers", workers)
 		}
@@ -312,10 +312,10 @@ func (n *Node) shareCores(usable int) int {
 	return min(n.coreUse.Divide(n.cpus, min(wants, usable)), usable)
 }
 
-// workersOf returns how many cores are for tasks where the machine allows usable CPUs. A member of a cluster that was
+// workerCount returns how many cores are for tasks where the machine allows usable CPUs. A member of a cluster that was
 // not told leaves one of Go's processors to the network: beside busy ones it would starve, and others would take the
 // node for dead.
-func workersOf(c Config, usable int) int {
+func workerCount(c Config, usable int) int {
 	workers := c.Workers
 	if workers == 0 {
 		if workers = usable; c.networked() && !c.ShareCores {

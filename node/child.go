@@ -17,13 +17,13 @@ import (
 const MaxNesting = 1 << 16
 
 // A spawned child waits in a deque of the engine until its parent, another core, or the exporter takes it.
-type spawned interface {
+type spawnedChild interface {
 	runHere(c *exec.Ctx)
-	leave(n *Node, t exec.Taken[spawned, struct{}])
+	leave(n *Node, t exec.Taken[spawnedChild, struct{}])
 }
 
-// children is what the engine knows of children: how one runs.
-var children = exec.Define(func(c *exec.Ctx, s spawned) struct{} {
+// childTask is what the engine knows of children: how one runs.
+var childTask = exec.Define(func(c *exec.Ctx, s spawnedChild) struct{} {
 	s.runHere(c)
 	return struct{}{}
 })
@@ -32,7 +32,7 @@ var children = exec.Define(func(c *exec.Ctx, s spawned) struct{} {
 // no table and is never encoded. Its Future stays with the caller; the child's memory serves the next one (recycle).
 type child[A, R any] struct {
 	attempt
-	d      *definition[A, R]
+	def    *definition[A, R]
 	arg    A
 	future *Future[R]
 }
@@ -40,27 +40,27 @@ type child[A, R any] struct {
 // spawn makes a child of the running function, on its own goroutine.
 func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Future[R] {
 	if above.depth >= MaxNesting {
-		return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
+		return failedFuture[R](home.Failed(d.wireName, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
 	}
-	k, ok := above.spare.(*child[A, R])
-	if direct, _ := ctx.(*attempt); !ok || k.d != d || direct != above || !k.attempt.renew() {
-		k = &child[A, R]{d: d}
+	k, ok := above.freeChildren.(*child[A, R])
+	if direct, _ := ctx.(*attempt); !ok || k.def != d || direct != above || !k.attempt.renew() {
+		k = &child[A, R]{def: d}
 		k.attempt.self = k
-		k.attempt.parent, k.attempt.node, k.attempt.above = ctx, above.node, above
-		k.attempt.depth, k.attempt.child = above.depth+1, true
-		k.attempt.grow()
-		above.spare = nil // of another function: a list of all would have no end
+		k.attempt.parent, k.attempt.node, k.attempt.caller = ctx, above.node, above
+		k.attempt.depth, k.attempt.needsOwnDone = above.depth+1, true
+		k.attempt.joinTree()
+		above.freeChildren = nil // of another function: a list of all would have no end
 	} else {
-		above.spare = k.attempt.next
+		above.freeChildren = k.attempt.nextFree
 	}
-	above.born++
-	above.kept++
-	k.attempt.number = above.born
+	above.childCount++
+	above.childrenInUse++
+	k.attempt.number = above.childCount
 	f := &Future[R]{owner: above.stack, child: &k.attempt}
 	k.arg, k.future = a, f
-	f.join = children.Spawn(above.stack, k)
+	f.join = childTask.Spawn(above.stack, k)
 	if x := &above.node.exporter; x.wanted.Load() {
-		x.look() // behind the spawn: the exporter sleeps if it finds no child
+		x.wake() // behind the spawn: the exporter sleeps if it finds no child
 	}
 	return f
 }
@@ -68,21 +68,21 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 // recycle keeps the memory of a child for the next one that its parent spawns, when the parent has joined it. A child that has
 // made a context of its own, or has children that were not joined, may still be referred to.
 func (a *attempt) recycle() {
-	if a.own.Load() == nil && a.kept == 0 && a.parent == context.Context(a.above) {
-		a.above.kept--
-		a.next, a.above.spare = a.above.spare, a.self
+	if a.ownCtx.Load() == nil && a.childrenInUse == 0 && a.parent == context.Context(a.caller) {
+		a.caller.childrenInUse--
+		a.nextFree, a.caller.freeChildren = a.caller.freeChildren, a.self
 	}
 }
 
 // renew makes a recycled child a new one, unless a goroutine that the function has left behind has asked for its context since. If it
 // asks later, its context ends with the new child.
 func (a *attempt) renew() bool {
-	a.over.Store(false)
-	if a.own.Load() != nil {
+	a.returned.Store(false)
+	if a.ownCtx.Load() != nil {
 		a.end()
 		return false
 	}
-	a.born = 0
+	a.childCount = 0
 	return true
 }
 
@@ -91,23 +91,23 @@ func (k *child[A, R]) runHere(c *exec.Ctx) {
 	k.attempt.stack = c
 	f, a := k.future, k.arg
 	k.future, k.arg = nil, *new(A)
-	if err := k.dropped(); err != nil {
+	if err := k.cancelReason(); err != nil {
 		f.err = err
 	} else {
-		f.value, f.err = k.d.run(&k.attempt, a)
+		f.value, f.err = k.def.run(&k.attempt, a)
 	}
 	k.attempt.end()
 	if !f.settle() {
-		k.attempt.kept++ // Cancel may be at it
+		k.attempt.childrenInUse++ // Cancel may be at it
 	}
 }
 
-// dropped returns why the child need not run any more, or nil.
-func (k *child[A, R]) dropped() error {
-	if k.attempt.told() != nil {
-		return whyOver(&k.attempt)
+// cancelReason returns why the child need not run any more, or nil.
+func (k *child[A, R]) cancelReason() error {
+	if k.attempt.contextErr() != nil {
+		return contextError(&k.attempt)
 	}
-	if k.attempt.above.over.Load() {
+	if k.attempt.caller.returned.Load() {
 		return errReturned
 	}
 	return nil
@@ -118,12 +118,12 @@ func (d *definition[A, R]) run(at *attempt, a A) (v R, err error) {
 	returned := false
 	defer func() {
 		if !returned {
-			v, err = *new(R), d.panicked(at, recover())
+			v, err = *new(R), d.panicError(at, recover())
 		}
 	}()
 	if v, err = d.call(at, "", a); err != nil {
 		deadline, _ := at.Deadline()
-		err = late(d.failure(at, err), deadline) // failure calls its Error, which may panic: that of a nil pointer does
+		err = markTimedOut(d.childError(at, err), deadline) // failure calls its Error, which may panic: that of a nil pointer does
 	}
 	returned = true
 	return v, err
@@ -139,26 +139,26 @@ func (d *definition[A, R]) call(at *attempt, traceparent string, a A) (R, error)
 	if c.EncodeAlways {
 		fn = func(ctx context.Context, a A) (R, error) { return d.callEncoded(ctx, at.node, a) }
 	}
-	return observed(at, d.name, traceparent, a, fn)
+	return callObserved(at, d.name, traceparent, a, fn)
 }
 
-// failure is an error of the function as its caller gets it, here as from elsewhere.
-func (d *definition[A, R]) failure(at *attempt, err error) error {
+// childError is an error of the function as its caller gets it, here as from elsewhere.
+func (d *definition[A, R]) childError(at *attempt, err error) error {
 	var is *home.TaskError
-	if errors.As(err, &is) && is.Function == d.shown() && err == error(is) {
+	if errors.As(err, &is) && is.Function == d.fullName() && err == error(is) {
 		return err // of a call that it passes on
 	}
-	return home.Wrapping(d.childFailed(at, call.KindOf(classified(at, err)), err.Error()), d.knownIn(err))
+	return home.Wrapping(d.childFailed(at, call.KindOf(classifyError(at, err)), err.Error()), d.knownErrorsIn(err))
 }
 
 // childFailed returns the error of a child that ran on its parent's node. Such a child is tried only once.
 func (d *definition[A, R]) childFailed(at *attempt, kind call.Failure, reason string) *TaskError {
-	e := home.Failed(d.wire, at.node.peer(), Attempt(at).N, kind, reason)
+	e := home.Failed(d.wireName, at.node.peerID(), Attempt(at).N, kind, reason)
 	e.NodeName, e.Tries = at.node.config.Name, 1
 	return e
 }
 
-func (d *definition[A, R]) panicked(at *attempt, v any) error {
+func (d *definition[A, R]) panicError(at *attempt, v any) error {
 	if v == nil {
 		v = exec.ErrGoexit
 	}

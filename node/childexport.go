@@ -41,58 +41,58 @@ const exportAge = 500 * time.Microsecond
 
 // An exporter is the goroutine that exports children. Any goroutine may use wanted and idle.
 type exporter struct {
-	wanted atomic.Bool // peers wait for work that we do not have queued
-	idle   atomic.Bool // the exporter sleeps until kicked
-	kick   chan struct{}
-	seen   map[seenPlace]uint64 // the oldest children of the last look; the exporter's
+	wanted     atomic.Bool // peers wait for work that we do not have queued
+	idle       atomic.Bool // the exporter sleeps until kicked
+	wakeup     chan struct{}
+	lastOldest map[dequeKey]uint64 // the oldest children of the last look; the exporter's
 }
 
-type seenPlace struct {
+type dequeKey struct {
 	job   *exec.Job
 	place int
 }
 
 func (x *exporter) init() {
-	x.kick = make(chan struct{}, 1)
-	x.seen = make(map[seenPlace]uint64)
+	x.wakeup = make(chan struct{}, 1)
+	x.lastOldest = make(map[dequeKey]uint64)
 }
 
-// want is told that peers wait, and whether any function runs here.
-func (x *exporter) want(running bool) {
+// notifyDemand is told that peers wait, and whether any function runs here.
+func (x *exporter) notifyDemand(running bool) {
 	x.wanted.Store(true)
 	if running { // else there is no child, and the first one looks
-		x.look()
+		x.wake()
 	}
 }
 
-// look wakes the exporter. While it is at work anyway this is a load.
-func (x *exporter) look() {
+// wake wakes the exporter. While it is at work anyway this is a load.
+func (x *exporter) wake() {
 	if !x.idle.Load() || !x.idle.Swap(false) {
 		return
 	}
 	select {
-	case x.kick <- struct{}{}:
+	case x.wakeup <- struct{}{}:
 	default:
 	}
 }
 
 // run is the exporter's life. It looks every exportAge while peers wait and children do, and else sleeps.
 func (x *exporter) run(ctx context.Context, n *Node) error {
-	n.work.table.KeepBy(home.Keeper{Able: n.mayRunHere, Kept: n.keepsHere})
+	n.work.table.KeepBy(home.Keeper{Able: n.mayRunHere, Kept: n.warnLocalOnly})
 	pause := time.NewTimer(time.Hour)
 	defer pause.Stop()
 	for {
-		clear(x.seen)
+		clear(x.lastOldest)
 		x.idle.Store(true)
-		if !x.wanted.Load() || !x.anything(n) {
+		if !x.wanted.Load() || !x.hasQueuedChild(n) {
 			select {
 			case <-ctx.Done():
 				return nil
-			case <-x.kick:
+			case <-x.wakeup:
 			}
 		}
 		x.idle.Store(false)
-		for x.wanted.Load() && x.note(n) {
+		for x.wanted.Load() && x.recordOldest(n) {
 			pause.Reset(exportAge)
 			select {
 			case <-ctx.Done():
@@ -109,8 +109,8 @@ func (x *exporter) run(ctx context.Context, n *Node) error {
 	}
 }
 
-// anything reports whether a child waits.
-func (x *exporter) anything(n *Node) (any bool) {
+// hasQueuedChild reports whether a child waits.
+func (x *exporter) hasQueuedChild(n *Node) (any bool) {
 	for _, j := range n.work.calls.Jobs() {
 		j.Oldest(func(int, uint64) bool {
 			any = true
@@ -123,16 +123,16 @@ func (x *exporter) anything(n *Node) (any bool) {
 	return false
 }
 
-// note remembers the oldest child of each deque, and tells whether there is any.
-func (x *exporter) note(n *Node) bool {
-	next := make(map[seenPlace]uint64, len(x.seen))
+// recordOldest remembers the oldest child of each deque, and tells whether there is any.
+func (x *exporter) recordOldest(n *Node) bool {
+	next := make(map[dequeKey]uint64, len(x.lastOldest))
 	for _, j := range n.work.calls.Jobs() {
 		j.Oldest(func(place int, number uint64) bool {
-			next[seenPlace{j, place}] = number
+			next[dequeKey{j, place}] = number
 			return true
 		})
 	}
-	x.seen = next
+	x.lastOldest = next
 	return len(next) > 0
 }
 
@@ -142,7 +142,7 @@ func (x *exporter) export(ctx context.Context, n *Node) bool {
 	old := false
 	for _, j := range n.work.calls.Jobs() {
 		j.Oldest(func(place int, number uint64) bool {
-			was, ok := x.seen[seenPlace{j, place}]
+			was, ok := x.lastOldest[dequeKey{j, place}]
 			old = ok && was == number
 			return !old
 		})
@@ -161,21 +161,21 @@ func (x *exporter) export(ctx context.Context, n *Node) bool {
 	}
 	x.wanted.Store(true)
 	for root, wanted := range ofRoot {
-		x.take(n, n.work.calls.JobsOf(root), wanted)
+		x.exportFrom(n, n.work.calls.JobsOf(root), wanted)
 		most -= wanted
 	}
-	x.take(n, n.work.calls.Jobs(), most)
+	x.exportFrom(n, n.work.calls.Jobs(), most)
 	return true
 }
 
-// take exports at most so many children of the jobs, of those that are still the oldest of their deques.
-func (x *exporter) take(n *Node, jobs []*exec.Job, most int) {
+// exportFrom exports at most so many children of the jobs, of those that are still the oldest of their deques.
+func (x *exporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
 	for _, j := range jobs {
 		j.Oldest(func(place int, number uint64) bool {
-			if was, ok := x.seen[seenPlace{j, place}]; !ok || was != number || most <= 0 {
+			if was, ok := x.lastOldest[dequeKey{j, place}]; !ok || was != number || most <= 0 {
 				return most > 0
 			}
-			if t, ok := exec.TakeAt(children, j, place, number); ok {
+			if t, ok := exec.TakeAt(childTask, j, place, number); ok {
 				most--
 				t.Arg().leave(n, t)
 			}
@@ -185,8 +185,8 @@ func (x *exporter) take(n *Node, jobs []*exec.Job, most int) {
 }
 
 // leave makes a child that was taken out of its deque a call of the table, which a peer takes, or this node after all.
-func (k *child[A, R]) leave(n *Node, t exec.Taken[spawned, struct{}]) {
-	k.attempt.kept++ // the call refers to it: its memory is not used again
+func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
+	k.attempt.childrenInUse++ // the call refers to it: its memory is not used again
 	to := k.future
 	over := func(err error) {
 		to.err = err
@@ -194,22 +194,22 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawned, struct{}]) {
 		to.settle()
 		t.Finish(struct{}{})
 	}
-	if err := k.dropped(); err != nil {
+	if err := k.cancelReason(); err != nil {
 		over(err)
 		return
 	}
-	calls, err := k.d.descendantCalls(n, &k.attempt, true)
+	calls, err := k.def.descendantCalls(n, &k.attempt, true)
 	if err != nil {
-		over(n.draining(err))
+		over(n.translateEnded(err))
 		return
 	}
-	u := newOutside(k.d, n, k.arg)
+	u := newLiveCall(k.def, n, k.arg)
 	u.depth, u.id, u.ctx = k.attempt.depth, k.attempt.id(), &k.attempt
 	u.deadline, _ = k.attempt.Deadline()
 	u.traceparent = n.traceparent(k.attempt.parent)
-	u.done = func() {
+	u.afterSettle = func() {
 		f := &u.Future
-		to.value, to.err, to.far = f.value, f.err, &u.far
+		to.value, to.err, to.live = f.value, f.err, &u.live
 		k.attempt.end()
 		to.settle()
 		t.Finish(struct{}{})
@@ -222,16 +222,16 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawned, struct{}]) {
 // descendantCalls returns the calls without options of a function that descend from a running call. They have its
 // weight, and its root job is charged for them.
 func (d *definition[A, R]) descendantCalls(n *Node, above *attempt, child bool) (home.LiveCalls, error) {
-	key := descendantKey{d.wire, above.nice(), above.rootJob(), child}
+	key := descendantKey{d.wireName, above.nice(), above.rootJob(), child}
 	if c, ok := n.descendants.load(key); ok {
 		return c, nil
 	}
-	t, err := (&callOptions{Common: Common{Nice: key.nice}}).terms(n, d.wire)
+	t, err := (&callOptions{Common: Common{Nice: key.nice}}).terms(n, d.wireName)
 	if err != nil {
 		return home.LiveCalls{}, err
 	}
 	t.Child, t.Root = child, key.root
-	ctx, cancel := context.WithTimeout(context.Background(), askPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), driverTimeout)
 	defer cancel()
 	c, err := n.work.table.LiveCalls(ctx, t, nil)
 	if err == nil {
@@ -272,5 +272,5 @@ func (c *descendantCache) store(key descendantKey, calls home.LiveCalls) {
 	c.calls[key] = calls
 }
 
-// askPatience is how long the driver may take for a step; it has ended otherwise.
-const askPatience = 10 * time.Second
+// driverTimeout is how long the driver may take for a step; it has ended otherwise.
+const driverTimeout = 10 * time.Second

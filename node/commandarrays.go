@@ -12,13 +12,13 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// maxSeries is the highest number of a series.
-const maxSeries = 1 << 53
+// maxSeriesNumber is the highest number of a series.
+const maxSeriesNumber = 1 << 53
 
-// commandsFrom returns the series of one command with numbers from first to last.
-func commandsFrom(c Command, first, last uint64) (*home.Series, error) {
+// arraySeries returns the series of one command with numbers from first to last.
+func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 	switch {
-	case first > last || last > maxSeries:
+	case first > last || last > maxSeriesNumber:
 		return nil, fmt.Errorf("array: %d to %d is not a valid range of task numbers", first, last)
 	case last-first >= MaxTasks:
 		return nil, fmt.Errorf("array: %d tasks exceed the limit of %d per job: submit several jobs", last-first+1, MaxTasks)
@@ -64,9 +64,9 @@ func (c *CommandJob) setCommands(s *control.Submission) (err error) {
 	return err
 }
 
-// commandsIn returns the series of the commands in a table. It has no record, so the journal stores the commands
+// tableSeries returns the series of the commands in a table. It has no record, so the journal stores the commands
 // themselves, in the format that every release reads.
-func commandsIn(table *control.CommandTable) (*home.Series, error) {
+func tableSeries(table *control.CommandTable) (*home.Series, error) {
 	s := &home.Series{N: table.Len(), Make: func(i int) ([]byte, error) {
 		one := table.At(i)
 		body := command.Body{Argv: one.Argv, Line: one.Line, Seq: uint64(i + 1)}

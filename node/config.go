@@ -120,8 +120,8 @@ const (
 	KindWasm = "wasm"
 )
 
-// confines reports whether commands of others may use nothing of this machine but their own files.
-func (c *Config) confines() bool {
+// isSandboxed reports whether commands of others may use nothing of this machine but their own files.
+func (c *Config) isSandboxed() bool {
 	return slices.Contains(c.Accept, KindWasm) && !slices.Contains(c.Accept, KindExec)
 }
 
@@ -143,8 +143,8 @@ func (c *Config) networked() bool {
 	return len(c.Listen) > 0 || len(c.Join) > 0 || c.MDNS || c.Host != nil || c.inMemory != nil
 }
 
-// complete returns c with its defaults, or what is wrong with it.
-func (c Config) complete() (Config, error) {
+// withDefaults returns c with its defaults, or what is wrong with it.
+func (c Config) withDefaults() (Config, error) {
 	if c.Name == "" {
 		c.Name, _ = os.Hostname()
 	}
@@ -158,23 +158,23 @@ func (c Config) complete() (Config, error) {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	c.Accept = slices.Compact(slices.Sorted(slices.Values(c.Accept)))
-	if err := c.readHas(); err != nil {
+	if err := c.parseHas(); err != nil {
 		return c, fmt.Errorf("%w: has: %w", ErrConfig, err)
 	}
-	if err := c.readShares(); err != nil {
+	if err := c.parseShares(); err != nil {
 		return c, fmt.Errorf("%w: share: %w", ErrConfig, err)
 	}
 	var err error
 	if c.users, err = command.NewUsers(c.RunAs); err != nil {
 		return c, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if err := c.readGroups(); err != nil {
+	if err := c.parseGroups(); err != nil {
 		return c, fmt.Errorf("%w: group: %w", ErrConfig, err)
 	}
 	if err := c.check(); err != nil {
 		return c, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	c.Labels = withKept(c.Labels)
+	c.Labels = withReservedLabels(c.Labels)
 	return c, nil
 }
 
@@ -225,7 +225,7 @@ func (c *Config) check() error {
 			return fmt.Errorf("accept: unknown task kind %q; use %q or %q", clip(k), KindExec, KindWasm)
 		}
 	}
-	if c.confines() {
+	if c.isSandboxed() {
 		if err := proc.Confines(); err != nil {
 			return fmt.Errorf("accept: this machine cannot sandbox WebAssembly programs: %w", err)
 		}
@@ -262,14 +262,14 @@ func checkLabels(labels map[string]string) error {
 			return fmt.Errorf("label %s is given twice, as %q and %q", of, clip(other), clip(v))
 		}
 	}
-	if len(withKept(labels)) > maxLabels {
+	if len(withReservedLabels(labels)) > maxLabels {
 		return fmt.Errorf("too many labels: the limit is %d, and each label marked with ! (which reserves the node for jobs that require the label) counts as two", maxLabels)
 	}
 	return nil
 }
 
-// withKept returns labels with those that a job has to require here: "!gpu" stands for "gpu", too.
-func withKept(labels map[string]string) map[string]string {
+// withReservedLabels returns labels with those that a job has to require here: "!gpu" stands for "gpu", too.
+func withReservedLabels(labels map[string]string) map[string]string {
 	all := maps.Clone(labels)
 	for k, v := range labels {
 		if of, kept := strings.CutPrefix(k, "!"); kept {

@@ -12,11 +12,11 @@ import (
 
 // This file lets an operator empty a machine: what steal/core/cordon.go says of a cordon. It outlives the node's process, since a restart is what it is often for.
 
-// maxBusy is how much of what runs is named.
-const maxBusy = 100
+// maxBusyListed is how much of what runs is named.
+const maxBusyListed = 100
 
-// cordon has nothing start any more, or work start again.
-func (w *work) cordon(on bool) {
+// setCordon has nothing start any more, or work start again.
+func (w *work) setCordon(on bool) {
 	w.cordoned.Store(on)
 	_ = w.driver.Tell(core.Cordon{On: on}) // else the node has ended
 	w.load.Stir()
@@ -25,14 +25,14 @@ func (w *work) cordon(on bool) {
 // Cordon implements control.Backend.
 func (a api) Cordon(ctx context.Context, what control.Cordoning, within time.Duration) (is control.Cordon, err error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return is, err
 	}
 	if what.On != nil {
 		if err := datadir.SaveCordon(n.self.dir, *what.On); err != nil {
 			return is, err
 		}
-		n.work.cordon(*what.On)
+		n.work.setCordon(*what.On)
 		n.log.Info("the node's cordon setting, which stops it from starting new tasks, was changed", "cordoned", *what.On)
 	}
 	if what.Evict {
@@ -40,18 +40,18 @@ func (a api) Cordon(ctx context.Context, what control.Cordoning, within time.Dur
 	}
 	until := time.Now().Add(within)
 	err = again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
-		is, err = n.cordon(ctx)
+		is, err = n.cordonStatus(ctx)
 		return is.Empty || time.Now().After(until), err
 	})
 	return is, err
 }
 
-// cordon is what keeps the node from being empty.
-func (n *Node) cordon(ctx context.Context) (control.Cordon, error) {
+// cordonStatus is what keeps the node from being empty.
+func (n *Node) cordonStatus(ctx context.Context) (control.Cordon, error) {
 	is := control.Cordon{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Cordoned: n.work.cordoned.Load(), Busy: []control.Busy{}}
 	var busy []core.Busy
 	var held uint64
-	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxBusy), c.Held() })
+	err := n.work.driver.Ask(ctx, func(c *core.Core) { busy, held = c.Busy(maxBusyListed), c.Held() })
 	if err != nil {
 		return is, err
 	}

@@ -95,16 +95,16 @@ func TestSlackThatIsOverAtOnce(t *testing.T) {
 	const cores = 2
 	busy := recorder.NewTally("a", neverEnds{}, func() {})
 	occupy(busy, task.KindFunc, cores)
-	var s slack
+	var s slackReporter
 	var meanwhile atomic.Bool
 	s.init(func() int {
 		if meanwhile.Swap(false) {
-			s.change(0)
+			s.setIdle(0)
 		}
 		return cores
 	})
 	s.exec.Store(busy)
-	s.change(1)
+	s.setIdle(1)
 	meanwhile.Store(true)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -112,11 +112,11 @@ func TestSlackThatIsOverAtOnce(t *testing.T) {
 		defer close(ended)
 		s.run(ctx, &work{driver: d})
 	}()
-	for end := time.Now().Add(time.Second); (meanwhile.Load() || s.told.Load() != 0) && time.Now().Before(end); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Second); (meanwhile.Load() || s.reported.Load() != 0) && time.Now().Before(end); time.Sleep(time.Millisecond) {
 	}
 	cancel()
 	<-ended
-	if told := s.told.Load(); told != 0 {
+	if told := s.reported.Load(); told != 0 {
 		t.Errorf("%d cores are said to be idle, and none is", told)
 	}
 }

@@ -24,13 +24,13 @@ import (
 )
 
 const (
-	// refresh is how old the view of others may be on which decisions rest. Their news come about once a second; reading
+	// viewTTL is how old the view of others may be on which decisions rest. Their news come about once a second; reading
 	// a thousand members takes about a millisecond.
-	refresh = 500 * time.Millisecond
-	// expires is how long a decision may be followed: news of load are about as old, and many things happen in it.
-	expires = 2 * time.Second
-	// gatherPatience is how long it is waited for the state machine's view of the lines.
-	gatherPatience = time.Second
+	viewTTL = 500 * time.Millisecond
+	// decisionTTL is how long a decision may be followed: news of load are about as old, and many things happen in it.
+	decisionTTL = 2 * time.Second
+	// gatherTimeout is how long it is waited for the state machine's view of the lines.
+	gatherTimeout = time.Second
 )
 
 // Decide returns where a task should run, here or at which node, by what is known of all: how long it would wait, travel and run
@@ -39,11 +39,11 @@ const (
 // anywhere teach, too.) If no node may run the task the decision says so, and is no error. It may be
 // called concurrently.
 func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, error) {
-	s, err := s.with(o)
+	s, err := s.withOptions(o)
 	if err != nil {
 		return Decision{}, err
 	}
-	a, err := n.question(ctx, &s)
+	a, err := n.costAsk(ctx, &s)
 	if err != nil {
 		return Decision{}, err
 	}
@@ -55,46 +55,46 @@ func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, e
 // that node until it has recovered. Do not report tasks that were placed in another way. Report may be called
 // concurrently.
 func (n *Node) Report(d Decision, took time.Duration, err error) {
-	if d.by == nil || d.by.node != n || !d.Placeable() {
+	if d.decider == nil || d.decider.node != n || !d.Placeable() {
 		return
 	}
-	d.by.mu.Lock()
-	defer d.by.mu.Unlock()
-	d.by.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil, TimedOut: isTimeout(err)})
+	d.decider.mu.Lock()
+	defer d.decider.mu.Unlock()
+	d.decider.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil, TimedOut: isTimeout(err)})
 }
 
 // A decider keeps a node's cost model fed. Lock order: looking, mu; the driver's goroutine takes mu, so it is not asked
 // anything while mu is held.
 type decider struct {
-	node    *Node
-	looking sync.Mutex // held during a fresh look
-	skipped atomic.Uint64
+	node         *Node
+	refreshMu    sync.Mutex // held during a fresh look
+	shortCommits atomic.Uint64
 
-	mu     sync.Mutex
-	model  *cost.Model   // guarded by mu, like what follows
-	self   cost.Peer     // this node as it was told to the model
-	looked time.Duration // when the others were
-	last   DecisionID
-	asked  cost.Ask          // the last question, here so that it is not allocated
-	wheres map[string]uint64 // decisions by level; "here"
-	levels map[string]string // of peers
+	mu           sync.Mutex
+	model        *cost.Model   // guarded by mu, like what follows
+	self         cost.Peer     // this node as it was told to the model
+	refreshedAt  time.Duration // when the others were
+	lastID       DecisionID
+	lastAsk      cost.Ask          // the last question, here so that it is not allocated
+	countByLevel map[string]uint64 // decisions by level; "here"
+	levels       map[string]string // of peers
 }
 
 func newDecider(n *Node) *decider {
-	return &decider{node: n, model: cost.New(), looked: -1, wheres: make(map[string]uint64)}
+	return &decider{node: n, model: cost.New(), refreshedAt: -1, countByLevel: make(map[string]uint64)}
 }
 
 // decide makes one decision.
 func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
-	if err := d.look(ctx); err != nil {
+	if err := d.refreshView(ctx); err != nil {
 		return Decision{}, err
 	}
 	now := proc.Clock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.busyNow(now)
-	d.asked = a
-	c := d.model.Choose(now, &d.asked)
+	d.updateOwnLoad(now)
+	d.lastAsk = a
+	c := d.model.Choose(now, &d.lastAsk)
 	return d.decision(now, &a, &c), nil
 }
 
@@ -103,51 +103,51 @@ func (d *decider) update(f func(now time.Duration)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := proc.Clock()
-	d.busyNow(now)
+	d.updateOwnLoad(now)
 	f(now)
 }
 
 // decision counts a choice and converts it to a Decision. mu is held.
 func (d *decider) decision(now time.Duration, a *cost.Ask, c *cost.Choice) Decision {
-	d.last++
+	d.lastID++
 	if c.Peer != "" {
 		where := "here"
 		if !c.Local {
 			where = cmp.Or(d.levels[c.Peer], levels[len(levels)-1])
 		}
-		d.wheres[where]++
+		d.countByLevel[where]++
 	}
 	why := c.Why.String()
 	if c.Guess && c.Why != cost.Nowhere {
 		why += "; the run time is a guess, because no input of a similar size has been measured"
 	}
 	return Decision{
-		ID: d.last, Target: c.Peer, Local: c.Local, Confidence: c.Confidence, Margin: c.Margin, Reason: why,
-		Expires: time.Now().Add(expires), by: d, at: now, ask: *a, chosen: c.Chosen,
+		ID: d.lastID, Target: c.Peer, Local: c.Local, Confidence: c.Confidence, Margin: c.Margin, Reason: why,
+		Expires: time.Now().Add(decisionTTL), decider: d, at: now, ask: *a, chosen: c.Chosen,
 	}
 }
 
-// busyNow updates the model with this node's free cores. mu is held.
-func (d *decider) busyNow(now time.Duration) {
+// updateOwnLoad updates the model with this node's free cores. mu is held.
+func (d *decider) updateOwnLoad(now time.Duration) {
 	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.exec.BusyCores()), now
 	d.model.Update(d.self)
 }
 
-// look brings the model's view of the cluster up to date if it is old. While another goroutine does that, look returns
+// refreshView brings the model's view of the cluster up to date if it is old. While another goroutine does that, look returns
 // at once and the old view holds; only for the first view does it wait.
-func (d *decider) look(ctx context.Context) error {
+func (d *decider) refreshView(ctx context.Context) error {
 	d.mu.Lock()
-	looked := d.looked
+	looked := d.refreshedAt
 	d.mu.Unlock()
 	switch {
-	case looked >= 0 && proc.Clock()-looked < refresh:
+	case looked >= 0 && proc.Clock()-looked < viewTTL:
 		return nil
 	case looked < 0:
-		d.looking.Lock()
-	case !d.looking.TryLock():
+		d.refreshMu.Lock()
+	case !d.refreshMu.TryLock():
 		return nil
 	}
-	defer d.looking.Unlock()
+	defer d.refreshMu.Unlock()
 	g, err := d.gather(ctx)
 	if err != nil {
 		return err
@@ -155,29 +155,29 @@ func (d *decider) look(ctx context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.model.Meet(g.peers)
-	d.self, d.levels, d.looked = g.peers[0], g.levels, g.at
+	d.self, d.levels, d.refreshedAt = g.peers[0], g.levels, g.at
 	return nil
 }
 
 // What was gathered: this node first.
-type gathered struct {
+type clusterView struct {
 	peers  []cost.Peer
 	levels map[string]string
 	at     time.Duration
 }
 
 // A line is what the state machine knows of one to a peer.
-type line struct {
+type peerLink struct {
 	way       cost.Way
 	functions []uint32
 }
 
 // gather reads members, loads and lines.
-func (d *decider) gather(ctx context.Context) (g gathered, err error) {
+func (d *decider) gather(ctx context.Context) (g clusterView, err error) {
 	n := d.node
 	var surplus time.Duration
-	lines := make(map[core.PeerID]line)
-	ctx, cancel := context.WithTimeout(ctx, gatherPatience)
+	lines := make(map[core.PeerID]peerLink)
+	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		surplus = c.Surplus()
@@ -188,7 +188,7 @@ func (d *decider) gather(ctx context.Context) (g gathered, err error) {
 			lines[p] = l
 		})
 	}); err != nil {
-		return g, wrongNode(err)
+		return g, translateDriverError(err)
 	}
 	g.at, g.levels = proc.Clock(), make(map[string]string)
 	self := cost.Peer{
@@ -213,7 +213,7 @@ func (d *decider) gather(ctx context.Context) (g gathered, err error) {
 }
 
 // memberCost is a member in the words of the cost model.
-func memberCost(id string, m *gossip.Member, digest uint64, l line, now time.Duration) cost.Peer {
+func memberCost(id string, m *gossip.Member, digest uint64, l peerLink, now time.Duration) cost.Peer {
 	p := cost.Peer{ID: id, RTT: m.RTT, Pace: l.way.Pace, Functions: l.functions}
 	if p.RTT == 0 {
 		p.RTT = l.way.RTT
@@ -264,7 +264,7 @@ func (d *decider) estimates(a *cost.Ask, at time.Duration, chosen *cost.Estimate
 
 // Decide implements control.Backend.
 func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.Decision{}, err
 	}
 	s := Spec{
@@ -286,7 +286,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 		}
 		*t.to = time.Duration(t.seconds * float64(time.Second))
 	}
-	ask, err := a.node.question(context.WithoutCancel(ctx), &s) // how long a client waits is no deadline of the task
+	ask, err := a.node.costAsk(context.WithoutCancel(ctx), &s) // how long a client waits is no deadline of the task
 	if err != nil {
 		return control.Decision{}, apierr.From(err)
 	}
@@ -298,19 +298,19 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 }
 
 // collect exports how good decisions are.
-func (d *decider) collect(m measures) {
+func (d *decider) collect(m metricWriter) {
 	d.mu.Lock()
 	a := d.model.Accuracy()
 	d.mu.Unlock()
 	m.gauge("decision_error_ratio", "Recent error of the median time estimate for tasks placed with Decide, in either direction: 0.25 means a factor of 1.25. 0 if no times were reported.", a.Ratio, nil)
 }
 
-// decided is how many decisions there were, by level, or "here".
-func (d *decider) decided() map[string]uint64 {
+// decisionCounts is how many decisions there were, by level, or "here".
+func (d *decider) decisionCounts() map[string]uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	all := make(map[string]uint64, len(d.wheres))
-	for where, n := range d.wheres {
+	all := make(map[string]uint64, len(d.countByLevel))
+	for where, n := range d.countByLevel {
 		all[where] = n
 	}
 	return all
@@ -327,23 +327,23 @@ var _ steal.Home = learner{}
 
 // Committed implements steal.Home. It is called on the driver's goroutine.
 func (l learner) Committed(c core.Commit, outputs []steal.Output) {
-	l.d.saw(l.Table, &c)
+	l.d.learn(l.Table, &c)
 	l.Table.Committed(c, outputs)
 }
 
 const (
-	// learnAlways is how long tasks are of which every one teaches. Of shorter ones one in learnEach does: they are many, and alike.
-	learnAlways = time.Millisecond
-	learnEach   = 64
+	// sampleBelow is how long tasks are of which every one teaches. Of shorter ones one in sampleEvery does: they are many, and alike.
+	sampleBelow = time.Millisecond
+	sampleEvery = 64
 )
 
-func (d *decider) saw(t *home.Table, c *core.Commit) {
+func (d *decider) learn(t *home.Table, c *core.Commit) {
 	n := time.Duration(c.Piece.Len())
 	if c.State != task.Done || c.Ran <= 0 || n == 0 {
 		return
 	}
 	each := c.Ran / n
-	if each < learnAlways && d.skipped.Add(1)%learnEach != 0 {
+	if each < sampleBelow && d.shortCommits.Add(1)%sampleEvery != 0 {
 		return
 	}
 	name, kind, ok := t.Owns(c.Piece.Job)
@@ -363,8 +363,8 @@ func (d *decider) saw(t *home.Table, c *core.Commit) {
 	d.model.Learn(proc.Clock(), name, string(c.Host), s)
 }
 
-// wrongNode translates an error of the driver for the caller of a decision.
-func wrongNode(err error) error {
+// translateDriverError translates an error of the driver for the caller of a decision.
+func translateDriverError(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return err
 	}

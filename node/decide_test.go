@@ -176,7 +176,7 @@ func BenchmarkDecide(b *testing.B) {
 		b.Fatal(err)
 	}
 	d := n.work.decider
-	d.looked = 1 << 62 // never again: those to come are made up
+	d.refreshedAt = 1 << 62 // never again: those to come are made up
 	for k := range 999 {
 		d.model.Update(cost.Peer{
 			ID: fmt.Sprintf("peer-%d", k), Kinds: []task.Kind{task.KindFunc}, Knows: true, Cores: 1 + k%8, Machine: cost.Machine{Score: 0.5 + float64(k%7)/4},
@@ -203,7 +203,7 @@ func TestTheLineOfAShellIsWhatACommandIsCalled(t *testing.T) {
 		{[]string{"/bin/gzip", "a b"}, "/bin/gzip 'a b'", "gzip", "/bin/gzip 'a b'"},
 		{nil, "sleep 1; ls", "sleep", "sleep 1; ls"},
 	} {
-		if got := program(Command{Argv: c.argv, Line: c.line}); got != c.program {
+		if got := programName(Command{Argv: c.argv, Line: c.line}); got != c.program {
 			t.Errorf("%q: runs %q, want %q", c.argv, got, c.program)
 		}
 		body, err := (&command.Body{Argv: c.argv, Line: c.line, Seq: 1}).Append(nil)

@@ -34,10 +34,10 @@ type Decision struct {
 	// Candidates are all nodes, the best first, then those that are none, each with why. Explain fills it.
 	Candidates []Estimate
 
-	by     *decider
-	at     time.Duration
-	ask    cost.Ask
-	chosen cost.Estimate
+	decider *decider
+	at      time.Duration
+	ask     cost.Ask
+	chosen  cost.Estimate
 }
 
 // A DecisionID names a decision of one node's life.
@@ -82,8 +82,8 @@ func (d *Decision) Explain() string {
 
 // view fills Candidates and is the decision as the control API tells it.
 func (d *Decision) view() control.Decision {
-	if d.by != nil && d.Candidates == nil {
-		d.Candidates = d.by.estimates(&d.ask, d.at, &d.chosen)
+	if d.decider != nil && d.Candidates == nil {
+		d.Candidates = d.decider.estimates(&d.ask, d.at, &d.chosen)
 	}
 	v := control.Decision{
 		ID: d.ID.String(), NodeID: d.Target, Local: d.Local, Placeable: d.Placeable(), Runs: strings.TrimSuffix(d.ask.Function, call.ExactMark), Kind: string(d.ask.Kind), InBytes: d.ask.In,
@@ -95,8 +95,8 @@ func (d *Decision) view() control.Decision {
 			v.Node = e.Name
 		}
 		c := control.Candidate{
-			Name: e.Name, ID: e.Node, Rejected: e.Rejected, Samples: e.Samples, Total: told(e.Total), Queue: told(e.Queue), Transfer: told(e.Transfer),
-			Cold: told(e.Cold), Run: told(e.Exec), Return: told(e.Return),
+			Name: e.Name, ID: e.Node, Rejected: e.Rejected, Samples: e.Samples, Total: controlDist(e.Total), Queue: controlDist(e.Queue), Transfer: controlDist(e.Transfer),
+			Cold: controlDist(e.Cold), Run: controlDist(e.Exec), Return: controlDist(e.Return),
 		}
 		if e.StateAge >= 0 {
 			age := e.StateAge.Seconds()
@@ -107,7 +107,7 @@ func (d *Decision) view() control.Decision {
 	return v
 }
 
-func told(d Dist) control.Dist {
+func controlDist(d Dist) control.Dist {
 	return control.Dist{P50Seconds: d.P50.Seconds(), P90Seconds: d.P90.Seconds()}
 }
 
@@ -131,8 +131,8 @@ type Spec struct {
 	Energy float64
 }
 
-// question puts a Spec into the words of the cost model, or says what is wrong with it.
-func (n *Node) question(ctx context.Context, s *Spec) (a cost.Ask, err error) {
+// costAsk puts a Spec into the words of the cost model, or says what is wrong with it.
+func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	a = cost.Ask{
 		Function: s.Function, Kind: task.KindFunc, In: s.InBytes, Out: s.OutBytes, Hint: s.Takes, Deadline: s.Deadline,
 		Zones: s.Zones, Energy: s.Energy,
@@ -146,7 +146,7 @@ func (n *Node) question(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 		return a, fmt.Errorf("the request lists too many zones: %d (the limit is %d)", len(s.Zones), fit.MaxNamed)
 	}
 	if s.Command != nil {
-		a.Function, a.Kind = program(*s.Command), task.KindProc
+		a.Function, a.Kind = programName(*s.Command), task.KindProc
 	} else {
 		if exact := s.Function + call.ExactMark; n.functions.Lookup(exact) != nil {
 			a.Function = exact // that is how this node calls it
@@ -158,7 +158,7 @@ func (n *Node) question(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 		return a, err
 	}
 	a.Needs, a.Local, a.Require = t.Needs, t.Where.Local, t.Where.Require
-	a.On, a.Avoid = plainIDs(t.Where.On), plainIDs(t.Where.Avoid)
+	a.On, a.Avoid = idStrings(t.Where.On), idStrings(t.Where.Avoid)
 	if at, ok := ctx.Deadline(); ok && a.Deadline == 0 {
 		a.Deadline = max(time.Until(at), 1)
 	}
@@ -168,7 +168,7 @@ func (n *Node) question(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 // maxEnergy bounds Spec.Energy: a second of a core is not worth a quarter of an hour of waiting.
 const maxEnergy = 1000
 
-func plainIDs(list []core.PeerID) []string {
+func idStrings(list []core.PeerID) []string {
 	if len(list) == 0 {
 		return nil
 	}

@@ -26,20 +26,20 @@ type Func[A, R any] struct{ d *definition[A, R] }
 
 // A definition is what a Func points to. It is never changed.
 type definition[A, R any] struct {
-	name string // for people
-	wire string // name@version, for nodes, and a mark if its values have the exact form
-	fn   func(context.Context, A) (R, error)
+	name     string // for people
+	wireName string // name@version, for nodes, and a mark if its values have the exact form
+	fn       func(context.Context, A) (R, error)
 	codecs[A, R]
 	canonical    call.Codec[R] // like result, but equal values have equal encodings
 	customResult bool          // the program has supplied the result's codec
 
-	given *call.Finder       // finds the Files in an argument; nil: there are none
-	files *call.Finder       // the same for a result
-	with  []CallOption       // of each call
-	known func() *call.Types // that may lie in interfaces, and errors that callers tell apart
-	// first is for nodes of the first release, which know only the first form and the name without the mark; nil: they know the codecs
+	argFiles       *call.Finder       // finds the Files in an argument; nil: there are none
+	resultFiles    *call.Finder       // the same for a result
+	defaultOptions []CallOption       // of each call
+	knownTypes     func() *call.Types // that may lie in interfaces, and errors that callers tell apart
+	// legacy is for nodes of the first release, which know only the first form and the name without the mark; nil: they know the codecs
 	// above, or have none in common.
-	first *firstForm[A, R]
+	legacy *legacyForm[A, R]
 }
 
 // codecs are how the values of a function travel.
@@ -48,11 +48,11 @@ type codecs[A, R any] struct {
 	result call.Codec[R]
 }
 
-// A firstForm is how nodes of the first release and this one call each other where that release changes some values.
-type firstForm[A, R any] struct {
-	served  codecs[A, R] // their calls here, as they have always been
-	calling codecs[A, R] // calls from here: an argument that would arrive changed stays
-	changes reflect.Type // that of the result, if it could come back changed: then none is called; nil: it cannot
+// A legacyForm is how nodes of the first release and this one call each other where that release changes some values.
+type legacyForm[A, R any] struct {
+	incoming    codecs[A, R] // their calls here, as they have always been
+	outgoing    codecs[A, R] // calls from here: an argument that would arrive changed stays
+	lossyResult reflect.Type // that of the result, if it could come back changed: then none is called; nil: it cannot
 }
 
 // Name is the name that the function was defined by; Version is its version.
@@ -60,19 +60,19 @@ func (f Func[A, R]) Name() string { return f.d.name }
 
 // Version is the version that goes with the name: what Version set, or the build of the program.
 func (f Func[A, R]) Version() string {
-	return strings.TrimSuffix(f.d.wire[len(f.d.name)+1:], call.ExactMark)
+	return strings.TrimSuffix(f.d.wireName[len(f.d.name)+1:], call.ExactMark)
 }
 
 // A DefOption changes what Define makes.
 type DefOption func(*defOptions)
 
 type defOptions struct {
-	version     string
-	args, reply any
-	types       []reflect.Type
-	errors      []error
-	pointers    []error // that are variables, too, beside having a known type
-	with        []CallOption
+	version       string
+	args, reply   any
+	types         []reflect.Type
+	errors        []error
+	pointerErrors []error // that are variables, too, beside having a known type
+	with          []CallOption
 }
 
 // Version gives a function a version of its own. Nodes call each other's functions only in the same version; say a new one
@@ -99,13 +99,13 @@ func Codecs[A, R any](args Codec[A], result Codec[R]) DefOption {
 func Types(values ...any) DefOption {
 	return func(o *defOptions) {
 		for _, v := range values {
-			o.name(v)
+			o.addType(v)
 		}
 	}
 }
 
-// name is Types for one value. The places in errors travel: old nodes count them in the same way.
-func (o *defOptions) name(v any) {
+// addType is Types for one value. The places in errors travel: old nodes count them in the same way.
+func (o *defOptions) addType(v any) {
 	if v == nil {
 		return
 	}
@@ -119,7 +119,7 @@ func (o *defOptions) name(v any) {
 		}
 		o.errors = append(o.errors, err)
 	} else if isError && pointer && !null {
-		o.pointers = append(o.pointers, err)
+		o.pointerErrors = append(o.pointerErrors, err)
 	}
 	if !isError || call.Shows(t) || null || !pointer {
 		o.types = append(o.types, t)
@@ -175,14 +175,14 @@ func (d *definition[A, R]) register(name string, err error) Func[A, R] {
 	return Func[A, R]{d}
 }
 
-// shown is name and version, as people see them.
-func (d *definition[A, R]) shown() string { return strings.TrimSuffix(d.wire, call.ExactMark) }
+// fullName is name and version, as people see them.
+func (d *definition[A, R]) fullName() string { return strings.TrimSuffix(d.wireName, call.ExactMark) }
 
-// byName is what other nodes call by which name.
-func (d *definition[A, R]) byName() map[string]Function {
-	m := map[string]Function{d.wire: d.called(&d.codecs)}
-	if d.first != nil {
-		m[d.shown()] = d.called(&d.first.served)
+// handlers is what other nodes call by which name.
+func (d *definition[A, R]) handlers() map[string]Function {
+	m := map[string]Function{d.wireName: d.handler(&d.codecs)}
+	if d.legacy != nil {
+		m[d.fullName()] = d.handler(&d.legacy.incoming)
 	}
 	return m
 }
@@ -193,14 +193,14 @@ func (d *definition[A, R]) encoders() map[string]encoder {
 		return func(v any) ([]byte, error) {
 			a, ok := v.(A)
 			if !ok {
-				return nil, fmt.Errorf("the argument has type %T, but %s takes %v", v, d.shown(), reflect.TypeFor[A]())
+				return nil, fmt.Errorf("the argument has type %T, but %s takes %v", v, d.fullName(), reflect.TypeFor[A]())
 			}
 			return args.Append(nil, a)
 		}
 	}
-	m := map[string]encoder{d.wire: by(d.args)}
-	if d.first != nil {
-		m[d.shown()] = by(d.first.served.args)
+	m := map[string]encoder{d.wireName: by(d.args)}
+	if d.legacy != nil {
+		m[d.fullName()] = by(d.legacy.incoming.args)
 	}
 	return m
 }
@@ -213,8 +213,8 @@ func isFuture(t reflect.Type) bool {
 // An encoder writes the argument of one function.
 type encoder func(any) ([]byte, error)
 
-// isName reports whether a function may have a name.
-func isName(name string) bool {
+// isValidName reports whether a function may have a name.
+func isValidName(name string) bool {
 	return name != "" && !strings.ContainsAny(name[:1], "./-") && !strings.ContainsFunc(name, func(r rune) bool {
 		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("_./-", r))
 	})
@@ -230,14 +230,14 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	if o.version == "" {
 		o.version = buildID()
 	}
-	d := &definition[A, R]{name: name, wire: name + "@" + o.version, fn: fn}
+	d := &definition[A, R]{name: name, wireName: name + "@" + o.version, fn: fn}
 	switch {
 	case fn == nil:
 		return nil, errors.New("the function is nil")
-	case !isName(name):
+	case !isValidName(name):
 		return nil, errors.New("the function's name must consist of letters, digits and . _ / -")
-	case len(d.wire) > call.MaxName:
-		return nil, fmt.Errorf("the function's name and version are %d bytes long, and the limit is %d", len(d.wire), call.MaxName)
+	case len(d.wireName) > call.MaxName:
+		return nil, fmt.Errorf("the function's name and version are %d bytes long, and the limit is %d", len(d.wireName), call.MaxName)
 	case o.args == nil && call.Contains(reflect.TypeFor[A](), isFuture):
 		return nil, errors.New("the function's argument contains a Future, which cannot be sent to other nodes: take the results instead, and call the function with After and node.All or node.Both")
 	}
@@ -248,9 +248,9 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	if d.result, err = codecOf[R](o.reply); err != nil {
 		return nil, fmt.Errorf("the function's result type cannot be sent to other nodes: %w", err)
 	}
-	d.files = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[R]())...)
-	d.given = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[A]())...)
-	d.with = slices.Clip(o.with)
+	d.resultFiles = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[R]())...)
+	d.argFiles = fileFinder(append(slices.Clip(o.types), reflect.TypeFor[A]())...)
+	d.defaultOptions = slices.Clip(o.with)
 	if _, err := d.options(nil); err != nil {
 		return nil, fmt.Errorf("With: %w", err)
 	}
@@ -261,10 +261,10 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	if o.reply == nil {
 		types = append(types, reflect.TypeFor[R]())
 	}
-	d.known = sync.OnceValue(func() *call.Types {
-		return call.TypesOf(append(slices.Clip(types), o.types...), o.errors, o.pointers...)
+	d.knownTypes = sync.OnceValue(func() *call.Types {
+		return call.TypesOf(append(slices.Clip(types), o.types...), o.errors, o.pointerErrors...)
 	})
-	err = d.exactly(&o, types)
+	err = d.useExactForm(&o, types)
 	d.canonical, d.customResult = call.Canonical(d.result), o.reply != nil
 	return d, err
 }
@@ -289,41 +289,41 @@ func codecOf[T any](own any) (call.Codec[T], error) {
 	return nil, nil
 }
 
-// exactly has values travel in the exact form where the first one would change them, or has none of them.
-func (d *definition[A, R]) exactly(o *defOptions, types []reflect.Type) error {
-	inFirst, marked := d.args != nil && d.result != nil, len(d.wire)+len(call.ExactMark) <= call.MaxName
+// useExactForm has values travel in the exact form where the first one would change them, or has none of them.
+func (d *definition[A, R]) useExactForm(o *defOptions, types []reflect.Type) error {
+	inFirst, marked := d.args != nil && d.result != nil, len(d.wireName)+len(call.ExactMark) <= call.MaxName
 	switch {
 	case !inFirst && !marked:
 		return fmt.Errorf("the function's name and version are too long: they take %d bytes, and a function with these argument and result types may use at most %d",
-			len(d.wire), call.MaxName-len(call.ExactMark))
+			len(d.wireName), call.MaxName-len(call.ExactMark))
 	case !marked, inFirst && call.Unchanged(types...):
 		return nil
 	}
 	if inFirst && call.Readable(types...) {
-		d.first = &firstForm[A, R]{served: d.codecs, calling: d.codecs}
+		d.legacy = &legacyForm[A, R]{incoming: d.codecs, outgoing: d.codecs}
 	}
 	if o.args == nil {
-		d.args = call.Exact[A](d.known())
+		d.args = call.Exact[A](d.knownTypes())
 	}
 	if o.reply == nil {
-		d.result = call.Exact[R](d.known())
+		d.result = call.Exact[R](d.knownTypes())
 	}
-	if d.first != nil && o.args == nil {
-		d.first.calling.args = call.Careful(d.first.served.args, d.args)
+	if d.legacy != nil && o.args == nil {
+		d.legacy.outgoing.args = call.Careful(d.legacy.incoming.args, d.args)
 	}
-	if result := reflect.TypeFor[R](); d.first != nil && o.reply == nil && !call.Unchanged(result) {
-		d.first.changes = result
+	if result := reflect.TypeFor[R](); d.legacy != nil && o.reply == nil && !call.Unchanged(result) {
+		d.legacy.lossyResult = result
 	}
-	d.wire += call.ExactMark
+	d.wireName += call.ExactMark
 	return nil
 }
 
-// called is the function over encoded values, as another node calls it.
-func (d *definition[A, R]) called(by *codecs[A, R]) Function {
-	return func(ctx context.Context, body []byte) ([]byte, error) { return d.callBy(ctx, by, body) }
+// handler is the function over encoded values, as another node calls it.
+func (d *definition[A, R]) handler(by *codecs[A, R]) Function {
+	return func(ctx context.Context, body []byte) ([]byte, error) { return d.handleCall(ctx, by, body) }
 }
 
-func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []byte) ([]byte, error) {
+func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], body []byte) ([]byte, error) {
 	t := function.TaskOf(ctx)
 	if t == nil {
 		return nil, errors.New("a function created with Define was called directly, but it must be run by a node")
@@ -332,14 +332,14 @@ func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []
 	if err != nil {
 		return nil, call.Errorf(call.BadArgument, "%w", err)
 	}
-	ctx, cancel := e.within(ctx)
+	ctx, cancel := e.withDeadline(ctx)
 	defer cancel()
 	n := t.Owner.(*Node)
 	at := newAttempt(ctx, n, t, e.parent, e.depth)
 	defer at.end()
-	a, shared, err := d.argument(at, n, by, &e, args)
+	a, shared, err := d.loadArgument(at, n, by, &e, args)
 	if err != nil {
-		return nil, d.failed(err)
+		return nil, d.withEncodedErrors(err)
 	}
 	fn := d.fn
 	if len(shared) > 0 && n.config.EncodeAlways {
@@ -356,16 +356,16 @@ func (d *definition[A, R]) callBy(ctx context.Context, by *codecs[A, R], body []
 		}()
 		err = ErrPanic
 	}
-	v, err := observed(at, d.name, e.traceparent, a, fn)
+	v, err := callObserved(at, d.name, e.traceparent, a, fn)
 	if err != nil {
-		return nil, d.failed(classified(ctx, err))
+		return nil, d.withEncodedErrors(classifyError(ctx, err))
 	}
-	b, err := d.answer(n, &e, string(t.Piece.Job.Home), by, v)
+	b, err := d.encodeAnswer(n, &e, string(t.Piece.Job.Home), by, v)
 	if err != nil {
 		return nil, err
 	}
-	if files := refsIn(d.files, v); len(files) > 0 {
-		Blocking(at, func() { err = at.node.files.bringHome(at, t, files) })
+	if files := refsIn(d.resultFiles, v); len(files) > 0 {
+		Blocking(at, func() { err = at.node.files.deliverToHome(at, t, files) })
 	}
 	return b, err
 }
@@ -389,7 +389,7 @@ func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, 
 		return v, call.Errorf(call.BadArgument, "%w", err)
 	}
 	if v, err = d.fn(ctx, a); err != nil {
-		return v, d.asElsewhere(classified(ctx, err))
+		return v, d.asRemoteError(classifyError(ctx, err))
 	}
 	if again, _ := d.args.Decode(before); !reflect.DeepEqual(a, same) && reflect.DeepEqual(same, again) { // a NaN differs from itself
 		return v, errors.New("the function modified its argument, which must stay read-only because a retry would see the modified value")
@@ -401,12 +401,12 @@ func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, 
 	if err != nil {
 		return v, call.Errorf(call.BadResult, "%w", err)
 	}
-	made := refsIn(d.files, v)
+	made := refsIn(d.resultFiles, v)
 	if v, err = d.result.Decode(b); err != nil {
 		return v, call.Errorf(call.BadResult, "%w", err)
 	}
-	for _, r := range refsIn(d.files, v) {
-		n.files.referTo(r)
+	for _, r := range refsIn(d.resultFiles, v) {
+		n.files.addRef(r)
 	}
 	runtime.KeepAlive(made)
 	return v, nil

@@ -9,38 +9,38 @@ import (
 	"github.com/filchsched/filch/exec/call"
 )
 
-// functionsDefined is the registry of the functions that this process has defined.
-type functionsDefined struct {
-	mu      sync.Mutex
-	types   map[string]func() *call.Types // by name and version
-	by      map[string]Function           // by wire name, like the maps below
-	args    map[string]encoder
-	results map[string]func([]byte) (any, error)
+// definitionRegistry is the registry of the functions that this process has defined.
+type definitionRegistry struct {
+	mu       sync.Mutex
+	types    map[string]func() *call.Types // by name and version
+	handlers map[string]Function           // by wire name, like the maps below
+	args     map[string]encoder
+	results  map[string]func([]byte) (any, error)
 }
 
-var defined functionsDefined
+var defined definitionRegistry
 
 // addDefined registers a function under the wire name of each of its forms.
 func addDefined[A, R any](f *definition[A, R]) error {
 	d := &defined
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.types[f.shown()] != nil {
+	if d.types[f.fullName()] != nil {
 		return errors.New("a function with this name is already defined in this program")
 	}
-	if d.by == nil {
-		d.types, d.by = make(map[string]func() *call.Types), make(map[string]Function)
+	if d.handlers == nil {
+		d.types, d.handlers = make(map[string]func() *call.Types), make(map[string]Function)
 		d.args, d.results = make(map[string]encoder), make(map[string]func([]byte) (any, error))
 	}
-	d.types[f.shown()] = f.known
-	d.results[f.wire] = func(b []byte) (any, error) { return f.result.Decode(b) }
-	maps.Copy(d.by, f.byName())
+	d.types[f.fullName()] = f.knownTypes
+	d.results[f.wireName] = func(b []byte) (any, error) { return f.result.Decode(b) }
+	maps.Copy(d.handlers, f.handlers())
 	maps.Copy(d.args, f.encoders())
 	return nil
 }
 
-// argument returns the encoding of a value as the argument of a function.
-func (d *functionsDefined) argument(function string, v any) ([]byte, error) {
+// encodeArgument returns the encoding of a value as the argument of a function.
+func (d *definitionRegistry) encodeArgument(function string, v any) ([]byte, error) {
 	d.mu.Lock()
 	encode := d.args[function]
 	d.mu.Unlock()
@@ -50,11 +50,11 @@ func (d *functionsDefined) argument(function string, v any) ([]byte, error) {
 	return encode(v)
 }
 
-// into registers them all.
-func (d *functionsDefined) into(r *call.Registry) error {
+// registerAll registers them all.
+func (d *definitionRegistry) registerAll(r *call.Registry) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for wire, f := range d.by {
+	for wire, f := range d.handlers {
 		if err := r.Register(wire, f); err != nil {
 			return err
 		}
@@ -62,8 +62,8 @@ func (d *functionsDefined) into(r *call.Registry) error {
 	return nil
 }
 
-// result decodes a result of the function with the given wire name.
-func (d *functionsDefined) result(function string, b []byte) (any, error) {
+// decodeResult decodes a result of the function with the given wire name.
+func (d *definitionRegistry) decodeResult(function string, b []byte) (any, error) {
 	d.mu.Lock()
 	decode := d.results[function]
 	d.mu.Unlock()
@@ -74,7 +74,7 @@ func (d *functionsDefined) result(function string, b []byte) (any, error) {
 }
 
 // typesOf returns the Types of the function with the given name and version, or nil if it is not defined.
-func (d *functionsDefined) typesOf(name string) *call.Types {
+func (d *definitionRegistry) typesOf(name string) *call.Types {
 	d.mu.Lock()
 	types := d.types[name]
 	d.mu.Unlock()

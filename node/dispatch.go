@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// byKind hands each piece to the executor of its kind. It implements steal.Executor.
-type byKind map[task.Kind]steal.Executor
+// executorsByKind hands each piece to the executor of its kind. It implements steal.Executor.
+type executorsByKind map[task.Kind]steal.Executor
 
 // Wants implements steal.Executor: every kind needs to be told what to run, unless it knows.
-func (k byKind) Wants(id core.JobID) bool {
+func (k executorsByKind) Wants(id core.JobID) bool {
 	for _, to := range k {
 		if !to.Wants(id) {
 			return false
@@ -22,7 +22,7 @@ func (k byKind) Wants(id core.JobID) bool {
 }
 
 // Start implements steal.Executor.
-func (k byKind) Start(r steal.Run, end func(steal.End)) {
+func (k executorsByKind) Start(r steal.Run, end func(steal.End)) {
 	if to := k[r.Terms.Kind]; to != nil {
 		to.Start(r, end)
 		return
@@ -33,14 +33,14 @@ func (k byKind) Start(r steal.Run, end func(steal.End)) {
 }
 
 // Order implements steal.Executor. An executor without the piece does nothing.
-func (k byKind) Order(p core.Piece, o steal.Order) {
+func (k executorsByKind) Order(p core.Piece, o steal.Order) {
 	for _, to := range k {
 		to.Order(p, o)
 	}
 }
 
 // Leash implements steal.Executor.
-func (k byKind) Leash(key uint64, until time.Duration) {
+func (k executorsByKind) Leash(key uint64, until time.Duration) {
 	for _, to := range k {
 		to.Leash(key, until)
 	}

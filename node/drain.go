@@ -9,16 +9,16 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// sayGoodbye ends the work of this node and announces to the others that it leaves. That happens once, and later calls
+// shutDownGracefully ends the work of this node and announces to the others that it leaves. That happens once, and later calls
 // wait for it; the shortest of their timeouts limits the wait for running tasks.
-func (n *Node) sayGoodbye(within time.Duration) {
-	defer time.AfterFunc(within*3/4, n.hurry).Stop() // the rest is for telling the others
+func (n *Node) shutDownGracefully(within time.Duration) {
+	defer time.AfterFunc(within*3/4, n.expireDrain).Stop() // the rest is for telling the others
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	n.goodbye.Do(func() {
+	n.shutdownOnce.Do(func() {
 		n.leaving.Store(true)
 		if n.network == nil {
-			n.drain(n.hurried)
+			n.drain(n.drainCtx)
 			return
 		}
 		drainAndHandOver(n, min(within, n.config.DrainTimeout)/8)
@@ -39,7 +39,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	defer cancel()
 	background.Go(func() {
 		select {
-		case <-n.hurried.Done():
+		case <-n.drainCtx.Done():
 		case <-ctx.Done():
 		}
 		select {
@@ -50,7 +50,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	})
 	x, handed := exchangeOf(n), make(chan struct{})
 	background.Go(func() { defer close(handed); x.HandOver(ctx) })
-	n.drain(n.hurried)
+	n.drain(n.drainCtx)
 	interruptCalls(ctx, n.work)
 	<-handed
 	// The first round has missed the results whose outcomes were still on their way to the home node.
@@ -64,7 +64,7 @@ func interruptCalls(ctx context.Context, w *work) {
 	if w.calls == nil || !w.calls.Interrupt() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, returnTime)
+	ctx, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 	defer cancel()
 	_ = again.Until(ctx, time.Millisecond, 20*time.Millisecond, func() (bool, error) {
 		var held uint64
@@ -80,24 +80,24 @@ func (n *Node) drain(ctx context.Context) {
 	if err := n.work.drain(ctx); err != nil {
 		n.log.Warn("the node is shutting down with tasks still running", "err", err)
 	}
-	if n.work.unfinished() > 0 {
+	if n.work.unfinishedJobs() > 0 {
 		n.logUnfinished(ctx)
 	}
 }
 
-// unfinished waits while tasks of this node's own jobs run, here or at peers, until ctx is done. It returns
+// awaitJobs waits while tasks of this node's own jobs run, here or at peers, until ctx is done. It returns
 // the jobs that still have tasks without an outcome. Those that are not durable are lost with this node, their home.
-func (n *Node) unfinished(ctx context.Context) (open []*Job) {
+func (n *Node) awaitJobs(ctx context.Context) (open []*Job) {
 	for _, j := range n.work.table.Jobs() {
-		if !n.comesToItsEnd(ctx, j) {
+		if !n.awaitJob(ctx, j) {
 			open = append(open, j)
 		}
 	}
 	return open
 }
 
-// comesToItsEnd waits for a job for as long as any of its tasks runs.
-func (n *Node) comesToItsEnd(ctx context.Context, j *Job) bool {
+// awaitJob waits for a job for as long as any of its tasks runs.
+func (n *Node) awaitJob(ctx context.Context, j *Job) bool {
 	for pause := time.Millisecond; j.Ended().IsZero(); pause = min(2*pause, 50*time.Millisecond) {
 		var queued, held uint64
 		if n.work.driver.Ask(ctx, func(c *core.Core) { queued, held, _ = c.Counts(j.ID) }) != nil {
@@ -118,7 +118,7 @@ func (n *Node) comesToItsEnd(ctx context.Context, j *Job) bool {
 
 // logUnfinished names the jobs that are lost with this node, or wait for its next start.
 func (n *Node) logUnfinished(ctx context.Context) {
-	for _, j := range n.unfinished(ctx) {
+	for _, j := range n.awaitJobs(ctx) {
 		if j.Durable() {
 			n.log.Info("an unfinished job will resume when this node restarts", "job", j.ID, "name", j.Title, "tasks", j.N, "without outcome", j.N-j.Counts().Ended())
 			continue

@@ -161,7 +161,7 @@ func TestANodeThatLeavesWaitsForItsJobs(t *testing.T) {
 		break // the one that ran here
 	}
 	time.AfterFunc(20*time.Millisecond, func() { close(goOnThere) })
-	if lost := nodes[0].unfinished(t.Context()); len(lost) > 0 || j.Counts().Done != 2 {
+	if lost := nodes[0].awaitJobs(t.Context()); len(lost) > 0 || j.Counts().Done != 2 {
 		t.Errorf("%d jobs are given up, %+v", len(lost), j.Counts())
 	}
 }

@@ -18,47 +18,47 @@ import (
 // Files are the same arguments if their names and contents are. The node keeps them, and those of results, for as long as it remembers the job.
 //
 // The end of the context, or of the process, leaves the job running; Job.Cancel ends it. A result may have 1 MiB, encoded.
-func Durable(name string) CallOption { return func(o *callOptions) { o.durable = name } }
+func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
-// durably returns the job of durable calls: a new one, or the one that there is.
-func (d *definition[A, R]) durably(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
+// durableJob returns the job of durable calls: a new one, or the one that there is.
+func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
 	switch {
 	case o.timeout > 0:
 		return nil, nil, errors.New("Timeout cannot be combined with Durable: cancel the context to stop waiting, or cancel the job to stop the calls")
 	case n.self.dir == "":
 		return nil, nil, errors.New("Durable calls need a node with a Config.DataDir")
 	}
-	o.Title = o.durable
+	o.Title = o.durableName
 	t, by, err := d.terms(n, o)
 	if err != nil {
-		return nil, nil, n.draining(err)
+		return nil, nil, n.translateEnded(err)
 	}
 	t.Kind, t.Durable = task.KindFunc, true
-	s := home.Submission{Title: o.durable, Terms: t, Header: []byte(t.Name)}
+	s := home.Submission{Title: o.durableName, Terms: t, Header: []byte(t.Name)}
 	for i, a := range in {
 		b, err := by.args.Append((&envelope{}).append(nil), a)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: cannot encode argument %d of the Durable calls: %w", d.shown(), i, err)
+			return nil, nil, fmt.Errorf("%s: cannot encode argument %d of the Durable calls: %w", d.fullName(), i, err)
 		}
 		s.Bodies = append(s.Bodies, b)
 	}
-	if j, err := d.submitted(n, by, &s); j != nil || err != nil {
+	if j, err := d.findDurableJob(n, by, &s); j != nil || err != nil {
 		return j, by, err
 	}
-	if err := d.keepArguments(ctx, n, by, &s); err != nil {
+	if err := d.retainArgumentFiles(ctx, n, by, &s); err != nil {
 		return nil, nil, err
 	}
-	n.work.naming.Lock()
-	defer n.work.naming.Unlock()
-	if j, err := d.submitted(n, by, &s); j != nil || err != nil { // meanwhile
+	n.work.durableMu.Lock()
+	defer n.work.durableMu.Unlock()
+	if j, err := d.findDurableJob(n, by, &s); j != nil || err != nil { // meanwhile
 		return j, by, err
 	}
 	j, err := n.work.table.Submit(ctx, s)
-	return j, by, n.draining(err)
+	return j, by, n.translateEnded(err)
 }
 
-// submitted returns the job of durable calls with the name of s; nil: there is none.
-func (d *definition[A, R]) submitted(n *Node, by *codecs[A, R], s *home.Submission) (*Job, error) {
+// findDurableJob returns the job of durable calls with the name of s; nil: there is none.
+func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Submission) (*Job, error) {
 	for _, j := range n.work.table.Jobs() {
 		if j.Title != s.Title || j.Kind != task.KindFunc || !j.Durable() {
 			continue
@@ -73,28 +73,28 @@ func (d *definition[A, R]) submitted(n *Node, by *codecs[A, R], s *home.Submissi
 
 // durableCall is a single one.
 func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *callOptions) *Future[R] {
-	j, by, err := d.durably(ctx, n, []A{a}, o)
+	j, by, err := d.durableJob(ctx, n, []A{a}, o)
 	if err != nil {
-		return failed[R](err)
+		return failedFuture[R](err)
 	}
 	f := new(Future[R])
-	n.work.watch(func() {
+	n.work.goTracked(func() {
 		defer f.settle()
-		if f.err = n.draining(endOf(ctx, j)); f.err == nil {
+		if f.err = n.translateEnded(waitForJob(ctx, j)); f.err == nil {
 			f.value, f.err = d.outcomeOf(n, j, by, 0)
 		}
 	})
 	return f
 }
 
-// endOf waits for a job; its tasks may have failed.
-func endOf(ctx context.Context, j *Job) error {
+// waitForJob waits for a job; its tasks may have failed.
+func waitForJob(ctx context.Context, j *Job) error {
 	err := j.Wait(ctx)
 	switch {
 	case errors.As(err, new(*JobError)):
 		return nil
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
-		return whyOver(ctx)
+		return contextError(ctx)
 	}
 	return err
 }
@@ -108,22 +108,22 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (
 	case o.State == task.Cancelled:
 		return v, ErrCancelled
 	case o.State != task.Done:
-		return v, d.why(withNodeName(n, home.Failed(d.wire, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason)), o.Result)
+		return v, d.withDecodedErrors(withNodeName(n, home.Failed(d.wireName, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason)), o.Result)
 	case o.ResultDropped:
-		return v, fmt.Errorf("%s: the result is no longer stored, or it exceeds the limit of %d bytes for a Durable call", d.shown(), home.MaxDurable)
+		return v, fmt.Errorf("%s: the result is no longer stored, or it exceeds the limit of %d bytes for a Durable call", d.fullName(), home.MaxDurable)
 	}
-	return d.decoded(n, by, o.Result)
+	return d.decodeResult(n, by, o.Result)
 }
 
 // durableSlice is MapSlice for durable calls.
 func (d *definition[A, R]) durableSlice(ctx context.Context, n *Node, in []A, o *callOptions) ([]R, error) {
-	j, by, err := d.durably(ctx, n, in, o)
+	j, by, err := d.durableJob(ctx, n, in, o)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]R, len(in))
-	if err := endOf(ctx, j); err != nil {
-		return out, n.draining(err)
+	if err := waitForJob(ctx, j); err != nil {
+		return out, n.translateEnded(err)
 	}
 	for i := range in {
 		if out[i], err = d.outcomeOf(n, j, by, i); err != nil {

@@ -41,7 +41,7 @@ func TestDurableCallsSurviveTheirNode(t *testing.T) {
 	}
 	n := start()
 	in := []int{2, 4, 6, 7}
-	j, _, err := durableSquare.d.durably(t.Context(), n, in, &callOptions{durable: "squares"})
+	j, _, err := durableSquare.d.durableJob(t.Context(), n, in, &callOptions{durableName: "squares"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,16 +15,16 @@ import (
 // This file has the Files of Durable calls survive the process. The home keeps those of arguments before the job is accepted, and those of a result before the node that ran
 // the call reports its outcome. The journal names them with their keys. The next process keeps them again before its store deletes anything, and until the job is forgotten.
 
-// keepForJob has the node keep files for a durable job, also through a power failure. refs are the job's own, and each has another file. from returns the members that
+// retainForJob has the node keep files for a durable job, also through a power failure. refs are the job's own, and each has another file. from returns the members that
 // may have a file which is not here.
-func (k *keptFiles) keepForJob(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) ([]home.KeptFile, error) {
-	if err := k.bring(ctx, refs, from); err != nil {
+func (k *fileTable) retainForJob(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) ([]home.KeptFile, error) {
+	if err := k.fetchAll(ctx, refs, from); err != nil {
 		return nil, err
 	}
 	var stored []store.File
 	files := make([]home.KeptFile, len(refs))
 	for i, r := range refs {
-		path, here := k.forJob(r.key)
+		path, here := k.markDurable(r.key)
 		if !here {
 			return nil, fmt.Errorf("%s: this node stopped sharing the file before the call could use it", r.name)
 		}
@@ -47,26 +47,26 @@ func (k *keptFiles) keepForJob(ctx context.Context, refs []*fileRef, from func(*
 	return files, err
 }
 
-// readKeptFile is the other half of what keepForJob records. path is where the file lies; "": in the store.
-func readKeptFile(record []byte) (r *fileRef, path string, err error) {
+// parseFileRecord is the other half of what retainForJob records. path is where the file lies; "": in the store.
+func parseFileRecord(record []byte) (r *fileRef, path string, err error) {
 	length, n := binary.Uvarint(record)
 	if n <= 0 || length > uint64(len(record)-n) {
-		return nil, "", errFileForm
+		return nil, "", errFileFormat
 	}
 	path = string(record[n : n+int(length)])
 	var f File
 	if err := f.UnmarshalBinary(record[n+int(length):]); err != nil || f.ref == nil {
-		return nil, "", errFileForm
+		return nil, "", errFileFormat
 	}
 	return f.ref, path, nil
 }
 
-// keepAgain has the node keep the files of jobs of earlier processes.
-func (k *keptFiles) keepAgain(jobs []*Job) {
+// restoreJobFiles has the node keep the files of jobs of earlier processes.
+func (k *fileTable) restoreJobFiles(jobs []*Job) {
 	for _, j := range jobs {
 		files := j.Files()
 		for i := range files {
-			r, err := k.keepFileAgain(files[i].Record)
+			r, err := k.restoreFile(files[i].Record)
 			if err != nil {
 				k.log.Warn("a file of a durable job is missing: calls that open it will fail unless another node has a copy", "job", j.ID, "err", err)
 			}
@@ -75,13 +75,13 @@ func (k *keptFiles) keepAgain(jobs []*Job) {
 	}
 }
 
-// keepFileAgain also returns a reference to a file that is lost.
-func (k *keptFiles) keepFileAgain(record []byte) (*fileRef, error) {
-	r, path, err := readKeptFile(record)
+// restoreFile also returns a reference to a file that is lost.
+func (k *fileTable) restoreFile(record []byte) (*fileRef, error) {
+	r, path, err := parseFileRecord(record)
 	if err != nil {
 		return nil, err
 	}
-	kept := &keptFile{path: path, durable: true}
+	kept := &fileEntry{path: path, durable: true}
 	if path == "" {
 		s, err := k.storage.open()
 		if err != nil {
@@ -92,16 +92,16 @@ func (k *keptFiles) keepFileAgain(record []byte) (*fileRef, error) {
 		} else {
 			kept.pin, err = s.Pin(r.contents)
 		}
-		k.keepFile(r, kept)
+		k.addFile(r, kept)
 		return r, err
 	}
-	k.keepFile(r, kept)
+	k.addFile(r, kept)
 	return r, nil
 }
 
-// keepArguments has the node keep the Files in the arguments of durable calls, and give them out from now on.
-func (d *definition[A, R]) keepArguments(ctx context.Context, n *Node, by *codecs[A, R], s *home.Submission) (err error) {
-	if d.given == nil {
+// retainArgumentFiles has the node keep the Files in the arguments of durable calls, and give them out from now on.
+func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by *codecs[A, R], s *home.Submission) (err error) {
+	if d.argFiles == nil {
 		return nil
 	}
 	var refs []*fileRef
@@ -116,10 +116,10 @@ func (d *definition[A, R]) keepArguments(ctx context.Context, n *Node, by *codec
 			r.from = n.ID()
 		})
 		if err != nil {
-			return fmt.Errorf("%s: cannot store the files in argument %d of the Durable calls: %w", d.shown(), i, err)
+			return fmt.Errorf("%s: cannot store the files in argument %d of the Durable calls: %w", d.fullName(), i, err)
 		}
 	}
-	s.Files, err = n.files.keepForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.files.transfers.SourcesOf(r.from) })
+	s.Files, err = n.files.retainForJob(ctx, refs, func(r *fileRef) []pieces.Member { return n.files.transfers.SourcesOf(r.from) })
 	return err
 }
 
@@ -133,7 +133,7 @@ func (d *definition[A, R]) changeFiles(by *codecs[A, R], body []byte, change fun
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range refsIn(d.given, a) {
+	for _, r := range refsIn(d.argFiles, a) {
 		change(r)
 	}
 	return by.args.Append(e.append(nil), a)
@@ -141,7 +141,7 @@ func (d *definition[A, R]) changeFiles(by *codecs[A, R], body []byte, change fun
 
 // sameCall returns what compares two encoded calls. Files are the same if names and contents are: each process has other keys for them.
 func (d *definition[A, R]) sameCall(by *codecs[A, R]) func(a, b []byte) bool {
-	if d.given == nil {
+	if d.argFiles == nil {
 		return bytes.Equal
 	}
 	plain := func(body []byte) []byte {
@@ -154,8 +154,8 @@ func (d *definition[A, R]) sameCall(by *codecs[A, R]) func(a, b []byte) bool {
 	return func(a, b []byte) bool { return bytes.Equal(a, b) || bytes.Equal(plain(a), plain(b)) }
 }
 
-// keepResultFor has the node keep the Files of a result for a durable call that has no outcome yet.
-func (k *keptFiles) keepResultFor(ctx context.Context, job core.JobID, index uint64, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
+// retainDurableResult has the node keep the Files of a result for a durable call that has no outcome yet.
+func (k *fileTable) retainDurableResult(ctx context.Context, job core.JobID, index uint64, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
 	j := k.table.Job(job)
 	if j == nil || !j.Durable() {
 		return nil
@@ -163,7 +163,7 @@ func (k *keptFiles) keepResultFor(ctx context.Context, job core.JobID, index uin
 	if o, err := j.Outcome(int(index)); err != nil || o.State != 0 {
 		return nil
 	}
-	files, err := k.keepForJob(ctx, refs, from)
+	files, err := k.retainForJob(ctx, refs, from)
 	if err != nil {
 		return err
 	}

@@ -77,7 +77,7 @@ func crowd(t *testing.T, n *Node) {
 func mustSurvive(t *testing.T, dataDir string) {
 	t.Helper()
 	pieces := 0
-	err := filepath.WalkDir(filepath.Join(dataDir, dirStore), func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(filepath.Join(dataDir, storeDir), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || len(d.Name()) < 40 {
 			return err
 		}
@@ -116,7 +116,7 @@ func TestFilesOfDurableCallsSurviveTheirNode(t *testing.T) {
 	}
 	n := startAgain(t, config)
 	in := arguments(n)
-	j, _, err := shout.d.durably(t.Context(), n, in, &callOptions{durable: "shouts"})
+	j, _, err := shout.d.durableJob(t.Context(), n, in, &callOptions{durableName: "shouts"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,7 +169,7 @@ func TestDurableResultsOfOtherNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	waits, _, err := shout.d.durably(t.Context(), home, []File{held}, &callOptions{durable: "waits"})
+	waits, _, err := shout.d.durableJob(t.Context(), home, []File{held}, &callOptions{durableName: "waits"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestDurableResultsOfOtherNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	task := &function.Task{Piece: core.Piece{Job: waits.ID}}
-	if err := away.files.bringHome(t.Context(), task, []*fileRef{brought.ref}); err != nil {
+	if err := away.files.deliverToHome(t.Context(), task, []*fileRef{brought.ref}); err != nil {
 		t.Fatal(err)
 	}
 	away.Drain(context.Background())
@@ -198,7 +198,7 @@ func TestDurableResultsOfOtherNodes(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 	own := *brought.ref
-	if !home.files.referTo(&own) {
+	if !home.files.addRef(&own) {
 		t.Error("the file of a result went with the process that got it")
 	}
 	if got, err := textOf(t.Context(), File{&own}); got != "before the outcome" || err != nil {
@@ -221,7 +221,7 @@ func TestAFileOfADurableCallIsGone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := shout.d.durably(t.Context(), n, []File{f}, &callOptions{durable: name}); err != nil {
+		if _, _, err := shout.d.durableJob(t.Context(), n, []File{f}, &callOptions{durableName: name}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -252,7 +252,7 @@ func TestAForgottenJobKeepsNoFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		j, _, err := shout.d.durably(t.Context(), n, []File{f}, &callOptions{durable: "short"})
+		j, _, err := shout.d.durableJob(t.Context(), n, []File{f}, &callOptions{durableName: "short"})
 		if err != nil {
 			t.Fatal(err)
 		}

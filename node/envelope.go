@@ -21,14 +21,14 @@ import (
 //	uvarint  length and bytes of the argument's holes (hole.go), in format 1 only. Earlier releases refuse that format, as above
 //	…        the argument
 type envelope struct {
-	left        time.Duration // of the deadline; 0: none
+	timeLeft    time.Duration // of the deadline; 0: none
 	depth       int32         // of parents
 	parent      string        // its TaskID
 	traceparent string        // of the caller; "": none
-	keep        heldKey       // the ticket with which a large result may stay; zero: it travels
+	resultKey   retainedKey   // the ticket with which a large result may stay; zero: it travels
 	claims      bool          // the caller's node understands a retained.Receipt and records claims
 	holes       string        // the encoded holes of the argument
-	from        heldRef       // where the argument lies; zero: it follows
+	argRef      retainedRef   // where the argument lies; zero: it follows
 }
 
 const (
@@ -42,24 +42,24 @@ const (
 
 func (e *envelope) append(b []byte) []byte {
 	flags := byte(0)
-	if e.left > 0 {
+	if e.timeLeft > 0 {
 		flags |= flagDeadline
 	}
 	if e.depth > 0 || e.traceparent != "" {
 		flags |= flagParent
 	}
-	if e.keep != (heldKey{}) {
+	if e.resultKey != (retainedKey{}) {
 		flags |= flagMore
 	}
-	if e.from.node != "" {
+	if e.argRef.node != "" {
 		flags |= flagFrom
 	}
 	if e.holes != "" {
 		flags |= formatHoles
 	}
 	b = append(b, flags)
-	if e.left > 0 {
-		b = binary.AppendUvarint(b, uint64(e.left))
+	if e.timeLeft > 0 {
+		b = binary.AppendUvarint(b, uint64(e.timeLeft))
 	}
 	if flags&flagParent != 0 {
 		parent := e.parent[:min(len(e.parent), maxParentID)]
@@ -71,15 +71,15 @@ func (e *envelope) append(b []byte) []byte {
 		b = append(b, parent...)
 	}
 	if flags&flagMore != 0 {
-		more := e.keep[:]
+		more := e.resultKey[:]
 		if e.claims {
 			more = append(more, 1)
 		}
 		b = append(binary.AppendUvarint(b, uint64(len(more))), more...)
 	}
 	if flags&flagFrom != 0 {
-		b = append(binary.AppendUvarint(b, uint64(len(e.from.node))), e.from.node...)
-		b = append(b, e.from.key[:]...)
+		b = append(binary.AppendUvarint(b, uint64(len(e.argRef.node))), e.argRef.node...)
+		b = append(b, e.argRef.key[:]...)
 	}
 	if e.holes != "" {
 		b = append(binary.AppendUvarint(b, uint64(len(e.holes))), e.holes...)
@@ -106,8 +106,8 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 		return v
 	}
 	if flags&flagDeadline != 0 {
-		e.left = time.Duration(number(1 << 62))
-		if e.left == 0 {
+		e.timeLeft = time.Duration(number(1 << 62))
+		if e.timeLeft == 0 {
 			err = errEnvelope
 		}
 	}
@@ -124,9 +124,9 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 	}
 	if flags&flagMore != 0 && err == nil {
 		if n := number(uint64(len(b))); err == nil && n <= uint64(len(b)) {
-			if n >= uint64(len(e.keep)) {
-				copy(e.keep[:], b)
-				e.claims = e.keep != heldKey{} && n > uint64(len(e.keep)) && b[len(e.keep)] == 1
+			if n >= uint64(len(e.resultKey)) {
+				copy(e.resultKey[:], b)
+				e.claims = e.resultKey != retainedKey{} && n > uint64(len(e.resultKey)) && b[len(e.resultKey)] == 1
 			}
 			b = b[n:]
 		} else {
@@ -134,10 +134,10 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 		}
 	}
 	if flags&flagFrom != 0 && err == nil {
-		if n := number(maxParentID); err == nil && n > 0 && n+uint64(len(e.from.key)) <= uint64(len(b)) {
-			e.from.node = string(b[:n])
-			copy(e.from.key[:], b[n:])
-			b = b[n+uint64(len(e.from.key)):]
+		if n := number(maxParentID); err == nil && n > 0 && n+uint64(len(e.argRef.key)) <= uint64(len(b)) {
+			e.argRef.node = string(b[:n])
+			copy(e.argRef.key[:], b[n:])
+			b = b[n+uint64(len(e.argRef.key)):]
 		} else {
 			err = errEnvelope
 		}
@@ -159,16 +159,16 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 func (e *envelope) readParent(text string) {
 	e.parent = text
 	if i := strings.LastIndexByte(text, ' '); i >= 0 && len(text)-i > traceparentLen {
-		if t, children := text[i+1:i+1+traceparentLen], text[i+1+traceparentLen:]; goodTraceparent().MatchString(t) {
+		if t, children := text[i+1:i+1+traceparentLen], text[i+1+traceparentLen:]; traceparentPattern().MatchString(t) {
 			e.parent, e.traceparent = text[:i]+children, t
 		}
 	}
 }
 
-// within is ctx with the deadline.
-func (e *envelope) within(ctx context.Context) (context.Context, context.CancelFunc) {
-	if e.left == 0 {
+// withDeadline is ctx with the deadline.
+func (e *envelope) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if e.timeLeft == 0 {
 		return ctx, func() {}
 	}
-	return context.WithTimeoutCause(ctx, e.left, ErrTimedOut)
+	return context.WithTimeoutCause(ctx, e.timeLeft, ErrTimedOut)
 }

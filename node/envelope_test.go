@@ -20,7 +20,7 @@ const someTraceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01
 
 // TestEnvelope: what goes in comes out.
 func TestEnvelope(t *testing.T) {
-	for _, e := range []envelope{{}, {left: time.Second}, {depth: 3, parent: "n/1.2/3.4"}, {left: 1, depth: MaxNesting, parent: ""}, {traceparent: someTraceparent}, {depth: 2, parent: "n/1.2/3.4", traceparent: someTraceparent}, {keep: heldKey{1, 2}}, {keep: heldKey{1}, claims: true, holes: "holes"}, {left: 1, depth: 1, parent: "p", keep: heldKey{3}, from: heldRef{"node", heldKey{4}}}} {
+	for _, e := range []envelope{{}, {timeLeft: time.Second}, {depth: 3, parent: "n/1.2/3.4"}, {timeLeft: 1, depth: MaxNesting, parent: ""}, {traceparent: someTraceparent}, {depth: 2, parent: "n/1.2/3.4", traceparent: someTraceparent}, {resultKey: retainedKey{1, 2}}, {resultKey: retainedKey{1}, claims: true, holes: "holes"}, {timeLeft: 1, depth: 1, parent: "p", resultKey: retainedKey{3}, argRef: retainedRef{"node", retainedKey{4}}}} {
 		got, args, err := openEnvelope(append(e.append(nil), "args"...))
 		if err != nil || got != e || string(args) != "args" {
 			t.Errorf("%+v became %+v, %q, %v", e, got, args, err)
@@ -31,7 +31,7 @@ func TestEnvelope(t *testing.T) {
 // TestEnvelopesOfReleases: those of the first release are read and still written; what a later one appends is skipped, and a later
 // format is refused with what to do.
 func TestEnvelopesOfReleases(t *testing.T) {
-	e := envelope{left: time.Second, depth: 3, parent: "n/1.2/3.4"}
+	e := envelope{timeLeft: time.Second, depth: 3, parent: "n/1.2/3.4"}
 	const first = "\x03\x80\x94\xeb\xdc\x03\x03\x09n/1.2/3.4"
 	if got := string(e.append(nil)); got != first {
 		t.Errorf("%q is written, and the first release reads %q", got, first)
@@ -44,9 +44,9 @@ func TestEnvelopesOfReleases(t *testing.T) {
 	}
 	const ticket = "0123456789abcdef"
 	for text, want := range map[string]envelope{
-		"\x04\x10" + ticket:                   {keep: heldKey([]byte(ticket))},
-		"\x04\x11" + ticket + "\x01":          {keep: heldKey([]byte(ticket)), claims: true},
-		"\x14\x11" + ticket + "\x01\x05holes": {keep: heldKey([]byte(ticket)), claims: true, holes: "holes"},
+		"\x04\x10" + ticket:                   {resultKey: retainedKey([]byte(ticket))},
+		"\x04\x11" + ticket + "\x01":          {resultKey: retainedKey([]byte(ticket)), claims: true},
+		"\x14\x11" + ticket + "\x01\x05holes": {resultKey: retainedKey([]byte(ticket)), claims: true, holes: "holes"},
 	} {
 		if got, _, err := openEnvelope([]byte(text)); err != nil || got != want || string(want.append(nil)) != text {
 			t.Errorf("%q is read as %+v, %v, and written as %q", text, got, err, want.append(nil))
@@ -69,7 +69,7 @@ func TestTraceparentPassesThroughARelease(t *testing.T) {
 // FuzzOpenEnvelope: whatever comes is read as something that append writes, or refused.
 func FuzzOpenEnvelope(f *testing.F) {
 	f.Add([]byte{})
-	f.Add((&envelope{left: time.Hour, depth: 2, parent: "p"}).append(nil))
+	f.Add((&envelope{timeLeft: time.Hour, depth: 2, parent: "p"}).append(nil))
 	f.Add((&envelope{depth: 2, parent: "p", traceparent: someTraceparent}).append(nil))
 	f.Add([]byte{3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -77,7 +77,7 @@ func FuzzOpenEnvelope(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if e.left < 0 || e.depth < 0 || e.depth > MaxNesting || len(e.parent) > maxParentID {
+		if e.timeLeft < 0 || e.depth < 0 || e.depth > MaxNesting || len(e.parent) > maxParentID {
 			t.Fatalf("%+v", e)
 		}
 		again, rest, err := openEnvelope(append(e.append(nil), args...))
@@ -90,7 +90,7 @@ func FuzzOpenEnvelope(f *testing.F) {
 // FuzzHoles checks that holes from another node are decoded and filled, or rejected, without a panic.
 func FuzzHoles(f *testing.F) {
 	for _, path := range [][]int{{0, 1}, {0, 2}, {1, 0}, {1}, {2}, {}} {
-		f.Add(encodeHoles([]hole{{at: heldRef{"node", heldKey{1}}, function: "f@v1", path: path}}))
+		f.Add(encodeHoles([]hole{{at: retainedRef{"node", retainedKey{1}}, function: "f@v1", path: path}}))
 	}
 	f.Fuzz(func(t *testing.T, encoded string) {
 		holes, err := decodeHoles(encoded)
@@ -109,7 +109,7 @@ func FuzzHoles(f *testing.F) {
 // TestSharedInputsCountOnce: the work at stake in a stencil grows with its number of calls, not with its number of paths.
 func TestSharedInputsCountOnce(t *testing.T) {
 	var total atomic.Int64
-	var left, right stake
+	var left, right workAtRisk
 	for range 50 {
 		both := left.plus(right)
 		left, right = both.add(time.Millisecond, &total), both.add(time.Millisecond, &total)

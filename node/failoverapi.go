@@ -16,26 +16,26 @@ import (
 
 // This file connects the node to package failover, which lets jobs outlive their home node.
 
-// dirCopies is the directory of their logs in the data directory.
-const dirCopies = "copies"
+// replicasDir is the directory of their logs in the data directory.
+const replicasDir = "copies"
 
-// openCopies opens the logs. Without a data directory or a network there are none.
-func (w *work) openCopies(n *Node, self core.PeerID) (err error) {
+// openReplicas opens the logs. Without a data directory or a network there are none.
+func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 	if n.self.dir == "" || n.network == nil {
 		return nil
 	}
-	w.copies, err = copies.Open(copies.Config{
-		Self: string(self), Dir: filepath.Join(n.self.dir, dirCopies), Network: peerStreams{n.network.wire}, Clock: proc.Clock, Log: n.log,
+	w.replicas, err = copies.Open(copies.Config{
+		Self: string(self), Dir: filepath.Join(n.self.dir, replicasDir), Network: peerStreams{n.network.wire}, Clock: proc.Clock, Log: n.log,
 		Accepts: slices.Contains(n.config.Accept, KindExec), Name: n.nameOf, Until: w.commands.Leash,
 	})
 	if err == nil {
-		w.files.UseReplicas(w.copies)
+		w.files.UseReplicas(w.replicas)
 	}
 	return err
 }
 
-// submitCopied submits a job, with copies if it is to have some.
-func (w *work) submitCopied(ctx context.Context, c *CommandJob, s home.Submission) (*Job, error) {
+// submitReplicated submits a job, with copies if it is to have some.
+func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submission) (*Job, error) {
 	if c.Copies == 0 {
 		return w.table.Submit(ctx, s)
 	}
@@ -46,12 +46,12 @@ func (w *work) submitCopied(ctx context.Context, c *CommandJob, s home.Submissio
 	if c.Anywhere {
 		dir = ""
 	}
-	return w.failover.Submit(ctx, s, dir, c.Copies, c.away)
+	return w.failover.Submit(ctx, s, dir, c.Copies, c.received)
 }
 
 // Take implements control.Backend.
 func (a api) Take(ctx context.Context, name string, force bool) (t control.Taken, err error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return t, err
 	}
 	return a.node.work.failover.Take(context.WithoutCancel(ctx), name, force)
@@ -59,12 +59,12 @@ func (a api) Take(ctx context.Context, name string, force bool) (t control.Taken
 
 // Follow implements control.Backend.
 func (a api) Follow(name string) string {
-	if a.up() != nil || a.node.work.copies == nil {
+	if a.checkReady() != nil || a.node.work.replicas == nil {
 		return ""
 	}
 	id, _, err := a.node.parseJob(name, false)
 	if err != nil {
 		return ""
 	}
-	return cmp.Or(a.node.work.files.Remote.Successor(id.String()), a.node.work.copies.Next(id.String()))
+	return cmp.Or(a.node.work.files.Remote.Successor(id.String()), a.node.work.replicas.Next(id.String()))
 }

@@ -19,30 +19,30 @@ func Permanent(err error) error {
 	return &call.Error{Kind: call.Permanent, Err: err}
 }
 
-// failed returns an error of the function with what travels of it to the caller's node.
-func (d *definition[A, R]) failed(err error) error {
+// withEncodedErrors returns an error of the function with what travels of it to the caller's node.
+func (d *definition[A, R]) withEncodedErrors(err error) error {
 	if known := d.encodeError(err); known != nil {
 		return &call.Wrapping{Err: err, Known: known}
 	}
 	return err
 }
 
-// why returns a failure with what another node has sent of the function's error.
-func (d *definition[A, R]) why(err error, known []byte) error {
+// withDecodedErrors returns a failure with what another node has sent of the function's error.
+func (d *definition[A, R]) withDecodedErrors(err error, known []byte) error {
 	return home.Wrapping(err, d.decodeError(known))
 }
 
-// asElsewhere is an error of the function as it would arrive from another node.
-func (d *definition[A, R]) asElsewhere(err error) error {
+// asRemoteError is an error of the function as it would arrive from another node.
+func (d *definition[A, R]) asRemoteError(err error) error {
 	if _, passedOn := err.(*home.TaskError); passedOn {
 		return err
 	}
-	return &call.Error{Kind: call.KindOf(err), Err: call.Joined(err.Error(), d.knownIn(err))}
+	return &call.Error{Kind: call.KindOf(err), Err: call.Joined(err.Error(), d.knownErrorsIn(err))}
 }
 
-// classified returns the error of a function that ran with ctx. If the function reports a deadline of its own, such as
+// classifyError returns the error of a function that ran with ctx. If the function reports a deadline of its own, such as
 // that of a database query, the error is marked as an ordinary failure, because the call has not timed out.
-func classified(ctx context.Context, err error) error {
+func classifyError(ctx context.Context, err error) error {
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrTimedOut), errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return err
@@ -65,9 +65,9 @@ func timedOutAfter(timeout, last error) error {
 	return fmt.Errorf("%w; the last attempt had failed: %w", timeout, last)
 }
 
-// whyOver returns why the context of a call has ended. A deadline is the call's, whatever cause the caller has given
+// contextError returns why the context of a call has ended. A deadline is the call's, whatever cause the caller has given
 // it.
-func whyOver(ctx context.Context) error {
+func contextError(ctx context.Context) error {
 	err := context.Cause(ctx)
 	switch {
 	case err == context.DeadlineExceeded:
@@ -78,9 +78,9 @@ func whyOver(ctx context.Context) error {
 	return err
 }
 
-// late returns a failure behind the deadline as one of ErrTimedOut. A function that gives up at its deadline fails in
+// markTimedOut returns a failure behind the deadline as one of ErrTimedOut. A function that gives up at its deadline fails in
 // its own words, and whether its call was cancelled before is decided by microseconds.
-func late(err error, deadline time.Time) error {
+func markTimedOut(err error, deadline time.Time) error {
 	e, ok := err.(*home.TaskError)
 	if !ok || deadline.IsZero() || call.Failure(e.Exit) != call.Failed || time.Now().Before(deadline) {
 		return err
@@ -116,16 +116,16 @@ var (
 	ErrDraining = errors.New("the node is shutting down")
 )
 
-// notBegun returns why a call has not begun: its context has ended, or err.
-func (n *Node) notBegun(ctx context.Context, err error) error {
+// startError returns why a call has not begun: its context has ended, or err.
+func (n *Node) startError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		return whyOver(ctx)
+		return contextError(ctx)
 	}
-	return n.draining(err)
+	return n.translateEnded(err)
 }
 
-// draining translates ErrEnded into this package's ErrDraining.
-func (n *Node) draining(err error) error {
+// translateEnded translates ErrEnded into this package's ErrDraining.
+func (n *Node) translateEnded(err error) error {
 	if errors.Is(err, ErrEnded) {
 		return ErrDraining
 	}

@@ -17,13 +17,13 @@ import (
 // newRecorder connects a recorder to the node.
 func (w *work) newRecorder(n *Node) *recorder.Recorder {
 	c := recorder.Config{
-		ID: string(n.peer()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
+		ID: string(n.peerID()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
 		HideNames: !n.answersMembers(), // a node that answers no member announces no names either
 		Tally:     w.exec, Table: w.table, Runs: &w.runs, Problems: &n.problems,
 		Ask: w.ask, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,
-		HasMoved: func(job string) bool { return w.copies != nil && w.copies.Next(job) != "" },
+		HasMoved: func(job string) bool { return w.replicas != nil && w.replicas.Next(job) != "" },
 		Devices: func(r *history.Running, silent map[core.JobID]bool) []string {
-			t, _ := n.underWay(r, r.Start, silent)
+			t, _ := n.describeRunning(r, r.Start, silent)
 			return t.Devices
 		},
 	}
@@ -36,7 +36,7 @@ func (w *work) newRecorder(n *Node) *recorder.Recorder {
 // newTransfers connects the transfer of files to the node.
 func (w *work) newTransfers(n *Node) *transfer.Transfers {
 	c := transfer.Config{
-		ID: string(n.peer()), Name: n.config.Name, Dir: n.self.dir, Log: n.log, Members: n.Members, OpenStore: n.files.storage.open, Tell: w.tell,
+		ID: string(n.peerID()), Name: n.config.Name, Dir: n.self.dir, Log: n.log, Members: n.Members, OpenStore: n.files.storage.open, Tell: w.tell,
 		Folder: func(key carry.Key) *carry.Folder { return w.files.Folder(key) }, // w.files is made later
 	}
 	if n.network != nil {
@@ -48,8 +48,8 @@ func (w *work) newTransfers(n *Node) *transfer.Transfers {
 // newFailover connects the takeover of jobs to the node.
 func (w *work) newFailover(n *Node) *failover.Replicas {
 	return &failover.Replicas{
-		ID: string(n.peer()), Name: n.config.Name, Log: n.log, Logs: w.copies, Table: w.table, Files: w.files,
-		Members: n.Members, NameOf: n.nameOf, FindNode: n.peerCalled, Ready: api{n}.up, Describe: describeCommands, Go: w.watch,
+		ID: string(n.peerID()), Name: n.config.Name, Log: n.log, Logs: w.replicas, Table: w.table, Files: w.files,
+		Members: n.Members, NameOf: n.nameOf, FindNode: n.findPeer, Ready: api{n}.checkReady, Describe: describeCommands, Go: w.goTracked,
 		ParseJob: func(name string) (core.JobID, error) {
 			id, _, err := n.parseJob(name, false)
 			return id, err
@@ -61,8 +61,8 @@ func (w *work) newFailover(n *Node) *failover.Replicas {
 // newExplainer connects filch explain to the node.
 func (w *work) newExplainer(n *Node) *explain.Explainer {
 	x := &explain.Explainer{
-		ID: string(n.peer()), Name: n.config.Name, Table: w.table, Runs: &w.runs, Ask: w.driver.Ask, Begun: w.commands.Begun,
-		Members: n.Members, FindNode: n.peerCalled, ViewJob: n.viewJob, ViewTask: n.viewTask, Share: n.jobShare,
+		ID: string(n.peerID()), Name: n.config.Name, Table: w.table, Runs: &w.runs, Ask: w.driver.Ask, Begun: w.commands.Begun,
+		Members: n.Members, FindNode: n.findPeer, ViewJob: n.viewJob, ViewTask: n.viewTask, Share: n.jobShare,
 		ParseTask: func(name string) (core.JobID, uint64, error) { return n.parseJob(name, true) },
 	}
 	if n.network != nil {
@@ -74,7 +74,7 @@ func (w *work) newExplainer(n *Node) *explain.Explainer {
 // newLiveOutput connects the output of running commands to the node.
 func (w *work) newLiveOutput(n *Node) *liveoutput.Reader {
 	return &liveoutput.Reader{
-		ID: string(n.peer()), Log: n.log, Begun: w.commands.Begun, FindTasks: w.explainer.FindTasks, Way: api{n}.Way,
+		ID: string(n.peerID()), Log: n.log, Begun: w.commands.Begun, FindTasks: w.explainer.FindTasks, Way: api{n}.Way,
 		Members: n.Members, ViewTask: n.viewTask,
 	}
 }

@@ -37,7 +37,7 @@ type fileRef struct {
 	contents store.File
 	from     string // peer ID of the node that gives them out
 
-	keeper *Node // that has them for this process; nil: Open finds out
+	localNode *Node // that has them for this process; nil: Open finds out
 }
 
 // ErrNoFile is the error of the zero File, which refers to nothing.
@@ -65,7 +65,7 @@ func (n *Node) ShareFile(path string) (File, error) {
 		return File{}, err
 	}
 	r := fileRef{name: filepath.Base(path), modified: info.ModTime().UnixNano(), contents: contents}
-	return n.files.newFile(r, &keptFile{path: path}), nil
+	return n.files.newFile(r, &fileEntry{path: path}), nil
 }
 
 // NewFile reads r to its end and returns a File with these contents. They lie in the node's store, which takes up to a tenth of its disk. Inside of a function, Here(ctx) is
@@ -82,13 +82,13 @@ func (n *Node) NewFile(name string, r io.Reader) (File, error) {
 	if err != nil {
 		return File{}, fmt.Errorf("%s: %w", name, err)
 	}
-	return n.files.newFile(fileRef{name: name, modified: time.Now().UnixNano(), contents: pin.File}, &keptFile{pin: pin}), nil
+	return n.files.newFile(fileRef{name: name, modified: time.Now().UnixNano(), contents: pin.File}, &fileEntry{pin: pin}), nil
 }
 
 // newFile gives a file that this node keeps its key.
-func (k *keptFiles) newFile(r fileRef, kept *keptFile) File {
+func (k *fileTable) newFile(r fileRef, kept *fileEntry) File {
 	rand.Read(r.key[:]) // never fails
-	k.keepFile(&r, kept)
+	k.addFile(&r, kept)
 	return File{&r}
 }
 
@@ -134,7 +134,7 @@ func (f File) Open(ctx context.Context) (*FileReader, error) {
 	}
 	n := Here(ctx)
 	if n == nil {
-		n = f.ref.keeper
+		n = f.ref.localNode
 	}
 	if n == nil {
 		return nil, fmt.Errorf("cannot open %s without a node to fetch it: call Open inside a function that filch is running, and pass that function's context", f.ref.name)
@@ -149,8 +149,8 @@ func (f File) Open(ctx context.Context) (*FileReader, error) {
 // Release has the node that made the File, or got it as a result, give up the contents now, for all copies of the File, unless a Durable call has it. Calls that open it
 // later may fail. Files need not be released: see File.
 func (f File) Release() {
-	if f.ref != nil && f.ref.keeper != nil {
-		f.ref.keeper.files.dropFile(f.ref.key)
+	if f.ref != nil && f.ref.localNode != nil {
+		f.ref.localNode.files.dropFile(f.ref.key)
 	}
 }
 
@@ -207,14 +207,14 @@ func (fileInfo) IsDir() bool { return false }
 // Sys implements fs.FileInfo.
 func (fileInfo) Sys() any { return nil }
 
-// fileForm begins the encoding of a File:
+// fileFormat begins the encoding of a File:
 //
-//	byte      fileForm; a reader refuses others
+//	byte      fileFormat; a reader refuses others
 //	16 bytes  key
 //	varint    time of the last change
 //	text      name, node
 //	uvarint   size, then 32 bytes for each piece
-const fileForm = 1
+const fileFormat = 1
 
 // maxFileText bounds the name of a file, and that of its node, bytes.
 const maxFileText = 4096
@@ -225,7 +225,7 @@ func (f File) MarshalBinary() ([]byte, error) {
 	if r == nil {
 		return []byte{}, nil
 	}
-	b := append(append([]byte{fileForm}, r.key[:]...), binary.AppendVarint(nil, r.modified)...)
+	b := append(append([]byte{fileFormat}, r.key[:]...), binary.AppendVarint(nil, r.modified)...)
 	for _, text := range []string{r.name, r.from} {
 		if len(text) > maxFileText {
 			return nil, fmt.Errorf("the file name is %d bytes long, and the limit is %d", len(text), maxFileText)
@@ -239,7 +239,7 @@ func (f File) MarshalBinary() ([]byte, error) {
 	return b, nil
 }
 
-var errFileForm = errors.New("cannot decode a File, because the data is invalid or comes from a newer release: run the same release of filch on both nodes")
+var errFileFormat = errors.New("cannot decode a File, because the data is invalid or comes from a newer release: run the same release of filch on both nodes")
 
 // UnmarshalBinary implements encoding.BinaryUnmarshaler.
 func (f *File) UnmarshalBinary(b []byte) error {
@@ -248,20 +248,20 @@ func (f *File) UnmarshalBinary(b []byte) error {
 		return nil
 	}
 	r := new(fileRef)
-	if len(b) < 1+len(r.key) || b[0] != fileForm {
-		return errFileForm
+	if len(b) < 1+len(r.key) || b[0] != fileFormat {
+		return errFileFormat
 	}
 	copy(r.key[:], b[1:])
 	b = b[1+len(r.key):]
 	v, n := binary.Varint(b)
 	if n <= 0 {
-		return errFileForm
+		return errFileFormat
 	}
 	r.modified, b = v, b[n:]
 	for _, text := range []*string{&r.name, &r.from} {
 		length, n := binary.Uvarint(b)
 		if n <= 0 || length > maxFileText || length > uint64(len(b)-n) {
-			return errFileForm
+			return errFileFormat
 		}
 		*text, b = string(b[n:n+int(length)]), b[n+int(length):]
 	}
@@ -269,7 +269,7 @@ func (f *File) UnmarshalBinary(b []byte) error {
 	b = b[max(n, 0):]
 	r.contents.Size = int64(size)
 	if n <= 0 || r.contents.Size < 0 || len(b)%len(store.Hash{}) != 0 {
-		return errFileForm
+		return errFileFormat
 	}
 	for ; len(b) > 0; b = b[len(store.Hash{}):] {
 		r.contents.Pieces = append(r.contents.Pieces, store.Hash(b))

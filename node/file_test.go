@@ -31,7 +31,7 @@ var sizeOfFile = Define("test/file", func(ctx context.Context, f File) (int64, e
 func keeps(n *Node) int {
 	n.files.mu.Lock()
 	defer n.files.mu.Unlock()
-	return len(n.files.by)
+	return len(n.files.entries)
 }
 
 // TestAFileTravelsOncePerNode: however many calls read it, at once too. When the last File is garbage its node gives it up.
@@ -129,7 +129,7 @@ func TestAResultMayHaveManyFiles(t *testing.T) {
 	defer cancel()
 	huge := &fileRef{contents: store.File{Size: 3 << 20 * store.PieceSize, Pieces: make([]store.Hash, 3<<20)}}
 	call := &function.Task{Piece: core.Piece{Job: core.JobID{Home: core.PeerID(home.ID())}}}
-	if err := away.files.bringHome(ctx, call, []*fileRef{huge}); err == nil || errors.Is(err, context.DeadlineExceeded) {
+	if err := away.files.deliverToHome(ctx, call, []*fileRef{huge}); err == nil || errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 }

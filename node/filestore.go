@@ -19,8 +19,8 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// keptFiles are the contents of the Files that this process has. Each is given up with the last File that refers to it.
-type keptFiles struct {
+// fileTable are the contents of the Files that this process has. Each is given up with the last File that refers to it.
+type fileTable struct {
 	places  store.Places
 	storage storage
 
@@ -32,29 +32,29 @@ type keptFiles struct {
 	transfers *transfer.Transfers
 	table     *home.Table
 
-	mu sync.Mutex // guards the rest
-	by map[pieces.Key]*keptFile
+	mu      sync.Mutex // guards the rest
+	entries map[pieces.Key]*fileEntry
 }
 
 // connect gives k what it needs to share files with other members.
-func (k *keptFiles) connect(n *Node, t *transfer.Transfers, table *home.Table) {
-	k.node, k.self, k.log, k.transfers, k.table = n, string(n.peer()), n.log, t, table
+func (k *fileTable) connect(n *Node, t *transfer.Transfers, table *home.Table) {
+	k.node, k.self, k.log, k.transfers, k.table = n, string(n.peerID()), n.log, t, table
 	if n.network != nil {
 		k.wire = n.network.wire
 	}
 }
 
-// A keptFile is in the store, and pinned there, or in its place.
-type keptFile struct {
+// A fileEntry is in the store, and pinned there, or in its place.
+type fileEntry struct {
 	pin  *store.Pin
 	path string // "": it is in the store
-	refs int    // that refer to it; guarded by keptFiles.mu, like what follows
+	refs int    // that refer to it; guarded by fileTable.mu, like what follows
 
 	durable bool // a durable job refers to it: Release does not end it
 }
 
-// keepFile makes r the first reference to a file that this node has, and gives the file out to members that have the key.
-func (k *keptFiles) keepFile(r *fileRef, kept *keptFile) {
+// addFile makes r the first reference to a file that this node has, and gives the file out to members that have the key.
+func (k *fileTable) addFile(r *fileRef, kept *fileEntry) {
 	var from pieces.Source
 	if path, f := kept.path, r.contents; path != "" {
 		from = func(i int) (io.ReadCloser, error) { return store.OpenPlace(path, f, i) }
@@ -62,75 +62,75 @@ func (k *keptFiles) keepFile(r *fileRef, kept *keptFile) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.transfers.Pieces.Share(r.key, r.contents, from) // with the lock: what drops the last reference to the file unshares it
-	if k.by == nil {
-		k.by = make(map[pieces.Key]*keptFile)
+	if k.entries == nil {
+		k.entries = make(map[pieces.Key]*fileEntry)
 	}
-	if k.by[r.key] != nil { // it was brought twice
+	if k.entries[r.key] != nil { // it was brought twice
 		kept.pin.Release()
 	} else {
-		k.by[r.key] = kept
+		k.entries[r.key] = kept
 	}
-	k.referLocked(r)
+	k.addRefLocked(r)
 }
 
-// referTo has the node keep a file for as long as r is reachable; false: it does not have the file.
-func (k *keptFiles) referTo(r *fileRef) bool {
+// addRef has the node keep a file for as long as r is reachable; false: it does not have the file.
+func (k *fileTable) addRef(r *fileRef) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.referLocked(r)
+	return k.addRefLocked(r)
 }
 
-// referLocked is referTo with k.mu held.
-func (k *keptFiles) referLocked(r *fileRef) bool {
-	kept := k.by[r.key]
+// addRefLocked is addRef with k.mu held.
+func (k *fileTable) addRefLocked(r *fileRef) bool {
+	kept := k.entries[r.key]
 	if kept == nil {
 		return false
 	}
 	kept.refs++
-	r.keeper, r.from = k.node, k.self
-	runtime.AddCleanup(r, func(key pieces.Key) { k.unrefer(key, kept) }, r.key)
+	r.localNode, r.from = k.node, k.self
+	runtime.AddCleanup(r, func(key pieces.Key) { k.releaseRef(key, kept) }, r.key)
 	return true
 }
 
-func (k *keptFiles) unrefer(key pieces.Key, kept *keptFile) {
+func (k *fileTable) releaseRef(key pieces.Key, kept *fileEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if kept.refs--; kept.refs == 0 && k.by[key] == kept {
+	if kept.refs--; kept.refs == 0 && k.entries[key] == kept {
 		k.dropLocked(key, kept)
 	}
 }
 
 // dropFile gives up a file now.
-func (k *keptFiles) dropFile(key pieces.Key) {
+func (k *fileTable) dropFile(key pieces.Key) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if kept := k.by[key]; kept != nil && !kept.durable {
+	if kept := k.entries[key]; kept != nil && !kept.durable {
 		k.dropLocked(key, kept)
 	}
 }
 
 // dropLocked is dropFile with k.mu held.
-func (k *keptFiles) dropLocked(key pieces.Key, kept *keptFile) {
-	delete(k.by, key)
+func (k *fileTable) dropLocked(key pieces.Key, kept *fileEntry) {
+	delete(k.entries, key)
 	k.transfers.Pieces.Unshare(key)
 	kept.pin.Release()
 }
 
-// placeOf returns where a file of this node is outside of the store; "": it is in the store, or not here.
-func (k *keptFiles) placeOf(key pieces.Key) string {
+// pathOf returns where a file of this node is outside of the store; "": it is in the store, or not here.
+func (k *fileTable) pathOf(key pieces.Key) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if kept := k.by[key]; kept != nil {
+	if kept := k.entries[key]; kept != nil {
 		return kept.path
 	}
 	return ""
 }
 
-// forJob has a file stay for a durable job, and returns where it is, as placeOf does. here is false if it was released meanwhile.
-func (k *keptFiles) forJob(key pieces.Key) (path string, here bool) {
+// markDurable has a file stay for a durable job, and returns where it is, as pathOf does. here is false if it was released meanwhile.
+func (k *fileTable) markDurable(key pieces.Key) (path string, here bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	kept := k.by[key]
+	kept := k.entries[key]
 	if kept == nil {
 		return "", false
 	}
@@ -149,18 +149,18 @@ func collectFiles() {
 	}
 }
 
-// bring has the node keep files for as long as each of refs is reachable, and fetches those that are not here. Nothing else refers to refs yet. from returns the members to ask
+// fetchAll has the node keep files for as long as each of refs is reachable, and fetches those that are not here. Nothing else refers to refs yet. from returns the members to ask
 // for a file. Small files come together: each takes a round trip, whatever the line has room for.
-func (k *keptFiles) bring(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
+func (k *fileTable) fetchAll(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var large sync.Mutex // held while a file comes that fills the line, and the memory of a fetch
 	var next atomic.Int64
 	var fetching sync.WaitGroup
-	for range min(broughtAtOnce, len(refs)) {
+	for range min(maxConcurrentFetches, len(refs)) {
 		fetching.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(refs) && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				if err := k.bringOne(ctx, refs[i], from, &large); err != nil {
+				if err := k.fetchOne(ctx, refs[i], from, &large); err != nil {
 					cancel(fmt.Errorf("%s: cannot copy the file to the caller's node: %w", refs[i].name, err))
 				}
 			}
@@ -171,30 +171,30 @@ func (k *keptFiles) bring(ctx context.Context, refs []*fileRef, from func(*fileR
 }
 
 const (
-	// broughtAtOnce is how many small files a node fetches at once for a result.
-	broughtAtOnce = 32
-	// broughtAlone is from how many bytes on a file is none of them.
-	broughtAlone = 256 << 10
+	// maxConcurrentFetches is how many small files a node fetches at once for a result.
+	maxConcurrentFetches = 32
+	// largeFileSize is from how many bytes on a file is none of them.
+	largeFileSize = 256 << 10
 )
 
-func (k *keptFiles) bringOne(ctx context.Context, r *fileRef, from func(*fileRef) []pieces.Member, large *sync.Mutex) error {
-	if k.referTo(r) {
+func (k *fileTable) fetchOne(ctx context.Context, r *fileRef, from func(*fileRef) []pieces.Member, large *sync.Mutex) error {
+	if k.addRef(r) {
 		return nil
 	}
-	if r.contents.Size >= broughtAlone {
+	if r.contents.Size >= largeFileSize {
 		large.Lock()
 		defer large.Unlock()
 	}
 	pin, err := k.transfers.Pieces.Fetch(ctx, r.key, r.contents, func() []pieces.Member { return from(r) })
 	if err == nil {
-		k.keepFile(r, &keptFile{pin: pin})
+		k.addFile(r, &fileEntry{pin: pin})
 	}
 	return err
 }
 
 // readFile opens a file for this process, and fetches it first if it is not here.
-func (k *keptFiles) readFile(ctx context.Context, r *fileRef) (*FileReader, error) {
-	if path := k.placeOf(r.key); path != "" {
+func (k *fileTable) readFile(ctx context.Context, r *fileRef) (*FileReader, error) {
+	if path := k.pathOf(r.key); path != "" {
 		f, err := os.Open(path)
 		if err != nil {
 			return nil, err
@@ -227,8 +227,8 @@ func (k *keptFiles) readFile(ctx context.Context, r *fileRef) (*FileReader, erro
 	}), nil
 }
 
-// dirStore is a directory in the data directory.
-const dirStore = "store"
+// storeDir is a directory in the data directory.
+const storeDir = "store"
 
 // A storage is the store of a node. It is opened when it is first needed: in the data directory, else in a temporary one.
 type storage struct {
@@ -246,7 +246,7 @@ func (s *storage) open() (*store.Store, error) {
 	if s.store != nil {
 		return s.store, nil
 	}
-	dir, remove := filepath.Join(s.dataDir, dirStore), func() {}
+	dir, remove := filepath.Join(s.dataDir, storeDir), func() {}
 	if s.dataDir == "" {
 		var err error
 		if dir, remove, err = command.Scratch(); err != nil {

@@ -25,22 +25,22 @@ func (f Func[A, R]) Decide(ctx context.Context, n *Node, a A, o ...CallOption) (
 			return Decision{}, errNoNode
 		}
 	}
-	b := scratch.Get().(*[]byte)
-	defer scratch.Put(b)
+	b := encodeBuffers.Get().(*[]byte)
+	defer encodeBuffers.Put(b)
 	encoded, err := f.d.args.Append((*b)[:0], a)
 	if err != nil {
-		return Decision{}, fmt.Errorf("%s: the argument cannot be encoded: %w", f.d.wire, err)
+		return Decision{}, fmt.Errorf("%s: the argument cannot be encoded: %w", f.d.wireName, err)
 	}
-	if cap(encoded) <= maxScratch {
+	if cap(encoded) <= maxEncodeBuffer {
 		*b = encoded
 	}
-	return n.Decide(ctx, Spec{Function: f.d.wire, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(f.d.with, o)...)
+	return n.Decide(ctx, Spec{Function: f.d.wireName, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(f.d.defaultOptions, o)...)
 }
 
-// scratch is where arguments are encoded of which only the size is wanted.
-var scratch = sync.Pool{New: func() any { return new([]byte) }}
+// encodeBuffers is where arguments are encoded of which only the size is wanted.
+var encodeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-const maxScratch = 1 << 20 // bytes that are kept
+const maxEncodeBuffer = 1 << 20 // bytes that are kept
 
 // Follow has a call run where a decision said. That is one node, Decision.Target, which may be this one; the call waits for a core there. A decision is
 // advice: one that has expired, found no place, or contradicts the other options, is not followed, and when its target is gone, before the call starts or
@@ -50,7 +50,7 @@ const maxScratch = 1 << 20 // bytes that are kept
 func Follow(d Decision) CallOption {
 	return func(o *callOptions) {
 		if d.Placeable() && !d.Expired() {
-			o.follow, o.decision = d.Target, &d
+			o.target, o.decision = d.Target, &d
 		}
 	}
 }
@@ -59,31 +59,31 @@ func Follow(d Decision) CallOption {
 // avoid the call's node as soon as the call is overdue, long before the caller reports it.
 func (d *definition[A, R]) submitFollowing(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
 	decision := o.decision
-	by := decision.by
-	if by == nil || by.node != n || decision.ask.Function != d.wire || decision.Target != decision.chosen.Peer {
+	by := decision.decider
+	if by == nil || by.node != n || decision.ask.Function != d.wireName || decision.Target != decision.chosen.Peer {
 		return d.submit(ctx, n, above, a, o) // the estimate is not about this call
 	}
 	var flight *cost.Flight // guarded by by.mu
 	begin := func(now time.Duration) {
 		if flight == nil {
-			flight = by.model.Begin(now, d.wire, &decision.chosen)
+			flight = by.model.Begin(now, d.wireName, &decision.chosen)
 		}
 	}
-	o.settled = func(node string, err error) {
+	o.onSettle = func(node string, err error) {
 		by.update(func(now time.Duration) {
 			begin(now) // a short call can end before submit returns
-			by.model.End(now, flight, ending(flight, node, err))
+			by.model.End(now, flight, classifyEnding(flight, node, err))
 		})
 	}
 	f := d.submit(ctx, n, above, a, o)
-	if !f.has() {
+	if !f.isDone() {
 		by.update(begin)
 	}
 	return f
 }
 
-// ending classifies the outcome of a flight. node is the node that the outcome came from.
-func ending(fl *cost.Flight, node string, err error) cost.Ending {
+// classifyEnding classifies the outcome of a flight. node is the node that the outcome came from.
+func classifyEnding(fl *cost.Flight, node string, err error) cost.Ending {
 	switch {
 	case err == nil && node == fl.Expected.Peer:
 		return cost.Answered
@@ -98,15 +98,15 @@ func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// advised returns the terms of a call that follows a decision, and those that hold when its target is gone; nil: there
+// applyDecision returns the terms of a call that follows a decision, and those that hold when its target is gone; nil: there
 // is no such decision. That the target is able was found a moment ago; to look again costs more than a short call.
-func (o *callOptions) advised(n *Node, t core.Terms) (core.Terms, *core.Terms) {
-	to, w := core.PeerID(o.follow), &t.Where
+func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Terms) {
+	to, w := core.PeerID(o.target), &t.Where
 	if to == "" || w.Local || len(w.On) > 0 && !slices.Contains(w.On, to) || slices.Contains(w.Avoid, to) {
 		return t, nil
 	}
 	otherwise := t
-	if to == n.peer() {
+	if to == n.peerID() {
 		t.Where.Local = true
 	} else {
 		t.Where.On = []core.PeerID{to}
@@ -123,8 +123,8 @@ func Zones(zones ...string) CallOption {
 // Energy is for Decide: how many seconds of waiting it is worth to save this machine a second of a core at work, as on a battery.
 func Energy(weight float64) CallOption { return func(o *callOptions) { o.energy = weight } }
 
-// zoned bounds terms by the zones that were asked for.
-func (n *Node) zoned(t *core.Terms, zones []string) error {
+// restrictToZones bounds terms by the zones that were asked for.
+func (n *Node) restrictToZones(t *core.Terms, zones []string) error {
 	if len(zones) == 0 {
 		return nil
 	}
@@ -142,9 +142,9 @@ func (n *Node) zoned(t *core.Terms, zones []string) error {
 	return nil
 }
 
-// with is the Spec with what options say.
-func (s Spec) with(list []CallOption) (Spec, error) {
-	o, err := options(list)
+// withOptions is the Spec with what options say.
+func (s Spec) withOptions(list []CallOption) (Spec, error) {
+	o, err := applyOptions(list)
 	if err != nil || len(list) == 0 {
 		return s, err
 	}

@@ -62,8 +62,8 @@ func (n *Node) functionHashes() (hashes []uint32) {
 // functionDigest reports whether two nodes know the same functions; 0 is none.
 func (n *Node) functionDigest() uint64 { return digestOf(n.functions.Names()) }
 
-// firstFormDigest is functionDigest of a node that has the same functions and knows only the first form of values.
-func (n *Node) firstFormDigest() uint64 {
+// legacyFormDigest is functionDigest of a node that has the same functions and knows only the first form of values.
+func (n *Node) legacyFormDigest() uint64 {
 	var names []string
 	for _, name := range n.functions.Names() {
 		names = append(names, strings.TrimSuffix(name, call.ExactMark))
@@ -111,7 +111,7 @@ var buildID = sync.OnceValue(func() string {
 	}
 	defer f.Close()
 	h := sha256.New()
-	begin := make([]byte, buildIDWithin)
+	begin := make([]byte, buildIDSearchBytes)
 	n, err := io.ReadFull(f, begin)
 	if begin = begin[:n]; errors.Is(err, io.ErrUnexpectedEOF) {
 		err = nil
@@ -130,8 +130,8 @@ var buildID = sync.OnceValue(func() string {
 	return hex.EncodeToString(h.Sum(nil))[:buildIDLen]
 })
 
-// buildIDWithin is how many of the first bytes of a program have its build ID.
-const buildIDWithin = 32 << 10
+// buildIDSearchBytes is how many of the first bytes of a program have its build ID.
+const buildIDSearchBytes = 32 << 10
 
 // goBuildID finds the linker's mark: a note in an ELF file, and text in others; nil: there is none. Package debug/elf finds it as well, and is large.
 func goBuildID(begin []byte) []byte {

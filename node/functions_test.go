@@ -21,7 +21,7 @@ func TestTheBuildIDIsTheLinkers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := goBuildID(program[:buildIDWithin]); len(got) < 20 || string(got) != strings.TrimSpace(string(want)) {
+	if got := goBuildID(program[:buildIDSearchBytes]); len(got) < 20 || string(got) != strings.TrimSpace(string(want)) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -13,24 +13,24 @@ import (
 type Future[R any] struct {
 	// state is nil while the call runs and no goroutine waits for it, ended when it has its result, and otherwise how
 	// to notify the waiting goroutine.
-	state atomic.Pointer[waiting]
+	state atomic.Pointer[waiter]
 	// Written before state is ended, and not afterwards but under far.mu.
 	value R
 	err   error
-	far   *far[R] // nil: the call has never been in a table
+	live  *liveState[R] // nil: the call has never been in a table
 
 	// Of a child that was spawned on a stack, the one of its parent. When that has joined the child, the child's memory serves
 	// another one, unless a goroutine has asked for its end before (settle). So others may use child after Done only.
 	owner *exec.Ctx // constant
 	child *attempt
-	join  *exec.Child[spawned, struct{}] // only the owner uses it
+	join  *exec.Child[spawnedChild, struct{}] // only the owner uses it
 }
 
-// far is what a future of a call in the node's table has besides.
-type far[R any] struct {
+// liveState is what a future of a call in the node's table has besides.
+type liveState[R any] struct {
 	mu     sync.Mutex
 	raw    []byte // the result as it came from another process, or what its error wraps; decode makes a value or an error of it
-	from   string // node that ran it
+	ranOn  string // node that ran it
 	decode func(raw []byte, err error) (R, error)
 	cancel func(cause error)
 	source source[R] // has the result of After, All or Both in place of the fields above; nil for other calls
@@ -40,26 +40,26 @@ type far[R any] struct {
 	lastFailure func() error
 }
 
-// waiting is how a future tells of its end.
-type waiting struct {
+// waiter is how a future tells of its end.
+type waiter struct {
 	ended chan struct{}
 	hook  func(failed bool) // nil: none
-	older *waiting          // has the earlier hooks, and the same channel
+	older *waiter           // has the earlier hooks, and the same channel
 }
 
-// ended marks a future that has its result.
-var ended = func() *waiting {
-	w := &waiting{ended: make(chan struct{})}
+// endedState marks a future that has its result.
+var endedState = func() *waiter {
+	w := &waiter{ended: make(chan struct{})}
 	close(w.ended)
 	return w
 }()
 
-func (f *Future[R]) has() bool { return f.state.Load() == ended }
+func (f *Future[R]) isDone() bool { return f.state.Load() == endedState }
 
 // settle is the end of the call. It reports whether no other goroutine has asked for it.
 func (f *Future[R]) settle() (alone bool) {
 	failed := f.err != nil // read before Wait may decode the result
-	w := f.state.Swap(ended)
+	w := f.state.Swap(endedState)
 	if w == nil {
 		return true
 	}
@@ -76,11 +76,11 @@ func (f *Future[R]) settle() (alone bool) {
 func (f *Future[R]) onEnd(hook func(failed bool)) {
 	for {
 		older := f.state.Load()
-		if older == ended {
+		if older == endedState {
 			hook(f.hasFailed())
 			return
 		}
-		w := &waiting{hook: hook, older: older}
+		w := &waiter{hook: hook, older: older}
 		if older != nil {
 			w.ended = older.ended
 		} else {
@@ -94,15 +94,15 @@ func (f *Future[R]) onEnd(hook func(failed bool)) {
 
 // hasFailed reports whether a future that has ended has an error.
 func (f *Future[R]) hasFailed() bool {
-	if f.far != nil {
-		f.far.mu.Lock()
-		defer f.far.mu.Unlock()
+	if f.live != nil {
+		f.live.mu.Lock()
+		defer f.live.mu.Unlock()
 	}
 	return f.err != nil
 }
 
-// failed is a future of a call that did not even begin.
-func failed[R any](err error) *Future[R] {
+// failedFuture is a future of a call that did not even begin.
+func failedFuture[R any](err error) *Future[R] {
 	f := &Future[R]{err: err}
 	f.settle()
 	return f
@@ -119,7 +119,7 @@ func Ready[R any](v R) *Future[R] {
 func (f *Future[R]) Done() <-chan struct{} {
 	w := f.state.Load()
 	if w == nil {
-		w = &waiting{ended: make(chan struct{})}
+		w = &waiter{ended: make(chan struct{})}
 		if !f.state.CompareAndSwap(nil, w) {
 			w = f.state.Load()
 		}
@@ -134,29 +134,29 @@ func (f *Future[R]) Done() <-chan struct{} {
 // Inside a function, on its own goroutine, Wait runs a child at once that no other core has taken, and else lends the
 // core to other work meanwhile.
 func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
-	if !f.has() {
+	if !f.isDone() {
 		if err := f.await(ctx); err != nil {
 			return v, f.withLastFailure(err)
 		}
 	}
-	if f.far == nil {
+	if f.live == nil {
 		return f.value, f.err
 	}
-	if f.far.source != nil {
-		return valueOf(ctx, f.far.source)
+	if f.live.source != nil {
+		return valueOf(ctx, f.live.source)
 	}
-	v, err = f.decoded()
+	v, err = f.decodeResult()
 	return v, f.withLastFailure(err)
 }
 
-// decoded returns the result of a call that has been in the table and has ended.
-func (f *Future[R]) decoded() (R, error) {
-	f.far.mu.Lock()
-	defer f.far.mu.Unlock()
-	if f.far.raw != nil {
-		f.value, f.err = f.far.decode(f.far.raw, f.err)
+// decodeResult returns the result of a call that has been in the table and has ended.
+func (f *Future[R]) decodeResult() (R, error) {
+	f.live.mu.Lock()
+	defer f.live.mu.Unlock()
+	if f.live.raw != nil {
+		f.value, f.err = f.live.decode(f.live.raw, f.err)
 	}
-	f.far.raw = nil
+	f.live.raw = nil
 	return f.value, f.err
 }
 
@@ -170,12 +170,12 @@ func (f *Future[R]) withLastFailure(err error) error {
 
 // lastFailure returns the error of the last attempt that was followed by a retry, or nil.
 func (f *Future[R]) lastFailure() error {
-	if f.owner != nil || f.far == nil { // a child without options is never retried
+	if f.owner != nil || f.live == nil { // a child without options is never retried
 		return nil
 	}
-	f.far.mu.Lock()
-	last := f.far.lastFailure
-	f.far.mu.Unlock()
+	f.live.mu.Lock()
+	last := f.live.lastFailure
+	f.live.mu.Unlock()
 	if last == nil {
 		return nil
 	}
@@ -188,23 +188,23 @@ func (*Future[R]) isFuture() {}
 func (f *Future[R]) await(ctx context.Context) error {
 	if c := f.owner; c != nil && c.Current() {
 		if f.join != nil && f.endsWith(ctx) {
-			f.joined(c)
+			f.joinChild(c)
 			return nil
 		}
-		err := f.blocked(ctx, c)
+		err := f.waitLendingCore(ctx, c)
 		if err == nil && f.join != nil {
-			f.joined(c) // it has ended: this gives its memory back
+			f.joinChild(c) // it has ended: this gives its memory back
 		}
 		return err
 	}
-	if a := attemptOf(ctx); a != nil && a.here() {
-		return f.blocked(ctx, a.stack)
+	if a := attemptOf(ctx); a != nil && a.onOwnGoroutine() {
+		return f.waitLendingCore(ctx, a.stack)
 	}
-	return f.until(ctx)
+	return f.waitDone(ctx)
 }
 
-// joined joins the child.
-func (f *Future[R]) joined(c *exec.Ctx) {
+// joinChild joins the child.
+func (f *Future[R]) joinChild(c *exec.Ctx) {
 	t := f.join
 	f.join = nil
 	t.Join(c)
@@ -214,7 +214,7 @@ func (f *Future[R]) joined(c *exec.Ctx) {
 // endsWith reports whether the child is cancelled when ctx is, so that waiting for the child alone is enough.
 func (f *Future[R]) endsWith(ctx context.Context) bool {
 	if a, ok := ctx.(*attempt); ok {
-		return a == f.child.above
+		return a == f.child.caller
 	}
 	if ctx.Done() == nil {
 		return true
@@ -222,13 +222,13 @@ func (f *Future[R]) endsWith(ctx context.Context) bool {
 	return reflect.TypeOf(ctx).Comparable() && ctx == f.child.parent
 }
 
-// blocked waits without the core.
-func (f *Future[R]) blocked(ctx context.Context, c *exec.Ctx) (err error) {
-	c.Block(func() { err = f.until(ctx) })
+// waitLendingCore waits without the core.
+func (f *Future[R]) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error) {
+	c.Block(func() { err = f.waitDone(ctx) })
 	return err
 }
 
-func (f *Future[R]) until(ctx context.Context) error {
+func (f *Future[R]) waitDone(ctx context.Context) error {
 	select {
 	case <-f.Done():
 		return nil
@@ -238,7 +238,7 @@ func (f *Future[R]) until(ctx context.Context) error {
 	case <-f.Done():
 		return nil
 	case <-ctx.Done():
-		return whyOver(ctx)
+		return contextError(ctx)
 	}
 }
 
@@ -247,18 +247,18 @@ func (f *Future[R]) until(ctx context.Context) error {
 // with the cause (nil: context.Canceled). It does not wait.
 func (f *Future[R]) Cancel(cause error) {
 	switch {
-	case f.has():
+	case f.isDone():
 	case f.owner == nil:
-		f.far.cancel(cause)
-	case f.Done() != ended.ended: // so the child's memory stays its own
+		f.live.cancel(cause)
+	case f.Done() != endedState.ended: // so the child's memory stays its own
 		f.child.cancellable().cancel(cause)
 	}
 }
 
 // node returns the node that ran the call; "" if it stayed where it was called, or did not run.
 func (f *Future[R]) node() string {
-	if f.far == nil {
+	if f.live == nil {
 		return ""
 	}
-	return f.far.from
+	return f.live.ranOn
 }

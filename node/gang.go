@@ -8,9 +8,9 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// gang sets that the commands of a job start together, so many at a time. They end with their leases: a member that runs on somewhere would be beside its successor.
-func (c *CommandJob) gang(t *core.Terms) error {
-	switch n := c.tasks(); {
+// applyGang sets that the commands of a job start together, so many at a time. They end with their leases: a member that runs on somewhere would be beside its successor.
+func (c *CommandJob) applyGang(t *core.Terms) error {
+	switch n := c.taskCount(); {
 	case c.Gang == 0:
 		return nil
 	case c.Gang < 0 || c.Gang > maxGang:
@@ -28,8 +28,8 @@ func (c *CommandJob) gang(t *core.Terms) error {
 	return nil
 }
 
-// tasks is how many there are.
-func (c *CommandJob) tasks() int {
+// taskCount is how many there are.
+func (c *CommandJob) taskCount() int {
 	if c.array != nil {
 		return int(min(c.array.Last-c.array.First, MaxTasks)) + 1
 	}

@@ -105,7 +105,7 @@ func TestMapSliceEndsWhenItsArgumentsAreNotRead(t *testing.T) {
 		pointed.MapSlice(ctx, n, []*int{new(int), new(int)})
 	}()
 	id := core.JobID{Home: core.PeerID(n.ID())}
-	for name, seq := "", uint64(0); name != pointed.d.wire; seq++ {
+	for name, seq := "", uint64(0); name != pointed.d.wireName; seq++ {
 		id.Seq = n.self.incarnation<<32 | seq%10
 		name, _, _ = n.work.table.Owns(id)
 	}

@@ -19,22 +19,22 @@ import (
 // This file is the executing node's side of After: it collects an argument from the nodes that keep its parts, and keeps
 // a large result. Package retained stores and transfers the results.
 
-// A heldKey is the key of a retained result, or the ticket that allows a call's result to be retained.
-type heldKey = retained.Key
+// A retainedKey is the key of a retained result, or the ticket that allows a call's result to be retained.
+type retainedKey = retained.Key
 
-// A heldRef is the location of a retained result.
-type heldRef struct {
+// A retainedRef is the location of a retained result.
+type retainedRef struct {
 	node string // peer ID
-	key  heldKey
+	key  retainedKey
 }
 
 const (
-	leastHeld = 64 << 10 // a result with a shorter encoding is sent to the caller's node at once
-	heldPart  = 8        // retained results take at most this fraction of the memory for tasks
+	minRetainedSize       = 64 << 10 // a result with a shorter encoding is sent to the caller's node at once
+	retainedMemoryDivisor = 8        // retained results take at most this fraction of the memory for tasks
 )
 
-// heldResults is a node's state for After. The zero value is ready.
-type heldResults struct {
+// retainedResults is a node's state for After. The zero value is ready.
+type retainedResults struct {
 	retained.State
 	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see stake
 
@@ -42,26 +42,26 @@ type heldResults struct {
 }
 
 func exchangeOf(n *Node) retained.Exchange {
-	return retained.Exchange{State: &n.held.State, Host: heldHost{n}}
+	return retained.Exchange{State: &n.retained.State, Host: retainedHost{n}}
 }
 
-// serveHeld runs the node's exchange of retained results until ctx is done.
-func (n *Node) serveHeld(ctx context.Context) error {
+// serveRetained runs the node's exchange of retained results until ctx is done.
+func (n *Node) serveRetained(ctx context.Context) error {
 	exchangeOf(n).Run(ctx)
 	return nil
 }
 
-// heldHost implements retained.Host.
-type heldHost struct{ node *Node }
+// retainedHost implements retained.Host.
+type retainedHost struct{ node *Node }
 
-func (h heldHost) Network() steal.Network { return peerStreams{h.node.network.wire} }
-func (h heldHost) Limit() int64           { return h.node.memory / heldPart }
+func (h retainedHost) Network() steal.Network { return peerStreams{h.node.network.wire} }
+func (h retainedHost) Limit() int64           { return h.node.memory / retainedMemoryDivisor }
 
-func (h heldHost) EncodeArgument(function string, v any) ([]byte, error) {
-	return defined.argument(function, v)
+func (h retainedHost) EncodeArgument(function string, v any) ([]byte, error) {
+	return defined.encodeArgument(function, v)
 }
 
-func (h heldHost) Present(member string) bool {
+func (h retainedHost) Present(member string) bool {
 	id, err := peer.Decode(member)
 	if err != nil || h.node.network == nil {
 		return false
@@ -73,10 +73,10 @@ func (h heldHost) Present(member string) bool {
 // digestBuffers holds buffers for encodings that are needed only for their digest.
 var digestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// answer returns the answer to a call of the given home node: the encoded result, or a receipt if the result stays on
+// encodeAnswer returns the answer to a call of the given home node: the encoded result, or a receipt if the result stays on
 // this node.
-func (d *definition[A, R]) answer(n *Node, e *envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
-	if e.keep == (heldKey{}) || d.files != nil || by != &d.codecs || home == string(n.peer()) {
+func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
+	if e.resultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
 		b, err := by.result.Append(nil, v)
 		if err != nil {
 			return nil, call.Errorf(call.BadResult, "%w", err)
@@ -92,13 +92,13 @@ func (d *definition[A, R]) answer(n *Node, e *envelope, home string, by *codecs[
 	if !d.customResult { // a custom codec may return memory that belongs to v
 		*buf = b
 	}
-	if len(b) < leastHeld {
+	if len(b) < minRetainedSize {
 		return slices.Clone(b), nil
 	}
-	key, answer := e.keep, slices.Clone(e.keep[:])
+	key, answer := e.resultKey, slices.Clone(e.resultKey[:])
 	if e.claims {
 		rand.Read(key[:]) // never fails
-		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.keep)
+		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.resultKey)
 	}
 	encode := func() ([]byte, error) { return d.result.Append(nil, v) }
 	if exchangeOf(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.claims}) {
@@ -107,23 +107,23 @@ func (d *definition[A, R]) answer(n *Node, e *envelope, home string, by *codecs[
 	return slices.Clone(b), nil
 }
 
-// argument returns the argument of a call from another node. shared lists the results that this node keeps and that the
+// loadArgument returns the argument of a call from another node. shared lists the results that this node keeps and that the
 // argument shares memory with.
-func (d *definition[A, R]) argument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope, args []byte) (a A, shared []heldKey, err error) {
+func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope, args []byte) (a A, shared []retainedKey, err error) {
 	x := exchangeOf(n)
-	switch e.from.node {
+	switch e.argRef.node {
 	case "":
-	case string(n.peer()): // not n.ID, which is empty until the node is ready
-		r := x.Take(e.from.key)
+	case string(n.peerID()): // not n.ID, which is empty until the node is ready
+		r := x.Take(e.argRef.key)
 		if r == nil {
 			return a, nil, errGone
 		}
 		if a, ok := r.Value.(A); ok {
-			return a, []heldKey{e.from.key}, nil
+			return a, []retainedKey{e.argRef.key}, nil
 		}
 		args, err = r.Encode()
 	default:
-		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.from, d.wire) })
+		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.argRef, d.wireName) })
 	}
 	if err == nil {
 		a, err = by.args.Decode(args)
@@ -138,7 +138,7 @@ func (d *definition[A, R]) argument(ctx context.Context, n *Node, by *codecs[A, 
 }
 
 // fillHoles completes an argument with results from this node and from other nodes. It returns the keys of the former.
-func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded string) (shared []heldKey, err error) {
+func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded string) (shared []retainedKey, err error) {
 	holes, err := decodeHoles(encoded)
 	if err != nil {
 		return nil, err
@@ -146,7 +146,7 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 	x, parts := exchangeOf(n), make([]any, len(holes))
 	var remote []int
 	for i, h := range holes {
-		if h.at.node != string(n.peer()) {
+		if h.at.node != string(n.peerID()) {
 			remote = append(remote, i)
 			continue
 		}
@@ -162,7 +162,7 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 				h := &holes[remote[k]]
 				b, err := fetchInput(ctx, x, h.at, "")
 				if err == nil {
-					parts[remote[k]], err = defined.result(h.function, b)
+					parts[remote[k]], err = defined.decodeResult(h.function, b)
 				}
 				return err
 			})
@@ -175,7 +175,7 @@ func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded str
 }
 
 // fetchInput fetches an input of a call from another node. Its error is errGone, unless the input cannot be encoded.
-func fetchInput(ctx context.Context, x retained.Exchange, at heldRef, function string) ([]byte, error) {
+func fetchInput(ctx context.Context, x retained.Exchange, at retainedRef, function string) ([]byte, error) {
 	b, err := x.Fetch(ctx, at.node, at.key, function)
 	if err != nil && !errors.As(err, new(*retained.Refusal)) {
 		return nil, errGone

@@ -13,7 +13,7 @@ import (
 // History implements control.Backend.
 func (a api) History(ctx context.Context, q control.HistoryQuery) (control.History, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.History{}, err
 	}
 	id, _, _ := n.parseJob(q.Job, false) // else it is a name
@@ -21,7 +21,7 @@ func (a api) History(ctx context.Context, q control.HistoryQuery) (control.Histo
 	listed := control.Activity{Jobs: []control.ActiveJob{}}
 	jobs := n.newActiveJobs(ctx, &listed)
 	for _, j := range found {
-		jobs.of(j)
+		jobs.indexOf(j)
 	}
 	h.Node, h.NodeID, h.Cores, h.Jobs = n.config.Name, n.ID(), n.cores(), listed.Jobs
 	return h, nil
@@ -29,7 +29,7 @@ func (a api) History(ctx context.Context, q control.HistoryQuery) (control.Histo
 
 // Usage implements control.Backend.
 func (a api) Usage(_ context.Context, first, last time.Time) (control.Usage, error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.Usage{}, err
 	}
 	rows, lacks := a.node.work.recorder.Usage(first, last)
@@ -42,7 +42,7 @@ func (a api) Usage(_ context.Context, first, last time.Time) (control.Usage, err
 
 // Roster implements control.Backend.
 func (a api) Roster() ([]control.Acquaintance, []control.LostNode) {
-	if a.up() != nil {
+	if a.checkReady() != nil {
 		return nil, nil
 	}
 	return a.node.work.recorder.KnownMembers()
@@ -51,7 +51,7 @@ func (a api) Roster() ([]control.Acquaintance, []control.LostNode) {
 // Failures implements control.Backend.
 func (a api) Failures(ctx context.Context) (control.HomeFailures, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.HomeFailures{}, err
 	}
 	all := control.HomeFailures{Jobs: []control.FailedJob{}}

@@ -12,7 +12,7 @@ import (
 // Holes are encoded one after the other. Each consists of the keeper's peer ID, the function, the key and the path. The
 // first three are preceded by their length and the path by its number of indices, and all numbers are uvarints.
 type hole struct {
-	at       heldRef
+	at       retainedRef
 	function string // the wire name of the function that returned the result
 	path     []int  // the indices of the slice elements and Pair fields that lead from the argument to the part
 
@@ -96,9 +96,9 @@ func (h *hole) fill(argument reflect.Value, part any) error {
 	return nil
 }
 
-// mostBytes returns the node that has most of an argument's bytes. self is the caller's node, which has the local bytes
+// nodeWithMostBytes returns the node that has most of an argument's bytes. self is the caller's node, which has the local bytes
 // outside the holes.
-func mostBytes(self string, local int64, holes []hole) string {
+func nodeWithMostBytes(self string, local int64, holes []hole) string {
 	bytes := map[string]int64{self: local}
 	for _, h := range holes {
 		bytes[h.at.node] += h.size

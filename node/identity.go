@@ -13,24 +13,24 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 )
 
-// self is the identity of a node, and what it remembers, for as long as it runs.
-type self struct {
-	identity    identity.Identity
-	secret      identity.Secret
-	cluster     identity.Cluster
-	ring        *identity.Keyring // the secrets at the start; Node.keyring has the present ones
-	fresh       bool              // nothing was remembered of this cluster before
-	incarnation uint64
-	older       bool     // the last process in dir was of an earlier release
-	taskKey     [32]byte // signs what is granted to others
-	dir         string   // "" without a disk
+// nodeIdentity is the identity of a node, and what it remembers, for as long as it runs.
+type nodeIdentity struct {
+	identity          identity.Identity
+	secret            identity.Secret
+	cluster           identity.Cluster
+	ring              *identity.Keyring // the secrets at the start; Node.keyring has the present ones
+	newToCluster      bool              // nothing was remembered of this cluster before
+	incarnation       uint64
+	afterOlderRelease bool     // the last process in dir was of an earlier release
+	taskKey           [32]byte // signs what is granted to others
+	dir               string   // "" without a disk
 }
 
-// remember takes the data directory and reads, or makes, this node's identity. The start is
+// loadIdentity takes the data directory and reads, or makes, this node's identity. The start is
 // counted on disk when it returns. Without a data directory the node gets a new identity.
-func (n *Node) remember() (*datadir.Dir, error) {
+func (n *Node) loadIdentity() (*datadir.Dir, error) {
 	if n.config.DataDir == "" {
-		n.self = self{identity: identity.New(), incarnation: 1, fresh: true}
+		n.self = nodeIdentity{identity: identity.New(), incarnation: 1, newToCluster: true}
 		rand.Read(n.self.taskKey[:]) // never fails
 		if n.self.secret = identity.NewSecret(); n.invite.secret != nil {
 			n.self.secret = *n.invite.secret
@@ -41,14 +41,14 @@ func (n *Node) remember() (*datadir.Dir, error) {
 			return nil, nil
 		}
 		n.self.incarnation = datadir.IncarnationFromClock()
-		return nil, n.self.ofHost(n.config.Host)
+		return nil, n.self.useHostIdentity(n.config.Host)
 	}
 	dir, err := datadir.Open(n.config.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	if n.self, err = loadSelf(dir, n.invite.secret); err == nil && n.config.Host != nil {
-		err = n.self.ofHost(n.config.Host)
+	if n.self, err = readIdentity(dir, n.invite.secret); err == nil && n.config.Host != nil {
+		err = n.self.useHostIdentity(n.config.Host)
 	}
 	if err != nil {
 		dir.Close()
@@ -57,15 +57,15 @@ func (n *Node) remember() (*datadir.Dir, error) {
 	return dir, nil
 }
 
-// loadSelf reads a node's identity from its data directory, and counts the start.
-func loadSelf(dir *datadir.Dir, invited *identity.Secret) (self, error) {
+// readIdentity reads a node's identity from its data directory, and counts the start.
+func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, error) {
 	s, err := dir.Load(invited)
 	if err != nil {
-		return self{}, err
+		return nodeIdentity{}, err
 	}
-	return self{
-		identity: s.Identity, secret: s.Keyring.Secret(), cluster: s.Keyring.Cluster(), ring: s.Keyring, fresh: s.Fresh,
-		incarnation: s.Incarnation, older: s.AfterOlderRelease, taskKey: s.TaskKey, dir: dir.Path,
+	return nodeIdentity{
+		identity: s.Identity, secret: s.Keyring.Secret(), cluster: s.Keyring.Cluster(), ring: s.Keyring, newToCluster: s.Fresh,
+		incarnation: s.Incarnation, afterOlderRelease: s.AfterOlderRelease, taskKey: s.TaskKey, dir: dir.Path,
 	}, nil
 }
 

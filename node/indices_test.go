@@ -70,11 +70,11 @@ func TestANumberOfGPUsIsOfThoseFound(t *testing.T) {
 		"gpu=0": "gpu=0", "gpu=1": "gpu=2-2", "gpu=0,1": "gpu=0-1", "gpu=3": "gpu=0-2", "arm=1": "arm=1 gpu=2-3",
 	} {
 		c := Config{Has: []string{has}}
-		if err := c.readHas(); err != nil {
+		if err := c.parseHas(); err != nil {
 			t.Fatal(err)
 		}
-		c.addFound(found)
-		if got := strings.Join(texts(c.supplies), " "); got != want {
+		c.addDetectedDevices(found)
+		if got := strings.Join(formatSupplies(c.supplies), " "); got != want {
 			t.Errorf("%s: %s, want %s", has, got, want)
 		}
 	}

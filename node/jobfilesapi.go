@@ -27,7 +27,7 @@ func jobsIn(s *control.Submission) []control.Submission {
 
 // Send implements control.Backend.
 func (a api) Send(ctx context.Context, home string, s control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return j, err
 	}
 	if err := s.Expand(); err != nil { // any command may name files
@@ -41,7 +41,7 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 		case one.Dir != all[0].Dir:
 			return j, apierr.From(fmt.Errorf("jobs that are submitted together with --carry and --home must use the same directory, but these use %s and %s: use cd in the commands instead", clip(all[0].Dir), clip(one.Dir)))
 		case one.Copies != 0 && len(all) > 1:
-			return j, apierr.From(errLinkedCopies)
+			return j, apierr.From(errDependentReplicas)
 		}
 	}
 	if s.From != "" {
@@ -50,14 +50,14 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 	return a.node.work.files.Remote.Send(ctx, home, all, tell)
 }
 
-var errLinkedCopies = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
+var errDependentReplicas = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
 
 // receive takes the jobs of a submission with their files from another member.
 func (a api) receive(ctx context.Context, s *control.Submission, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
 	n := a.node
 	files, err := n.work.files.Expect(s)
 	if err == nil {
-		files.Keepers, err = a.keepersOfFiles(all, s.From)
+		files.Keepers, err = a.chooseFileReplicas(all, s.From)
 	}
 	if err != nil {
 		return j, apierr.From(err)
@@ -76,9 +76,9 @@ func (a api) receive(ctx context.Context, s *control.Submission, all []control.S
 	return j, err
 }
 
-// keepersOfFiles checks that this node may store the files of jobs from sender. It returns the members that get replicas
+// chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get replicas
 // of the files, or nil if the jobs ask for none.
-func (a api) keepersOfFiles(all []control.Submission, sender string) (keepers []string, err error) {
+func (a api) chooseFileReplicas(all []control.Submission, sender string) (keepers []string, err error) {
 	n := a.node
 	for i := range all {
 		t, err := n.terms(&all[i].Demands)
@@ -98,7 +98,7 @@ func (a api) keepersOfFiles(all []control.Submission, sender string) (keepers []
 // submitReceived submits jobs after their files have arrived.
 func (a api) submitReceived(ctx context.Context, all []control.Submission, files *jobfiles.Received) (j control.Submitted, err error) {
 	if len(all) > 1 {
-		if j.Together, err = a.together(ctx, all, files); err == nil {
+		if j.Together, err = a.submitAll(ctx, all, files); err == nil {
 			j.Job = j.Together[len(all)-1]
 		}
 		return j, err
@@ -112,7 +112,7 @@ func (a api) submitReceived(ctx context.Context, all []control.Submission, files
 
 // Room implements control.Backend.
 func (a api) Room() int64 {
-	if a.up() != nil || !slices.Contains(a.node.config.Accept, KindExec) {
+	if a.checkReady() != nil || !slices.Contains(a.node.config.Accept, KindExec) {
 		return 0
 	}
 	return a.node.work.files.FreeSpace()
@@ -120,7 +120,7 @@ func (a api) Room() int64 {
 
 // Results implements control.Backend.
 func (a api) Results(ctx context.Context, name string, to control.Sender, send func(control.Result, io.Reader) error) error {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func (a api) Results(ctx context.Context, name string, to control.Sender, send f
 
 // Taken implements control.Backend.
 func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint64) error {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (a api) Taken(_ context.Context, name string, by control.Sender, upTo uint6
 
 // Fetch implements control.Backend.
 func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.Fetched{}, err
 	}
 	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) { // else its home need not be a member any more
@@ -153,7 +153,7 @@ func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
 
 // Left implements control.Backend.
 func (a api) Left() []control.Job {
-	if a.up() != nil {
+	if a.checkReady() != nil {
 		return nil
 	}
 	return a.node.work.files.Remote.List()

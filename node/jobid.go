@@ -32,14 +32,14 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {
-		id.Home, err = n.peerCalled(parts[0])
+		id.Home, err = n.findPeer(parts[0])
 	}
 	return id, index, err
 }
 
-// peerCalled finds a node by its peer ID, the end of one, or its name.
-func (n *Node) peerCalled(name string) (core.PeerID, error) {
-	ids, err := byName(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
+// findPeer finds a node by its peer ID, the end of one, or its name.
+func (n *Node) findPeer(name string) (core.PeerID, error) {
+	ids, err := findMembers(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
 	switch {
 	case err != nil:
 		return "", err

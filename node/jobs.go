@@ -94,13 +94,13 @@ type CommandJob struct {
 	Private bool
 	At      time.Time // none of the commands starts before; zero: they start at once
 
-	array *control.Array        // in place of several Commands: one, for each number
-	table *control.CommandTable // all commands, if Commands has only the first
-	after []home.Link
-	later bool               // nothing starts before home.Table.Start
-	show  []string           // with Carry: further paths that commands may read and change
-	away  *jobfiles.Received // with Carry: where the files are; nil: here
-	by    *string            // the submitter, as command.Submitter returns it; nil: this process's user
+	array        *control.Array        // in place of several Commands: one, for each number
+	table        *control.CommandTable // all commands, if Commands has only the first
+	dependencies []home.Link
+	deferStart   bool               // nothing starts before home.Table.Start
+	extraPaths   []string           // with Carry: further paths that commands may read and change
+	received     *jobfiles.Received // with Carry: where the files are; nil: here
+	submitter    *string            // the submitter, as command.Submitter returns it; nil: this process's user
 }
 
 // A CallJob is a job of calls of one registered function, one for each of Args.
@@ -119,17 +119,17 @@ func (n *Node) terms(c *Common) (core.Terms, error) {
 	if t, err := fit.Terms(c); err != nil || len(c.On)+len(c.Avoid) == 0 {
 		return t, err
 	}
-	for end := time.Now().Add(listedWithin); ; time.Sleep(listedWithin / 50) {
-		t, err := byName(n, func(all []Member) (core.Terms, error) { return fit.TermsAmong(c, all) })
+	for end := time.Now().Add(memberListDelay); ; time.Sleep(memberListDelay / 50) {
+		t, err := findMembers(n, func(all []Member) (core.Terms, error) { return fit.TermsAmong(c, all) })
 		if err == nil || time.Now().After(end) {
 			return t, err
 		}
 	}
 }
 
-// listedWithin is how long a node that has joined may be missing in the lists of members other than the one through which it joined. A name that
+// memberListDelay is how long a node that has joined may be missing in the lists of members other than the one through which it joined. A name that
 // no node has is refused after that, unless byName still waits for names.
-const listedWithin = 500 * time.Millisecond
+const memberListDelay = 500 * time.Millisecond
 
 // SubmitCommands leaves a job of commands with this node, which is its home: the job lives
 // as long as the node does, or longer if it is durable. The job itself is ended by Job.Cancel, not by ctx. A job that no known
@@ -142,18 +142,18 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	if len(c.Commands) == 0 {
 		return nil, errors.New("a job needs at least one command")
 	}
-	t.Kind, t.Keep, t.Durable, t.Name = task.KindProc, c.Keep, c.Durable || c.Copies > 0, program(c.Commands[0])
+	t.Kind, t.Keep, t.Durable, t.Name = task.KindProc, c.Keep, c.Durable || c.Copies > 0, programName(c.Commands[0])
 	if c.array != nil && len(c.Commands) != 1 {
 		return nil, errors.New("array: an array job must have exactly one command")
 	}
 	t.Sleep = t.Durable && c.Copies == 0
-	if err := n.holdPools(&t, c.Copies); err != nil {
+	if err := n.checkClusterResources(&t, c.Copies); err != nil {
 		return nil, err
 	}
-	if (len(c.after) > 0 || c.later) && c.Copies > 0 {
-		return nil, errLinkedCopies
+	if (len(c.dependencies) > 0 || c.deferStart) && c.Copies > 0 {
+		return nil, errDependentReplicas
 	}
-	if err := c.gang(&t); err != nil {
+	if err := c.applyGang(&t); err != nil {
 		return nil, err
 	}
 	if c.Private {
@@ -167,8 +167,8 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		Dir: c.Dir, Anywhere: c.Anywhere, Env: c.Env, Umask: c.Umask, Timeout: c.Timeout,
 		Cores: t.Needs.Cores.Ceil(), Memory: t.Needs.MostMemory(), Job: c.Title, Nice: c.Nice, By: command.Submitter(), Grow: grow,
 	}
-	if c.by != nil {
-		header.By = *c.by
+	if c.submitter != nil {
+		header.By = *c.submitter
 	}
 	if c.Anywhere {
 		header.Dir = ""
@@ -181,14 +181,14 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 		}
 	}
 	if c.Carry {
-		if c.Anywhere || c.Copies > 0 && c.away == nil {
+		if c.Anywhere || c.Copies > 0 && c.received == nil {
 			return nil, errors.New("--carry cannot be combined with --anywhere, and can be combined with --copies only if --home names another node")
 		}
 		header.Dir, header.Carry = command.NoDir, &command.Carry{Root: c.Dir, Choice: carry.Choice{Send: c.Send, Fetch: c.Fetch}}
-		if c.away != nil {
-			header.Carry.Away, header.Carry.Env, runs = &c.away.Away, c.Env, nil
+		if c.received != nil {
+			header.Carry.Away, header.Carry.Env, runs = &c.received.Away, c.Env, nil
 		} else if !slices.Contains(runs, task.WebAssembly) {
-			if err := n.work.files.ExposeMachine(&header, c.Env, forFiles(c.Commands), c.show); err != nil {
+			if err := n.work.files.ExposeMachine(&header, c.Env, toJobfilesCommands(c.Commands), c.extraPaths); err != nil {
 				return nil, fmt.Errorf("carry: %w", err)
 			}
 		}
@@ -196,15 +196,15 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	if c.Carry || slices.Contains(runs, task.WebAssembly) {
 		t.Where.Require = append(t.Where.Require, runs...)
 	}
-	s := home.Submission{Title: c.Title, Terms: t, At: c.At, After: c.after, Later: c.later}
+	s := home.Submission{Title: c.Title, Terms: t, At: c.At, After: c.dependencies, Later: c.deferStart}
 	if c.array != nil {
-		if s.Series, err = commandsFrom(c.Commands[0], c.array.First, c.array.Last); err != nil {
+		if s.Series, err = arraySeries(c.Commands[0], c.array.First, c.array.Last); err != nil {
 			return nil, err
 		}
 		c.Commands = nil
 	}
 	if c.table != nil {
-		if s.Series, err = commandsIn(c.table); err != nil {
+		if s.Series, err = tableSeries(c.table); err != nil {
 			return nil, err
 		}
 		c.Commands = nil
@@ -220,9 +220,9 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	return n.launch(ctx, &c, &header, s)
 }
 
-// holdPools checks a job of commands that needs resources of the whole cluster, and sees to it that its commands end
+// checkClusterResources checks a job of commands that needs resources of the whole cluster, and sees to it that its commands end
 // with their leases: the licence of one that runs on somewhere would be lent twice.
-func (n *Node) holdPools(t *core.Terms, copies int) error {
+func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 	needs := t.Needs.ClusterWide()
 	if len(needs) == 0 {
 		return nil
@@ -243,7 +243,7 @@ func (n *Node) holdPools(t *core.Terms, copies int) error {
 	return nil
 }
 
-var errPoolsAreForCommands = errors.New("Go functions cannot use cluster-wide resources: submit the work as a command")
+var errClusterResourceForCall = errors.New("Go functions cannot use cluster-wide resources: submit the work as a command")
 
 // launch submits the tasks of a job of commands, with what they need at other nodes: a proof of their directory, or its files.
 func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
@@ -262,7 +262,7 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 	var proof *steal.Proof
 	if err == nil && header.Carry == nil && !c.Anywhere && !t.Where.Local && n.network != nil {
 		var unproved error
-		if proof, unproved = n.prove(header.By, c.Dir); unproved != nil {
+		if proof, unproved = n.proveDir(header.By, c.Dir); unproved != nil {
 			// A directory where this node cannot write cannot be proved to other nodes: the commands stay here.
 			n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "dir", c.Dir, "err", unproved)
 			t.Where.Local = true
@@ -274,7 +274,7 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 		err = fit.Admit(t, n.Members())
 	}
 	if err == nil {
-		j, err = n.work.submitCopied(ctx, c, s)
+		j, err = n.work.submitReplicated(ctx, c, s)
 	}
 	if err != nil {
 		proof.Remove()
@@ -282,16 +282,16 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 		return nil, err
 	}
 	if header.Carry != nil {
-		n.work.files.Attach(j, header.Carry, forFiles(c.Commands))
+		n.work.files.Attach(j, header.Carry, toJobfilesCommands(c.Commands))
 	}
 	if proof != nil {
-		n.work.watch(func() { <-j.Done(); proof.Remove() })
+		n.work.goTracked(func() { <-j.Done(); proof.Remove() })
 	}
 	return j, nil
 }
 
-// forFiles converts commands to the type that package jobfiles takes.
-func forFiles(all []Command) []jobfiles.Command {
+// toJobfilesCommands converts commands to the type that package jobfiles takes.
+func toJobfilesCommands(all []Command) []jobfiles.Command {
 	converted := make([]jobfiles.Command, len(all))
 	for i, c := range all {
 		converted[i] = jobfiles.Command(c)
@@ -299,8 +299,8 @@ func forFiles(all []Command) []jobfiles.Command {
 	return converted
 }
 
-// program is what estimates of a command are kept by: its first word.
-func program(c Command) string {
+// programName is what estimates of a command are kept by: its first word.
+func programName(c Command) string {
 	const most = 128
 	name := "sh"
 	if words := strings.Fields(firstWords(c)); len(words) > 0 {
@@ -333,18 +333,18 @@ func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.startsAt(c.Function, &t); err != nil {
+	if err := n.checkCallTerms(c.Function, &t); err != nil {
 		return nil, err
 	}
 	t.Kind, t.Name, t.Durable = task.KindFunc, c.Function, c.Durable
 	return n.work.table.Submit(ctx, home.Submission{Title: c.Title, Terms: t, Header: []byte(c.Function), Bodies: c.Args})
 }
 
-// startsAt keeps calls away from this node if it does not know the function: its own tasks
+// checkCallTerms keeps calls away from this node if it does not know the function: its own tasks
 // are tried here whatever it announces.
-func (n *Node) startsAt(function string, t *core.Terms) error {
+func (n *Node) checkCallTerms(function string, t *core.Terms) error {
 	if len(t.Needs.ClusterWide()) > 0 {
-		return errPoolsAreForCommands
+		return errClusterResourceForCall
 	}
 	if t.Spread != "" && n.Joined() {
 		if err := fit.CheckSpread(t, n.Members()); err != nil {
@@ -378,12 +378,12 @@ func (n *Node) Calls(ctx context.Context, o CallOptions) (*Calls, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.startsAt(o.Function, &t); err != nil {
+	if err := n.checkCallTerms(o.Function, &t); err != nil {
 		return nil, err
 	}
 	t.Name = o.Function
 	if !o.Plain() {
-		if err := n.capable(&t); err != nil {
+		if err := n.checkCapable(&t); err != nil {
 			return nil, err
 		}
 	}

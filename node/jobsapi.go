@@ -34,12 +34,12 @@ func (a api) Submit(ctx context.Context, s control.Submission) (control.Job, err
 
 // SubmitTogether implements control.Backend.
 func (a api) SubmitTogether(ctx context.Context, all []control.Submission) ([]control.Job, error) {
-	return a.together(ctx, all, nil)
+	return a.submitAll(ctx, all, nil)
 }
 
-// together submits all jobs or none. away is where their files are; nil: here.
-func (a api) together(ctx context.Context, all []control.Submission, away *jobfiles.Received) (views []control.Job, err error) {
-	if err := a.up(); err != nil {
+// submitAll submits all jobs or none. away is where their files are; nil: here.
+func (a api) submitAll(ctx context.Context, all []control.Submission, away *jobfiles.Received) (views []control.Job, err error) {
+	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
 	if err := a.node.work.table.CheckRoom(len(all)); err != nil {
@@ -81,29 +81,29 @@ func (a api) together(ctx context.Context, all []control.Submission, away *jobfi
 
 // submit submits a job, after others of this node. With later, nothing of it starts before home.Table.Start. away is where its files are; nil: here.
 func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *jobfiles.Received) (*Job, error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
 	c := CommandJob{
 		Common: s.Demands,
-		Dir:    s.Dir, Anywhere: s.Anywhere, Env: s.Env, Umask: -1, Keep: s.Keep, Durable: a.node.self.dir != "", Copies: s.Copies, Carry: s.Carry, Send: s.Send, Fetch: s.Fetch, show: s.Show, AutoMemory: s.AutoMemory, Gang: s.Gang, Private: s.Private,
-		array: s.Array, after: after, later: later, away: away,
+		Dir:    s.Dir, Anywhere: s.Anywhere, Env: s.Env, Umask: -1, Keep: s.Keep, Durable: a.node.self.dir != "", Copies: s.Copies, Carry: s.Carry, Send: s.Send, Fetch: s.Fetch, extraPaths: s.Show, AutoMemory: s.AutoMemory, Gang: s.Gang, Private: s.Private,
+		array: s.Array, dependencies: after, deferStart: later, received: away,
 	}
 	if s.At != nil {
 		c.At = *s.At
 	}
-	if c.by = s.By; c.by != nil && !command.IsSubmitter(*c.by) {
-		c.by = new(string) // of an earlier release, which does not say
+	if c.submitter = s.By; c.submitter != nil && !command.IsSubmitter(*c.submitter) {
+		c.submitter = new(string) // of an earlier release, which does not say
 	}
 	if s.Umask != nil {
 		c.Umask = *s.Umask
 	}
 	if s.Guest {
-		if err := a.mayLeave(&s); err != nil {
+		if err := a.checkGuestJob(&s); err != nil {
 			return nil, err
 		}
 	}
-	if err := a.hasDir(&s); err != nil {
+	if err := a.checkDir(&s); err != nil {
 		return nil, err
 	}
 	if most := float64(1<<31 - 1); s.TimeoutSeconds < 0 || s.TimeoutSeconds > most {
@@ -120,8 +120,8 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 	return j, nil
 }
 
-// hasDir refuses a job from another machine if this node lacks the job's directory.
-func (a api) hasDir(s *control.Submission) error {
+// checkDir refuses a job from another machine if this node lacks the job's directory.
+func (a api) checkDir(s *control.Submission) error {
 	if s.Proof == nil {
 		return nil
 	}
@@ -139,22 +139,22 @@ func (a api) hasDir(s *control.Submission) error {
 // Jobs implements control.Backend.
 func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 	all, members := []control.Job{}, a.node.Members()
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return all, err
 	}
 	cores, shares := coresOf(members), a.node.jobShares(ctx, members)
 	for _, j := range a.node.Jobs() {
 		v := a.node.viewJob(j)
 		v.Share = shares[j.ID]
-		a.node.sayProgress(ctx, j, &v, members, cores)
+		a.node.addProgress(ctx, j, &v, members, cores)
 		all = append(all, apiview.Redact(ctx, j, v))
 	}
-	return slices.Concat(all, a.node.work.failover.UnlistedJobs(), a.lost()), nil
+	return slices.Concat(all, a.node.work.failover.UnlistedJobs(), a.lostJobs()), nil
 }
 
-// find returns a job of this node by what people call it.
-func (a api) find(name string) (*Job, error) {
-	if err := a.up(); err != nil {
+// findJob returns a job of this node by what people call it.
+func (a api) findJob(name string) (*Job, error) {
+	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
 	id, _, err := a.node.parseJob(name, false)
@@ -164,13 +164,13 @@ func (a api) find(name string) (*Job, error) {
 	if j := a.node.work.table.Job(id); j != nil {
 		return j, nil
 	}
-	if a.node.work.copies != nil && a.node.work.copies.Waits(id.String()) {
+	if a.node.work.replicas != nil && a.node.work.replicas.Waits(id.String()) {
 		return nil, &control.Error{
 			Status: http.StatusServiceUnavailable, Message: "job " + id.String() + " is unavailable until a majority of its replicas can be reached", Reason: control.ReasonBusy, Hint: "try again in a moment",
 		}
 	}
 	e := &control.Error{Status: http.StatusNotFound, Message: "there is no job " + id.String() + " on this node", Reason: control.ReasonNotFound, Hint: "\"filch jobs\" lists the known jobs"}
-	if slices.ContainsFunc(a.lost(), func(j control.Job) bool { return j.ID == id.String() }) {
+	if slices.ContainsFunc(a.lostJobs(), func(j control.Job) bool { return j.ID == id.String() }) {
 		e.Message, e.Hint = "the records of job "+id.String()+" have disappeared from its home node's disk", "submit it again"
 	}
 	if id.Home != core.PeerID(a.node.self.identity.ID().String()) {
@@ -181,7 +181,7 @@ func (a api) find(name string) (*Job, error) {
 
 // Job implements control.Backend.
 func (a api) Job(ctx context.Context, name string, from, most int) (control.JobDetail, error) {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return control.JobDetail{}, err
 	}
@@ -190,7 +190,7 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 	if d.Ended == nil {
 		d.Share = a.node.jobShare(ctx, members, j.ID)
 	}
-	a.node.sayProgress(ctx, j, &d.Job, members, coresOf(members))
+	a.node.addProgress(ctx, j, &d.Job, members, coresOf(members))
 	if apiview.HidesJob(ctx, j) {
 		if d.Job = apiview.Redact(ctx, j, d.Job); most > 0 {
 			return control.JobDetail{}, apierr.Private("job "+j.ID.String(), a.node.config.Name)
@@ -208,7 +208,7 @@ func (a api) Job(ctx context.Context, name string, from, most int) (control.JobD
 
 // Wait implements control.Backend.
 func (a api) Wait(ctx context.Context, name string, stuck bool) (control.Job, error) {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return control.Job{}, err
 	}
@@ -224,7 +224,7 @@ func (a api) Wait(ctx context.Context, name string, stuck bool) (control.Job, er
 
 // Continue implements control.Backend.
 func (a api) Continue(ctx context.Context, name string) (control.Job, error) {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return control.Job{}, err
 	}
@@ -236,7 +236,7 @@ func (a api) Continue(ctx context.Context, name string) (control.Job, error) {
 
 // Output implements control.Backend.
 func (a api) Output(ctx context.Context, name string, index int) (control.Output, error) {
-	j, err := a.findOpen(ctx, name)
+	j, err := a.findVisibleJob(ctx, name)
 	if err != nil {
 		return control.Output{}, err
 	}
@@ -263,8 +263,8 @@ func (n *Node) viewOutput(j *Job, o TaskOutcome) control.Output {
 	}
 }
 
-// sayProgress adds how many tasks of an unfinished job run, how long the rest takes, or why none runs.
-func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
+// addProgress adds how many tasks of an unfinished job run, how long the rest takes, or why none runs.
+func (n *Node) addProgress(ctx context.Context, j *Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
 	if v.Ended != nil {
 		return
 	}
@@ -274,7 +274,7 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 	if n.work.driver.Ask(ctx, func(c *core.Core) {
 		running, why = c.Running(j.ID, cores), c.WaitsFor(j.ID)
 		if terms, _ = c.Terms(j.ID); len(why) == 0 {
-			next = lastWaits(c, j.ID)
+			next = lastTaskWaitReasons(c, j.ID)
 		}
 	}) != nil {
 		return
@@ -284,20 +284,20 @@ func (n *Node) sayProgress(ctx context.Context, j *Job, v *control.Job, members 
 	if v.Running = max(0, int(running)-waiting); v.Running == 0 && busy != "" {
 		why = append(why, busy)
 	}
-	v.NextWaits = n.inNames(next...)
+	v.NextWaits = n.formatReasons(next...)
 	if len(why) > 0 && j.Kind == task.KindProc {
 		if err := fit.Check(&terms, members).Err(); err != nil {
 			why = []string{err.Error()} // nothing that ends here helps
 		}
 	}
 	if v.State == control.JobRunning {
-		v.Waits = cmp.Or(v.Waits, n.inNames(why...))
+		v.Waits = cmp.Or(v.Waits, n.formatReasons(why...))
 		v.LeftSeconds, v.LeftRange = apiview.TimeLeft(j.Left(v.Running))
 	}
 }
 
-// lastWaits returns why the last task of a job does not start, as others do; nil: it has started.
-func lastWaits(c *core.Core, id core.JobID) []string {
+// lastTaskWaitReasons returns why the last task of a job does not start, as others do; nil: it has started.
+func lastTaskWaitReasons(c *core.Core, id core.JobID) []string {
 	if tasks := c.Tasks(id); tasks > 0 {
 		if s := c.ExplainTask(id, tasks-1); s.State == "queued" {
 			return s.Waits
@@ -306,8 +306,8 @@ func lastWaits(c *core.Core, id core.JobID) []string {
 	return nil
 }
 
-// inNames joins reasons. Jobs of this node have its name there, so that they are found from each node.
-func (n *Node) inNames(why ...string) string {
+// formatReasons joins reasons. Jobs of this node have its name there, so that they are found from each node.
+func (n *Node) formatReasons(why ...string) string {
 	text, self := core.Reword(strings.Join(why, "; ")), n.self.identity.ID().String()
 	if !strings.Contains(text, self) {
 		return text
@@ -356,9 +356,9 @@ func (n *Node) viewJob(j *Job) control.Job {
 	stuck := false
 	if v.Ended == nil {
 		v.Waits, stuck = j.Links()
-		v.Waits = n.inNames(v.Waits)
-		if v.Waits == "" && n.work.copies != nil {
-			if why := n.work.copies.Lacks(v.ID); why != "" {
+		v.Waits = n.formatReasons(v.Waits)
+		if v.Waits == "" && n.work.replicas != nil {
+			if why := n.work.replicas.Lacks(v.ID); why != "" {
 				v.Waits = "too few of its replicas can be written: " + why
 			}
 		}
@@ -416,9 +416,9 @@ func (n *Node) nameIn(all []Member, id string) string {
 	return apiview.NameAmong(all, id)
 }
 
-// findOpen is find for requests that want more of a job than its name and counts.
-func (a api) findOpen(ctx context.Context, name string) (*Job, error) {
-	j, err := a.find(name)
+// findVisibleJob is find for requests that want more of a job than its name and counts.
+func (a api) findVisibleJob(ctx context.Context, name string) (*Job, error) {
+	j, err := a.findJob(name)
 	if err == nil && apiview.HidesJob(ctx, j) {
 		return nil, apierr.Private("job "+j.ID.String(), a.node.config.Name)
 	}
@@ -432,7 +432,7 @@ func (a api) Explain(ctx context.Context, which string) (control.Explanation, er
 
 // Explain returns what happened to a task, JOB/INDEX, and why, wherever it was submitted.
 func (n *Node) Explain(ctx context.Context, which string) (control.Explanation, error) {
-	if err := (api{n}).up(); err != nil {
+	if err := (api{n}).checkReady(); err != nil {
 		return control.Explanation{}, err
 	}
 	return n.work.explainer.Explain(ctx, which)

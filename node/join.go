@@ -30,7 +30,7 @@ import (
 // logs the error and keeps trying, because a node of a running cluster must not end when a machine at an old address has
 // moved to another cluster.
 type joiner struct {
-	self     *self
+	self     *nodeIdentity
 	invited  []peer.AddrInfo // the members in the join strings
 	wire     wire
 	cluster  membership
@@ -38,7 +38,7 @@ type joiner struct {
 	problems *problem.Set
 	joined   *joinState
 
-	unmet atomic.Pointer[unmet] // the last one; nil if there was none
+	lastFailed atomic.Pointer[failedDiscovery] // the last one; nil if there was none
 }
 
 // A joinState records that a member has answered, or that there was none to join.
@@ -61,9 +61,9 @@ func (s *joinState) isSet() bool {
 // Pauses between tries to join: the first at once, then growing up to a minute, each
 // between half and all of it, so that a rack that boots does not knock in step.
 const (
-	joinPause    = 500 * time.Millisecond
-	maxJoinPause = time.Minute
-	joinTimeout  = 30 * time.Second // for one try
+	firstJoinDelay = 500 * time.Millisecond
+	maxJoinDelay   = time.Minute
+	joinTimeout    = 30 * time.Second // for one try
 )
 
 // run tries the members in the join strings until one answers, and each member that mDNS
@@ -76,57 +76,57 @@ func (j *joiner) run(ctx context.Context) error {
 	try := make(chan time.Time, 1)
 	try <- time.Now()
 	again := (<-chan time.Time)(try)
-	pause := joinPause
+	pause := firstJoinDelay
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case found := <-j.wire.Found():
-			j.meetNeighbour(ctx, found)
+			j.joinDiscovered(ctx, found)
 		case <-again:
 			again = nil
 			if j.joined.isSet() {
 				continue
 			}
 			if err := j.joinOnce(ctx, toTry); err != nil {
-				if fatal := j.cannotJoin(ctx, err); fatal != nil {
+				if fatal := j.handleJoinError(ctx, err); fatal != nil {
 					return fatal
 				}
 				again = time.After(pause/2 + rand.N(pause/2))
-				pause = min(2*pause, maxJoinPause)
+				pause = min(2*pause, maxJoinDelay)
 			}
 		}
 	}
 }
 
-// meetNeighbour joins through a member that was found on the local network. mDNS tells of each once an hour, and it may not
+// joinDiscovered joins through a member that was found on the local network. mDNS tells of each once an hour, and it may not
 // answer at that moment: so the cluster learns of it, and dials it again while it is missing.
-func (j *joiner) meetNeighbour(ctx context.Context, found peer.AddrInfo) {
+func (j *joiner) joinDiscovered(ctx context.Context, found peer.AddrInfo) {
 	j.cluster.Learn(found)
 	if m, ok := j.cluster.Member(found.ID); ok && m.State == core.Alive && j.joined.isSet() {
 		j.wire.Learn(found.ID, found.Addrs)
 		return // joining through every member would connect each node with all others
 	}
 	if err := j.joinOnce(ctx, []peer.AddrInfo{found}); err != nil {
-		j.unmet.Store(&unmet{found.ID, err})
+		j.lastFailed.Store(&failedDiscovery{found.ID, err})
 		j.log.Debug("cannot join a node found on the local network", "peer", found.ID, "err", err)
 	}
 }
 
 // An unmet is a member that was found on the local network and did not answer at first.
-type unmet struct {
+type failedDiscovery struct {
 	id  peer.ID
 	why error
 }
 
-// missing is what is wrong until such a member is met; "" if nothing is.
-func (j *joiner) missing() string {
-	u := j.unmet.Load()
+// discoveryProblem is what is wrong until such a member is met; "" if nothing is.
+func (j *joiner) discoveryProblem() string {
+	u := j.lastFailed.Load()
 	if u == nil {
 		return ""
 	}
 	if _, known := j.cluster.Member(u.id); known { // it was met; if it is gone by now, that is another matter
-		j.unmet.CompareAndSwap(u, nil)
+		j.lastFailed.CompareAndSwap(u, nil)
 		return ""
 	}
 	return fmt.Sprintf("mdns: cannot join a node found on the local network: %v", u.why)
@@ -143,20 +143,20 @@ func (j *joiner) joinOnce(ctx context.Context, peers []peer.AddrInfo) error {
 	return nil
 }
 
-// cannotJoin logs why joining failed, once for each reason, and returns an error if
+// handleJoinError logs why joining failed, once for each reason, and returns an error if
 // trying on makes no sense.
-func (j *joiner) cannotJoin(ctx context.Context, err error) error {
+func (j *joiner) handleJoinError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
 	var wrong *identity.WrongClusterError
-	if errors.As(err, &wrong) && j.self.fresh {
+	if errors.As(err, &wrong) && j.self.newToCluster {
 		if j.self.dir != "" {
 			datadir.ForgetSecret(j.self.dir) // a second try, with the right join string, is as the first
 		}
 		return fmt.Errorf("the nodes at the join string's addresses belong to a different cluster: %w", wrong)
 	}
-	if rotated := (*host.RotatedError)(nil); errors.As(err, &rotated) && j.self.fresh {
+	if rotated := (*host.RotatedError)(nil); errors.As(err, &rotated) && j.self.newToCluster {
 		if j.self.dir != "" {
 			datadir.ForgetSecret(j.self.dir)
 		}
@@ -177,7 +177,7 @@ func (j *joiner) cannotJoin(ctx context.Context, err error) error {
 func loopbackOnly(peers []peer.AddrInfo) string {
 	at := ""
 	for _, p := range peers {
-		for _, hostPort := range control.HostPorts(announced(p.Addrs)) {
+		for _, hostPort := range control.HostPorts(announcedAddrs(p.Addrs)) {
 			a, err := netip.ParseAddrPort(hostPort)
 			if err != nil || !a.Addr().IsLoopback() {
 				return ""

@@ -16,24 +16,24 @@ import (
 // at rest does not look.
 const loadPeriod = time.Second
 
-// load reports to gossip how busy the node is. While anything begins or ends, or waits, it looks
+// loadReporter reports to gossip how busy the node is. While anything begins or ends, or waits, it looks
 // once a period; when all is still it sleeps until stirred, without a timer.
-type load struct {
+type loadReporter struct {
 	recorder.Signal
-	looks atomic.Uint64 // how often it looked
+	samples atomic.Uint64 // how often it looked
 }
 
-func newLoad() *load { return &load{Signal: recorder.NewSignal()} }
+func newLoadReporter() *loadReporter { return &loadReporter{Signal: recorder.NewSignal()} }
 
 // run looks and tells until ctx is done.
-func (l *load) run(ctx context.Context, now func(context.Context) (gossipcore.Load, error), tell func(gossipcore.Load)) error {
+func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossipcore.Load, error), tell func(gossipcore.Load)) error {
 	var was gossipcore.Load
 	first := true
 	pause := time.NewTimer(loadPeriod)
 	defer pause.Stop()
 	for {
 		l.Clear()
-		l.looks.Add(1)
+		l.samples.Add(1)
 		is, err := now(ctx)
 		if err != nil {
 			return nil // the driver has ended, and so will the node
@@ -78,28 +78,28 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	if surplus > 0 {
 		is.Waiting = 1
 	}
-	is.Working = n.work.unfinished() > 0 || slices.ContainsFunc(n.work.runs.All(), func(k runlist.Run) bool { return k.Ended == nil })
+	is.Working = n.work.unfinishedJobs() > 0 || slices.ContainsFunc(n.work.runs.All(), func(k runlist.Run) bool { return k.Ended == nil })
 	if n.work.cordoned.Load() {
 		is.FreeCores, is.Cordoned = 0, true
 	}
 	return is, err
 }
 
-// slack reports to stealing the cores that it counts as busy and the engine leaves idle: their tasks wait, for children that
+// slackReporter reports to stealing the cores that it counts as busy and the engine leaves idle: their tasks wait, for children that
 // other nodes have, say. So such a core looks for other work.
-type slack struct {
-	idle  atomic.Int64 // workers of the engine that sleep
-	told  atomic.Int64 // cores that the state machine was told last; -1 while that is found out
-	cores func() int
-	exec  atomic.Pointer[recorder.Tally] // nil until there is one
-	wake  chan struct{}
+type slackReporter struct {
+	idle     atomic.Int64 // workers of the engine that sleep
+	reported atomic.Int64 // cores that the state machine was told last; -1 while that is found out
+	cores    func() int
+	exec     atomic.Pointer[recorder.Tally] // nil until there is one
+	wake     chan struct{}
 }
 
-func (s *slack) init(cores func() int) { s.cores, s.wake = cores, make(chan struct{}, 1) }
+func (s *slackReporter) init(cores func() int) { s.cores, s.wake = cores, make(chan struct{}, 1) }
 
-// now returns how many cores functions hold without using them. Commands do not count, because a worker sleeps for
+// unusedCores returns how many cores functions hold without using them. Commands do not count, because a worker sleeps for
 // each core that a command uses.
-func (s *slack) now() int64 {
+func (s *slackReporter) unusedCores() int64 {
 	x := s.exec.Load()
 	if x == nil {
 		return 0
@@ -107,11 +107,11 @@ func (s *slack) now() int64 {
 	return max(0, s.idle.Load()-int64(max(0, s.cores()-x.FunctionCores())))
 }
 
-// change takes from the engine how many workers sleep. It does not block, and wakes no goroutine while all sleeping
+// setIdle takes from the engine how many workers sleep. It does not block, and wakes no goroutine while all sleeping
 // workers are free cores: each call begins and ends so.
-func (s *slack) change(idle int) {
+func (s *slackReporter) setIdle(idle int) {
 	s.idle.Store(int64(idle))
-	if s.now() == 0 && s.told.Load() == 0 {
+	if s.unusedCores() == 0 && s.reported.Load() == 0 {
 		return
 	}
 	select {
@@ -121,16 +121,16 @@ func (s *slack) change(idle int) {
 }
 
 // run passes it on, at the pace of the driver.
-func (s *slack) run(ctx context.Context, w *work) error {
+func (s *slackReporter) run(ctx context.Context, w *work) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.wake:
 		}
-		was := s.told.Swap(-1) // so that what changes from here on wakes us again
-		now := s.now()
-		s.told.Store(now)
+		was := s.reported.Swap(-1) // so that what changes from here on wakes us again
+		now := s.unusedCores()
+		s.reported.Store(now)
 		if was == 0 && now == 0 {
 			continue // while there is some it is told again: what was told may have been used up, and come to wait as well
 		}

@@ -28,14 +28,14 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 			return
 		}
 		opt, err := f.d.options(o)
-		if err == nil && opt.durable != "" {
+		if err == nil && opt.durableName != "" {
 			err = errors.New("the Durable option works only with Call, Go and MapSlice, because the input of Map may be endless")
 		}
 		if err != nil {
 			yield(Outcome[R]{Err: err})
 			return
 		}
-		if o = append(slices.Clip(o), unbounded); opt.plain() && opt.timeout == 0 && len(f.d.with) == 0 {
+		if o = append(slices.Clip(o), withoutInFlightLimit); opt.isPlain() && opt.timeout == 0 && len(f.d.defaultOptions) == 0 {
 			o = nil // the rest is Map's own
 		}
 		most := cmp.Or(opt.inFlight, defaultInFlight)
@@ -43,9 +43,9 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 		defer cancel()
 		more, stop := iter.Pull(in)
 		defer stop()
-		var w window[R] = &inOrder[R]{}
+		var w window[R] = &orderedWindow[R]{}
 		if opt.asTheyEnd {
-			w = &asTheyEnd[R]{ended: make(chan int, most), open: make(map[int]*Future[R])}
+			w = &unorderedWindow[R]{ended: make(chan int, most), open: make(map[int]*Future[R])}
 		}
 		for i, over := 0, false; ; {
 			for !over && ctx.Err() == nil && w.len() < most {
@@ -74,17 +74,17 @@ func outcomeOf[R any](ctx context.Context, i int, f *Future[R]) Outcome[R] {
 	return Outcome[R]{Index: i, Value: v, Err: err, Node: f.node()}
 }
 
-// inOrder yields the oldest first.
-type inOrder[R any] struct {
+// orderedWindow yields the oldest first.
+type orderedWindow[R any] struct {
 	first int
 	open  []*Future[R]
 }
 
-func (w *inOrder[R]) len() int { return len(w.open) }
+func (w *orderedWindow[R]) len() int { return len(w.open) }
 
-func (w *inOrder[R]) add(_ int, f *Future[R]) { w.open = append(w.open, f) }
+func (w *orderedWindow[R]) add(_ int, f *Future[R]) { w.open = append(w.open, f) }
 
-func (w *inOrder[R]) next(ctx context.Context) Outcome[R] {
+func (w *orderedWindow[R]) next(ctx context.Context) Outcome[R] {
 	f := w.open[0]
 	w.open[0] = nil
 	w.open = w.open[1:]
@@ -92,20 +92,20 @@ func (w *inOrder[R]) next(ctx context.Context) Outcome[R] {
 	return outcomeOf(ctx, w.first-1, f)
 }
 
-// asTheyEnd yields what ends first.
-type asTheyEnd[R any] struct {
+// unorderedWindow yields what ends first.
+type unorderedWindow[R any] struct {
 	ended chan int // has room for all that are open
 	open  map[int]*Future[R]
 }
 
-func (w *asTheyEnd[R]) len() int { return len(w.open) }
+func (w *unorderedWindow[R]) len() int { return len(w.open) }
 
-func (w *asTheyEnd[R]) add(i int, f *Future[R]) {
+func (w *unorderedWindow[R]) add(i int, f *Future[R]) {
 	w.open[i] = f
 	f.onEnd(func(bool) { w.ended <- i })
 }
 
-func (w *asTheyEnd[R]) next(ctx context.Context) Outcome[R] {
+func (w *unorderedWindow[R]) next(ctx context.Context) Outcome[R] {
 	var i int
 	select {
 	case i = <-w.ended:

@@ -53,24 +53,24 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 		return nil, nil
 	}
 	if ctx.Err() != nil {
-		return nil, whyOver(ctx)
+		return nil, contextError(ctx)
 	}
 	opt, err := f.d.options(o)
 	switch {
 	case err != nil:
 		return nil, err
-	case opt.durable != "":
+	case opt.durableName != "":
 		return f.d.durableSlice(ctx, n, in, &opt)
 	case above != nil:
-		return f.mapInside(ctx, n, in, o, min(cmp.Or(opt.inFlight, insideWindow), insideWindow))
+		return f.mapInside(ctx, n, in, o, min(cmp.Or(opt.inFlight, maxChildWindow), maxChildWindow))
 	}
 	t, by, err := f.d.terms(n, &opt)
 	if err != nil {
-		return nil, n.draining(err)
+		return nil, n.translateEnded(err)
 	}
 	t.Where.MaxRunning = uint32(opt.inFlight)
 	in = slices.Clone(in) // calls that were cancelled may begin after the return, when the caller has other elements in it
-	s := &sliceCalls[A, R]{d: f.d, by: by, node: n, in: in, out: make([]R, len(in)), state: make([]atomic.Uint32, len(in)), first: -1}
+	s := &sliceCalls[A, R]{def: f.d, codecs: by, node: n, in: in, out: make([]R, len(in)), state: make([]atomic.Uint32, len(in)), firstFailed: -1}
 	if opt.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, opt.timeout, ErrTimedOut)
@@ -83,29 +83,29 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 			return nil, err
 		}
 	}
-	t, otherwise := opt.advised(n, t)
+	t, otherwise := opt.applyDecision(n, t)
 	r, err := n.work.table.LiveRange(ctx, t, otherwise, len(in), s)
 	if err != nil {
-		return nil, n.notBegun(ctx, err)
+		return nil, n.startError(ctx, err)
 	}
 	s.cancelWith(r)
 	defer context.AfterFunc(ctx, r.Cancel)()
 	<-r.Done()
 	out, err := s.results(ctx, r.Ended())
 	if calls := n.work.calls; err != nil && calls != nil {
-		brief, cancel := context.WithTimeout(ctx, returnTime)
+		brief, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 		defer cancel()
 		_ = again.Until(brief, 100*time.Microsecond, 10*time.Millisecond, func() (bool, error) { return !calls.Runs(r.ID), nil })
 	}
 	return out, err
 }
 
-// awaitBriefly gives cancelled children returnTime to end.
+// awaitBriefly gives cancelled children cancelGracePeriod to end.
 func awaitBriefly[R any](ctx context.Context, children []*Future[R]) {
-	ctx, cancel := context.WithTimeout(ctx, returnTime)
+	ctx, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 	defer cancel()
 	for _, f := range slices.Backward(children) {
-		if !f.has() && f.await(ctx) != nil {
+		if !f.isDone() && f.await(ctx) != nil {
 			return
 		}
 	}
@@ -144,31 +144,31 @@ func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOpti
 	return out, nil
 }
 
-// insideWindow is how many children of a MapSlice wait at once: enough for every core and peer, and fewer than a deque has
+// maxChildWindow is how many children of a MapSlice wait at once: enough for every core and peer, and fewer than a deque has
 // room for.
-const insideWindow = 512
+const maxChildWindow = 512
 
 // sliceCalls are the calls of a MapSlice. It is the range's home.LiveRange.
 type sliceCalls[A, R any] struct {
-	d           *definition[A, R]
-	by          *codecs[A, R] // that they travel by
+	def         *definition[A, R]
+	codecs      *codecs[A, R] // that they travel by
 	node        *Node
 	in          []A
 	encoded     [][]byte // of in, before the first run; nil: when needed
 	deadline    time.Time
 	traceparent string // of the caller; "": none
 
-	out   []R // out[i] is written by the goroutine that sets state[i] to resultHere
+	out   []R // out[i] is written by the goroutine that sets state[i] to resultWritten
 	state []atomic.Uint32
 
-	mu    sync.Mutex
-	raw   [][]byte // results that came from other processes; nil: none
-	first int      // index of the first failure; -1: none
-	why   error
-	known []byte             // what another node has sent of that
-	wraps map[uint64][]error // known errors in those of runs on this node, by index
-	stop  func()             // cancels the rest; nil: not known yet
-	files []*fileRef         // that came for results in raw
+	mu            sync.Mutex
+	raw           [][]byte // results that came from other processes; nil: none
+	firstFailed   int      // index of the first failure; -1: none
+	firstErr      error
+	encodedErrors []byte             // what another node has sent of that
+	knownErrors   map[uint64][]error // known errors in those of runs on this node, by index
+	stop          func()             // cancels the rest; nil: not known yet
+	files         []*fileRef         // that came for results in raw
 
 	retried map[uint64]home.Reply // the last failures of calls that were tried again, by index
 }
@@ -176,8 +176,8 @@ type sliceCalls[A, R any] struct {
 // States of a call. The first result counts, whichever run has it.
 const (
 	resultNone    uint32 = iota
-	resultComing         // a run on this node is writing it
-	resultHere           // it has
+	resultWriting        // a run on this node is writing it
+	resultWritten        // it has
 	resultSettled        // told by the table, or not wanted any more
 )
 
@@ -185,12 +185,12 @@ func (s *sliceCalls[A, R]) encodeAll() error {
 	s.encoded = make([][]byte, len(s.in))
 	for i, a := range s.in {
 		var err error
-		s.encoded[i], err = s.by.args.Append([]byte{}, a)
+		s.encoded[i], err = s.codecs.args.Append([]byte{}, a)
 		switch {
 		case errors.Is(err, call.ErrStays), errors.Is(err, call.ErrTooLarge):
 			s.encoded[i] = nil // it stays here, and is tried again with the same value
 		case err != nil:
-			return fmt.Errorf("%s: argument %d cannot be encoded: %w", s.d.shown(), i, err)
+			return fmt.Errorf("%s: argument %d cannot be encoded: %w", s.def.fullName(), i, err)
 		}
 	}
 	return nil
@@ -200,7 +200,7 @@ func (s *sliceCalls[A, R]) encodeAll() error {
 func (s *sliceCalls[A, R]) cancelWith(r *home.Range) {
 	s.mu.Lock()
 	s.stop = r.Cancel
-	failed := s.first >= 0
+	failed := s.firstFailed >= 0
 	s.mu.Unlock()
 	if failed {
 		r.Cancel()
@@ -211,13 +211,13 @@ func (s *sliceCalls[A, R]) cancelWith(r *home.Range) {
 func (s *sliceCalls[A, R]) Encode(b []byte, i uint64) ([]byte, error) {
 	e := envelope{traceparent: s.traceparent}
 	if !s.deadline.IsZero() {
-		e.left = max(1, time.Until(s.deadline))
+		e.timeLeft = max(1, time.Until(s.deadline))
 	}
 	b = e.append(b)
 	if s.encoded != nil && s.encoded[i] != nil {
 		return append(b, s.encoded[i]...), nil
 	}
-	return s.by.args.Append(b, s.in[i])
+	return s.codecs.args.Append(b, s.in[i])
 }
 
 // Run implements function.Local.
@@ -225,7 +225,7 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 	a := s.in[t.Index]
 	if s.encoded != nil && s.encoded[t.Index] != nil {
 		var err error
-		if a, err = s.by.args.Decode(s.encoded[t.Index]); err != nil {
+		if a, err = s.codecs.args.Decode(s.encoded[t.Index]); err != nil {
 			return call.Errorf(call.BadArgument, "%w", err)
 		}
 	}
@@ -235,36 +235,36 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 		defer cancel()
 	}
 	at := nextAttempt(ctx, s.node, t)
-	v, err := s.d.call(at, s.traceparent, a)
+	v, err := s.def.call(at, s.traceparent, a)
 	at.end()
 	if err != nil {
-		s.failed(t.Index, err)
-		return classified(ctx, err)
+		s.recordFailure(t.Index, err)
+		return classifyError(ctx, err)
 	}
-	if state := &s.state[t.Index]; state.CompareAndSwap(resultNone, resultComing) {
+	if state := &s.state[t.Index]; state.CompareAndSwap(resultNone, resultWriting) {
 		s.out[t.Index] = v
-		state.Store(resultHere)
+		state.Store(resultWritten)
 	}
 	return nil
 }
 
-// failed keeps what a failure on this node wraps.
-func (s *sliceCalls[A, R]) failed(i uint64, err error) {
-	known := s.d.knownIn(err)
+// recordFailure keeps what a failure on this node wraps.
+func (s *sliceCalls[A, R]) recordFailure(i uint64, err error) {
+	known := s.def.knownErrorsIn(err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.wraps == nil {
-		s.wraps = make(map[uint64][]error)
+	if s.knownErrors == nil {
+		s.knownErrors = make(map[uint64][]error)
 	}
-	s.wraps[i] = known
+	s.knownErrors[i] = known
 }
 
 // Retried implements home.RetryWatcher.
 func (s *sliceCalls[A, R]) Retried(i uint64, r home.Reply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Node == s.node.peer() {
-		r.Err = home.Wrapping(r.Err, s.wraps[i])
+	if r.Node == s.node.peerID() {
+		r.Err = home.Wrapping(r.Err, s.knownErrors[i])
 	}
 	if s.retried == nil {
 		s.retried = make(map[uint64]home.Reply)
@@ -276,8 +276,8 @@ func (s *sliceCalls[A, R]) Retried(i uint64, r home.Reply) {
 // hold s.mu.
 func (s *sliceCalls[A, R]) lastFailure() error {
 	for _, i := range slices.Sorted(maps.Keys(s.retried)) {
-		if r := s.retried[i]; s.state[i].Load() != resultHere && (s.raw == nil || s.raw[i] == nil) {
-			return &MapError{Index: int(i), Err: s.d.why(r.Err, r.Value)}
+		if r := s.retried[i]; s.state[i].Load() != resultWritten && (s.raw == nil || s.raw[i] == nil) {
+			return &MapError{Index: int(i), Err: s.def.withDecodedErrors(r.Err, r.Value)}
 		}
 	}
 	return nil
@@ -307,10 +307,10 @@ func (s *sliceCalls[A, R]) Settle(i uint64, r home.Reply) {
 		}
 		return
 	}
-	if s.first < 0 { // what a failure has cancelled comes after it
-		s.first, s.why, s.known = int(i), late(r.Err, s.deadline), r.Value
-		if r.Node == s.node.peer() {
-			s.why = home.Wrapping(s.why, s.wraps[i])
+	if s.firstFailed < 0 { // what a failure has cancelled comes after it
+		s.firstFailed, s.firstErr, s.encodedErrors = int(i), markTimedOut(r.Err, s.deadline), r.Value
+		if r.Node == s.node.peerID() {
+			s.firstErr = home.Wrapping(s.firstErr, s.knownErrors[i])
 		}
 		if s.stop != nil {
 			s.stop()
@@ -321,7 +321,7 @@ func (s *sliceCalls[A, R]) Settle(i uint64, r home.Reply) {
 // results returns the results when the range has ended. Runs that lost the race for a result may still be under way.
 func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error) {
 	for i := range s.state {
-		for !s.state[i].CompareAndSwap(resultNone, resultSettled) && s.state[i].Load() == resultComing {
+		for !s.state[i].CompareAndSwap(resultNone, resultSettled) && s.state[i].Load() == resultWriting {
 			runtime.Gosched() // a few instructions
 		}
 	}
@@ -332,7 +332,7 @@ func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error)
 		if b == nil {
 			continue
 		}
-		v, err := s.d.decoded(s.node, s.by, b)
+		v, err := s.def.decodeResult(s.node, s.codecs, b)
 		if err != nil {
 			return out, &MapError{Index: i, Err: err}
 		}
@@ -340,16 +340,16 @@ func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error)
 	}
 	s.files = nil
 	switch {
-	case s.first < 0 && ended:
-		return out, s.node.draining(home.ErrEnded)
-	case s.first < 0:
+	case s.firstFailed < 0 && ended:
+		return out, s.node.translateEnded(home.ErrEnded)
+	case s.firstFailed < 0:
 		return out, nil
-	case ctx.Err() != nil && errors.Is(s.why, ErrCancelled):
-		err := whyOver(ctx)
+	case ctx.Err() != nil && errors.Is(s.firstErr, ErrCancelled):
+		err := contextError(ctx)
 		if isBareTimeout(err) {
 			err = timedOutAfter(err, s.lastFailure())
 		}
 		return out, err
 	}
-	return out, &MapError{Index: s.first, Err: s.d.why(s.why, s.known)}
+	return out, &MapError{Index: s.firstFailed, Err: s.def.withDecodedErrors(s.firstErr, s.encodedErrors)}
 }

@@ -14,7 +14,7 @@ import (
 // Meet implements control.Backend: the node dials a new member. So a machine behind a firewall adds those that cannot dial it.
 func (a api) Meet(ctx context.Context, id string, addrs []string) error {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return err
 	}
 	bad := func(err error) error {

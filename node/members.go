@@ -27,11 +27,11 @@ func (n *Node) Members() []Member {
 		return nil
 	}
 	if n.network == nil {
-		return []Member{n.alone()}
+		return []Member{n.standaloneMember()}
 	}
 	all := []Member{}
 	for _, m := range n.network.cluster.Members() {
-		all = append(all, n.view(m))
+		all = append(all, n.viewMember(m))
 	}
 	slices.SortFunc(all, func(a, b Member) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
@@ -41,15 +41,15 @@ func (n *Node) Members() []Member {
 
 // The name of a new member is in its record, which arrives some 100 ms after the member itself.
 const (
-	introduceWithin = 2 * time.Second // how long lists of members wait for it
-	nameWithin      = 7 * time.Second // how long a name that no other member has waits for it: a fetch that times out, and the next
+	listNamesTimeout  = 2 * time.Second // how long lists of members wait for it
+	lookupNameTimeout = 7 * time.Second // how long a name that no other member has waits for it: a fetch that times out, and the next
 )
 
-// introduced is Members for callers that look for names. It waits for those of members that have just joined.
-func (n *Node) introduced(ctx context.Context) []Member { return n.membersNamed(ctx, introduceWithin) }
+// namedMembers is Members for callers that look for names. It waits for those of members that have just joined.
+func (n *Node) namedMembers(ctx context.Context) []Member { return n.awaitNames(ctx, listNamesTimeout) }
 
-// membersNamed returns Members as soon as all have names that came less than within ago, and after within at the latest.
-func (n *Node) membersNamed(ctx context.Context, within time.Duration) []Member {
+// awaitNames returns Members as soon as all have names that came less than within ago, and after within at the latest.
+func (n *Node) awaitNames(ctx context.Context, within time.Duration) []Member {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	isNew := func(m gossip.Member) bool { return m.Record == nil && m.State == core.Alive && m.Since < within }
@@ -63,31 +63,31 @@ func (n *Node) membersNamed(ctx context.Context, within time.Duration) []Member 
 	return n.Members()
 }
 
-// byName returns what find makes of the members. If a name may be that of a new member, it tries again when that has arrived.
-func byName[T any](n *Node, find func([]Member) (T, error)) (T, error) {
-	if found, err := find(n.introduced(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
+// findMembers returns what find makes of the members. If a name may be that of a new member, it tries again when that has arrived.
+func findMembers[T any](n *Node, find func([]Member) (T, error)) (T, error) {
+	if found, err := find(n.namedMembers(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
 		return found, err
 	}
-	return find(n.membersNamed(context.Background(), nameWithin))
+	return find(n.awaitNames(context.Background(), lookupNameTimeout))
 }
 
-// alone is how a node without a network sees itself.
-func (n *Node) alone() Member {
+// standaloneMember is how a node without a network sees itself.
+func (n *Node) standaloneMember() Member {
 	free, age := max(0, n.cores()-n.work.exec.BusyCores()), 0.0
 	return Member{
 		Name: n.config.Name, ID: n.self.identity.ID().String(), Self: true, State: control.StateAlive,
-		Addrs: []string{}, Labels: orEmpty(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
+		Addrs: []string{}, Labels: nonNilMap(n.config.Labels), Level: "self", LevelReason: core.BySelf.String(),
 		OS: runtime.GOOS, Arch: runtime.GOARCH, Version: version(),
-		Cores: n.cores(), MemoryBytes: n.memory, Kinds: orNone(n.kinds()), Has: texts(n.config.supplies),
+		Cores: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.kinds()), Has: formatSupplies(n.config.supplies),
 		FreeCores: &free, Load: &control.Load{}, AgeSeconds: &age,
 	}
 }
 
-// view is a member as it is told.
-func (n *Node) view(m gossip.Member) Member {
+// viewMember is a member as it is told.
+func (n *Node) viewMember(m gossip.Member) Member {
 	v := Member{
 		Name: m.Name, ID: m.ID.String(), Self: m.Self, State: m.State.String(),
-		Addrs: orNone(m.Addrs), Labels: orEmpty(m.Labels),
+		Addrs: nonNilList(m.Addrs), Labels: nonNilMap(m.Labels),
 		Kinds: []string{}, Cordoned: m.Marks&core.Cordoned != 0, Working: m.Marks&core.Working != 0,
 	}
 	if m.Level != 0 || m.Self {
@@ -102,7 +102,7 @@ func (n *Node) view(m gossip.Member) Member {
 	}
 	if r := m.Record; r != nil {
 		v.OS, v.Arch, v.Version = r.OS, r.Arch, r.Version
-		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, orNone(r.Kinds), r.Has
+		v.Cores, v.MemoryBytes, v.Kinds, v.Has = r.Cores, r.Memory, nonNilList(r.Kinds), r.Has
 		v.Conflict = follower.Conflict(r)
 	}
 	if m.Heard {
@@ -117,11 +117,11 @@ func (n *Node) view(m gossip.Member) Member {
 	return v
 }
 
-// orNone copies a list; the copy is never nil, so that JSON has [] and not null.
-func orNone(list []string) []string { return append([]string{}, list...) }
+// nonNilList copies a list; the copy is never nil, so that JSON has [] and not null.
+func nonNilList(list []string) []string { return append([]string{}, list...) }
 
-// orEmpty copies a map; the copy is never nil, so that JSON has {} and not null.
-func orEmpty(m map[string]string) map[string]string {
+// nonNilMap copies a map; the copy is never nil, so that JSON has {} and not null.
+func nonNilMap(m map[string]string) map[string]string {
 	all := make(map[string]string, len(m))
 	maps.Copy(all, m)
 	return all

@@ -28,7 +28,7 @@ func TestANewMemberIsKnownByItsName(t *testing.T) {
 				}
 			}
 		}
-		if id, err := home.peerCalled("n1"); err != nil {
+		if id, err := home.findPeer("n1"); err != nil {
 			t.Errorf("%s, %v", id, err)
 		}
 	})

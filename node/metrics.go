@@ -18,47 +18,47 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// metricsInFlight bounds scrapes at once: each walks all members.
-const metricsInFlight = 4
+// maxConcurrentScrapes bounds scrapes at once: each walks all members.
+const maxConcurrentScrapes = 4
 
-// scrapePatience bounds how long a scrape waits for the state machine.
-const scrapePatience = 2 * time.Second
+// scrapeTimeout bounds how long a scrape waits for the state machine.
+const scrapeTimeout = 2 * time.Second
 
 // Metrics implements control.Backend. Each call makes a handler with a registry of its
 // own, which costs microseconds beside a scrape, so that a process with several nodes
 // has no registry to share.
 func (a api) Metrics() http.Handler {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		})
 	}
 	r := prometheus.NewRegistry()
 	//lint:ignore SA1019 package collectors, which has the same two, compiles regular expressions whenever filch starts
-	r.MustRegister(prometheus.NewGoCollector(), prometheus.NewProcessCollector(prometheus.ProcessCollectorOpts{}), scrape(a))
-	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: metricsInFlight})
+	r.MustRegister(prometheus.NewGoCollector(), prometheus.NewProcessCollector(prometheus.ProcessCollectorOpts{}), nodeCollector(a))
+	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: maxConcurrentScrapes})
 }
 
 // Collector returns the node's metrics, those of docs/metrics.md, for a registry of the program's own: registry.MustRegister(n.Collector()). Two nodes in one
 // registry need a label each: prometheus.WrapRegistererWith. A node that is not ready has none. Nothing is in the default registry by itself.
-func (n *Node) Collector() prometheus.Collector { return scrape{n} }
+func (n *Node) Collector() prometheus.Collector { return nodeCollector{n} }
 
 // A scrape collects what a node can tell at one moment. There are no peer IDs among the
 // labels: a cluster's churn would fill the database.
-type scrape struct{ node *Node }
+type nodeCollector struct{ node *Node }
 
 func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("filch_"+name, help, labels, nil)
 }
 
 // Describe says nothing: which metrics there are depends on the node.
-func (s scrape) Describe(chan<- *prometheus.Desc) {}
+func (s nodeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (s scrape) Collect(out chan<- prometheus.Metric) {
-	m := measures{out}
+func (s nodeCollector) Collect(out chan<- prometheus.Metric) {
+	m := metricWriter{out}
 	n := s.node
-	if (api{n}).up() != nil {
+	if (api{n}).checkReady() != nil {
 		return
 	}
 	m.gauge("build_info", "Always 1. The labels give the filch version, Go version and platform.", 1, []string{"version", "go", "platform"}, version(), runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
@@ -89,7 +89,7 @@ func (s scrape) Collect(out chan<- prometheus.Metric) {
 }
 
 // collectJobs counts the jobs of this node that have not ended.
-func (n *Node) collectJobs(m measures) {
+func (n *Node) collectJobs(m metricWriter) {
 	const scheduled = "scheduled" // paused until its time, which needs no user
 	states := map[string]int{control.JobRunning: 0, scheduled: 0, control.JobPaused: 0, control.JobStuck: 0, control.JobCutOff: 0}
 	for _, j := range n.Jobs() {
@@ -110,7 +110,7 @@ func (n *Node) collectJobs(m measures) {
 }
 
 // collectMachine exports what is in use of the node's machine, and its speed.
-func (n *Node) collectMachine(m measures) {
+func (n *Node) collectMachine(m metricWriter) {
 	cpu, speed := math.NaN(), 0.0
 	if g := n.work.recorder.OwnGauges(n.Members()); g != nil {
 		if g.CPUPercent != nil {
@@ -147,7 +147,7 @@ func (n *Node) collectMachine(m measures) {
 const noTenant = "(none)"
 
 // collectTenants exports what tenants have held here. The node bounds the rows, and with them the labels.
-func collectTenants(m measures, rows []control.Used) {
+func collectTenants(m metricWriter, rows []control.Used) {
 	sums := map[string]control.Used{noTenant: {}}
 	for _, u := range rows {
 		tenant := cmp.Or(strings.ToValidUTF8(u.Tenant, "?"), noTenant) // another member has chosen it
@@ -156,30 +156,30 @@ func collectTenants(m measures, rows []control.Used) {
 	}
 	labels := []string{"tenant"}
 	for tenant, s := range sums {
-		m.seconds("tenant_core_seconds_total", "Core-seconds used by each tenant's tasks on this node.", s.CoreHours*3600, labels, tenant)
-		m.seconds("tenant_gpu_seconds_total", "GPU-seconds used by each tenant's tasks on this node.", s.GPUHours*3600, labels, tenant)
+		m.floatCounter("tenant_core_seconds_total", "Core-seconds used by each tenant's tasks on this node.", s.CoreHours*3600, labels, tenant)
+		m.floatCounter("tenant_gpu_seconds_total", "GPU-seconds used by each tenant's tasks on this node.", s.GPUHours*3600, labels, tenant)
 		m.counter("tenant_tasks_total", "Task attempts that finished on this node, by tenant.", s.Tasks, labels, tenant)
 		m.counter("tenant_failed_tasks_total", "Task attempts that failed on this node, by tenant.", s.Failed, labels, tenant)
 	}
 }
 
-// measures writes metrics to a channel.
-type measures struct{ out chan<- prometheus.Metric }
+// metricWriter writes metrics to a channel.
+type metricWriter struct{ out chan<- prometheus.Metric }
 
-func (m measures) gauge(name, help string, v float64, labels []string, values ...string) {
+func (m metricWriter) gauge(name, help string, v float64, labels []string, values ...string) {
 	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.GaugeValue, v, values...)
 }
 
-func (m measures) counter(name, help string, v uint64, labels []string, values ...string) {
-	m.seconds(name, help, float64(v), labels, values...)
+func (m metricWriter) counter(name, help string, v uint64, labels []string, values ...string) {
+	m.floatCounter(name, help, float64(v), labels, values...)
 }
 
-// seconds is a counter with fractions.
-func (m measures) seconds(name, help string, v float64, labels []string, values ...string) {
+// floatCounter is a counter with fractions.
+func (m metricWriter) floatCounter(name, help string, v float64, labels []string, values ...string) {
 	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.CounterValue, v, values...)
 }
 
-func (m measures) histogram(name, help string, h *core.Histogram, labels []string, values ...string) {
+func (m metricWriter) histogram(name, help string, h *core.Histogram, labels []string, values ...string) {
 	buckets, sum := make(map[float64]uint64), uint64(0)
 	for k, bound := range core.Bounds() {
 		sum += h.Counts[k]
@@ -189,7 +189,7 @@ func (m measures) histogram(name, help string, h *core.Histogram, labels []strin
 }
 
 // collect tells what the cluster counted, and the wire if it counts.
-func (n *network) collect(m measures) {
+func (n *network) collect(m metricWriter) {
 	s := n.cluster.Stats()
 	c := s.Core
 	m.counter("gossip_news_sent_total", "Load report datagrams sent.", c.NewsSent, nil)
@@ -208,7 +208,7 @@ func (n *network) collect(m measures) {
 		m.counter("gossip_tags_refused_total", "Node announcements rejected, by reason.", count, []string{"reason"}, reason)
 	}
 	m.counter("gossip_records_refused_total", "Node descriptions rejected because they had no valid membership certificate.", s.RecordsRefused, nil)
-	if w, ok := n.wire.(interface{ collect(measures) }); ok {
+	if w, ok := n.wire.(interface{ collect(metricWriter) }); ok {
 		w.collect(m)
 	}
 }

@@ -36,15 +36,15 @@ func withoutDeadNamesakes(n *Node, names []string) []string {
 		if len(namesakes) < 2 {
 			continue
 		}
-		if live := answering(n, namesakes); len(live) == 1 {
+		if live := reachableMembers(n, namesakes); len(live) == 1 {
 			names[i] = live[0].ID.String()
 		}
 	}
 	return names
 }
 
-// answering returns the members that answer. It does not ask again if all but one have recently failed to.
-func answering(n *Node, members []gossip.Member) []gossip.Member {
+// reachableMembers returns the members that answer. It does not ask again if all but one have recently failed to.
+func reachableMembers(n *Node, members []gossip.Member) []gossip.Member {
 	x := exchangeOf(n)
 	silent := func(m gossip.Member) bool { return !m.Self && !x.Reachable(m.ID.String()) }
 	if members = slices.DeleteFunc(members, silent); len(members) < 2 {
@@ -62,7 +62,7 @@ func answering(n *Node, members []gossip.Member) []gossip.Member {
 
 // memberName returns the name of a node, or "" if it is not known. It does not block.
 func memberName(n *Node, node core.PeerID) string {
-	if node == n.peer() {
+	if node == n.peerID() {
 		return n.config.Name
 	}
 	id, err := peer.Decode(string(node))

@@ -52,9 +52,9 @@ func (n *Node) connect(dir *datadir.Dir) (*network, error) {
 	if err != nil {
 		return nil, err
 	}
-	record := announcement(n.config, n.workers, n.memory)
+	record := newRecord(n.config, n.workers, n.memory)
 	record.Kinds, record.Functions = n.kinds(), n.functionDigest()
-	record.Addrs = announced(w.Addrs())
+	record.Addrs = announcedAddrs(w.Addrs())
 	c := gossip.Config{
 		Network: w, Identity: n.self.identity, Secret: n.self.secret, Keyring: n.self.ring,
 		Record: record, Incarnation: n.self.incarnation,
@@ -94,9 +94,9 @@ const addrsPeriod = 15 * time.Second
 
 // followAddrs announces this node's addresses anew when they change.
 func (n *Node) followAddrs(ctx context.Context) error {
-	was := announced(n.network.wire.Addrs())
+	was := announcedAddrs(n.network.wire.Addrs())
 	for range again.Every(ctx, addrsPeriod) {
-		now := announced(n.network.wire.Addrs())
+		now := announcedAddrs(n.network.wire.Addrs())
 		if slices.Equal(was, now) {
 			continue
 		}

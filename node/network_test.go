@@ -51,7 +51,7 @@ func TestNeighbourThatFailsAtFirstIsMet(t *testing.T) {
 		a, err := n.About(t.Context())
 		return err != nil || slices.ContainsFunc(a.Problems, func(p string) bool { return strings.HasPrefix(p, "mdns:") })
 	}
-	n.network.joiner.meetNeighbour(t.Context(), found.Peers[0])
+	n.network.joiner.joinDiscovered(t.Context(), found.Peers[0])
 	if !complains() {
 		t.Error("nothing is said of a neighbour that does not answer")
 	}

@@ -24,41 +24,41 @@ import (
 // A Node is one node of a cluster, or a node on its own. Make one with New or Start. All
 // methods may be called concurrently.
 type Node struct {
-	config  Config
-	invite  invitation // what the join strings say
-	workers int
-	cpus    int // of the whole machine
-	coreUse proc.CoreUse
-	memory  int64
-	log     *slog.Logger
-	names   *gossip.Names // of members, in log
-	files   keptFiles
-	held    heldResults
-	started time.Time
+	config   Config
+	invite   invitation // what the join strings say
+	workers  int
+	cpus     int // of the whole machine
+	coreUse  proc.CoreUse
+	memory   int64
+	log      *slog.Logger
+	names    *gossip.Names // of members, in log
+	files    fileTable
+	retained retainedResults
+	started  time.Time
 
-	once  sync.Once
-	ready chan struct{} // closed when the node listens and answers
-	asked chan struct{} // closed when the node is asked to end
-	ended chan struct{} // closed when Run has returned
-	ask   sync.Once     // closes asked
+	runOnce  sync.Once
+	ready    chan struct{} // closed when the node listens and answers
+	stopping chan struct{} // closed when the node is asked to end
+	ended    chan struct{} // closed when Run has returned
+	stopOnce sync.Once     // closes asked
 
 	// Written by Run before ready is closed, and not afterwards; read after it.
-	self    self
+	self    nodeIdentity
 	network *network // nil for a node that asks for no other
 	work    *work
 
 	functions   call.Registry
-	plainCalls  sync.Map // home.LiveCalls by the function's name
+	callCache   sync.Map // home.LiveCalls by the function's name
 	descendants descendantCache
 	exporter    exporter
 	resized     atomic.Int64 // cores for tasks since Resize; 0: as many as at the start
 
-	joined   joinState
-	leaving  atomic.Bool
-	goodbye  sync.Once       // says it
-	hurried  context.Context // over when what runs was waited for long enough
-	hurry    context.CancelFunc
-	problems problem.Set
+	joined       joinState
+	leaving      atomic.Bool
+	shutdownOnce sync.Once       // says it
+	drainCtx     context.Context // over when what runs was waited for long enough
+	expireDrain  context.CancelFunc
+	problems     problem.Set
 
 	mu  sync.Mutex // nothing is called while it is held
 	err error      // guarded by mu: what Run returned, or the goodbye while it runs
@@ -74,7 +74,7 @@ var ErrCopied = gossip.ErrTwice
 // New checks the configuration and returns a node that has not started: Run it. The
 // errors wrap ErrConfig.
 func New(c Config) (*Node, error) {
-	c, err := c.complete()
+	c, err := c.withDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -85,13 +85,13 @@ func New(c Config) (*Node, error) {
 	names := new(gossip.Names)
 	n := &Node{
 		config: c, invite: invite, log: names.Logger(c.Logger), names: names, started: time.Now(),
-		ready: make(chan struct{}), asked: make(chan struct{}), ended: make(chan struct{}),
+		ready: make(chan struct{}), stopping: make(chan struct{}), ended: make(chan struct{}),
 		joined: joinState{done: make(chan struct{})},
 	}
-	n.hurried, n.hurry = context.WithCancel(context.Background())
+	n.drainCtx, n.expireDrain = context.WithCancel(context.Background())
 	n.workers, n.cpus, n.memory = capacity(c)
 	n.exporter.init()
-	if err := defined.into(&n.functions); err != nil {
+	if err := defined.registerAll(&n.functions); err != nil {
 		return nil, fmt.Errorf("%w: functions: %w", ErrConfig, err)
 	}
 	for name, f := range c.Functions {
@@ -126,12 +126,12 @@ func Start(ctx context.Context, c Config) (*Node, error) {
 // may be called once.
 func (n *Node) Run(ctx context.Context) error {
 	err := ErrEnded
-	n.once.Do(func() {
-		err = n.live(ctx)
+	n.runOnce.Do(func() {
+		err = n.runParts(ctx)
 		n.mu.Lock()
 		n.err = err
 		n.mu.Unlock()
-		n.beginEnd() // also where a part broke
+		n.requestStop() // also where a part broke
 		close(n.ended)
 	})
 	return err
@@ -143,7 +143,7 @@ func (n *Node) Ready() <-chan struct{} { return n.ready }
 
 // Ending returns a channel that is closed when the node begins to end, for whatever reason. Announcing the departure
 // follows.
-func (n *Node) Ending() <-chan struct{} { return n.asked }
+func (n *Node) Ending() <-chan struct{} { return n.stopping }
 
 // Done is closed when Run has returned.
 func (n *Node) Done() <-chan struct{} { return n.ended }
@@ -165,7 +165,7 @@ func (n *Node) Err() error {
 // submitted to the node and have not ended by then are lost: the Logger gets their names, Jobs
 // still lists them, and their Wait returns ErrEnded.
 func (n *Node) Drain(ctx context.Context) error {
-	n.beginEnd()
+	n.requestStop()
 	select {
 	case <-n.ended:
 		return n.Err()
@@ -204,12 +204,12 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 	}
 	var at []string
 	for _, p := range n.invite.peers {
-		at = append(at, control.HostPorts(orNone(announced(p.Addrs)))...)
+		at = append(at, control.HostPorts(nonNilList(announcedAddrs(p.Addrs)))...)
 	}
 	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.ListSome(at), context.Cause(ctx))
 }
 
-func (n *Node) beginEnd() { n.ask.Do(func() { close(n.asked) }) }
+func (n *Node) requestStop() { n.stopOnce.Do(func() { close(n.stopping) }) }
 
 func (n *Node) hasEnded() bool {
 	select {
@@ -229,12 +229,12 @@ func (n *Node) isReady() bool {
 	}
 }
 
-// live is Run. It takes the data directory, counts the start on disk, opens the port, restores the jobs, and opens the
+// runParts is Run. It takes the data directory, counts the start on disk, opens the port, restores the jobs, and opens the
 // control socket, in this order. The start must be on disk before the port opens, because the incarnation fences off old
 // attempts and must never be used twice. The node is then ready, whether or not it has joined its cluster. The parts end
 // in the opposite order.
-func (n *Node) live(parent context.Context) (err error) {
-	dir, err := n.remember()
+func (n *Node) runParts(parent context.Context) (err error) {
+	dir, err := n.loadIdentity()
 	if err != nil {
 		return err
 	}
@@ -244,7 +244,7 @@ func (n *Node) live(parent context.Context) (err error) {
 	n.files.storage.dataDir = n.self.dir
 	defer n.files.storage.close()
 	if n.config.ShareCores {
-		n.workers = workersOf(n.config, n.shareCores(n.workers))
+		n.workers = workerCount(n.config, n.shareCores(n.workers))
 		defer n.coreUse.Close()
 	}
 	// What runs goes on until the goodbye is said, whatever happens to parent.
@@ -283,19 +283,19 @@ func (n *Node) live(parent context.Context) (err error) {
 		return err
 	}
 	n.work.begin(n, begin)
-	if err := n.serve(dir, begin); err != nil {
+	if err := n.serveControlAPI(dir, begin); err != nil {
 		return err
 	}
 	close(n.ready)
 	select {
 	case <-parent.Done():
-	case <-n.asked:
+	case <-n.stopping:
 	case <-ctx.Done():
 		return context.Cause(ctx) // a part broke
 	}
-	n.beginEnd()
+	n.requestStop()
 	if !errors.Is(context.Cause(parent), inmemory.ErrKilled) {
-		n.sayGoodbye(n.config.DrainTimeout)
+		n.shutDownGracefully(n.config.DrainTimeout)
 	}
 	return nil
 }

@@ -178,13 +178,13 @@ func TestSettings(t *testing.T) {
 // TestTheRemedyForACopiedNodeWorksAsTyped: the command in the error makes the next start a new node of the same cluster.
 func TestTheRemedyForACopiedNodeWorksAsTyped(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "it's a copy")
-	start := func() self {
+	start := func() nodeIdentity {
 		dir, err := datadir.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer dir.Close()
-		s, err := loadSelf(dir, nil)
+		s, err := readIdentity(dir, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -237,7 +237,7 @@ func FuzzSettingsFile(f *testing.F) {
 			}
 			return
 		}
-		if c, err = c.complete(); err == nil && (c.Workers < 0 || len(c.Labels) > maxLabels || len(c.Listen) > maxListen || c.Name == "") {
+		if c, err = c.withDefaults(); err == nil && (c.Workers < 0 || len(c.Labels) > maxLabels || len(c.Listen) > maxListen || c.Name == "") {
 			t.Errorf("%q: accepted %+v", text, c)
 		}
 	})

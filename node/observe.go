@@ -23,21 +23,21 @@ type Observer interface {
 // traceparentLen is the length of such a header in version 00.
 const traceparentLen = 55
 
-var goodTraceparent = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`) })
+var traceparentPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`) })
 
 // traceparent returns what travels with a call that is made with ctx.
 func (n *Node) traceparent(ctx context.Context) string {
 	if n.config.Observer == nil {
 		return ""
 	}
-	if t := n.config.Observer.Traceparent(ctx); goodTraceparent().MatchString(t) {
+	if t := n.config.Observer.Traceparent(ctx); traceparentPattern().MatchString(t) {
 		return t
 	}
 	return ""
 }
 
-// observed is fn, between the two halves of Observer.Running if there is an Observer.
-func observed[A, R any](at *attempt, function, traceparent string, a A, fn func(context.Context, A) (R, error)) (v R, err error) {
+// callObserved is fn, between the two halves of Observer.Running if there is an Observer.
+func callObserved[A, R any](at *attempt, function, traceparent string, a A, fn func(context.Context, A) (R, error)) (v R, err error) {
 	o := at.node.config.Observer
 	if o == nil {
 		return fn(at, a)

@@ -55,7 +55,7 @@ var errOutrun = fmt.Errorf("%w: another node has finished the call", context.Can
 
 // checkOffload returns an error if other options contradict Offload.
 func (o *callOptions) checkOffload() error {
-	if o.offload && (o.durable != "" || len(o.Prefer) > 0 || o.Rate != "" || o.Spread != "") {
+	if o.offload && (o.durableName != "" || len(o.Prefer) > 0 || o.Rate != "" || o.Spread != "") {
 		return errors.New("the Offload option chooses the node itself, so it cannot be combined with Durable, Prefer, Rate or Spread")
 	}
 	return nil
@@ -66,7 +66,7 @@ type offloadedCall[A, R any] struct {
 	Future[R]
 	def     *definition[A, R]
 	home    *Node
-	above   *attempt
+	caller  *attempt
 	arg     A
 	options callOptions // for each run
 
@@ -89,11 +89,11 @@ type run[R any] struct {
 // room.
 func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
 	if !n.isReady() {
-		return failed[R](errNotReady)
+		return failedFuture[R](errNotReady)
 	}
-	c := &offloadedCall[A, R]{def: d, home: n, above: above, arg: a, options: *o, ended: make(chan *run[R], cost.MaxFlights)}
+	c := &offloadedCall[A, R]{def: d, home: n, caller: above, arg: a, options: *o, ended: make(chan *run[R], cost.MaxFlights)}
 	if err := c.admit(ctx); err != nil {
-		return failed[R](err)
+		return failedFuture[R](err)
 	}
 	var first *run[R]
 	if c.decide(); c.race == nil {
@@ -101,7 +101,7 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	} else {
 		first = c.start(c.race.First, c.decision.Reason)
 	}
-	c.options.atOnce = true // waiting for room for a duplicate could delay the result
+	c.options.noWait = true // waiting for room for a duplicate could delay the result
 	if c.race != nil && c.race.Probe != nil {
 		c.start(c.race.Probe, cost.Probes.String())
 	}
@@ -109,7 +109,7 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 		c.release()
 		return first.future
 	}
-	n.work.watch(func() { c.finish(c.await()) })
+	n.work.goTracked(func() { c.finish(c.await()) })
 	return &c.Future
 }
 
@@ -119,19 +119,19 @@ func (c *offloadedCall[A, R]) admit(ctx context.Context) error {
 	if o.timeout > 0 {
 		ctx, stop = context.WithTimeoutCause(ctx, o.timeout, ErrTimedOut)
 	}
-	bound := c.home.bound(c.def.wire, o.inFlight)
-	if c.above != nil {
+	bound := c.home.inFlightLimiter(c.def.wireName, o.inFlight)
+	if c.caller != nil {
 		bound = nil
 	}
 	if bound != nil {
-		if err := bound.Enter(ctx, !o.atOnce); err != nil {
+		if err := bound.Enter(ctx, !o.noWait); err != nil {
 			defer stop()
-			return c.home.notBegun(ctx, err)
+			return c.home.startError(ctx, err)
 		}
 	}
-	o.timeout, o.inFlight, o.follow = 0, 0, ""
+	o.timeout, o.inFlight, o.target = 0, 0, ""
 	ctx, cancel := context.WithCancelCause(ctx)
-	c.ctx, c.far = ctx, &far[R]{cancel: cancel}
+	c.ctx, c.live = ctx, &liveState[R]{cancel: cancel}
 	c.release = func() {
 		cancel(errOutrun)
 		stop()
@@ -145,17 +145,17 @@ func (c *offloadedCall[A, R]) admit(ctx context.Context) error {
 // decide encodes the argument and chooses a node. If either is impossible, it leaves race nil. The call is then
 // submitted without a target, which keeps it on this node or yields the usual error.
 func (c *offloadedCall[A, R]) decide() {
-	if c.options.from.node != "" {
+	if c.options.argRef.node != "" {
 		return // the argument is the result of an earlier call, and the call prefers the node that holds it
 	}
 	encoded, err := c.def.args.Append([]byte{}, c.arg)
 	if err != nil || len(encoded) > home.MaxArgument-maxEnvelope {
 		return
 	}
-	s := Spec{Function: c.def.wire, InBytes: int64(len(encoded)), OutBytes: -1}.constrained(&c.options)
-	ask, err := c.home.question(c.ctx, &s)
+	s := Spec{Function: c.def.wireName, InBytes: int64(len(encoded)), OutBytes: -1}.constrained(&c.options)
+	ask, err := c.home.costAsk(c.ctx, &s)
 	d := c.home.work.decider
-	if err != nil || d.look(c.ctx) != nil {
+	if err != nil || d.refreshView(c.ctx) != nil {
 		return
 	}
 	d.update(func(now time.Duration) {
@@ -169,18 +169,18 @@ func (c *offloadedCall[A, R]) decide() {
 // start begins the run for a flight. The run is sent to c.ended when it ends, even if it could not begin.
 func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *run[R] {
 	r, o, d := &run[R]{flight: flight, reason: reason}, c.options, c.home.work.decider
-	o.settled = func(node string, err error) {
+	o.onSettle = func(node string, err error) {
 		if flight != nil {
-			d.update(func(now time.Duration) { d.model.End(now, flight, ending(flight, node, err)) })
+			d.update(func(now time.Duration) { d.model.End(now, flight, classifyEnding(flight, node, err)) })
 		}
 		c.ended <- r
 	}
 	if flight != nil {
-		o.follow = flight.Expected.Peer
+		o.target = flight.Expected.Peer
 	}
-	r.future = c.def.submit(c.ctx, c.home, c.above, c.arg, &o)
+	r.future = c.def.submit(c.ctx, c.home, c.caller, c.arg, &o)
 	if err := r.refused(); err != nil {
-		o.settled("", err)
+		o.onSettle("", err)
 	} else {
 		c.runs++
 	}
@@ -189,7 +189,7 @@ func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *run[R] 
 
 // refused returns the error that kept the run from beginning, or nil.
 func (r *run[R]) refused() error {
-	if r.future.far == nil {
+	if r.future.live == nil {
 		return r.future.err
 	}
 	return nil
@@ -252,7 +252,7 @@ func (c *offloadedCall[A, R]) backUp(reason string) int {
 	if c.ctx.Err() != nil {
 		return 0
 	}
-	_ = d.look(c.ctx) // the previous view will do
+	_ = d.refreshView(c.ctx) // the previous view will do
 	var flight *cost.Flight
 	d.update(func(now time.Duration) {
 		if c.race.Running() || reason == reasonFailover { // otherwise a result has just arrived
@@ -283,6 +283,6 @@ func (c *offloadedCall[A, R]) finish(r *run[R]) {
 	if report := c.options.onPlacement; report != nil {
 		report(Placement{Node: node, Local: node == c.home.ID(), Reason: r.reason, Duplicates: max(0, c.runs-1), Decision: c.decision})
 	}
-	c.far.from = node
+	c.live.ranOn = node
 	c.settle()
 }

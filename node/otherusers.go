@@ -12,8 +12,8 @@ import (
 
 // This file has what a node of root does for other users of its machine. They ask at the socket of a group, and what the node opens for them it opens with their rights.
 
-// readGroups reads Groups.
-func (c *Config) readGroups() error {
+// parseGroups reads Groups.
+func (c *Config) parseGroups() error {
 	c.groups = nil
 	for _, text := range c.Groups {
 		g, err := control.ParseGroup(text)
@@ -28,8 +28,8 @@ func (c *Config) readGroups() error {
 	return nil
 }
 
-// mayLeave returns why a job of another user is refused.
-func (a api) mayLeave(s *control.Submission) error {
+// checkGuestJob returns why a job of another user is refused.
+func (a api) checkGuestJob(s *control.Submission) error {
 	refused := func(message, hint string) error {
 		return &control.Error{Status: http.StatusForbidden, Message: message, Reason: control.ReasonForbidden, Hint: hint}
 	}
@@ -46,7 +46,7 @@ func (a api) mayLeave(s *control.Submission) error {
 
 // Owner implements control.Backend.
 func (a api) Owner(name string) (string, error) {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return "", err
 	}
@@ -57,9 +57,9 @@ func (a api) Owner(name string) (string, error) {
 	return h.By, nil
 }
 
-// prove makes a proof of a job's directory, with the rights of the user that runs its commands. Its end removes the file whatever is at the path by then: only proofs
+// proveDir makes a proof of a job's directory, with the rights of the user that runs its commands. Its end removes the file whatever is at the path by then: only proofs
 // have such names.
-func (n *Node) prove(by, dir string) (proof *steal.Proof, err error) {
+func (n *Node) proveDir(by, dir string) (proof *steal.Proof, err error) {
 	as, err := n.config.users.Of(by)
 	if err != nil {
 		return nil, err

@@ -19,15 +19,15 @@ import (
 const maxOutputs = 1000
 
 const (
-	// firstLook is how long the lines of running commands gather between two answers to the same reader.
-	firstLook = 200 * time.Millisecond
-	// lastLook is the pause between two looks at commands that print nothing: it grows up to that.
-	lastLook = time.Second
+	// minOutputPollDelay is how long the lines of running commands gather between two answers to the same reader.
+	minOutputPollDelay = 200 * time.Millisecond
+	// maxOutputPollDelay is the pause between two looks at commands that print nothing: it grows up to that.
+	maxOutputPollDelay = time.Second
 )
 
 // Outputs implements control.Backend.
 func (a api) Outputs(ctx context.Context, name string, after int, wanted control.Tasks, seen *control.Seen) (control.Outputs, error) {
-	j, err := a.findOpen(ctx, name)
+	j, err := a.findVisibleJob(ctx, name)
 	if err != nil {
 		if id, _, unnamed := a.node.parseJob(name, false); seen != nil && unnamed == nil && a.node.isReady() && id.Home != core.PeerID(a.node.self.identity.ID().String()) {
 			return a.node.work.liveOutput.ReadLocal(id, seen), nil
@@ -35,15 +35,15 @@ func (a api) Outputs(ctx context.Context, name string, after int, wanted control
 		return control.Outputs{}, err
 	}
 	if seen == nil || j.Kind != task.KindProc {
-		return a.ended(ctx, j, after, wanted, nil, nil)
+		return a.endedOutputs(ctx, j, after, wanted, nil, nil)
 	}
-	pause := firstLook
+	pause := minOutputPollDelay
 	if len(seen.Tasks) == 0 || seen.More {
 		pause = 0
 	}
-	for ; ; pause = min(lastLook, max(firstLook, 2*pause)) {
+	for ; ; pause = min(maxOutputPollDelay, max(minOutputPollDelay, 2*pause)) {
 		waiting, over := context.WithTimeout(ctx, pause)
-		all, err := a.ended(waiting, j, after, wanted, seen, nil)
+		all, err := a.endedOutputs(waiting, j, after, wanted, seen, nil)
 		over()
 		if err != nil {
 			return all, err
@@ -51,7 +51,7 @@ func (a api) Outputs(ctx context.Context, name string, after int, wanted control
 		if len(all.Outputs) == 0 && !all.Over && !errors.Is(ctx.Err(), context.Canceled) {
 			if running := a.node.work.liveOutput.Read(ctx, j, wanted, seen); len(running) > 0 { // perhaps of tasks that began when others had ended
 				at := all.After
-				if all, err = a.ended(noTime, j, at, wanted, seen, running); err != nil {
+				if all, err = a.endedOutputs(cancelledContext, j, at, wanted, seen, running); err != nil {
 					return all, err
 				}
 				all.Running = running
@@ -64,15 +64,15 @@ func (a api) Outputs(ctx context.Context, name string, after int, wanted control
 	}
 }
 
-// noTime is a context that has ended.
-var noTime = func() context.Context {
+// cancelledContext is a context that has ended.
+var cancelledContext = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// ended returns tasks that have ended, with what they printed behind what was seen; none from the first on of which running has something.
-func (a api) ended(ctx context.Context, j *Job, after int, wanted control.Tasks, seen *control.Seen, running []control.Output) (control.Outputs, error) {
+// endedOutputs returns tasks that have ended, with what they printed behind what was seen; none from the first on of which running has something.
+func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control.Tasks, seen *control.Seen, running []control.Output) (control.Outputs, error) {
 	all := control.Outputs{Outputs: []control.Output{}, After: after}
 	size := 0
 	// With what there is the answer leaves.

@@ -15,10 +15,10 @@ import (
 // Way implements control.Backend.
 func (a api) Way(member string) (http.RoundTripper, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
-	id, err := n.peerCalled(member)
+	id, err := n.findPeer(member)
 	if err != nil {
 		return nil, &control.Error{Status: http.StatusNotFound, Message: err.Error(), Reason: control.ReasonNotFound}
 	}

@@ -74,7 +74,7 @@ func TestNodesExchangePieces(t *testing.T) {
 	if _, err := fetch(store.File{Size: 1, Pieces: []store.Hash{{1}}}, []string{a.ID()}); err == nil || !strings.Contains(err.Error(), a.config.Name+": the node does not have the requested file") {
 		t.Error(err)
 	}
-	if in, _ := filepath.Glob(filepath.Join(a.self.dir, dirStore, "*", "*")); len(in) < 4 {
+	if in, _ := filepath.Glob(filepath.Join(a.self.dir, storeDir, "*", "*")); len(in) < 4 {
 		t.Errorf("the store is not in the data directory: %q", in)
 	}
 }

@@ -17,8 +17,8 @@ import (
 
 // This file says what is wrong between this node and others: where one is not reached, and why nothing comes of it.
 
-// reaches is what a wire may offer besides: whether there is any way to a peer.
-type reaches interface{ Unreached(id peer.ID) bool }
+// reachabilityChecker is what a wire may offer besides: whether there is any way to a peer.
+type reachabilityChecker interface{ Unreached(id peer.ID) bool }
 
 // reachProblems lists what is wrong with the ways to other members now, each as "about: what; what to do".
 func (n *Node) reachProblems() (all []string) {
@@ -34,12 +34,12 @@ func (n *Node) reachProblems() (all []string) {
 	}
 	var dark, noUDP []string
 	for _, m := range members {
-		switch r, ok := n.network.wire.(reaches); {
+		switch r, ok := n.network.wire.(reachabilityChecker); {
 		case m.Self || !m.State.Present():
 		case ok && r.Unreached(m.ID):
-			dark = append(dark, callName(m))
+			dark = append(dark, memberLabel(m))
 		case isHost && w.host.PacketsOver(m.ID) == "stream":
-			noUDP = append(noUDP, callName(m))
+			noUDP = append(noUDP, memberLabel(m))
 		}
 	}
 	if len(dark) > 0 {
@@ -50,11 +50,11 @@ func (n *Node) reachProblems() (all []string) {
 		slices.Sort(noUDP)
 		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.ListSome(noUDP)))
 	}
-	if missing := n.network.joiner.missing(); missing != "" {
+	if missing := n.network.joiner.discoveryProblem(); missing != "" {
 		all = append(all, missing)
 	}
 	stats := n.network.cluster.Stats()
-	if lost := lostAll(members, n.network.wire.Known(), stats.Core.Redials); lost != "" {
+	if lost := isolationProblem(members, n.network.wire.Known(), stats.Core.Redials); lost != "" {
 		if refused := whyRefused(stats.Redials); refused != "" {
 			lost = "lost: this node has lost contact with its cluster: " + refused
 		}
@@ -74,14 +74,14 @@ func whyRefused(err error) string {
 	return ""
 }
 
-// callName is what a member is called in a message.
-func callName(m gossip.Member) string { return cmp.Or(m.Name, m.ID.String()) }
+// memberLabel is what a member is called in a message.
+func memberLabel(m gossip.Member) string { return cmp.Or(m.Name, m.ID.String()) }
 
-// triesToBelieve is after how many rounds of dialling the remembered members a node takes them for lost: the first begins after a second.
-const triesToBelieve = 2
+// minRedialRounds is after how many rounds of dialling the remembered members a node takes them for lost: the first begins after a second.
+const minRedialRounds = 2
 
-// lostAll returns the problem of a node that is alone although it remembers others; "" if it is not.
-func lostAll(members []gossip.Member, known []peer.AddrInfo, tries uint64) string {
+// isolationProblem returns the problem of a node that is alone although it remembers others; "" if it is not.
+func isolationProblem(members []gossip.Member, known []peer.AddrInfo, tries uint64) string {
 	left := make(map[peer.ID]bool)
 	for _, m := range members {
 		if !m.Self && m.State.Present() {
@@ -94,13 +94,13 @@ func lostAll(members []gossip.Member, known []peer.AddrInfo, tries uint64) strin
 	for _, p := range known {
 		if !left[p.ID] {
 			lost++
-			for _, hostPort := range control.HostPorts(announced(p.Addrs)) {
+			for _, hostPort := range control.HostPorts(announcedAddrs(p.Addrs)) {
 				at = append(at, hostPort)
 				break
 			}
 		}
 	}
-	if lost == 0 || tries < triesToBelieve {
+	if lost == 0 || tries < minRedialRounds {
 		return ""
 	}
 	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.ListSome(at))

@@ -33,7 +33,7 @@ func TestANodeThatLostEverybodySaysSo(t *testing.T) {
 		{"they have left", []gossip.Member{alone, is(other, core.Left), is(third, core.Left)}, known, 9, ""},
 		{"the first of a cluster", []gossip.Member{alone}, nil, 9, ""},
 	} {
-		if got := lostAll(c.members, c.known, c.tries); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := isolationProblem(c.members, c.known, c.tries); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}

@@ -46,7 +46,7 @@ func (r Reducer[A, R]) Reduce(ctx context.Context, n *Node, in iter.Seq[A], o ..
 		all = r.r.combine(all, part.Value)
 	}
 	if !whole { // Map asks for no more when its context is done
-		return *new(R), whyOver(outer)
+		return *new(R), contextError(outer)
 	}
 	return all, nil
 }

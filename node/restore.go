@@ -35,7 +35,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 		return nil, nil
 	}
 	former := formerProcess(n.self.dir)
-	if n.self.older { // it did not write the list
+	if n.self.afterOlderRelease { // it did not write the list
 		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
 	}
 	jobs, err := w.table.Restore(home.Journal{
@@ -56,7 +56,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if err != nil {
 		return nil, err
 	}
-	n.files.keepAgain(jobs)
+	n.files.restoreJobFiles(jobs)
 	w.files.Restore(jobs)
 	open := 0
 	for _, j := range jobs {
@@ -73,7 +73,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	}
 	if open > 0 {
 		n.log.Info("resuming jobs from before the restart", "jobs", open)
-		ctx, cancel := context.WithTimeout(context.Background(), formerPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), formerCommandsTimeout)
 		defer cancel()
 		if proc.AwaitCommands(ctx, former) != nil {
 			n.log.Warn("commands from before this node's restart are still running, so they may run twice", "process", former)
@@ -82,16 +82,16 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	return restored, nil
 }
 
-// fullJournal returns why the journal cannot be written; empty: it can be. w is nil before the node is ready.
-func (w *work) fullJournal() string {
+// journalProblem returns why the journal cannot be written; empty: it can be. w is nil before the node is ready.
+func (w *work) journalProblem() string {
 	if w == nil {
 		return ""
 	}
 	return w.table.Full()
 }
 
-// lost returns the jobs that this node has accepted, and of which its disk has nothing any more.
-func (a api) lost() (all []control.Job) {
+// lostJobsProblem returns the jobs that this node has accepted, and of which its disk has nothing any more.
+func (a api) lostJobs() (all []control.Job) {
 	for _, j := range a.node.work.table.Lost() {
 		at := apiview.ByClock(j.Lost)
 		all = append(all, control.Job{
@@ -102,10 +102,10 @@ func (a api) lost() (all []control.Job) {
 	return all
 }
 
-// lostJobs says that there are some; empty: there are none.
-func (n *Node) lostJobs() string {
+// lostJobsProblem says that there are some; empty: there are none.
+func (n *Node) lostJobsProblem() string {
 	const most = 5
-	all := api{n}.lost()
+	all := api{n}.lostJobs()
 	if len(all) == 0 {
 		return ""
 	}
@@ -118,8 +118,8 @@ func (n *Node) lostJobs() string {
 		len(all), filepath.Join(n.self.dir, datadir.JournalDir), strings.Join(names, ", "), todo)
 }
 
-// formerPatience is how long a node waits for the commands of a process that was killed. They have two seconds to end before they are killed, too.
-const formerPatience = 5 * time.Second
+// formerCommandsTimeout is how long a node waits for the commands of a process that was killed. They have two seconds to end before they are killed, too.
+const formerCommandsTimeout = 5 * time.Second
 
 // formerProcess returns the number of the process that had the journal last; 0: none is known.
 func formerProcess(dir string) int {
@@ -145,7 +145,7 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	header, err := command.DecodeHeader(j.Header())
 	var proof *steal.Proof
 	if err == nil {
-		proof, err = n.prove(header.By, at.Dir.Path)
+		proof, err = n.proveDir(header.By, at.Dir.Path)
 	}
 	if err != nil {
 		n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "job", j.ID, "dir", at.Dir.Path, "err", err)
@@ -159,6 +159,6 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 // watchProofs removes the proofs of restored jobs when these end.
 func (w *work) watchProofs() {
 	for _, p := range w.proofs {
-		w.watch(func() { <-p.job.Done(); p.proof.Remove() })
+		w.goTracked(func() { <-p.job.Done(); p.proof.Remove() })
 	}
 }

@@ -40,12 +40,12 @@ const (
 )
 
 const (
-	// homeSilence is how long the home may say nothing, and homeBeat how often it does say something.
-	homeSilence = 20 * time.Second
-	homeBeat    = 5 * time.Second
+	// homeTimeout is how long the home may say nothing, and homeHeartbeatInterval how often it does say something.
+	homeTimeout           = 20 * time.Second
+	homeHeartbeatInterval = 5 * time.Second
 
-	// homePause is the longest pause between two tries to reach the home.
-	homePause = 10 * time.Second
+	// maxHomeRetryDelay is the longest pause between two tries to reach the home.
+	maxHomeRetryDelay = 10 * time.Second
 
 	// maxResultRefs bounds the encodings of the Files of one result, bytes.
 	maxResultRefs = 64 << 20
@@ -74,8 +74,8 @@ type refusal struct{ why string }
 
 func (r *refusal) Error() string { return r.why }
 
-// bringHome returns when the home of a running call has the Files of its result, or does not want them any more.
-func (k *keptFiles) bringHome(ctx context.Context, t *function.Task, refs []*fileRef) error {
+// deliverToHome returns when the home of a running call has the Files of its result, or does not want them any more.
+func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []*fileRef) error {
 	defer runtime.KeepAlive(refs) // the files go with them
 	home, here := string(t.Piece.Job.Home), k.self
 	var body []byte
@@ -97,7 +97,7 @@ func (k *keptFiles) bringHome(ctx context.Context, t *function.Task, refs []*fil
 	case len(seen) == 0:
 		return nil
 	case home == here:
-		return k.keepResultFor(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return k.transfers.SourcesOf(r.from) })
+		return k.retainDurableResult(ctx, t.Piece.Job, t.Index, own, func(r *fileRef) []pieces.Member { return k.transfers.SourcesOf(r.from) })
 	}
 	if len(body) > maxResultRefs {
 		return fmt.Errorf("the result contains too many Files (their metadata takes %d bytes, and the limit is %d): return fewer files, or one archive", len(body), maxResultRefs)
@@ -108,7 +108,7 @@ func (k *keptFiles) bringHome(ctx context.Context, t *function.Task, refs []*fil
 	}
 	head := binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(nil, t.Piece.Job.Seq), t.Index), uint64(len(seen)))
 	ask := append(head, body...)
-	err = again.Until(ctx, 100*time.Millisecond, homePause, func() (bool, error) {
+	err = again.Until(ctx, 100*time.Millisecond, maxHomeRetryDelay, func() (bool, error) {
 		err := k.offerResult(ctx, id, ask)
 		if no := new(refusal); err == nil || ctx.Err() != nil || errors.As(err, &no) {
 			return true, err
@@ -123,7 +123,7 @@ func (k *keptFiles) bringHome(ctx context.Context, t *function.Task, refs []*fil
 }
 
 // offerResult asks the home once. A *refusal is its last word.
-func (k *keptFiles) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
+func (k *fileTable) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
 	dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 	s, err := k.wire.OpenStream(dialled, home, resultsProtocol)
 	cancel()
@@ -132,12 +132,12 @@ func (k *keptFiles) offerResult(ctx context.Context, home peer.ID, ask []byte) e
 	}
 	defer s.Reset()
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
-	_ = s.SetWriteDeadline(time.Now().Add(homeSilence))
+	_ = s.SetWriteDeadline(time.Now().Add(homeTimeout))
 	if _, err := s.Write(ask); err != nil {
 		return err
 	}
 	for {
-		_ = s.SetReadDeadline(time.Now().Add(homeSilence))
+		_ = s.SetReadDeadline(time.Now().Add(homeTimeout))
 		var answer [1]byte
 		if _, err := io.ReadFull(s, answer[:]); err != nil {
 			return err
@@ -156,9 +156,9 @@ func (k *keptFiles) offerResult(ctx context.Context, home peer.ID, ask []byte) e
 }
 
 // serveResults keeps the Files of results that other nodes bring, until ctx is done.
-func (k *keptFiles) serveResults(ctx context.Context) error {
+func (k *fileTable) serveResults(ctx context.Context) error {
 	k.wire.HandleStreams(resultsProtocol, func(s gossip.Stream) {
-		if err := k.takeResult(ctx, s); err != nil {
+		if err := k.handleResultStream(ctx, s); err != nil {
 			s.Reset()
 			return
 		}
@@ -172,8 +172,8 @@ func (k *keptFiles) serveResults(ctx context.Context) error {
 // A fileKeeper is a call that waits for its outcome. It keeps the Files that are brought for its result, until it has that.
 type fileKeeper interface{ keep([]*fileRef) }
 
-func (k *keptFiles) takeResult(ctx context.Context, s gossip.Stream) error {
-	_ = s.SetReadDeadline(time.Now().Add(homeSilence))
+func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) error {
+	_ = s.SetReadDeadline(time.Now().Add(homeTimeout))
 	job, index, refs, err := readResultFiles(bufio.NewReader(s))
 	if err != nil {
 		return err
@@ -193,9 +193,9 @@ func (k *keptFiles) takeResult(ctx context.Context, s gossip.Stream) error {
 	}()
 	fetched := make(chan error, 1)
 	go func() {
-		fetched <- k.keepResult(ctx, s.Peer().String(), core.JobID{Home: core.PeerID(k.self), Seq: job}, index, refs)
+		fetched <- k.fetchResultFiles(ctx, s.Peer().String(), core.JobID{Home: core.PeerID(k.self), Seq: job}, index, refs)
 	}()
-	beat := time.NewTicker(homeBeat)
+	beat := time.NewTicker(homeHeartbeatInterval)
 	defer beat.Stop()
 	for {
 		answer := []byte{resultWaits}
@@ -205,14 +205,14 @@ func (k *keptFiles) takeResult(ctx context.Context, s gossip.Stream) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			_ = s.SetWriteDeadline(time.Now().Add(homeSilence))
+			_ = s.SetWriteDeadline(time.Now().Add(homeTimeout))
 			if answer[0] = resultKept; err != nil {
 				answer = append([]byte{resultRefused}, task.Clip(err.Error(), maxFileText)...)
 			}
 			_, err = s.Write(answer)
 			return err
 		}
-		_ = s.SetWriteDeadline(time.Now().Add(homeSilence))
+		_ = s.SetWriteDeadline(time.Now().Add(homeTimeout))
 		if _, err := s.Write(answer); err != nil {
 			cancel()
 			<-fetched
@@ -221,14 +221,14 @@ func (k *keptFiles) takeResult(ctx context.Context, s gossip.Stream) error {
 	}
 }
 
-// keepResult fetches the Files of a call that still waits.
-func (k *keptFiles) keepResult(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
+// fetchResultFiles fetches the Files of a call that still waits.
+func (k *fileTable) fetchResultFiles(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
 	members := func(r *fileRef) []pieces.Member { return k.transfers.MembersByID([]string{from, r.from}) }
 	call, waits := k.table.WaitingCall(job, index).(fileKeeper)
 	if !waits { // its outcome is there, or it is a durable one
-		return k.keepResultFor(ctx, job, index, refs, members)
+		return k.retainDurableResult(ctx, job, index, refs, members)
 	}
-	if err := k.bring(ctx, refs, members); err != nil {
+	if err := k.fetchAll(ctx, refs, members); err != nil {
 		return err
 	}
 	call.keep(refs)

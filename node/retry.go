@@ -18,15 +18,15 @@ import (
 
 // Retry implements control.Backend.
 func (a api) Retry(ctx context.Context, name string, which control.Retrying) (control.Job, error) {
-	j, err := a.find(name)
+	j, err := a.findJob(name)
 	if err != nil {
 		return control.Job{}, err
 	}
 	if k := len(which.Tasks) - 1; k >= 0 && which.Tasks[k].Last >= j.N {
 		return control.Job{}, apierr.From(fmt.Errorf("job %v has only tasks 0 to %d, so %v is out of range", j.ID, j.N-1, which.Tasks))
 	}
-	a.node.work.retrying.Lock() // so that no task is retried twice at once
-	defer a.node.work.retrying.Unlock()
+	a.node.work.retryMu.Lock() // so that no task is retried twice at once
+	defer a.node.work.retryMu.Unlock()
 	states := which.States
 	if len(states) == 0 {
 		states = []string{control.TaskFailed, control.TaskCancelled}

@@ -12,16 +12,16 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// runCame lists a run. The caller calls left when the run has left.
-func (n *Node) runCame(job *home.Stream, about session.About) (left func()) {
+// registerRun lists a run. The caller calls left when the run has left.
+func (n *Node) registerRun(job *home.Stream, about session.About) (left func()) {
 	if !session.IsRun(about.ID) {
 		about.ID = session.NewID()
 	}
 	n.work.runs.Add(about, job, time.Now())
-	n.work.stir()
+	n.work.notifyActivity()
 	return func() {
 		n.work.runs.End(about.ID, time.Now())
-		n.work.stir()
+		n.work.notifyActivity()
 	}
 }
 
@@ -39,7 +39,7 @@ func (n *Node) Runs() []control.Run {
 
 // Runs implements control.Backend.
 func (a api) Runs(ctx context.Context) ([]control.Run, error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return []control.Run{}, err
 	}
 	known, members := a.node.work.runs.All(), a.node.Members()
@@ -53,7 +53,7 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 			if known[i].Stream != nil {
 				known[i].AddProgress(&all[i], c, cores)
 				all[i].Share = shares[known[i].JobID]
-				all[i].NextWaits = a.node.inNames(apiview.WithCompetitor(all[i].Share, lastWaits(c, known[i].JobID))...)
+				all[i].NextWaits = a.node.formatReasons(apiview.WithCompetitor(all[i].Share, lastTaskWaitReasons(c, known[i].JobID))...)
 			}
 		}
 	})

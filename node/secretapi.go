@@ -21,7 +21,7 @@ func (n *Node) keyring() *identity.Keyring {
 
 // rotation returns what rotates the secret, or why there is none.
 func (a api) rotation() (*rotation.Rotator, error) {
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return nil, err
 	}
 	n := a.node

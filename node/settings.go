@@ -19,25 +19,25 @@ import (
 // Settings are the settings of a node by their names ("listen", "data-dir"), from one or
 // several sources, each with where it was said, so that what is wrong can be
 // told with its place. The zero Settings say nothing. Not for concurrent use.
-type Settings struct{ said map[string]said }
+type Settings struct{ values map[string]settingValue }
 
-// said is what one source said of one setting.
-type said struct {
+// settingValue is what one source said of one setting.
+type settingValue struct {
 	values []string
-	where  string // "--listen", "FILCH_LISTEN", "/etc/filch.toml: listen"
+	origin string // "--listen", "FILCH_LISTEN", "/etc/filch.toml: listen"
 }
 
 // A setting is one of what the command line, the environment and the file can say. All
 // share one name: listen is --listen, FILCH_LISTEN and a key of the file.
 type setting struct {
-	name string
-	many bool // several values are allowed
-	// divide cuts the value of an environment variable into several; nil: it is one.
-	divide func(rune) bool
-	set    func(*Config, []string) error
+	name       string
+	repeatable bool // several values are allowed
+	// isSeparator cuts the value of an environment variable into several; nil: it is one.
+	isSeparator func(rune) bool
+	set         func(*Config, []string) error
 }
 
-func commas(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' }
+func isCommaOrSpace(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' }
 
 // settings is the one table of all settings. It is a function so that nothing is made
 // when a program that has no node starts.
@@ -51,14 +51,14 @@ func settings() []setting {
 		{name: "socket", set: text(func(c *Config) *string { return &c.Socket })},
 		{name: "control-listen", set: text(func(c *Config) *string { return &c.ControlListen })},
 		{name: "control-token", set: text(func(c *Config) *string { return &c.ControlToken })},
-		{name: "join", many: true, divide: commas, set: func(c *Config, v []string) error { c.Join = v; return nil }},
+		{name: "join", repeatable: true, isSeparator: isCommaOrSpace, set: func(c *Config, v []string) error { c.Join = v; return nil }},
 		{name: "join-file", set: func(c *Config, v []string) error {
 			return errors.New("only the filch program supports this setting; a Go program that embeds a node must use \"join\" instead")
 		}},
-		{name: "listen", many: true, divide: commas, set: setListen},
-		{name: "label", many: true, divide: func(r rune) bool { return r == ',' }, set: setLabels},
-		{name: "accept", many: true, divide: commas, set: func(c *Config, v []string) error { c.Accept = v; return nil }},
-		{name: "group", many: true, divide: commas, set: func(c *Config, v []string) error { c.Groups = v; return c.readGroups() }},
+		{name: "listen", repeatable: true, isSeparator: isCommaOrSpace, set: setListen},
+		{name: "label", repeatable: true, isSeparator: func(r rune) bool { return r == ',' }, set: setLabels},
+		{name: "accept", repeatable: true, isSeparator: isCommaOrSpace, set: func(c *Config, v []string) error { c.Accept = v; return nil }},
+		{name: "group", repeatable: true, isSeparator: isCommaOrSpace, set: func(c *Config, v []string) error { c.Groups = v; return c.parseGroups() }},
 		{name: "run-as", set: text(func(c *Config) *string { return &c.RunAs })},
 		{name: "workers", set: func(c *Config, v []string) (err error) {
 			if c.Workers, err = strconv.Atoi(v[0]); err != nil || c.Workers < 0 {
@@ -66,16 +66,16 @@ func settings() []setting {
 			}
 			return nil
 		}},
-		{name: "has", many: true, divide: func(r rune) bool { return r != ',' && commas(r) }, set: func(c *Config, v []string) error { c.Has = v; return c.readHas() }},
+		{name: "has", repeatable: true, isSeparator: func(r rune) bool { return r != ',' && isCommaOrSpace(r) }, set: func(c *Config, v []string) error { c.Has = v; return c.parseHas() }},
 		{name: "peers-nice", set: func(c *Config, v []string) (err error) {
 			if c.PeersNice, err = strconv.Atoi(v[0]); err != nil || c.PeersNice < fair.NiceMin || c.PeersNice > fair.NiceMax {
 				return fmt.Errorf("%q is not a nice value from %d to %d", clip(v[0]), fair.NiceMin, fair.NiceMax)
 			}
 			return nil
 		}},
-		{name: "share", many: true, divide: func(r rune) bool { return r == ';' || r == ' ' }, set: func(c *Config, v []string) error {
+		{name: "share", repeatable: true, isSeparator: func(r rune) bool { return r == ';' || r == ' ' }, set: func(c *Config, v []string) error {
 			c.Shares = v
-			return c.readShares()
+			return c.parseShares()
 		}},
 		{name: "drain-timeout", set: func(c *Config, v []string) (err error) {
 			if c.DrainTimeout, err = time.ParseDuration(v[0]); err != nil || c.DrainTimeout < 0 {
@@ -96,18 +96,18 @@ func settings() []setting {
 			return nil
 		}},
 		{name: "carry", set: func(_ *Config, v []string) error { // for runs: nodes check it only
-			_, err := boolean(v[0])
+			_, err := parseBool(v[0])
 			return err
 		}},
 		{name: "solo", set: func(c *Config, v []string) error {
-			solo, err := boolean(v[0])
+			solo, err := parseBool(v[0])
 			if solo {
 				c.Listen, c.MDNS = nil, false
 			}
 			return err
 		}},
 		{name: "no-mdns", set: func(c *Config, v []string) error {
-			no, err := boolean(v[0])
+			no, err := parseBool(v[0])
 			c.MDNS = c.MDNS && !no
 			return err
 		}},
@@ -161,7 +161,7 @@ func setLabels(c *Config, v []string) error {
 	return nil
 }
 
-func boolean(s string) (bool, error) {
+func parseBool(s string) (bool, error) {
 	b, err := strconv.ParseBool(s)
 	if err != nil {
 		return false, fmt.Errorf("%q is not true or false", clip(s))
@@ -169,8 +169,8 @@ func boolean(s string) (bool, error) {
 	return b, nil
 }
 
-// find returns the setting of that name.
-func find(name string) (setting, bool) {
+// findSetting returns the setting of that name.
+func findSetting(name string) (setting, bool) {
 	all := settings()
 	i := slices.IndexFunc(all, func(s setting) bool { return s.name == name })
 	if i < 0 {
@@ -182,28 +182,28 @@ func find(name string) (setting, bool) {
 // Say records what a source says of a setting, in place of what was said before. It
 // panics if there is no such setting.
 func (s *Settings) Say(name, where string, values ...string) {
-	if _, ok := find(name); !ok {
+	if _, ok := findSetting(name); !ok {
 		panic("node: there is no setting " + name)
 	}
-	if s.said == nil {
-		s.said = make(map[string]said)
+	if s.values == nil {
+		s.values = make(map[string]settingValue)
 	}
-	s.said[name] = said{values, where}
+	s.values[name] = settingValue{values, where}
 }
 
 // Said returns what is said of a setting, and where; ok is false if nothing is.
 func (s *Settings) Said(name string) (values []string, where string, ok bool) {
-	v, ok := s.said[name]
-	return v.values, v.where, ok
+	v, ok := s.values[name]
+	return v.values, v.origin, ok
 }
 
 // Over lays what s says over what under says.
 func (s Settings) Over(under Settings) Settings {
-	all := maps.Clone(under.said)
+	all := maps.Clone(under.values)
 	if all == nil {
-		all = make(map[string]said)
+		all = make(map[string]settingValue)
 	}
-	maps.Copy(all, s.said)
+	maps.Copy(all, s.values)
 	return Settings{all}
 }
 
@@ -218,8 +218,8 @@ func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
 			continue
 		}
 		values := []string{strings.TrimSpace(v)}
-		if to.divide != nil {
-			values = strings.FieldsFunc(v, to.divide)
+		if to.isSeparator != nil {
+			values = strings.FieldsFunc(v, to.isSeparator)
 		}
 		s.Say(to.name, variable, values...)
 	}
@@ -253,14 +253,14 @@ func FileSettings(path string) (Settings, error) {
 	delete(doc, "format")
 	var s Settings
 	for _, key := range slices.Sorted(maps.Keys(doc)) {
-		if err := s.sayFromFile(path, key, doc[key]); err != nil {
+		if err := s.setFromFile(path, key, doc[key]); err != nil {
 			return Settings{}, err
 		}
 	}
 	return s, nil
 }
 
-func (s *Settings) sayFromFile(path, key string, v any) error {
+func (s *Settings) setFromFile(path, key string, v any) error {
 	where := path + ": " + key
 	if key == "labels" {
 		if _, _, both := s.Said("label"); both {
@@ -281,16 +281,16 @@ func (s *Settings) sayFromFile(path, key string, v any) error {
 		s.Say("label", where, pairs...)
 		return nil
 	}
-	to, ok := find(key)
+	to, ok := findSetting(key)
 	if !ok || key == "join-file" && v == nil {
-		return fmt.Errorf("%s: unknown setting; the settings are %s", where, strings.Join(names(), ", "))
+		return fmt.Errorf("%s: unknown setting; the settings are %s", where, strings.Join(settingNames(), ", "))
 	}
 	if one, ok := scalar(v); ok {
 		s.Say(key, where, one)
 		return nil
 	}
 	list, ok := v.([]any)
-	if !ok || !to.many {
+	if !ok || !to.repeatable {
 		return fmt.Errorf("%s: expected a single value", where)
 	}
 	values := make([]string, len(list))
@@ -316,7 +316,7 @@ func scalar(v any) (string, bool) {
 	return "", false
 }
 
-func names() (all []string) {
+func settingNames() (all []string) {
 	for _, s := range settings() {
 		all = append(all, s.name)
 	}
@@ -334,15 +334,15 @@ func (s Settings) Apply(c *Config) error {
 		}
 	}
 	for _, to := range settings() {
-		v, ok := s.said[to.name]
+		v, ok := s.values[to.name]
 		if !ok || to.name == "join-file" {
 			continue
 		}
-		if len(v.values) == 0 && !to.many {
+		if len(v.values) == 0 && !to.repeatable {
 			continue
 		}
 		if err := to.set(c, v.values); err != nil {
-			return fmt.Errorf("%s: %w", v.where, err)
+			return fmt.Errorf("%s: %w", v.origin, err)
 		}
 	}
 	return nil

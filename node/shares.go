@@ -49,7 +49,7 @@ func (n *Node) jobShares(ctx context.Context, members []Member, only ...core.Job
 		e := &estimates[i]
 		// The scheduler counts calls that thieves have fetched ahead, and assumes that the job may run anywhere.
 		usable := float64(fit.UsableCores(&e.terms, members, e.lacks))
-		s := &control.Share{Cores: hundredths(min(e.Held, total)), FairCores: hundredths(min(e.Fair, usable))}
+		s := &control.Share{Cores: roundToHundredths(min(e.Held, total)), FairCores: roundToHundredths(min(e.Fair, usable))}
 		switch {
 		case !e.waitsForCores:
 		case usable < total && math.Round(e.Held) >= usable: // only the job's placement keeps it from more cores
@@ -69,7 +69,7 @@ func (n *Node) jobShare(ctx context.Context, members []Member, id core.JobID) *c
 	return n.jobShares(ctx, members, id)[id]
 }
 
-func hundredths(x float64) float64 { return math.Round(100*x) / 100 }
+func roundToHundredths(x float64) float64 { return math.Round(100*x) / 100 }
 
 // describeOwnJob returns a phrase such as "job nightly (laptop1/3.7)". It reveals only the name of a private job.
 func (n *Node) describeOwnJob(id core.JobID) string {

@@ -68,7 +68,7 @@ func TestAJobShowsItsShareAndTheJobAheadOfIt(t *testing.T) {
 	awaitShare(t, n, first, shareIs(control.Share{Cores: 2, FairCores: 2}))
 
 	second := submitBlocking(t, n, Common{Title: "second"})
-	behind := "job first (" + n.inNames(first.ID.String()) + ")"
+	behind := "job first (" + n.formatReasons(first.ID.String()) + ")"
 	want := control.Share{FairCores: 1, Behind: behind, BehindJob: first.ID.String()}
 	if v := awaitShare(t, n, second, shareIs(want)); !strings.HasPrefix(v.Waits, "behind "+behind+"; cores: 2 of 2") {
 		t.Errorf("the second job waits for %q", v.Waits)

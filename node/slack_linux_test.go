@@ -23,7 +23,7 @@ func TestCommandsLeaveNoSlack(t *testing.T) {
 		func() string {
 			return fmt.Sprintf("%d busy cores, %d idle workers", w.exec.BusyCores(), w.slack.idle.Load())
 		})
-	if idle := w.slack.now(); idle != 0 {
+	if idle := w.slack.unusedCores(); idle != 0 {
 		t.Errorf("%d cores count as idle while commands hold all of them", idle)
 	}
 }

@@ -15,20 +15,20 @@ type source[R any] interface {
 	// leads from the outermost value to this one. locate does not wait for other nodes.
 	locate(l *layout, path []int) (R, error)
 	// atStake returns the work that would be repeated if the parts on other nodes were lost.
-	atStake() stake
+	atStake() workAtRisk
 }
 
 // A layout collects the parts of a value that are not included in it.
 type layout struct {
-	usable  func(heldRef) bool            // reports whether a part may be left on the node that keeps it
+	usable  func(retainedRef) bool        // reports whether a part may be left on the node that keeps it
 	holes   []hole                        // the parts that were left there
 	missing []func(context.Context) error // each brings one of the other parts to this node
 }
 
 // source returns the source of the value of a future that has ended.
 func (f *Future[R]) source() source[R] {
-	if f.far != nil && f.far.source != nil {
-		return f.far.source
+	if f.live != nil && f.live.source != nil {
+		return f.live.source
 	}
 	return localSource[R]{f}
 }
@@ -37,11 +37,11 @@ func (f *Future[R]) source() source[R] {
 type localSource[R any] struct{ future *Future[R] }
 
 func (s localSource[R]) locate(*layout, []int) (R, error) { return s.future.Wait(context.Background()) }
-func (s localSource[R]) atStake() stake                   { return stake{} }
+func (s localSource[R]) atStake() workAtRisk              { return workAtRisk{} }
 
 // resolve returns a source's value, with holes for the parts at usable locations. It first brings all other parts to
 // this node.
-func resolve[R any](ctx context.Context, s source[R], usable func(heldRef) bool) (R, []hole, error) {
+func resolve[R any](ctx context.Context, s source[R], usable func(retainedRef) bool) (R, []hole, error) {
 	for {
 		l := layout{usable: usable}
 		v, err := s.locate(&l, nil)
@@ -61,7 +61,7 @@ func resolve[R any](ctx context.Context, s source[R], usable func(heldRef) bool)
 
 // valueOf returns the complete value of a source.
 func valueOf[R any](ctx context.Context, s source[R]) (R, error) {
-	v, _, err := resolve(ctx, s, func(heldRef) bool { return false })
+	v, _, err := resolve(ctx, s, func(retainedRef) bool { return false })
 	return v, err
 }
 
@@ -93,14 +93,14 @@ func transferAll(ctx context.Context, n int, do func(ctx context.Context, i int)
 }
 
 // findGone asks the keepers of the holes which results they no longer have, and adds those to gone.
-func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[heldRef]bool) map[heldRef]bool {
+func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[retainedRef]bool) map[retainedRef]bool {
 	if len(holes) == 1 {
 		return gone // asking would not help: the only alternative is to send the value
 	}
 	if gone == nil {
-		gone = make(map[heldRef]bool)
+		gone = make(map[retainedRef]bool)
 	}
-	keys := make(map[string][]heldKey)
+	keys := make(map[string][]retainedKey)
 	for _, h := range holes {
 		keys[h.at.node] = append(keys[h.at.node], h.at.key)
 	}
@@ -111,7 +111,7 @@ func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[h
 		}
 		for i, key := range keys {
 			if !has[i] {
-				gone[heldRef{node, key}] = true
+				gone[retainedRef{node, key}] = true
 			}
 		}
 	}
@@ -119,28 +119,28 @@ func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[h
 }
 
 // A stake is the work that has gone into results of which the caller's node has no copy.
-type stake struct {
+type workAtRisk struct {
 	work  time.Duration
 	since time.Duration // the node's total of such work before the oldest of these calls; meaningless if work is 0
 }
 
 // plus returns the stake of two inputs together.
-func (s stake) plus(o stake) stake {
+func (s workAtRisk) plus(o workAtRisk) workAtRisk {
 	switch {
 	case s.work == 0:
 		return o
 	case o.work == 0:
 		return s
 	}
-	return stake{s.work + o.work, min(s.since, o.since)}
+	return workAtRisk{s.work + o.work, min(s.since, o.since)}
 }
 
 // add returns the stake of a call with the inputs s, and adds the call's work to the node's total. Inputs often share
 // earlier calls, so their sum can grow exponentially with the depth of a graph. It is therefore limited to the work
 // that all calls have done since the oldest one.
-func (s stake) add(work time.Duration, total *atomic.Int64) stake {
+func (s workAtRisk) add(work time.Duration, total *atomic.Int64) workAtRisk {
 	now := time.Duration(total.Add(int64(work)))
-	s = s.plus(stake{work, now - work})
+	s = s.plus(workAtRisk{work, now - work})
 	s.work = min(s.work, now-s.since)
 	return s
 }

@@ -24,8 +24,8 @@ type protocolCount struct {
 	handed map[uint8]uint64
 }
 
-// protocol asks the state machine for its counts.
-func (n *Node) protocol(ctx context.Context) (protocolCount, error) {
+// protocolCounts asks the state machine for its counts.
+func (n *Node) protocolCounts(ctx context.Context) (protocolCount, error) {
 	var p protocolCount
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		p = protocolCount{c.Stats(), c.Given(), c.Times(), c.Asks(), c.Handed()}
@@ -38,10 +38,10 @@ func (n *Node) protocol(ctx context.Context) (protocolCount, error) {
 // Steals returns what this node took from others and others from it, since it started. What was lent on counts
 // for both: as taken where it ran, and as given where it was lent on.
 func (n *Node) Steals(ctx context.Context) (control.Steals, error) {
-	if err := (api{n}).up(); err != nil {
+	if err := (api{n}).checkReady(); err != nil {
 		return control.Steals{Steals: []control.Steal{}}, err
 	}
-	p, err := n.protocol(ctx)
+	p, err := n.protocolCounts(ctx)
 	return n.steals(&p), err
 }
 
@@ -123,7 +123,7 @@ func levelName(level uint8) string {
 }
 
 // collect exports what the work counted. There are no peers and no tasks among the labels.
-func (w *work) collect(n *Node, m measures) {
+func (w *work) collect(n *Node, m metricWriter) {
 	for _, c := range w.table.Counts() {
 		m.counter("tasks_total", "Finished tasks that were submitted to this node, by kind and state.", c.N, []string{"kind", "state"}, string(c.Kind), c.State.String())
 	}
@@ -138,11 +138,11 @@ func (w *work) collect(n *Node, m measures) {
 		m.counter("executed_tasks_total", "Task attempts that finished on this node, including stolen tasks, by kind and state.", count, []string{"kind", "state"}, string(k.Kind), k.State.String())
 	}
 	m.gauge("busy_cores", "Cores in use by tasks.", float64(w.exec.BusyCores()), nil)
-	ctx, cancel := context.WithTimeout(context.Background(), scrapePatience)
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
-	if p, err := n.protocol(ctx); err == nil {
+	if p, err := n.protocolCounts(ctx); err == nil {
 		n.collectSteals(m, &p)
-		collectTimes(m, &p, w.decider.decided())
+		collectTimes(m, &p, w.decider.decisionCounts())
 	}
 	w.decider.collect(m)
 	w.collectDriver(m, w.driver.Stats())
@@ -153,7 +153,7 @@ func (w *work) collect(n *Node, m measures) {
 }
 
 // collectSteals counts stolen tasks by distance, without naming peers.
-func (n *Node) collectSteals(m measures, p *protocolCount) {
+func (n *Node) collectSteals(m metricWriter, p *protocolCount) {
 	all := n.steals(p)
 	stolen := make(map[[2]string]uint64)
 	for _, level := range levels {
@@ -181,7 +181,7 @@ func (n *Node) collectSteals(m measures, p *protocolCount) {
 }
 
 // collectTimes exports how long things took, and where tasks went.
-func collectTimes(m measures, p *protocolCount, decided map[string]uint64) {
+func collectTimes(m metricWriter, p *protocolCount, decided map[string]uint64) {
 	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // there before their first task
 		if _, ok := p.times[k]; !ok {
 			p.times[k] = core.KindTimes{}
@@ -217,7 +217,7 @@ func collectTimes(m measures, p *protocolCount, decided map[string]uint64) {
 }
 
 // collectDriver exports what the driver counted.
-func (w *work) collectDriver(m measures, s steal.Stats) {
+func (w *work) collectDriver(m metricWriter, s steal.Stats) {
 	m.counter("transfer_bytes_total", "Bytes of task traffic between nodes (assignments, heartbeats, arguments and outputs), by direction.", s.ControlIn+s.DataIn, []string{"dir"}, "in")
 	m.counter("transfer_bytes_total", "Bytes of task traffic between nodes (assignments, heartbeats, arguments and outputs), by direction.", s.ControlOut+s.DataOut, []string{"dir"}, "out")
 	m.counter("steal_frames_total", "Work-stealing protocol messages, by direction.", s.FramesIn, []string{"dir"}, "in")

@@ -14,9 +14,9 @@ import (
 // for the kinds.
 type Event = control.Event
 
-// beatPeriod is how often a watcher gets an event although nothing has happened, so that
+// watchHeartbeatInterval is how often a watcher gets an event although nothing has happened, so that
 // both sides notice a dead connection.
-const beatPeriod = 15 * time.Second
+const watchHeartbeatInterval = 15 * time.Second
 
 // Watch yields an event for each member there is, then "synced", then what changes, until
 // ctx is done or the node ends; the last event says why it is the last. A consumer that
@@ -38,7 +38,7 @@ func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 		if !yield(Event{Kind: control.EventSynced, Time: time.Now()}) {
 			return
 		}
-		n.follow(ctx, changes, yield)
+		n.yieldChanges(ctx, changes, yield)
 	}
 }
 
@@ -74,9 +74,9 @@ func (n *Node) WaitMembers(ctx context.Context, count int) error {
 	return ErrEnded
 }
 
-// follow yields changes until there can be no more.
-func (n *Node) follow(ctx context.Context, changes <-chan Event, yield func(Event) bool) {
-	beat := time.NewTicker(beatPeriod)
+// yieldChanges yields changes until there can be no more.
+func (n *Node) yieldChanges(ctx context.Context, changes <-chan Event, yield func(Event) bool) {
+	beat := time.NewTicker(watchHeartbeatInterval)
 	defer beat.Stop()
 	for {
 		select {
@@ -112,9 +112,9 @@ func (n *Node) changes(ctx context.Context) <-chan Event {
 	go func() {
 		defer close(out)
 		for c := range in {
-			e := Event{Kind: control.EventGone, Time: time.Now(), Node: forgotten(c.ID)}
+			e := Event{Kind: control.EventGone, Time: time.Now(), Node: forgottenMember(c.ID)}
 			if m, ok := n.network.cluster.Member(c.ID); ok {
-				v := n.view(m)
+				v := n.viewMember(m)
 				e.Kind, e.Node = control.EventChanged, &v
 			}
 			select {

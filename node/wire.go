@@ -33,8 +33,8 @@ type wire interface {
 	Close() error
 }
 
-// announced are the addresses that fit into an announcement, as text, in the order given.
-func announced(addrs []multiaddr.Multiaddr) []string {
+// announcedAddrs are the addresses that fit into an announcement, as text, in the order given.
+func announcedAddrs(addrs []multiaddr.Multiaddr) []string {
 	var all []string
 	for _, a := range addrs {
 		if s := a.String(); len(s) <= gossipcore.MaxAddrLen && !slices.Contains(all, s) {
@@ -105,13 +105,13 @@ func (w hostWire) Rekey(k identity.Keys) { w.host.Rekey(k) }
 func (w hostWire) Close() error { return w.host.Close() }
 
 // collect exports what the host counted.
-func (w hostWire) collect(m measures) { collectHost(m, w.host.Stats()) }
+func (w hostWire) collect(m metricWriter) { collectHost(m, w.host.Stats()) }
 
-func collectHost(m measures, s host.Stats) {
+func collectHost(m metricWriter, s host.Stats) {
 	m.counter("admitted_total", "Incoming and outgoing connections that passed authentication.", s.Admitted, nil)
 	m.gauge("connections", "Open connections to other nodes.", float64(s.Connections), nil)
 	m.gauge("handshakes", "Connections that have not been authenticated yet.", float64(s.Pending), nil)
-	for _, reason := range reasons {
+	for _, reason := range refusalReasons {
 		m.counter("refused_total", "Incoming and outgoing connections that were refused, by reason.", s.Refused[reason], []string{"reason"}, string(reason))
 	}
 	m.counter("summons_total", "Reverse connections for nodes that cannot be dialled: requested by this node (asked), or opened by it on request (called).", s.Summoned, []string{"side"}, "asked")
@@ -130,8 +130,8 @@ func collectHost(m measures, s host.Stats) {
 	}
 }
 
-// reasons are all there are, so that a counter is there before its first count.
-var reasons = []host.Reason{
+// refusalReasons are all there are, so that a counter is there before its first count.
+var refusalReasons = []host.Reason{
 	host.WrongCluster, host.NoCertificate, host.Expired, host.NotForPeer, host.Forged,
 	host.NotFilch, host.Abandoned, host.Silent, host.Crowded, host.TooMany, host.Expelled,
 }
@@ -160,10 +160,10 @@ func (foreignWire) Known() []peer.AddrInfo { return nil }
 func (w foreignWire) Close() error { return w.foreign.Close() }
 
 // collect exports what was counted.
-func (w foreignWire) collect(m measures) { collectHost(m, w.foreign.Stats()) }
+func (w foreignWire) collect(m metricWriter) { collectHost(m, w.foreign.Stats()) }
 
-// ofHost gives the node the identity of the host.
-func (s *self) ofHost(h libp2phost.Host) error {
+// useHostIdentity gives the node the identity of the host.
+func (s *nodeIdentity) useHostIdentity(h libp2phost.Host) error {
 	id, err := host.ForeignIdentity(h)
 	if err != nil {
 		return fmt.Errorf("%w: host: %w", ErrConfig, err)
@@ -215,15 +215,15 @@ func (p peerStreams) Handle(name string, f func(core.PeerID, steal.Stream)) {
 	p.wire.HandleStreams(protocol.ID(name), func(s gossip.Stream) { f(core.PeerID(s.Peer().String()), s) })
 }
 
-// downs is a wire that knows when the process of a peer has ended; see host.Host.Down.
-type downs interface {
+// exitDetector is a wire that knows when the process of a peer has ended; see host.Host.Down.
+type exitDetector interface {
 	Down(context.Context, peer.ID) bool
 }
 
 // Down implements steal.Prober.
 func (p peerStreams) Down(ctx context.Context, of core.PeerID) bool {
 	id, err := peer.Decode(string(of))
-	w, ok := p.wire.(downs)
+	w, ok := p.wire.(exitDetector)
 	return err == nil && ok && w.Down(ctx, id)
 }
 
@@ -238,8 +238,8 @@ func (noStreams) Open(context.Context, core.PeerID, string) (steal.Stream, error
 // Handle implements steal.Network.
 func (noStreams) Handle(string, func(core.PeerID, steal.Stream)) {}
 
-// speaks returns the versions of the stealing protocol that a member has announced. Guests have announced nothing: what their link to this node carries is of the oldest version.
-func (n *Node) speaks(p core.PeerID) (unknown stealing.Versions) {
+// protocolVersions returns the versions of the stealing protocol that a member has announced. Guests have announced nothing: what their link to this node carries is of the oldest version.
+func (n *Node) protocolVersions(p core.PeerID) (unknown stealing.Versions) {
 	id, err := peer.Decode(string(p))
 	if err != nil || n.network == nil {
 		return unknown

@@ -45,39 +45,39 @@ import (
 // work is a node's part in running tasks: the jobs submitted to it, the driver that
 // steals, and who executes what.
 type work struct {
-	driver   *steal.Driver
-	table    *home.Table
-	exec     *recorder.Tally
-	runs     runlist.List
-	load     *load
-	recorder *recorder.Recorder
-	slack    slack
-	decider  *decider
-	files    *jobfiles.Files
-	cordoned atomic.Bool
-	count    func() int    // cores that are for tasks now
-	changed  chan struct{} // has a value when a member has changed since failStranded looked
+	driver         *steal.Driver
+	table          *home.Table
+	exec           *recorder.Tally
+	runs           runlist.List
+	load           *loadReporter
+	recorder       *recorder.Recorder
+	slack          slackReporter
+	decider        *decider
+	files          *jobfiles.Files
+	cordoned       atomic.Bool
+	coreCount      func() int    // cores that are for tasks now
+	membersChanged chan struct{} // has a value when a member has changed since failStranded looked
 
 	engine     *exec.Engine       // nil without functions
 	calls      *function.Executor // nil without functions
 	commands   *crews.Executor
-	watchers   sync.WaitGroup // for jobs to end
+	goroutines sync.WaitGroup // for jobs to end
 	transfers  *transfer.Transfers
 	failover   *failover.Replicas
 	explainer  *explain.Explainer
 	liveOutput *liveoutput.Reader
 	journal    *journal.Log   // of jobs that survive the node; nil without a data directory
 	proofs     []jobProof     // of jobs that the journal had
-	naming     sync.Mutex     // held while Durable calls look for the job of their name, or make it
-	retrying   sync.Mutex     // held while tasks to retry are chosen and submitted
-	copies     *copies.Copies // of jobs with copies; nil without a data directory, and without a network
+	durableMu  sync.Mutex     // held while Durable calls look for the job of their name, or make it
+	retryMu    sync.Mutex     // held while tasks to retry are chosen and submitted
+	replicas   *copies.Copies // of jobs with copies; nil without a data directory, and without a network
 
-	patience time.Duration // Config.DrainTimeout
-	until    time.Time     // when functions are left to themselves; zero: patience from close on
+	drainTimeout  time.Duration // Config.DrainTimeout
+	closeDeadline time.Time     // when functions are left to themselves; zero: patience from close on
 }
 
-// watch runs f, which ends when a job does, or the table.
-func (w *work) watch(f func()) { w.watchers.Go(f) }
+// goTracked runs f, which ends when a job does, or the table.
+func (w *work) goTracked(f func()) { w.goroutines.Go(f) }
 
 // tell passes events to the driver. Parts that are made before the driver use it.
 func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
@@ -85,28 +85,28 @@ func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...
 // ask runs f on the scheduler's state. Parts that are made before the driver use it.
 func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
 
-func (w *work) cores() int { return w.count() }
+func (w *work) cores() int { return w.coreCount() }
 
-// stir notifies the goroutines that look at the node: something was submitted, began or ended.
-func (w *work) stir() {
+// notifyActivity notifies the goroutines that look at the node: something was submitted, began or ended.
+func (w *work) notifyActivity() {
 	w.load.Stir()
 	w.recorder.Stir()
 }
 
 // newWork composes it. The network is there already; nothing runs yet.
 func (n *Node) newWork() (*work, error) {
-	w := &work{load: newLoad(), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
+	w := &work{load: newLoadReporter(), coreCount: n.cores, drainTimeout: n.config.DrainTimeout, membersChanged: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
-	w.table = home.New(w.stir)
+	w.table = home.New(w.notifyActivity)
 	w.table.Remember = n.config.Remember
 	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
-	w.table.Wanted = func() { n.exporter.want(w.exec.BusyCores() > 0) }
+	w.table.Wanted = func() { n.exporter.notifyDemand(w.exec.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
 	n.files.connect(n, w.transfers, w.table)
 	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
-	if n.config.confines() {
+	if n.config.isSandboxed() {
 		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
 		w.commands.Sandboxes.Plain = true
 	}
@@ -117,7 +117,7 @@ func (n *Node) newWork() (*work, error) {
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
-		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.watch,
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.goTracked,
 	})
 	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.PassToOrigin
 	if n.self.dir != "" {
@@ -126,7 +126,7 @@ func (n *Node) newWork() (*work, error) {
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
 	if n.knowsFunctions() {
 		var err error
-		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.change}); err != nil {
+		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.setIdle}); err != nil {
 			return nil, fmt.Errorf("tasks: %w", err)
 		}
 		w.engine.WeighTenant(function.Tenant, n.config.peersWeight())
@@ -135,11 +135,11 @@ func (n *Node) newWork() (*work, error) {
 		w.calls.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
 		kinds[task.KindFunc] = w.calls
 	}
-	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
+	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: executorsByKind(kinds)}, w.notifyActivity)
 	w.exec.NodeCores, w.exec.Runs, w.exec.OwnJob = n.cores, &w.runs, w.table.Job
 	w.slack.exec.Store(w.exec)
 	w.recorder = w.newRecorder(n)
-	if err := w.openCopies(n, self); err != nil {
+	if err := w.openReplicas(n, self); err != nil {
 		w.close()
 		return nil, fmt.Errorf("job replicas: %w", err)
 	}
@@ -152,8 +152,8 @@ func (n *Node) newWork() (*work, error) {
 	config := n.coreConfig(self)
 	config.Restored = restored
 	w.driver, err = steal.New(steal.Config{
-		Core: config, Network: streams, Executor: w.exec, Home: learner{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.speaks,
-		Spare: spareRoom, Backlog: func(on bool) { w.tellBacklog(n, on) },
+		Core: config, Network: streams, Executor: w.exec, Home: learner{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
+		Spare: freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) },
 	})
 	if err != nil {
 		w.close()
@@ -164,7 +164,7 @@ func (n *Node) newWork() (*work, error) {
 	w.table.Begin(w.driver)
 	w.recorder.Restore()
 	if datadir.IsCordoned(n.self.dir) {
-		w.cordon(true)
+		w.setCordon(true)
 	}
 	return w, nil
 }
@@ -195,11 +195,11 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
-		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
+		w.goTracked(command.SweepScratch) // a killed node may have left much, and no command may come
 	}
 	begin("files of jobs", w.files.Run)
-	if w.copies != nil {
-		begin("copies of jobs", w.copies.Run)
+	if w.replicas != nil {
+		begin("copies of jobs", w.replicas.Run)
 		w.failover.Resume()
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })
@@ -220,7 +220,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		begin("questions of members", n.serveMembers)
 		begin("files for members", w.transfers.Serve)
 		begin("files in results", n.files.serveResults)
-		begin("results that stay", n.serveHeld)
+		begin("results that stay", n.serveRetained)
 		begin("load", func(ctx context.Context) error {
 			return w.load.run(ctx, n.loadNow, func(l gossipcore.Load) { n.network.cluster.SetLoad(l) })
 		})
@@ -230,7 +230,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 // drain hands back what has not started, and waits until nothing runs here and nothing is owed to
 // others, nor at peers for a run of this machine, or ctx is done. Nothing is taken any more.
 func (w *work) drain(ctx context.Context) error {
-	w.until = time.Now().Add(w.patience)
+	w.closeDeadline = time.Now().Add(w.drainTimeout)
 	w.table.Refuse()
 	if err := w.driver.Tell(core.Drain{}); err != nil {
 		return nil // it has ended
@@ -249,8 +249,8 @@ func (w *work) drain(ctx context.Context) error {
 	return nil
 }
 
-// unfinished counts the jobs of this node that have not ended.
-func (w *work) unfinished() (jobs int) {
+// unfinishedJobs counts the jobs of this node that have not ended.
+func (w *work) unfinishedJobs() (jobs int) {
 	for _, j := range w.table.Jobs() {
 		if j.Ended().IsZero() {
 			jobs++
@@ -261,7 +261,7 @@ func (w *work) unfinished() (jobs int) {
 
 // close ends what executes, after the driver has ended: no command outlives the node.
 func (w *work) close() {
-	w.watchers.Wait()
+	w.goroutines.Wait()
 	w.closeFunctions()
 	w.commands.Close()
 	w.transfers.Wait()
@@ -271,8 +271,8 @@ func (w *work) close() {
 	}
 }
 
-// returnTime is what functions have at least to return in after their contexts have ended.
-const returnTime = 500 * time.Millisecond
+// cancelGracePeriod is what functions have at least to return in after their contexts have ended.
+const cancelGracePeriod = 500 * time.Millisecond
 
 // closeFunctions cancels the functions that run and waits for them until the node has to have ended. One that goes on
 // cannot be stopped: it is named, and left to itself.
@@ -283,10 +283,10 @@ func (w *work) closeFunctions() {
 	if w.engine == nil {
 		return
 	}
-	if w.until.IsZero() {
-		w.until = time.Now().Add(w.patience)
+	if w.closeDeadline.IsZero() {
+		w.closeDeadline = time.Now().Add(w.drainTimeout)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.until), returnTime))
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.closeDeadline), cancelGracePeriod))
 	defer cancel()
 	if w.engine.CloseWithin(ctx) != nil {
 		w.commands.Log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
@@ -313,7 +313,7 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 		conn.Close()
 		return errNotReady
 	}
-	desk := session.Desk{Table: n.work.table, Came: n.runCame, Away: n.work.away, Past: n.pastJob, Leaving: n.asked, Check: n.checkRun}
+	desk := session.Desk{Table: n.work.table, Came: n.registerRun, Away: n.work.remoteTasks, Past: n.pastJob, Leaving: n.stopping, Check: n.checkRun}
 	return desk.Serve(ctx, conn)
 }
 
@@ -321,7 +321,7 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 func (n *Node) checkRun(t *core.Terms, header []byte) error {
 	h, err := command.DecodeHeader(header)
 	t.Carries = err == nil && h.Carry != nil
-	return n.holdPools(t, 0)
+	return n.checkClusterResources(t, 0)
 }
 
 // pastJob returns the name of a job of an earlier process of this node.
@@ -330,8 +330,8 @@ func (n *Node) pastJob(number uint64) (core.JobID, bool) {
 	return core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: number}, start > 0 && start < n.self.incarnation
 }
 
-// away returns how many tasks of a job peers have.
-func (w *work) away(ctx context.Context, id core.JobID) (tasks uint64, err error) {
+// remoteTasks returns how many tasks of a job peers have.
+func (w *work) remoteTasks(ctx context.Context, id core.JobID) (tasks uint64, err error) {
 	err = w.driver.Ask(ctx, func(c *core.Core) { tasks = c.Away(id) })
 	return tasks, err
 }

@@ -376,7 +376,7 @@ func TestIdleNodesAreStill(t *testing.T) {
 	if v, err := nodes[0].Call(t.Context(), "square", argument(3, 0)); err != nil || binary.LittleEndian.Uint64(v) != 9 {
 		t.Fatal(v, err)
 	}
-	looks := func() uint64 { return nodes[0].work.load.looks.Load() + nodes[1].work.load.looks.Load() }
+	looks := func() uint64 { return nodes[0].work.load.samples.Load() + nodes[1].work.load.samples.Load() }
 	// It settles some seconds after the last task; how soon is not what is tested.
 	ticks := time.NewTicker(2 * loadPeriod)
 	defer ticks.Stop()

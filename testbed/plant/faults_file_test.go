@@ -5,8 +5,8 @@ var fileFaults = []fault{
 	{
 		name: "the files of a result stay where they were made",
 		file: "node/define.go",
-		old:  `if files := refsIn(d.files, v); len(files) > 0 {`,
-		new:  `if files := refsIn(d.files, v); len(files) > 1<<30 {`,
+		old:  `if files := refsIn(d.resultFiles, v); len(files) > 0 {`,
+		new:  `if files := refsIn(d.resultFiles, v); len(files) > 1<<30 {`,
 		test: check{folder: "node/nodetest", run: "^TestFilesTravelInValues$"},
 		says: "without a node to fetch it",
 	},

@@ -86,16 +86,16 @@ var nodeFaults = []fault{
 	{
 		name: "the file goes over the flags",
 		file: "node/settings.go",
-		old: `	all := maps.Clone(under.said)
+		old: `	all := maps.Clone(under.values)
 	if all == nil {
-		all = make(map[string]said)
+		all = make(map[string]settingValue)
 	}
-	maps.Copy(all, s.said)`,
-		new: `	all := maps.Clone(s.said)
+	maps.Copy(all, s.values)`,
+		new: `	all := maps.Clone(s.values)
 	if all == nil {
-		all = make(map[string]said)
+		all = make(map[string]settingValue)
 	}
-	maps.Copy(all, under.said)`,
+	maps.Copy(all, under.values)`,
 		test: nodeSettings,
 		says: "Name:file",
 	},
