@@ -16,10 +16,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
-// looked up when a viewer asks.
+// This file reports the tasks that the node is running and has recently run, whichever node is their home. Only the
+// history is recorded continuously. Everything else is looked up when a client asks.
 
-// maxActiveTasks is how many running pieces one answer has.
+// maxActiveTasks limits the number of running pieces in one response.
 const maxActiveTasks = 100
 
 // Activity implements control.Backend.
@@ -39,7 +39,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	is.Cores = n.cores()
 	now, running, ended := n.work.exec.Recent()
 	jobs := n.newActiveJobs(ctx, &is)
-	silent := make(map[core.JobID]bool) // runs that do not describe their tasks
+	silent := make(map[core.JobID]bool) // jobs of runs that failed to describe a task
 	var frozen []core.FrozenPiece
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) { frozen = c.Frozen() }); err != nil {
 		return is, apierr.From(err)
@@ -48,7 +48,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	if !brief {
 		use = n.work.recorder.MachineUse(ctx)
 	}
-	var begun []proc.Process // of the commands in is.Running
+	var begun []proc.Process // the first process of each command in is.Running
 	for k := range running {
 		if k == maxActiveTasks {
 			is.More = len(running) - k
@@ -72,7 +72,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		for k, used := range proc.MemoryOf(begun) {
 			is.Running[k].MemoryBytes = used
 		}
-		if is.Use = use; is.More == 0 { // else one of the tasks that are not listed may have them
+		if is.Use = use; is.More == 0 { // otherwise an unlisted task may be using the devices
 			n.work.recorder.MarkDevicesOfOthers(use)
 		}
 	}
@@ -92,8 +92,8 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 
 var stateNames = map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}
 
-// describeRunning describes a piece that runs, but for its job, and returns the first process of its command, if it is known. Its commands run one after the other: those that have ended are
-// left out.
+// describeRunning describes a running piece, except for its job, and returns the first process of its command if that
+// is known. The commands of a piece run one after another, and those that have finished are omitted.
 func (n *Node) describeRunning(r *history.Running, now time.Duration, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
 	t = control.ActiveTask{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), RanSeconds: (now - r.Start).Seconds()}
 	for _, g := range r.Rows {
@@ -134,7 +134,7 @@ func (n *Node) describeRunning(r *history.Running, now time.Duration, silent map
 	return t, first
 }
 
-// showLine is command.Show, without the shell that a run has put before a line of its template.
+// showLine is like command.Show, but omits the shell that a run has wrapped around a command line.
 func showLine(b *command.Body) string {
 	if len(b.Argv) == 3 && b.Argv[1] == "-c" {
 		return b.Argv[2]
@@ -142,21 +142,22 @@ func showLine(b *command.Body) string {
 	return b.ShownLine()
 }
 
-// activeJobs lists the jobs of an Activity once each.
+// activeJobs builds the job list of an Activity, in which each job appears once.
 type activeJobs struct {
-	ctx      context.Context // of the request
+	ctx      context.Context // the request's context
 	node     *Node
 	activity *control.Activity
 	members  []Member
 	index    map[core.JobID]int
-	hidden   []bool // by index: the request gets only names and counts
+	hidden   []bool // for each job, whether the client may see only its name and counts
 }
 
 func (n *Node) newActiveJobs(ctx context.Context, is *control.Activity) *activeJobs {
 	return &activeJobs{ctx: ctx, node: n, activity: is, members: n.Members(), index: make(map[core.JobID]int)}
 }
 
-// indexOf returns the index of a job in the list; -1: the attempt is of several.
+// indexOf returns the index of a job in the list, and adds the job if necessary. It returns -1 for an attempt that
+// covers several jobs.
 func (a *activeJobs) indexOf(j history.Job) int {
 	if j.ID == (core.JobID{}) {
 		return -1
@@ -183,10 +184,11 @@ func (a *activeJobs) indexOf(j history.Job) int {
 	return k
 }
 
-// hides reports whether the request gets only the name of the job with that index, and how many of its tasks run.
+// hides reports whether the client may see only the name and task counts of the job with that index.
 func (a *activeJobs) hides(index int) bool { return index >= 0 && a.hidden[index] }
 
-// recordDeviceUse records that a task of Activity.Jobs has devices. seen: the request may know more of the job than its name.
+// recordDeviceUse marks the devices in u that task t uses. The task and its tenant are included only if seen is true,
+// which means that the client may see the job's details.
 func recordDeviceUse(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
 	for i := range u.Devices {
 		if d := &u.Devices[i]; slices.Contains(t.Devices, d.Name) {

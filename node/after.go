@@ -92,12 +92,12 @@ type step[A, R any] struct {
 	f         Func[A, R]
 	node      *Node
 	options   []CallOption
-	fetchLock chan struct{}             // held while the result is fetched or computed again
+	fetchLock chan struct{}             // locked while the result is fetched or computed again
 	running   atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
 	mu         sync.Mutex  // guards the fields below; never held during a call or a transfer
-	input      source[A]   // nil once the result is here
-	location   retainedRef // where another node keeps the result; zero if none does
+	input      source[A]   // nil once the result is on this node
+	location   retainedRef // where another node retains the result; zero if none does
 	digest     retained.Digest
 	used       bool  // a call has been told where the result is
 	changedErr error // the result was computed again and differed
@@ -221,14 +221,15 @@ func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hol
 	return v, err
 }
 
-// stepOptions are what After adds to a call, besides callOptions.from, source and keep.
+// stepOptions are the options that After adds to a call, besides callOptions.argRef, fetchArg and resultKey.
 type stepOptions struct {
-	holes string                 // the encoded holes of the argument; if set, callOptions.from only names a preferred node
+	holes string                 // the encoded holes of the argument; if set, callOptions.argRef only names a preferred node
 	claim func(retained.Receipt) // called by the driver if the result stays on another node; must not block
 }
 
-// hasFirstRelease reports whether a member refuses calls with what After adds. Later releases that know nothing of
-// After skip most of it. The answer may be up to releaseCheckTTL old, which at worst costs a refused call.
+// hasFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope
+// fields that After adds. Later releases without After skip most of those fields. The answer may be up to
+// releaseCheckTTL old, which at worst costs a refused call.
 func hasFirstRelease(n *Node) bool {
 	if n.network == nil {
 		return false
@@ -326,7 +327,7 @@ func (s *step[A, R]) recordRecomputed(v R) error {
 	return nil
 }
 
-// fetch copies the result to this node, unless it is here already.
+// fetch copies the result to this node, unless this node has it already.
 func (s *step[A, R]) fetch(ctx context.Context) error {
 	s.mu.Lock()
 	at, here := s.location, s.isLocal

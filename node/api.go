@@ -21,10 +21,10 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 )
 
-// api is a node as the control API sees it.
+// api implements control.Backend for a node.
 type api struct{ node *Node }
 
-// checkReady returns an error for a node that cannot answer yet.
+// checkReady returns an error if the node cannot answer requests yet.
 func (a api) checkReady() error {
 	if a.node.isReady() {
 		return nil
@@ -78,7 +78,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 	return v, nil
 }
 
-// About is what the node says of itself.
+// About returns the node's description of itself: its identity, addresses, resources and current problems.
 func (n *Node) About(ctx context.Context) (control.Node, error) { return api{n}.Node(ctx) }
 
 // Members implements control.Backend.
@@ -90,20 +90,20 @@ func (a api) Members(ctx context.Context) ([]control.Member, error) {
 	return members, a.checkReady()
 }
 
-// Leave implements control.Backend: it announces the departure first, so that the caller's answer means that the node
-// is out, and then ends the node.
+// Leave implements control.Backend. It announces the departure before it stops the node, so the node has left the
+// cluster when the caller gets the response.
 func (a api) Leave(_ context.Context, within time.Duration) error {
 	n := a.node
 	if err := a.checkReady(); err != nil {
 		return err
 	}
-	n.shutDownGracefully(cmp.Or(within, n.config.DrainTimeout)) // also when the caller is gone: leaving cannot be taken back
+	n.shutDownGracefully(cmp.Or(within, n.config.DrainTimeout)) // ignores the request's context, because leaving cannot be undone
 	n.requestStop()
 	return nil
 }
 
-// maxInvitedMembers is how many members a join string names besides this one. More of them help a node that joins later,
-// when some have left; fewer keep the string short enough to paste.
+// maxInvitedMembers is the number of other members that a join string lists. More members help if some have left by the
+// time the string is used, and fewer keep the string short enough to paste.
 const maxInvitedMembers = 2
 
 // JoinString implements control.Backend.
@@ -139,7 +139,7 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 	return j, nil
 }
 
-// parseMultiaddrs returns the multiaddrs among texts.
+// parseMultiaddrs parses texts as multiaddrs and skips the invalid ones.
 func parseMultiaddrs(texts []string) (all []multiaddr.Multiaddr) {
 	for _, t := range texts {
 		if a, err := multiaddr.NewMultiaddr(t); err == nil {
@@ -149,13 +149,13 @@ func parseMultiaddrs(texts []string) (all []multiaddr.Multiaddr) {
 	return all
 }
 
-// forgottenMember is an event's view of a member that is forgotten.
+// forgottenMember returns the Member to put in an event about a member that is no longer listed.
 func forgottenMember(id peer.ID) *control.Member {
 	return &control.Member{ID: id.String(), Addrs: []string{}, Labels: map[string]string{}, Kinds: []string{}}
 }
 
-// serveControlAPI opens the control API where the configuration asks for it. Requests that arrive before
-// the node is ready wait.
+// serveControlAPI serves the control API on the configured sockets and TCP address. Requests that arrive before the
+// node is ready wait until it is.
 func (n *Node) serveControlAPI(dir *datadir.Dir, begin func(string, func(context.Context) error)) error {
 	server := control.NewServer(api{n}, n.log)
 	if path := n.config.Socket; path != "" {
@@ -205,7 +205,7 @@ func (n *Node) serveControlAPI(dir *datadir.Dir, begin func(string, func(context
 	return nil
 }
 
-// whenReady calls f once the node is ready, or not at all if ctx is done before.
+// whenReady calls f once the node is ready. If ctx is done first, it returns nil without calling f.
 func (n *Node) whenReady(ctx context.Context, f func() error) error {
 	select {
 	case <-n.ready:
@@ -215,9 +215,9 @@ func (n *Node) whenReady(ctx context.Context, f func() error) error {
 	}
 }
 
-// Handler answers the control API and /metrics to callers that have the token, on a listener
-// of the program's. hosts are the names that a request may use for this host, beside addresses and
-// localhost. The token has at least 16 bytes; with a shorter one every request is refused.
+// Handler returns an HTTP handler for the control API and /metrics, which the program can serve on its own listener.
+// Requests must carry token as their bearer token. The token must have at least 16 bytes; otherwise the handler refuses
+// every request. hosts lists the host names that requests may use, in addition to IP addresses and localhost.
 func (n *Node) Handler(token string, hosts ...string) http.Handler {
 	if len(token) < control.MinToken {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

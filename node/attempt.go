@@ -13,28 +13,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An attempt is one run of a typed function, and the context that the function gets. A child that stays on its stack
-// costs no context beside it: Done makes one when it is asked, and Cancel.
+// An attempt is one execution of a typed function. It is also the context that the function receives, so a child that
+// stays on its stack needs no separate context. A cancellable context is created only when Done or Future.Cancel needs
+// it.
 type attempt struct {
-	parent       context.Context // what it is cancelled by, and what it has its values from
+	parent       context.Context // provides cancellation and values
 	tree         *callTree
 	node         *Node
-	stack        *exec.Ctx      // that it runs on
-	engineTask   *function.Task // of one that the engine runs, as it was at the start; nil for a child that stayed
-	caller       *attempt       // its parent, if that runs on this node
-	remoteID     string         // its parent's name, if that runs elsewhere
-	depth        int32          // of tasks above it
-	number       uint32         // among the children of above
-	childCount   uint32         // children so far; only the function's own goroutine counts
+	stack        *exec.Ctx      // the stack that the function runs on
+	engineTask   *function.Task // a copy of the engine's task at the start; nil for a child that stayed on this node
+	caller       *attempt       // the parent's attempt, if the parent runs on this node
+	remoteID     string         // the ID derived from the parent, for a child that went through the home table
+	depth        int32          // the number of ancestors
+	number       uint32         // the position among the caller's children
+	childCount   uint32         // children started so far; written only by the function's goroutine
 	returned     atomic.Bool
 	ownCtx       atomic.Pointer[ownContext] // nil until Done or Cancel needs it
-	needsOwnDone bool                       // Done is own's: ctx does not end with the function
+	needsOwnDone bool                       // Done must use ownCtx, because parent does not end when the function returns
 
-	self     spawnedChild // the child that it is part of; constant
-	nextFree spawnedChild // in its parent's spare
-	// Only the function's own goroutine uses them.
+	self     spawnedChild // the child that contains this attempt; constant
+	nextFree spawnedChild // the next entry in the caller's freeChildren
+	// Only the function's own goroutine uses these fields.
 	freeChildren  spawnedChild // children whose memory is free: a list by next
-	childrenInUse uint32       // children whose memory is in use
+	childrenInUse uint32       // the number of children that cannot be reused yet
 }
 
 type ownContext struct {
@@ -42,32 +43,33 @@ type ownContext struct {
 	cancel context.CancelCauseFunc
 }
 
-// A callTree is attempts one inside of the other, with nothing between their contexts, so that none has to ask all
-// those above it whether it is cancelled. While none has a context of its own, what holds for the first holds for all.
+// A callTree is a set of nested attempts with no other context between them. It lets an attempt check for cancellation
+// without asking each ancestor: while no attempt in the tree has its own context, they all share the state of base.
 type callTree struct {
-	base        context.Context // of the first
-	top         *attempt        // the one that the engine runs, to which trees of children lead back
-	ownContexts atomic.Int32    // attempts that have a context of their own
+	base        context.Context // the parent context of the tree's first attempt
+	top         *attempt        // the attempt that the engine started, from which this tree descends
+	ownContexts atomic.Int32    // the number of attempts that have their own context
 }
 
-// A running call is one that the engine runs: the first attempt of a tree, in one piece of memory.
+// A rootAttempt is an attempt that the engine started. It holds the attempt, its tree and its task in one allocation.
 type rootAttempt struct {
 	attempt
 	first callTree
 	task  function.Task
 }
 
-// newAttempt is the attempt of a call that the engine runs. id and depth are those of a child of another node's task.
+// newAttempt returns the attempt for a call that the engine runs. If the call is a child of another task, id and depth
+// give its position below that task.
 func newAttempt(ctx context.Context, n *Node, t *function.Task, id string, depth int32) *attempt {
 	r := &rootAttempt{task: *t}
 	r.first.base, r.first.top = ctx, &r.attempt
 	r.parent, r.tree, r.node, r.stack, r.engineTask, r.remoteID, r.depth = ctx, &r.first, n, t.Stack, &r.task, id, depth
-	r.needsOwnDone = t.Piece.Len() > 1 // ctx goes on with the next call
+	r.needsOwnDone = t.Piece.Len() > 1 // ctx stays alive for the piece's next call
 	return &r.attempt
 }
 
-// nextAttempt is newAttempt for calls of one piece, one after the other. The memory of the call before is used again if nothing
-// can refer to it that is still of use: no child, and no context made from it.
+// nextAttempt is like newAttempt, for the consecutive calls of one piece. It reuses the previous attempt if that had no
+// children and no context of its own, because nothing can still need it then.
 func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
 	if at, ok := t.Kept.(*attempt); ok && at.parent == ctx && at.childCount == 0 && at.ownCtx.Load() == nil {
 		at.engineTask.Index = t.Index
@@ -79,7 +81,7 @@ func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
 	return at
 }
 
-// joinTree puts a child into the tree of the attempt above it, or begins another one where a context lies between.
+// joinTree adds a child to its caller's tree, or starts a new tree if another context lies between the two.
 func (a *attempt) joinTree() {
 	if a.parent == context.Context(a.caller) {
 		a.tree = a.caller.tree
@@ -121,7 +123,8 @@ func (a *attempt) Err() error {
 	return nil
 }
 
-// contextErr is Err, but for whether functions above it have returned, at a cost that depth does not raise while none has a context.
+// contextErr is like Err, but ignores whether ancestors have returned. It takes constant time while no attempt in the
+// tree has its own context.
 func (a *attempt) contextErr() error {
 	switch own := a.ownCtx.Load(); {
 	case own != nil:
@@ -134,7 +137,8 @@ func (a *attempt) contextErr() error {
 	return a.parent.Err()
 }
 
-// isOrphaned reports whether a function above it in its tree has returned and not waited. Beyond the tree the base decides.
+// isOrphaned reports whether an ancestor in the attempt's tree has returned without waiting for it. Ancestors outside
+// the tree cancel the tree's base context instead.
 func (a *attempt) isOrphaned() bool {
 	for p := a.caller; p != nil && p.tree == a.tree; p = p.caller {
 		if p.returned.Load() {
@@ -158,7 +162,7 @@ func (a *attempt) Value(key any) any {
 // String returns the name that a printed context shows.
 func (a *attempt) String() string { return "filch task " + a.id() }
 
-// cancellable is the attempt's own context.
+// cancellable returns the attempt's own context, and creates it on first use.
 func (a *attempt) cancellable() *ownContext {
 	if own := a.ownCtx.Load(); own != nil {
 		return own
@@ -178,7 +182,7 @@ func (a *attempt) cancellable() *ownContext {
 
 var errReturned = fmt.Errorf("%w: a task's context was used after the task's function had returned", context.Canceled)
 
-// end is called when the function has returned.
+// end records that the function has returned, and cancels the attempt's own context.
 func (a *attempt) end() {
 	a.returned.Store(true)
 	if own := a.ownCtx.Load(); own != nil {
@@ -186,8 +190,8 @@ func (a *attempt) end() {
 	}
 }
 
-// nice is the weight of the call that it is part of, which that of its children is, too. What came from another node gets no
-// more of this one than its own work has, whatever it was worth at home.
+// nice returns the nice value of the outermost call on this node, which its children inherit. A call from another node
+// gets at least 0, so that it never outweighs this node's own work.
 func (a *attempt) nice() int {
 	t := a.tree.top.engineTask
 	if t.From != "" {
@@ -199,10 +203,12 @@ func (a *attempt) nice() int {
 // rootJob returns the job that is charged for the call and its descendants.
 func (a *attempt) rootJob() core.JobID { return a.tree.top.engineTask.Root }
 
-// onOwnGoroutine reports whether the function's own goroutine asks, so that the stack may be used.
+// onOwnGoroutine reports whether the current goroutine is the one that runs the function. Only that goroutine may use
+// the stack.
 func (a *attempt) onOwnGoroutine() bool { return a.stack != nil && a.stack.Current() }
 
-// id is a name of the task for people: that of its parent and its number among the children, or home and number.
+// id returns a readable name for the task: the parent's ID and the child's number, or the job's ID and the task's
+// index.
 func (a *attempt) id() string {
 	switch {
 	case a.caller != nil:
@@ -213,7 +219,8 @@ func (a *attempt) id() string {
 	return a.engineTask.Piece.Job.String() + "/" + strconv.FormatUint(a.engineTask.Index, 10)
 }
 
-// Here returns the node that runs the function that ctx was given to, or nil outside of one.
+// Here returns the node that is running the function to which ctx was passed. It returns nil if ctx does not belong to
+// a task.
 func Here(ctx context.Context) *Node {
 	if a := attemptOf(ctx); a != nil {
 		return a.node
@@ -225,8 +232,8 @@ func Here(ctx context.Context) *Node {
 	return nil
 }
 
-// TaskID returns the name of the task that ctx belongs to: home, job and index, as filch explain takes them, and the
-// numbers of children behind points. It is "" outside of a task.
+// TaskID returns the ID of the task that ctx belongs to, in the form HOME/JOB/INDEX that "filch explain" accepts. For a
+// child call, the numbers of the children follow, separated by dots. TaskID returns "" outside a task.
 func TaskID(ctx context.Context) string {
 	if a := attemptOf(ctx); a != nil {
 		return a.id()
@@ -234,9 +241,10 @@ func TaskID(ctx context.Context) string {
 	return ""
 }
 
-// Attempt returns which try at its task the running function is: attempts are ordered, and none is issued twice. A child
-// that did not leave has that of its parent. It is zero outside of a task. N counts the attempts of a job, at all of its tasks: it says nothing of how often this
-// one was tried.
+// Attempt identifies the current execution of the task that ctx belongs to. Attempts are ordered, and none is issued
+// twice. A child that stayed on its parent's node shares the parent's attempt. Outside a task, the result is zero.
+//
+// The field N counts the attempts of all tasks in the job, so it does not tell how often this task has been tried.
 func Attempt(ctx context.Context) task.Attempt {
 	if a := attemptOf(ctx); a != nil {
 		return a.tree.top.engineTask.Piece.Attempt
@@ -244,8 +252,10 @@ func Attempt(ctx context.Context) task.Attempt {
 	return task.Attempt{}
 }
 
-// Indices returns the devices that the running function has of a resource that it needs, such as "gpu": no other function or command on this machine has
-// them. Children that run on its node may use them, too. It is nil outside of a task, and for a resource without devices.
+// Indices returns the indices of the devices that are assigned to the running function, for a resource that it
+// requested with [Need], such as "gpu". No other function or command on this machine is given those devices, but
+// children that run on the same node may use them. Indices returns nil outside a task, and for a resource without
+// devices.
 func Indices(ctx context.Context, resource string) []int {
 	if a := attemptOf(ctx); a != nil {
 		return a.tree.top.engineTask.Devices.Of(resource)
@@ -256,8 +266,9 @@ func Indices(ctx context.Context, resource string) []int {
 	return nil
 }
 
-// ShouldYield reports whether a long function without calls of its own should end its turn soon: its result is not
-// wanted any more, or others have waited for long. It costs a few nanoseconds.
+// ShouldYield reports whether a long-running function that makes no calls of its own should give up its core soon,
+// either because its result is no longer needed or because other work has been waiting for a long time. It takes a few
+// nanoseconds.
 func ShouldYield(ctx context.Context) bool {
 	a := attemptOf(ctx)
 	if a == nil {
@@ -266,16 +277,18 @@ func ShouldYield(ctx context.Context) bool {
 	return a.Err() != nil || a.onOwnGoroutine() && a.stack.ShouldYield()
 }
 
-// Hungry reports whether an idle core, here or at a peer, would take the other half if the function split what it has
-// left, and nothing that it split off before is still queued. A function that can split calls it at every step, for a
-// few nanoseconds, and splits only then; so tasks are as large as can be.
+// Hungry reports whether the running function should split its remaining work. That is the case when an idle core, on
+// this node or on a peer, would take the other half, and no earlier half is still queued. Hungry takes a few
+// nanoseconds, so a function can call it at every step and split only on demand, which keeps tasks as large as
+// possible.
 func Hungry(ctx context.Context) bool {
 	a := attemptOf(ctx)
 	return a != nil && a.onOwnGoroutine() && (a.stack.Hungry() || a.node.exporter.wanted.Load() && a.stack.Queued() == 0)
 }
 
-// Blocking runs fn, which may wait for something outside of the program, and lends the function's core to others
-// for as long. fn must not call functions of nodes with this ctx. Outside of a task it just runs fn.
+// Blocking runs fn and lends the calling function's core to other work until fn returns. Use it when fn waits for
+// something outside the program, such as a network response. fn must not use ctx to make calls through a node. Outside
+// a task, Blocking simply runs fn.
 func Blocking(ctx context.Context, fn func()) {
 	if a := attemptOf(ctx); a != nil && a.onOwnGoroutine() {
 		a.stack.Block(fn)

@@ -10,9 +10,10 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// This file reports that the node takes no work of others, since too many outputs of their tasks wait here (steal/core/cordon.go).
+// This file reports when the node stops taking tasks from other nodes because too much of their output is waiting to be
+// delivered. See steal/core/cordon.go.
 
-// freeTempBytes is how many bytes are free where outputs wait that do not fit into memory.
+// freeTempBytes returns the free space in the temporary directory, where output that does not fit in memory is stored.
 func freeTempBytes() int64 {
 	_, free, err := store.DiskOf(os.TempDir())
 	if err != nil {
@@ -21,21 +22,22 @@ func freeTempBytes() int64 {
 	return free
 }
 
-// reportBacklog logs a change, and has the others hear of it: such a node has no free cores for them.
+// reportBacklog logs that a backlog has begun or ended. It also triggers a load report, because a node with a backlog
+// announces no free cores.
 func (w *work) reportBacklog(n *Node, on bool) {
 	w.load.Stir()
 	if !on {
 		n.log.Info("this node accepts tasks from other nodes again")
 		return
 	}
-	w.goTracked(func() { // the driver waits for this call
+	w.goTracked(func() { // backlogProblem must not run on the driver's goroutine, which is waiting for this call
 		if p := n.backlogProblem(); p != "" {
 			n.log.Warn(p)
 		}
 	})
 }
 
-// backlogProblem returns what filch doctor reports of outputs that wait; "": nothing.
+// backlogProblem describes the undelivered output for "filch doctor". It returns "" if there is no backlog.
 func (n *Node) backlogProblem() string {
 	size, homes := n.work.driver.Waiting()
 	if len(homes) == 0 {

@@ -16,20 +16,20 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Call calls the function through node n, runs it on a core of n or of a peer, and returns its result. Inside of
-// a function, on its own goroutine and without options, it runs at once.
+// Call runs the function on node n or one of its peers, and returns the result. It is short for [Func.Go] followed by
+// [Future.Wait]. Inside a function, on that function's goroutine and without options, the call runs immediately.
 func (f Func[A, R]) Call(ctx context.Context, n *Node, a A, o ...CallOption) (R, error) {
 	return f.Go(ctx, n, a, o...).Wait(ctx)
 }
 
-// Go begins a call by way of node n and returns its Future. An error that keeps the call from beginning is the Future's.
-// ctx is the call's: when it is done, the call is cancelled with all its children, wherever they run. From outside of
-// a function, Go waits for room while very many calls are under way (65,536, or MaxInFlight); TryGo does not wait.
+// Go starts a call through node n and returns its Future, which also reports any error that prevents the start. When
+// ctx is done, the call and all its children are cancelled, wherever they run. Outside a function, Go blocks while
+// 65,536 calls, or the number set with [MaxInFlight], are in flight. [Func.TryGo] does not block.
 //
-// Inside of a function a call is a child of it, and n may be nil: its home is the node where the function runs. Without
-// options it costs little more than a function call, waits for its parent, another core, or a peer that asks for work,
-// and is not encoded unless it leaves the node. When the function returns, children that it has not waited for are
-// cancelled.
+// Inside a function, the call is a child of that function, and n may be nil to mean the node that runs the function. A
+// child without options costs little more than an ordinary function call. It is queued until its parent, another core
+// or an idle peer takes it, and it is encoded only if it leaves the node. When a function returns, the children that it
+// has not waited for are cancelled.
 func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Future[R] {
 	if f.d == nil {
 		return failedFuture[R](errNoFunction)
@@ -62,8 +62,8 @@ func (f Func[A, R]) Go(ctx context.Context, n *Node, a A, o ...CallOption) *Futu
 	return f.d.submit(ctx, n, above, a, &opt)
 }
 
-// TryGo is Go for callers that do not wait for room, such as a server that answers "503 Service Unavailable" instead: it returns false when so many calls
-// are under way that Go would wait. MaxInFlight says how many may be. Inside of a function, where Go does not wait either, it always begins the call.
+// TryGo is like [Func.Go], but returns false instead of blocking when too many calls are in flight (see [MaxInFlight]).
+// A server can then answer "503 Service Unavailable", for example. Inside a function, TryGo always starts the call.
 func (f Func[A, R]) TryGo(ctx context.Context, n *Node, a A, o ...CallOption) (*Future[R], bool) {
 	if attemptOf(ctx) != nil {
 		return f.Go(ctx, n, a, o...), true
@@ -79,34 +79,34 @@ var errNoNode = errors.New("no node was given for the call: pass a node, or make
 
 var errNoFunction = errors.New("the Func is uninitialized: create it with Define")
 
-// An outside call is in the table of its node: called from outside of a function, or with options, or taken out of
-// a deque for a peer.
+// A liveCall is a call in the node's home table. Calls are put there if they are made outside a function, have options,
+// or are children that were taken from a deque for a peer.
 type liveCall[A, R any] struct {
 	Future[R]
 	live         liveState[R]
 	def          *definition[A, R]
-	codecs       *codecs[A, R] // that the call travels by
+	codecs       *codecs[A, R] // encode the argument and the result
 	node         *Node
 	arg          A
-	encoded      []byte // before the first run, so that what a run changes does not reach the next; nil: when needed
+	encoded      []byte // arg as it was before the first attempt, which might modify it; nil to encode on demand
 	deadline     time.Time
-	place        atomic.Pointer[home.Place] // in the table; nil until it is known
+	place        atomic.Pointer[home.Place] // the call's position in the table; nil until it is known
 	depth        int32
-	id           string                             // as a child; "": none
-	traceparent  string                             // of the caller; "": none
-	ctx          context.Context                    // the caller's
-	stopWatching func()                             // ctx is not to be watched any more; guarded by far.mu
-	cause        error                              // of Future.Cancel; guarded by far.mu
-	ranLocally   bool                               // a run on this node has left the result; guarded by far.mu
-	knownErrors  []error                            // known errors in that of the last run on this node; guarded by far.mu
-	files        []*fileRef                         // that came for the result, until it is decoded; guarded by far.mu
-	argRef       retainedRef                        // where the argument lies; zero: in arg
-	fetchArg     func(context.Context) (any, error) // brings it here
-	resultKey    retainedKey                        // under which the result may stay where it is made; zero: it comes here
-	step         stepOptions                        // of After
-	afterSettle  func()                             // called behind the future; nil: nothing
-	releaseSlot  func()                             // gives up its place in a bound; nil: it has none
-	onSettle     func(node string, err error)       // see callOptions.settled; may be nil
+	id           string                             // the task ID if the call is a child, otherwise empty
+	traceparent  string                             // the caller's trace header, if any
+	ctx          context.Context                    // the caller's context
+	stopWatching func()                             // stops watching ctx; guarded by live.mu
+	cause        error                              // the cause passed to Future.Cancel; guarded by live.mu
+	ranLocally   bool                               // an attempt on this node has stored the result; guarded by live.mu
+	knownErrors  []error                            // the known errors that the last local failure wraps; guarded by live.mu
+	files        []*fileRef                         // retains the result's files until it is decoded; guarded by live.mu
+	argRef       retainedRef                        // where the argument is retained; zero if it is in arg
+	fetchArg     func(context.Context) (any, error) // fetches a retained argument for a local attempt
+	resultKey    retainedKey                        // allows the executing node to retain the result; zero if it must be sent
+	step         stepOptions                        // set by After
+	afterSettle  func()                             // called after the future has ended; may be nil
+	releaseSlot  func()                             // frees the call's slot under MaxInFlight; may be nil
+	onSettle     func(node string, err error)       // see callOptions.onSettle; may be nil
 }
 
 func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
@@ -171,7 +171,7 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 	})
 }
 
-// enqueue puts a call that was made outside of a function into the table when there is room, also within the caller's own bound; nil: there is none.
+// enqueue adds a call from outside a function to the table, once the table and bound, which may be nil, have room.
 func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait bool) (at home.Place, err error) {
 	put := calls.Go
 	if !wait {
@@ -190,7 +190,7 @@ func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait 
 	return at, err
 }
 
-// inFlightLimiter returns what counts the calls of a function that at most so many are to be under way of; nil: there is no such bound.
+// inFlightLimiter returns the limiter shared by a function's calls with this MaxInFlight value, or nil if most is 0.
 func (n *Node) inFlightLimiter(wire string, most int) *home.Flight {
 	if most == 0 {
 		return nil
@@ -203,23 +203,23 @@ func (n *Node) inFlightLimiter(wire string, most int) *home.Flight {
 	return f.(*home.Flight)
 }
 
-// A limiterKey finds them in Node.callCache.
+// A limiterKey is the key of such a limiter in Node.callCache.
 type limiterKey struct {
 	function string
 	limit    int
 }
 
-// failStart is the future of a call that has not begun.
+// failStart returns the future of a call that could not be started.
 func (u *liveCall[A, R]) failStart(err error) *Future[R] {
-	err = u.node.startError(u.ctx, err) // before the context ends here
+	err = u.node.startError(u.ctx, err) // before stopWatching cancels the context
 	if u.stopWatching != nil {
 		u.stopWatching()
 	}
 	return failedFuture[R](err)
 }
 
-// encodeNow encodes the argument at once if a run could change it for the next, or if the call has to leave: then the caller gets
-// the error at once if it cannot.
+// encodeNow encodes the argument in advance if one attempt could modify it before a retry, or if the call must run on
+// another node. In the second case, the caller gets an encoding error immediately.
 func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
 	if o.encoded != nil && u.codecs == &u.def.codecs {
 		u.encoded = o.encoded
@@ -248,13 +248,13 @@ func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
 	case !errors.Is(err, call.ErrStays) && !errors.Is(err, call.ErrTooLarge):
 		return fmt.Errorf("%s: the argument cannot be encoded: %w", u.def.fullName(), err)
 	}
-	return nil // else it stays here, and is tried again with the same value
+	return nil // the call stays on this node, and retries use the same value
 }
 
-// maxEnvelope is more than an envelope takes.
+// maxEnvelope is an upper bound on the size of an envelope, in bytes.
 const maxEnvelope = 1 << 10
 
-// begin puts the call into the table, and has it cancelled with its context.
+// begin puts the call into the table and arranges for it to be cancelled with its context.
 func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
 	u.live.cancel = func(cause error) {
 		u.live.mu.Lock()
@@ -266,7 +266,7 @@ func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
 	if err != nil {
 		return u.failStart(err)
 	}
-	u.place.CompareAndSwap(nil, &at) // it may have moved already
+	u.place.CompareAndSwap(nil, &at) // Moved may have set a newer place already
 	if u.ctx.Done() != nil {
 		u.addStopFunc(context.AfterFunc(u.ctx, u.cancelInTable))
 	}
@@ -290,7 +290,7 @@ func (u *liveCall[A, R]) Moved(to home.Place) {
 	}
 }
 
-// addStopFunc has the context not watched any more when the call has ended.
+// addStopFunc arranges for watch, which stops watching the context, to be called when the call has ended.
 func (u *liveCall[A, R]) addStopFunc(watch func() bool) {
 	u.live.mu.Lock()
 	defer u.live.mu.Unlock()
@@ -307,8 +307,8 @@ func (u *liveCall[A, R]) addStopFunc(watch func() bool) {
 	}
 }
 
-// callsOf returns the calls of the function under options, and how their values travel. Calls without options are
-// cached. above is the running call that makes this one, or nil.
+// callsOf returns the table's entry for calls of the function with these options, and the codecs to use. The entry for
+// calls without options is cached. above is the attempt that makes the call, or nil.
 func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
 	plain, descends := o.isPlain(), above != nil && above.node == n && !o.hasWeight
 	if plain && descends {
@@ -336,9 +336,9 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt,
 	return c, by, err
 }
 
-// terms are what calls are leased by, and how their values travel. A value is the same wherever the function runs: calls that the first
-// release could change go to nodes that know the exact form, and to others only if nodes are asked for (At, Require) of which none
-// knows it, with an argument that arrives as it is.
+// terms returns the scheduling terms and the codecs for a call. Values must arrive unchanged, so a call that the first
+// release could alter goes to nodes that know the exact form. The legacy form is used only if options such as At or
+// Require leave no such node, and only for an argument that survives it.
 func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
 	o.Where.On, o.Where.Avoid = withoutDeadNamesakes(n, o.Where.On), withoutDeadNamesakes(n, o.Where.Avoid)
 	t, err := o.terms(n, d.wireName)
@@ -355,12 +355,12 @@ func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A
 	return first, &d.legacy.outgoing, nil
 }
 
-// isPlain reports whether nothing was asked for of where or how a call runs.
+// isPlain reports whether no option restricts where or how the call runs.
 func (o *callOptions) isPlain() bool {
 	return len(o.zones) == 0 && o.target == "" && !o.offload && o.argRef.node == "" && o.Common.Plain()
 }
 
-// decodeResult returns a result, and has the node keep the Files in it for as long as there are copies of them.
+// decodeResult decodes a result, and retains the contents of its Files for as long as they are reachable.
 func (d *definition[A, R]) decodeResult(n *Node, by *codecs[A, R], b []byte) (R, error) {
 	v, err := by.result.Decode(b)
 	for _, r := range refsIn(d.resultFiles, v) {
@@ -446,7 +446,7 @@ func (u *liveCall[A, R]) keep(files []*fileRef) {
 func (u *liveCall[A, R]) Settle(r home.Reply) {
 	f := &u.Future
 	if receipt, ok := retained.ParseReceipt(u.resultKey, r.Value); ok && r.Err == nil {
-		u.step.claim(receipt) // before the keeper learns that the outcome is recorded, and may ask about it
+		u.step.claim(receipt) // before the retaining node learns that the outcome is recorded, and asks for the claim
 	}
 	u.live.mu.Lock()
 	switch {
@@ -463,7 +463,7 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 	u.live.ranOn = string(r.Node)
 	stop := u.stopWatching
 	if u.releaseSlot != nil {
-		u.releaseSlot() // before Wait returns: then there is room for another call
+		u.releaseSlot() // before Wait returns, so that the caller has room for another call
 	}
 	if u.onSettle != nil {
 		u.onSettle(u.live.ranOn, f.err)
@@ -478,7 +478,7 @@ func (u *liveCall[A, R]) Settle(r home.Reply) {
 	}
 }
 
-// explainError is what has cancelled the call, in place of that it was. far.mu is held.
+// explainError replaces ErrCancelled with the cause of the cancellation. The caller must hold live.mu.
 func (u *liveCall[A, R]) explainError(err error) error {
 	switch {
 	case !errors.Is(err, ErrCancelled):
@@ -491,5 +491,5 @@ func (u *liveCall[A, R]) explainError(err error) error {
 	return err
 }
 
-// peerID is this node's name among nodes.
+// peerID returns this node's peer ID. Unlike ID, it works before the node is ready.
 func (n *Node) peerID() core.PeerID { return core.PeerID(n.self.identity.ID().String()) }

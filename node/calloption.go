@@ -10,7 +10,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A CallOption says how, or where, a call runs.
+// A CallOption controls how or where a call runs.
 type CallOption func(*callOptions)
 
 type callOptions struct {
@@ -20,100 +20,112 @@ type callOptions struct {
 	zones       []string
 	energy      float64
 	asTheyEnd   bool
-	hasWeight   bool   // by Weight
-	target      string // peer ID of the node that a decision chose, which is advice; "": none
+	hasWeight   bool   // Weight has set Nice
+	target      string // the peer ID of the node that a decision recommends, if any
 	durableName string
-	noWait      bool // or not at all: TryGo
+	noWait      bool // fail instead of waiting for room, as TryGo does
 
-	decision    *Decision // that follow comes from
+	decision    *Decision // the decision that chose target
 	offload     bool
 	onPlacement func(Placement)
 	encoded     []byte                       // the argument, if Offload has encoded it already
-	onSettle    func(node string, err error) // called just before a call that has begun ends; must not block
+	onSettle    func(node string, err error) // called just before a started call ends; must not block
 
-	// Of After: where the argument lies, and what brings it here; and the key under which a large result may stay where it is made.
+	// After sets these fields: where the argument is retained, how to fetch it, and the key under which the executing
+	// node may retain a large result.
 	argRef    retainedRef
 	fetchArg  func(context.Context) (any, error)
 	resultKey retainedKey
 	step      stepOptions
 
 	firstBackoff time.Duration
-	maxBackoff   time.Duration // rest
+	maxBackoff   time.Duration
 }
 
-// Timeout bounds how long a call may take from now on, queueing included. The deadline travels with the call, and ends its
-// children, too. Not positive: no bound.
+// Timeout limits how long a call may take, including the time that it is queued. The deadline travels with the call and
+// also applies to its children. If d is zero or negative, there is no limit.
 func Timeout(d time.Duration) CallOption { return func(o *callOptions) { o.timeout = d } }
 
-// Retries has a function that fails tried again up to n times, elsewhere if that is possible. A panic is a failure, too. That a
-// node is lost is none, and costs none. An error that the function returns as Permanent is not tried again. Without Backoff, attempts follow each other at once.
+// Retries retries a call up to n times if the function returns an error or panics, on another node if possible. Losing
+// a node does not count as a failure and uses up no retry. An error that is marked with [Permanent] is not retried.
+// Without [Backoff], each retry starts immediately.
 func Retries(n int) CallOption { return func(o *callOptions) { o.Retries = n } }
 
-// Backoff has a call that Retries tries again pause before: for about first after the first failure, twice as long after each further one, and never
-// longer than about longest. Without Retries it has no effect. Each pause is up to a quarter shorter or longer, so that calls that failed together do not come back together. It holds no core, but counts as
-// under way: a Map of many calls that pause should have AsTheyEnd and a larger MaxInFlight.
+// Backoff sets the delay before each retry. The delay is first after the first failure and doubles after each further
+// one, up to longest. Each delay varies by up to a quarter, so that calls that failed together are not retried
+// together. Backoff has no effect without [Retries].
+//
+// A call that waits for its retry uses no core, but counts as in flight. If many calls of a Map may be waiting, use
+// [AsTheyEnd] and a larger [MaxInFlight].
 func Backoff(first, longest time.Duration) CallOption {
 	return func(o *callOptions) { o.firstBackoff, o.maxBackoff = first, longest }
 }
 
-// Require names labels that a node must have to run the call, "key=value" each.
+// Require restricts the call to nodes that have all the given labels, each written as "key=value".
 func Require(labels ...string) CallOption {
 	return func(o *callOptions) { o.Where.Require = append(o.Where.Require, labels...) }
 }
 
-// At has the call run at one of these nodes only, by name or peer ID.
+// At restricts the call to the given nodes, each identified by its name or peer ID.
 func At(nodes ...string) CallOption {
 	return func(o *callOptions) { o.Where.On = append(o.Where.On, nodes...) }
 }
 
-// Avoid keeps the call away from nodes, by name or peer ID, and from those with a label, "key=value".
+// Avoid excludes nodes from running the call. Each argument is a node's name, a peer ID, or a label ("key=value").
 func Avoid(nodes ...string) CallOption {
 	return func(o *callOptions) { o.Where.Avoid = append(o.Where.Avoid, nodes...) }
 }
 
-// Local keeps the call on the node that it is given to.
+// Local restricts the call to the node through which it is made.
 func Local() CallOption { return func(o *callOptions) { o.Where.Local = true } }
 
-// Weight is the nice value of the call among others of its node, from -20 to 19: each step is worth a factor of 1.25. Children
-// have that of their parent unless they are given another.
+// Weight sets the call's nice value, from -20 to 19, which determines its share of the cores among the node's calls.
+// Each step down multiplies the share by 1.25. Children inherit their parent's value unless they set their own.
 func Weight(nice int) CallOption { return func(o *callOptions) { o.Nice, o.hasWeight = nice, true } }
 
-// Cores is how many cores the function holds while it runs; 0 is one.
+// Cores sets the number of cores that the function occupies while it runs. Zero means one.
 func Cores(n int) CallOption { return func(o *callOptions) { o.Cores = n } }
 
-// Memory is how many bytes the function may use; nodes with less do not run it.
+// Memory declares how many bytes of memory the function may use. Nodes with less memory do not run it.
 func Memory(bytes int64) CallOption { return func(o *callOptions) { o.Memory = bytes } }
 
-// Prefer names labels, "key=value" each, of nodes that get the call first: if none takes it within a second, any may.
+// Prefer offers the call first to nodes with the given labels, each written as "key=value". If none of them takes the
+// call within a second, any node may.
 func Prefer(labels ...string) CallOption {
 	return func(o *callOptions) { o.Common.Prefer = append(o.Common.Prefer, labels...) }
 }
 
-// Spread spreads calls over the values of a label, such as "rack", as far as there is room.
+// Spread distributes calls across the values of a label, such as "rack", as far as free capacity allows.
 func Spread(key string) CallOption { return func(o *callOptions) { o.Common.Spread = key } }
 
-// Rate bounds how many calls of the function with the same options start in a time, everywhere together: "5/s", "100/m", "10/h".
+// Rate limits how often calls start, for example to "5/s", "100/m" or "10/h". The limit covers all calls of the
+// function that have the same options, whichever nodes run them.
 func Rate(most string) CallOption { return func(o *callOptions) { o.Common.Rate = most } }
 
-// Need says what the function holds while it runs, NAME=AMOUNT each, as Common.Needs: "gpu=1". Only nodes that have it run the function.
+// Need declares resources that the function occupies while it runs, each written as NAME=AMOUNT, such as "gpu=1". Only
+// nodes that have those resources run the function. See also Config.Has and [Indices].
 func Need(needs ...string) CallOption {
 	return func(o *callOptions) { o.Needs = append(o.Needs, needs...) }
 }
 
-// As names the tenant that the call runs for, a path such as "lab/vision". It has that tenant's share on each node (Config.Shares).
+// As sets the tenant on whose behalf the call runs, as a path such as "lab/vision". On each node, the call counts
+// toward that tenant's share; see Config.Shares.
 func As(tenant string) CallOption { return func(o *callOptions) { o.Common.As = tenant } }
 
-// MaxInFlight bounds how many calls are under way at once, from 1 to 65,536. For a Map these are its own, by default 1,024: so much of it is in memory. Of a
-// MapSlice so many run at once. For Call, Go and TryGo they are all that are made by way of the node, from outside of functions, of the same function and with the same bound.
+// MaxInFlight limits the number of calls in flight to n, which must be between 1 and 65,536.
+//
+// For Map, the limit applies to the calls of that Map and thereby bounds its memory; the default is 1,024. For
+// MapSlice, it limits how many calls run at once. For Call, Go and TryGo, it is shared by all calls that are made
+// outside functions, through the same node, of the same function and with the same n.
 func MaxInFlight(n int) CallOption { return func(o *callOptions) { o.inFlight = n } }
 
-// withoutWaiting is for TryGo.
+// withoutWaiting is the option that TryGo adds.
 func withoutWaiting(o *callOptions) { o.noWait = true }
 
-// withoutInFlightLimit is for the calls of a Map, which counts them itself.
+// withoutInFlightLimit is the option that Map adds to its calls, because it enforces MaxInFlight itself.
 func withoutInFlightLimit(o *callOptions) { o.inFlight = 0 }
 
-// AsTheyEnd has Map yield outcomes as calls end, instead of in the order of the inputs.
+// AsTheyEnd makes [Func.Map] yield outcomes in the order in which the calls finish, instead of the order of the inputs.
 func AsTheyEnd() CallOption { return func(o *callOptions) { o.asTheyEnd = true } }
 
 const (
@@ -136,7 +148,7 @@ func applyOptions(list []CallOption) (o callOptions, err error) {
 	return o, o.checkOffload()
 }
 
-// options are those of a call, behind those of the function.
+// options applies the function's default options, and then those in list.
 func (d *definition[A, R]) options(list []CallOption) (callOptions, error) {
 	if len(d.defaultOptions) > 0 {
 		list = slices.Concat(d.defaultOptions, list)
@@ -144,10 +156,10 @@ func (d *definition[A, R]) options(list []CallOption) (callOptions, error) {
 	return applyOptions(list)
 }
 
-// restrictsNodes reports whether not every member may run a job's tasks.
+// restrictsNodes reports whether w excludes any members.
 func restrictsNodes(w *core.Where) bool { return len(w.Require)+len(w.On)+len(w.Avoid) > 0 || w.Local }
 
-// terms are what a call of a function is leased by.
+// terms returns the scheduling terms for a call of the function with the given wire name.
 func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
 	t, err := n.terms(&o.Common)
 	if err != nil {
@@ -161,7 +173,7 @@ func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
 		return t, err
 	}
 	if !restrictsNodes(&t.Where) && t.Needs.Equal(&task.Resources{}) {
-		return t, nil // this node runs it
+		return t, nil // this node can run the call
 	}
 	return t, n.checkCapable(&t)
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// cancelAcceptTimeout is how long a cancel waits to be accepted by a node that is busy.
+// cancelAcceptTimeout is how long a cancellation waits for a busy node to accept it.
 const cancelAcceptTimeout = 5 * time.Second
 
-// withTimeToAccept returns a context in which a cancel can be accepted even if ctx has ended, because that takes a step
-// of the scheduler.
+// withTimeToAccept returns ctx, or a short-lived replacement if ctx is already done. Accepting a cancellation takes a
+// step of the scheduler, so it needs a live context.
 func withTimeToAccept(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return ctx, func() {}

@@ -15,11 +15,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// checkCapable returns why no known member could run a call, or nil. A member that has not announced its functions yet may
-// be able.
+// checkCapable returns an error if no known member could run a call with these terms. A member that has not announced
+// its functions yet is assumed to have the function.
 func (n *Node) checkCapable(t *core.Terms) error {
 	if !n.Joined() {
-		return nil // an able member may still appear
+		return nil // a capable member may still appear
 	}
 	t.Kind = task.KindFunc
 	members := n.Members()
@@ -31,7 +31,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	err = fmt.Errorf("%w: %w", ErrNoCapableNode, err)
 	for k := range members {
 		m := &members[k]
-		able := fit.Check(t, members[k:k+1]).Err() == nil // but for the function
+		able := fit.Check(t, members[k:k+1]).Err() == nil // apart from having the function
 		if yes, known := knows(m); able && known && !yes && !m.Self {
 			return fmt.Errorf("%w: %w", home.Failed(t.Name, core.PeerID(m.ID), 0, call.Unknown, home.ErrUnknownFunction.Error()), err)
 		}
@@ -39,8 +39,8 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	return err
 }
 
-// membersWith returns a test for members that have a function, as far as that is known: those that announce the same functions as this node
-// do, and of others what their offers have told.
+// membersWith returns a predicate that reports whether a member has the function, and whether that is known at all. It
+// is known for members that announce the same functions as this node, and for members whose offers have listed theirs.
 func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) {
 	hash := core.FunctionHash(wire)
 	told := make(map[string]bool)
@@ -77,9 +77,9 @@ func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) 
 	}
 }
 
-// failStranded ends calls that wait for nodes which are gone, until ctx is done.
+// failStranded fails calls that only departed nodes could run. It returns when ctx is done.
 func (n *Node) failStranded(ctx context.Context) error {
-	// For those that wait, and for calls that have begun while their node was found to be gone.
+	// The ticker covers calls in their grace period, and calls that started just as their node was found to be gone.
 	again := time.NewTicker(home.StrandedAfter / 10)
 	defer again.Stop()
 	for {
@@ -93,7 +93,7 @@ func (n *Node) failStranded(ctx context.Context) error {
 	}
 }
 
-// memberChanged has failStranded look at once.
+// memberChanged wakes failStranded.
 func (w *work) memberChanged() {
 	select {
 	case w.membersChanged <- struct{}{}:
@@ -101,7 +101,7 @@ func (w *work) memberChanged() {
 	}
 }
 
-// mayRunHere reports whether this node may run a call of these terms.
+// mayRunHere reports whether this node may run a call with these terms.
 func (n *Node) mayRunHere(t *core.Terms) bool {
 	for _, m := range n.Members() {
 		if m.Self {
@@ -111,12 +111,12 @@ func (n *Node) mayRunHere(t *core.Terms) bool {
 	return false
 }
 
-// warnLocalOnly logs, once for each function, that calls do not leave this node.
+// warnLocalOnly logs, once per function, that some of its calls cannot leave this node.
 func (n *Node) warnLocalOnly(function string, why error) {
 	if _, told := n.callCache.LoadOrStore(localOnlyKey(function), true); !told {
 		n.log.Warn("some calls of a function run only on this node, because their arguments or results cannot be sent to other nodes", "function", function, "err", why)
 	}
 }
 
-// A localOnlyKey marks, in Node.callCache, a function of which this was logged.
+// A localOnlyKey in Node.callCache records that warnLocalOnly has logged a function.
 type localOnlyKey string

@@ -23,8 +23,8 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// hostID returns an ID by which other nodes detect that they run on this machine. What software may use as a
-// secret does not leave the machine: hashes do, under a label of ours.
+// hostID returns an ID by which other nodes detect that they run on the same machine. Other software may use the
+// machine ID as a secret, so only hashes with a prefix specific to filch leave the machine.
 func hostID() core.HostID {
 	machine, boot := machineAndBoot()
 	return core.HostID{Machine: hashHostID("machine", machine), Boot: hashHostID("boot", boot)}
@@ -39,7 +39,7 @@ func hashHostID(label, value string) (h [core.HostIDLen]byte) {
 	return h
 }
 
-// newRecord is what a node tells of itself, apart from where it listens.
+// newRecord returns the record that a node announces about itself, without its addresses.
 func newRecord(c Config, workers int, memory int64) core.Record {
 	return core.Record{
 		Name:    c.Name,
@@ -58,13 +58,14 @@ func newRecord(c Config, workers int, memory int64) core.Record {
 	}
 }
 
-// capacity is what this machine has for tasks: workers and bytes of memory. cpus is how many the whole machine has.
+// capacity returns the workers and the bytes of memory that are available to tasks, and the CPU count of the machine.
 func capacity(c Config) (workers, cpus int, memory int64) {
-	t, _ := topology.Read() // always something, and less where the machine cannot be read
+	t, _ := topology.Read() // returns a usable, if incomplete, topology even after an error
 	return workerCount(c, t.Workers()), t.Limits.Total - len(t.Limits.Offline), cmp.Or(c.memory, usableMemory(t.Memory, proc.MemoryLimit()))
 }
 
-// parseHas reads Has. A later entry replaces an earlier one of the same name. GPUs of which it says nothing are found.
+// parseHas parses c.Has. A later entry replaces an earlier one with the same name. GPUs are detected if no entry
+// mentions them.
 func (c *Config) parseHas() error {
 	c.supplies, c.memory = nil, 0
 	for _, text := range c.Has {
@@ -99,8 +100,8 @@ func (c *Config) parseHas() error {
 	return nil
 }
 
-// addDetectedDevices adds devices that were found and of which Has says nothing. A mere number in Has stands for the first of
-// them.
+// addDetectedDevices adds the detected devices that c.Has does not mention. If c.Has gives only a count, it selects
+// that many of the detected devices, starting with the first.
 func (c *Config) addDetectedDevices(found []task.Supply) {
 	for _, s := range found {
 		k := slices.IndexFunc(c.supplies, func(o task.Supply) bool { return o.Name == s.Name })
@@ -115,7 +116,7 @@ func (c *Config) addDetectedDevices(found []task.Supply) {
 	}
 }
 
-// parseShares reads Shares. A later entry replaces an earlier one of the same tenant.
+// parseShares parses c.Shares. A later entry replaces an earlier one for the same tenant.
 func (c *Config) parseShares() error {
 	c.shares = nil
 	for _, text := range c.Shares {
@@ -131,17 +132,17 @@ func (c *Config) parseShares() error {
 	return nil
 }
 
-// maxShares bounds the tenants with a share: with minima, each start looks at them all.
+// maxShares limits the number of tenants with a share. If shares have minimums, every task start examines all of them.
 const maxShares = 256
 
-// peersWeight returns the weight of all work for other nodes, where 1 is that of this node's own.
+// peersWeight returns the weight of all work for other nodes, relative to a weight of 1 for this node's own work.
 func (c *Config) peersWeight() float64 {
 	for _, s := range c.shares {
 		if s.Tenant == task.PeersTenant {
 			return s.Weight
 		}
 	}
-	nice, _ := fair.WeightOf(c.PeersNice) // it is checked
+	nice, _ := fair.WeightOf(c.PeersNice) // Config.check has validated PeersNice
 	own, _ := fair.WeightOf(0)
 	return float64(nice) / float64(own)
 }
@@ -153,8 +154,8 @@ func formatSupplies(all []task.Supply) (list []string) {
 	return list
 }
 
-// usableMemory is the machine's memory, or what the cgroup allows of it, in bytes; 0 is
-// unknown. Without a limit the limit is math.MaxInt64.
+// usableMemory returns the smaller of the machine's memory and the cgroup's limit, in bytes. machine and the result are
+// 0 if unknown, and limit is math.MaxInt64 if there is none.
 func usableMemory(machine, limit int64) int64 {
 	switch {
 	case limit == math.MaxInt64:
@@ -165,7 +166,7 @@ func usableMemory(machine, limit int64) int64 {
 	return min(machine, limit)
 }
 
-// version is that of the program, as short as it is told to others.
+// version returns the program's version, shortened to fit into an announcement.
 func version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Main.Version == "" {
@@ -174,9 +175,9 @@ func version() string {
 	return info.Main.Version[:min(len(info.Main.Version), core.MaxWordLen)]
 }
 
-// machineAndBoot returns what Linux calls this machine and this boot of it; "" where it
-// does not say, and on other systems: levels then come from labels and round trips. The
-// boot ID is the kernel's own, so containers see their host's.
+// machineAndBoot returns Linux's machine ID and boot ID. They are empty if unavailable and on other systems; distance
+// levels are then derived from labels and round-trip times. The boot ID comes from the kernel, so a container sees the
+// ID of its host.
 func machineAndBoot() (machine, boot string) {
 	if runtime.GOOS != "linux" && runtime.GOOS != "android" {
 		return "", ""
@@ -198,16 +199,17 @@ func readIDFile(path string) string {
 	return ""
 }
 
-// A calibration measures one core for a few milliseconds, so that the first decision about a machine knows more than
-// how many cores it has: a bit of arithmetic that waits for itself, memory that does not fit into the nearest cache, and
-// hashing, which shows vector and crypto units. What a certain function makes of the core is learnt from its runs.
+// Calibration benchmarks one core for a few milliseconds, so that the first placement decision knows more about a
+// machine than its core count. It measures dependent arithmetic, memory accesses beyond the first-level cache, and
+// hashing, which benefits from vector and crypto units. The speed of a particular function is learned from its
+// executions.
 const (
-	calibrationRounds  = 5                      // of which the quickest counts: the others were disturbed
-	referenceRoundTime = 420 * time.Microsecond // what a round takes on the core of speed 1, one of 3 GHz of 2020
+	calibrationRounds  = 5                      // the fastest round counts, since the others were disturbed
+	referenceRoundTime = 420 * time.Microsecond // the duration of a round on the reference core (3 GHz, 2020)
 )
 
-// coreSpeed is how fast a core of this machine is, 1000 being the core of speed 1. The first call measures; the others
-// remember. It takes about 2 ms of CPU.
+// coreSpeed returns the speed of this machine's cores, where the reference core has 1000. The first call takes about 2
+// ms of CPU time to measure it, and the result is cached.
 var coreSpeed = sync.OnceValue(func() int {
 	best := time.Hour
 	memory := make([]uint64, 1<<15)
@@ -219,10 +221,10 @@ var coreSpeed = sync.OnceValue(func() int {
 	return int(min(max(1000*referenceRoundTime/max(best, 1), 16), 64_000, core.MaxSpeed))
 })
 
-// calibrate is one round.
+// calibrate runs one round of the benchmark.
 func calibrate(memory []uint64) (sum uint64) {
 	x := uint64(88172645463325252)
-	for range 100_000 { // xorshift: each step waits for the one before
+	for range 100_000 { // xorshift: each step depends on the previous one
 		x ^= x << 13
 		x ^= x >> 7
 		x ^= x << 17
@@ -242,16 +244,16 @@ func calibrate(memory []uint64) (sum uint64) {
 	return sum + binary.LittleEndian.Uint64(block[:]) + x
 }
 
-// coresInterval is how often a node looks whether its affinity mask or the quota of
-// its cgroup has changed. An idle node wakes up for it. sharedCoresInterval is that of a node that shares cores, while it uses some.
+// coresInterval is how often a node checks whether its affinity mask or cgroup quota has changed, even when it is idle.
+// sharedCoresInterval replaces it while a node with Config.ShareCores is busy.
 const (
 	coresInterval       = 10 * time.Second
 	sharedCoresInterval = time.Second
 )
 
-// followCores resizes a node that was not told its workers when the machine allows
-// it more or fewer CPUs than at the last look, or other nodes there need more or fewer of them. Between such changes Resize has the
-// last word. allowed is topology.WorkersNow, but for tests.
+// followCores resizes a node without a configured number of workers when the number of usable CPUs changes, or when
+// other nodes on the machine need more or fewer of them. A call of Resize stays in effect until the next such change.
+// allowed is topology.WorkersNow, except in tests.
 func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 	if n.config.Workers != 0 && !n.config.ShareCores {
 		return nil
@@ -263,7 +265,7 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 	}
 	look := time.NewTimer(coresInterval)
 	defer look.Stop()
-	for last != 0 { // 0: this system does not tell
+	for last != 0 { // 0 means that this system does not report its usable CPUs
 		woken := n.work.exec.NextStart()
 		if n.config.ShareCores && !soon && n.work.exec.BusyCores() > 0 {
 			soon = true
@@ -290,14 +292,15 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 		if cpus != before {
 			n.log.Info("the number of usable CPUs has changed", "cpus", cpus, "before", before, "workers", workers)
 		}
-		if n.Resize(workers) == nil { // else it is not ready yet, or ends
+		if n.Resize(workers) == nil { // fails if the node is not ready yet or is shutting down
 			last = now
 		}
 	}
 	return nil
 }
 
-// shareCores returns how many of the CPUs that may be used are for this node, beside others on the machine. A node that has a task on each core could use more.
+// shareCores returns this node's part of the usable CPUs when it shares them with other nodes on the machine. A node
+// whose cores are all busy asks for all usable CPUs.
 func (n *Node) shareCores(usable int) int {
 	if !n.config.ShareCores || usable == 0 {
 		return usable
@@ -312,9 +315,9 @@ func (n *Node) shareCores(usable int) int {
 	return min(n.coreUse.Divide(n.cpus, min(wants, usable)), usable)
 }
 
-// workerCount returns how many cores are for tasks where the machine allows usable CPUs. A member of a cluster that was
-// not told leaves one of Go's processors to the network: beside busy ones it would starve, and others would take the
-// node for dead.
+// workerCount returns the number of cores for tasks, given the number of usable CPUs. By default, a node in a cluster
+// leaves one of Go's processors to networking. Otherwise busy tasks could starve the network goroutines, and other
+// nodes would declare this one failed.
 func workerCount(c Config, usable int) int {
 	workers := c.Workers
 	if workers == 0 {

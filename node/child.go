@@ -12,24 +12,25 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// MaxNesting is how deep calls may nest: a call beyond it fails with ErrTooDeep. Children that no other core takes run
-// on their parent's goroutine, and Go limits its stack.
+// MaxNesting is the maximum depth of nested calls. A deeper call fails with [ErrTooDeep]. The limit exists because a
+// child that no other core takes runs on its parent's goroutine, and Go limits the size of a goroutine's stack.
 const MaxNesting = 1 << 16
 
-// A spawned child waits in a deque of the engine until its parent, another core, or the exporter takes it.
+// A spawnedChild waits in one of the engine's deques until its parent, another core or the exporter takes it.
 type spawnedChild interface {
 	runHere(c *exec.Ctx)
 	leave(n *Node, t exec.Taken[spawnedChild, struct{}])
 }
 
-// childTask is what the engine knows of children: how one runs.
+// childTask is the engine's task type for running a child.
 var childTask = exec.Define(func(c *exec.Ctx, s spawnedChild) struct{} {
 	s.runHere(c)
 	return struct{}{}
 })
 
-// A child is a call inside a function until it has ended: its context and its argument. While it stays on this node it is in
-// no table and is never encoded. Its Future stays with the caller; the child's memory serves the next one (recycle).
+// A child holds the context and the argument of a call that is made inside a function. While it stays on this node, it
+// is in no table and is never encoded. After it has ended, its memory is reused for the next child (see recycle), but
+// its Future is not.
 type child[A, R any] struct {
 	attempt
 	def    *definition[A, R]
@@ -37,7 +38,7 @@ type child[A, R any] struct {
 	future *Future[R]
 }
 
-// spawn makes a child of the running function, on its own goroutine.
+// spawn starts a child of the running function. It must be called on that function's goroutine.
 func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Future[R] {
 	if above.depth >= MaxNesting {
 		return failedFuture[R](home.Failed(d.wireName, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
@@ -49,7 +50,7 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 		k.attempt.parent, k.attempt.node, k.attempt.caller = ctx, above.node, above
 		k.attempt.depth, k.attempt.needsOwnDone = above.depth+1, true
 		k.attempt.joinTree()
-		above.freeChildren = nil // of another function: a list of all would have no end
+		above.freeChildren = nil // drop free children that do not fit, or the list could grow without limit
 	} else {
 		above.freeChildren = k.attempt.nextFree
 	}
@@ -60,13 +61,13 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 	k.arg, k.future = a, f
 	f.join = childTask.Spawn(above.stack, k)
 	if x := &above.node.exporter; x.wanted.Load() {
-		x.wake() // behind the spawn: the exporter sleeps if it finds no child
+		x.wake() // after the spawn, because the exporter goes back to sleep if it finds no child
 	}
 	return f
 }
 
-// recycle keeps the memory of a child for the next one that its parent spawns, when the parent has joined it. A child that has
-// made a context of its own, or has children that were not joined, may still be referred to.
+// recycle puts a joined child on its parent's free list. It skips a child that has its own context or unjoined
+// children, because those may still refer to it.
 func (a *attempt) recycle() {
 	if a.ownCtx.Load() == nil && a.childrenInUse == 0 && a.parent == context.Context(a.caller) {
 		a.caller.childrenInUse--
@@ -74,8 +75,8 @@ func (a *attempt) recycle() {
 	}
 }
 
-// renew makes a recycled child a new one, unless a goroutine that the function has left behind has asked for its context since. If it
-// asks later, its context ends with the new child.
+// renew resets a recycled child for reuse. It returns false if a goroutine that outlived the function has created the
+// child's own context in the meantime. If such a goroutine does so later, its context ends with the new child.
 func (a *attempt) renew() bool {
 	a.returned.Store(false)
 	if a.ownCtx.Load() != nil {
@@ -98,11 +99,11 @@ func (k *child[A, R]) runHere(c *exec.Ctx) {
 	}
 	k.attempt.end()
 	if !f.settle() {
-		k.attempt.childrenInUse++ // Cancel may be at it
+		k.attempt.childrenInUse++ // Cancel may be using the child, so prevent its reuse
 	}
 }
 
-// cancelReason returns why the child need not run any more, or nil.
+// cancelReason returns the reason why the child no longer needs to run, or nil.
 func (k *child[A, R]) cancelReason() error {
 	if k.attempt.contextErr() != nil {
 		return contextError(&k.attempt)
@@ -113,7 +114,7 @@ func (k *child[A, R]) cancelReason() error {
 	return nil
 }
 
-// run calls the function with a value, and makes a *TaskError of what goes wrong.
+// run calls the function, and converts an error or a panic to a *TaskError.
 func (d *definition[A, R]) run(at *attempt, a A) (v R, err error) {
 	returned := false
 	defer func() {
@@ -123,13 +124,13 @@ func (d *definition[A, R]) run(at *attempt, a A) (v R, err error) {
 	}()
 	if v, err = d.call(at, "", a); err != nil {
 		deadline, _ := at.Deadline()
-		err = markTimedOut(d.childError(at, err), deadline) // failure calls its Error, which may panic: that of a nil pointer does
+		err = markTimedOut(d.childError(at, err), deadline) // childError calls err.Error, which may panic for a nil pointer
 	}
 	returned = true
 	return v, err
 }
 
-// call is the function, or with Config.EncodeAlways what is left of it by way of encodings.
+// call calls the function. It applies Config.Observer and Config.EncodeAlways if they are set.
 func (d *definition[A, R]) call(at *attempt, traceparent string, a A) (R, error) {
 	c := &at.node.config
 	if c.Observer == nil && !c.EncodeAlways {
@@ -142,11 +143,11 @@ func (d *definition[A, R]) call(at *attempt, traceparent string, a A) (R, error)
 	return callObserved(at, d.name, traceparent, a, fn)
 }
 
-// childError is an error of the function as its caller gets it, here as from elsewhere.
+// childError converts the function's error to the error that its caller would get from another node.
 func (d *definition[A, R]) childError(at *attempt, err error) error {
 	var is *home.TaskError
 	if errors.As(err, &is) && is.Function == d.fullName() && err == error(is) {
-		return err // of a call that it passes on
+		return err // the failure of a recursive call is passed on unchanged
 	}
 	return home.Wrapping(d.childFailed(at, call.KindOf(classifyError(at, err)), err.Error()), d.knownErrorsIn(err))
 }
@@ -162,7 +163,7 @@ func (d *definition[A, R]) panicError(at *attempt, v any) error {
 	if v == nil {
 		v = exec.ErrGoexit
 	}
-	if err, ok := v.(error); ok && errors.Is(err, exec.ErrTooDeep) { // of the engine, which knows the size of the stack
+	if err, ok := v.(error); ok && errors.Is(err, exec.ErrTooDeep) { // the engine has found that the stack is too large
 		return d.childFailed(at, call.TooDeep, home.ErrTooDeep.Error())
 	}
 	stack := string(debug.Stack())

@@ -11,40 +11,41 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file takes children out of the engine's deques for peers that ask for work. Without such a peer a child
-// stays where it is, and costs nothing of this.
+// This file exports children: it takes them out of the engine's deques for peers that ask for work. While no peer asks,
+// children stay in their deques and pay nothing for this feature.
 //
-// The exporter takes the oldest child of a deque: in a recursion it stands for the most work. And it has been the
-// oldest for a while: its parent has worked on something else all that time, so the child is probably as long, and
-// worth the way. So the exporter needs no estimate of how long children take, and a recursion that is nearly over
-// keeps its last small ones.
+// The exporter takes the oldest child of a deque, which represents the most work in a recursion, and only after it has
+// been the oldest for a while. Its parent has been busy with a sibling for all that time, so the child probably takes
+// as long and is worth sending. The exporter therefore needs no estimate of run times, and a recursion that is nearly
+// finished keeps its last small children.
 //
-// A typed call takes one of two ways. Outside of a function, Go puts a live call into the home table (node/home), and the
-// argument stays a Go value. If a core of this node becomes free, the function runs without any encoding. If a peer is
-// granted the call, the envelope and the argument are encoded when the grant leaves. The peer looks up the name and
-// version (node/function) and decodes within a budget (exec/call).
+// A typed call takes one of two paths. Outside a function, Go puts a live call into the home table (node/home), and the
+// argument remains a Go value. If a core of this node becomes free, the function runs without any encoding. If the call
+// is granted to a peer, the envelope and the argument are encoded when the grant is sent. The peer looks up the name
+// and version (node/function) and decodes within a budget (exec/call).
 //
-// Inside of a function, Go pushes a child onto the stack's deque, and the child is in no table. Wait runs the child, or
-// lends the core to other work while another stack has it. The exporter turns a child into a live call. While a function
-// waits for a child on another node, its core counts as free (load.go). Children start before other work, so whatever a
-// function waits for can always run. The job of the outermost call is charged for all its descendants (spawning.go), and
-// the engine divides its workers between such jobs at each join. When the caller's context ends, the home node records
-// the call as cancelled, holders drop the task, and the contexts of the function and of its children end on every node.
+// Inside a function, Go pushes a child onto the stack's deque, and the child is in no table. Wait runs the child, or
+// lends the core to other work while another stack runs it. The exporter turns a child into a live call. While a
+// function waits for a child on another node, its core counts as free (load.go). Children start before other work, so a
+// call that a function waits for can always run. The job of the outermost call is charged for all its descendants
+// (spawning.go), and the engine divides its workers between such jobs at each join. When the caller's context ends, the
+// home node records the call as cancelled, holders drop the task, and the contexts of the function and its children end
+// on every node.
 //
-// Three designs were rejected. Exporting a child whenever a peer is idle ships the leaves at the end of every recursion.
-// Estimating a child's length from its depth needs a clock reading for each child. A job for each MapSlice inside of a
-// function would start parents before their children, until memory is full of waiting parents.
+// Three designs were rejected. Exporting a child whenever a peer is idle ships the leaves at the end of every
+// recursion. Estimating a child's length from its depth needs a clock reading for each child. A job for each MapSlice
+// inside a function would start parents before their children, until memory is full of waiting parents.
 
-// exportAge is how long a child has to have been the oldest of its deque: some times what it costs to send one and
-// have its result back, on both ends.
+// exportAge is how long a child must have been the oldest in its deque before it is exported. It is a few times the
+// combined cost, on both nodes, of sending a child and returning its result.
 const exportAge = 500 * time.Microsecond
 
-// An exporter is the goroutine that exports children. Any goroutine may use wanted and idle.
+// An exporter holds the state of the goroutine that exports children. Any goroutine may use wanted and idle.
 type exporter struct {
-	wanted     atomic.Bool // peers wait for work that we do not have queued
-	idle       atomic.Bool // the exporter sleeps until kicked
+	wanted     atomic.Bool // peers are asking for more work than the home table has queued
+	idle       atomic.Bool // the exporter is asleep until it receives from wakeup
 	wakeup     chan struct{}
-	lastOldest map[dequeKey]uint64 // the oldest children of the last look; the exporter's
+	lastOldest map[dequeKey]uint64 // the oldest child of each deque at the last scan; used only by run
 }
 
 type dequeKey struct {
@@ -57,15 +58,15 @@ func (x *exporter) init() {
 	x.lastOldest = make(map[dequeKey]uint64)
 }
 
-// notifyDemand is told that peers wait, and whether any function runs here.
+// notifyDemand records that peers are waiting for work. running says whether any function is running on this node.
 func (x *exporter) notifyDemand(running bool) {
 	x.wanted.Store(true)
-	if running { // else there is no child, and the first one looks
+	if running { // otherwise there are no children, and the first spawn wakes the exporter
 		x.wake()
 	}
 }
 
-// wake wakes the exporter. While it is at work anyway this is a load.
+// wake wakes the exporter. If it is already awake, this costs one atomic load.
 func (x *exporter) wake() {
 	if !x.idle.Load() || !x.idle.Swap(false) {
 		return
@@ -76,7 +77,8 @@ func (x *exporter) wake() {
 	}
 }
 
-// run is the exporter's life. It looks every exportAge while peers wait and children do, and else sleeps.
+// run exports children until ctx is done. It scans the deques every exportAge while peers want work and children are
+// queued, and sleeps otherwise.
 func (x *exporter) run(ctx context.Context, n *Node) error {
 	n.work.table.KeepBy(home.Keeper{Able: n.mayRunHere, Kept: n.warnLocalOnly})
 	pause := time.NewTimer(time.Hour)
@@ -109,7 +111,7 @@ func (x *exporter) run(ctx context.Context, n *Node) error {
 	}
 }
 
-// hasQueuedChild reports whether a child waits.
+// hasQueuedChild reports whether any deque contains a child.
 func (x *exporter) hasQueuedChild(n *Node) (any bool) {
 	for _, j := range n.work.calls.Jobs() {
 		j.Oldest(func(int, uint64) bool {
@@ -123,7 +125,7 @@ func (x *exporter) hasQueuedChild(n *Node) (any bool) {
 	return false
 }
 
-// recordOldest remembers the oldest child of each deque, and tells whether there is any.
+// recordOldest records the oldest child of each deque, and reports whether there are any children.
 func (x *exporter) recordOldest(n *Node) bool {
 	next := make(map[dequeKey]uint64, len(x.lastOldest))
 	for _, j := range n.work.calls.Jobs() {
@@ -136,8 +138,8 @@ func (x *exporter) recordOldest(n *Node) bool {
 	return len(next) > 0
 }
 
-// export takes as many children as peers would take now, of those that are still the oldest of their deques. It returns
-// false when no peer waits for work any more.
+// export exports as many children as peers currently want, choosing those that are still the oldest in their deques. It
+// returns false if no peer wants work any longer.
 func (x *exporter) export(ctx context.Context, n *Node) bool {
 	old := false
 	for _, j := range n.work.calls.Jobs() {
@@ -153,7 +155,7 @@ func (x *exporter) export(ctx context.Context, n *Node) bool {
 	if !old {
 		return true
 	}
-	x.wanted.Store(false) // a peer that waits from now on sets it again
+	x.wanted.Store(false) // a peer that asks from now on sets it again
 	most := 0
 	var ofRoot map[core.JobID]int
 	if n.work.driver.Ask(ctx, func(c *core.Core) { most, ofRoot = c.Appetite(), c.ChildrenWanted() }) != nil || most <= 0 {
@@ -168,7 +170,7 @@ func (x *exporter) export(ctx context.Context, n *Node) bool {
 	return true
 }
 
-// exportFrom exports at most so many children of the jobs, of those that are still the oldest of their deques.
+// exportFrom exports up to most children of the jobs, choosing those that are still the oldest in their deques.
 func (x *exporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
 	for _, j := range jobs {
 		j.Oldest(func(place int, number uint64) bool {
@@ -184,9 +186,9 @@ func (x *exporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
 	}
 }
 
-// leave makes a child that was taken out of its deque a call of the table, which a peer takes, or this node after all.
+// leave turns a child that was taken from its deque into a live call. A peer may then take it, or this node may run it.
 func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
-	k.attempt.childrenInUse++ // the call refers to it: its memory is not used again
+	k.attempt.childrenInUse++ // the live call refers to the child, so prevent its reuse
 	to := k.future
 	over := func(err error) {
 		to.err = err
@@ -219,8 +221,8 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
 	}
 }
 
-// descendantCalls returns the calls without options of a function that descend from a running call. They have its
-// weight, and its root job is charged for them.
+// descendantCalls returns the table's entry for a function's calls without options that descend from the running call
+// above. They inherit its nice value, and its root job is charged for them.
 func (d *definition[A, R]) descendantCalls(n *Node, above *attempt, child bool) (home.LiveCalls, error) {
 	key := descendantKey{d.wireName, above.nice(), above.rootJob(), child}
 	if c, ok := n.descendants.load(key); ok {
@@ -240,7 +242,7 @@ func (d *definition[A, R]) descendantCalls(n *Node, above *attempt, child bool) 
 	return c, err
 }
 
-// A descendantKey finds calls in a descendantCache.
+// A descendantKey is the key of a descendantCache.
 type descendantKey struct {
 	function string
 	nice     int
@@ -248,7 +250,7 @@ type descendantKey struct {
 	child    bool
 }
 
-// A descendantCache remembers results of descendantCalls. Root jobs come and go, so it starts anew when it is full.
+// A descendantCache caches the results of descendantCalls. Root jobs come and go, so it is cleared when it is full.
 type descendantCache struct {
 	mu    sync.RWMutex
 	calls map[descendantKey]home.LiveCalls
@@ -272,5 +274,5 @@ func (c *descendantCache) store(key descendantKey, calls home.LiveCalls) {
 	c.calls[key] = calls
 }
 
-// driverTimeout is how long the driver may take for a step; it has ended otherwise.
+// driverTimeout is how long to wait for a step of the driver before assuming that it has stopped.
 const driverTimeout = 10 * time.Second

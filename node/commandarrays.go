@@ -12,10 +12,10 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// maxSeriesNumber is the highest number of a series.
+// maxSeriesNumber is the highest task number that an array job may use.
 const maxSeriesNumber = 1 << 53
 
-// arraySeries returns the series of one command with numbers from first to last.
+// arraySeries returns the series that repeats a command for the numbers from first to last.
 func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 	switch {
 	case first > last || last > maxSeriesNumber:
@@ -31,11 +31,11 @@ func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 	}
 	s := &home.Series{N: int(last-first) + 1, Record: record}
 	describeSeries(s)
-	_, err = s.Make(s.N - 1) // the longest
+	_, err = s.Make(s.N - 1) // validate the longest command
 	return s, err
 }
 
-// describeSeries sets Make of a series that has its Record.
+// describeSeries sets s.Make from s.Record.
 func describeSeries(s *home.Series) {
 	var of command.Series
 	bad := msgpack.Unmarshal(s.Record, &of)
@@ -48,8 +48,8 @@ func describeSeries(s *home.Series) {
 	}
 }
 
-// setCommands takes the commands from a submission. Templates are filled in when a task is needed, except in a job that
-// carries its files, because every command may name some.
+// setCommands takes the commands from a submission. Templates are expanded when a task is needed, except in a job with
+// --carry, where any command may name files that must be known in advance.
 func (c *CommandJob) setCommands(s *control.Submission) (err error) {
 	if c.Carry {
 		err = s.Expand()

@@ -25,107 +25,117 @@ import (
 	"github.com/filchsched/filch/node/internal/inmemory"
 )
 
-// Config sets what a node runs and where it listens. The zero Config is complete: a node on
-// its own, which listens nowhere, keeps nothing on disk and has no peers.
+// Config configures a node. The zero value is valid and describes a standalone node, which opens no port, has no peers
+// and stores no state on disk.
 type Config struct {
-	// Name is for people: in tables and logs. Default: the host's name.
+	// Name identifies the node in tables and logs. The default is the machine's host name.
 	Name string
-	// DataDir is where identity, secret and the count of starts are kept (made with mode
-	// 0700). Without one the node has a new identity each time, and forgets its cluster.
+	// DataDir is the directory in which the node stores its identity, the cluster's secret and its other state. It is
+	// created with mode 0700. Without it, the node gets a new identity at each start and forgets its cluster.
 	DataDir string
-	// Join are join strings of one cluster, as "filch join-string" prints them. Without
-	// any the node belongs to the cluster that its data directory remembers, else to a
-	// new one.
+	// Join lists join strings, as printed by "filch join-string" or returned by Node.JoinString. They must all be for
+	// the same cluster. If Join is empty, the node rejoins the cluster recorded in DataDir, or else starts a new one.
 	Join []string
-	// Listen are where others reach this node: HOST:PORT, each one port for UDP and TCP;
-	// port 0 picks one. The host private stands for the addresses of this machine that the Internet does not route, also for
-	// those that it gets later. Empty: nowhere; the node can still join others that listen.
+	// Listen lists the HOST:PORT addresses at which other nodes can reach this one, over both UDP and TCP. Port 0 picks
+	// a free port. The host "private" stands for all of this machine's addresses that are not routed on the Internet,
+	// including those that it gets later. If Listen is empty, the node can still join nodes that listen.
 	Listen []string
-	// Host is a libp2p host of the program's own, which carries what the node has to say beside the program's own
-	// protocols; then there is nothing to Listen on. The host's identity, an Ed25519 key, is the node's, and the host is not closed
-	// with it. All members of a cluster have hosts of their own, or none has: a filch port does not talk to such hosts.
+	// Host is an existing libp2p host that the node shares with the program's own protocols. If it is set, Listen and
+	// MDNS must be unset. The host's key, which must be an Ed25519 key, becomes the node's identity, and the node does
+	// not close the host. Either all members of a cluster set Host or none does, because the two kinds of node cannot
+	// connect to each other.
 	Host host.Host
-	// MDNS has the node look for members on the local network, and be found there.
+	// MDNS makes the node discover members on the local network, and advertise itself there.
 	MDNS bool
-	// Labels are what the owner says of this node. One whose key begins with ! keeps out jobs that do not require it: "!gpu": "yes". "rack" and "zone" say how far it is
-	// from others; the rest is for choosing nodes.
+	// Labels describe the node, so that jobs can select it. The labels "rack" and "zone" also determine its distance
+	// from other nodes. A key that begins with "!", as in "!gpu": "yes", reserves the node for jobs that require that
+	// label.
 	Labels map[string]string
-	// Workers is how many cores are for tasks. Default: as many as may be used; of a node with a network, at most one
-	// fewer than GOMAXPROCS, and at least one. A program that sets Workers to GOMAXPROCS should raise GOMAXPROCS by
-	// one.
+	// Workers is the number of cores for tasks. The default is all usable cores. For a node with a network, the default
+	// is limited to GOMAXPROCS-1, but is at least 1. A program that sets Workers to GOMAXPROCS should raise GOMAXPROCS
+	// by one, so that networking is not starved.
 	Workers int
-	// ShareCores has nodes on one machine divide its cores (Linux). A node that was told its Workers keeps these, and the others leave room for what it uses.
-	// Without Workers, all that may be used are to be divided: raise GOMAXPROCS by one.
+	// ShareCores makes the nodes on one Linux machine divide its cores among themselves. A node that sets Workers keeps
+	// that number, and the others leave room for the cores that it is using. Without Workers, the node may use all
+	// usable cores, so raise GOMAXPROCS by one.
 	ShareCores bool
-	// Has is what this node has for tasks beside cores and memory, NAME=AMOUNT or NAME=INDICES each: "licence=3", "gpu=0,1". Each index is a device, with one
-	// task at a time. A number of GPUs stands for the first ones; without any entry for them the node has all that it finds. "mem=12G" and "cores=4" say how much of these is for tasks.
+	// Has lists the node's resources for tasks, each as NAME=AMOUNT or NAME=INDICES, such as "licence=3" or "gpu=0,1".
+	// Each index is a device that serves one task at a time. A count of GPUs selects the first ones, and without an
+	// entry for GPUs the node offers all that it detects. Entries such as "mem=12G" and "cores=4" set the memory and
+	// the cores that are available to tasks.
 	Has []string
-	// PeersNice is the nice value of all work for other nodes together beside this node's own, from -20 to 19: each step is
-	// worth a factor of 1.25. At 0 they have half of the cores each while both wait for some.
+	// PeersNice is the nice value, from -20 to 19, of all work for other nodes relative to this node's own work. Each
+	// step changes the weight by a factor of 1.25. At 0, each side gets half of the cores while both have tasks
+	// waiting.
 	PeersNice int
-	// Shares are what tenants are entitled to here, TENANT=WEIGHT each, with minima and ceilings of any resource behind: "lab=3,min=cpu:2,max=cpu:8". "own" is
-	// this node's own work and has the weight 1, "peers" is all work for other nodes: "peers=0.5" replaces PeersNice.
+	// Shares sets the tenants' shares of this node. Each entry is TENANT=WEIGHT, optionally followed by minimums and
+	// maximums for any resource, as in "lab=3,min=cpu:2,max=cpu:8". The tenant "own" is this node's own work and has
+	// weight 1. The tenant "peers" is all work for other nodes, so an entry such as "peers=0.5" overrides PeersNice.
 	Shares []string
-	// Accept lists the kinds of tasks that this node runs for others beside registered Go
-	// functions: "exec" are commands; see RunAs. "wasm" are those that are WebAssembly programs. With that alone the kernel confines them to their own files; it takes Linux 6.2 and a program that
-	// imports exec/wasm.
+	// Accept lists the kinds of tasks that this node runs for other nodes, in addition to registered Go functions.
+	// KindExec accepts any command; see RunAs. KindWasm accepts WebAssembly programs. If it is the only kind, the
+	// kernel confines those programs to their own files, which requires Linux 6.2 and a program that imports exec/wasm.
 	Accept []string
-	// RunAs is the user that runs the commands of other members, if root has started this process. Default: each command's submitter. That user needs
-	// the same name and number here. Commands of a node that root has not started run as its user.
+	// RunAs is the user that runs other members' commands if this process runs as root. The default is the user that
+	// submitted each command, which must have the same name and user ID on this machine. A node that does not run as
+	// root runs all commands as its own user.
 	RunAs string
-	// Groups are groups of this machine's users that get a control socket of their own, as in "lab=run": see control.ParseGroup.
+	// Groups lists user groups of this machine that get their own control socket, as in "lab=run". See
+	// control.ParseGroup for the syntax.
 	Groups []string
-	// Functions are the Go functions that tasks may call here, by name. Nodes that know one
-	// call it by the same name. Register adds some later.
+	// Functions maps names to untyped functions that tasks may call on this node. A function must have the same name on
+	// all nodes. Node.Register can add more later. Functions created with Define need not be listed.
 	Functions map[string]Function
-	// EncodeAlways encodes and decodes arguments and results of typed functions also where a call stays on the node.
-	// Tests find by it which values would not travel. A call fails if its function has changed its argument.
+	// EncodeAlways makes the node encode and decode the arguments and results of typed functions even for calls that
+	// stay on the node. Use it in tests to find values that could not be sent to another node. It also makes a call
+	// fail if the function modifies its argument.
 	EncodeAlways bool
-	// Observer sees the calls of typed functions that this node makes and runs. Default: none.
+	// Observer, if not nil, is notified of the calls of typed functions that this node makes and runs.
 	Observer Observer
-	// Socket is the path of the control socket; empty: none.
+	// Socket is the path of the Unix socket for the control API. If it is empty, the node opens no such socket.
 	Socket string
-	// ControlListen is a HOST:PORT where the node serves the control API on TCP to callers that have
-	// ControlToken; empty: nowhere. It is plain HTTP.
+	// ControlListen is a HOST:PORT address at which the node serves the control API over unencrypted HTTP, to clients
+	// that present ControlToken. If it is empty, the API is not served over TCP.
 	ControlListen string
-	// ControlToken is the bearer token for it, at least 16 bytes. Default: one that is
-	// made and kept in the data directory, in the file "control-token".
+	// ControlToken is the bearer token for ControlListen, and must have at least 16 bytes. By default, the node
+	// generates a token and stores it in the file "control-token" in DataDir.
 	ControlToken string
-	// DrainTimeout limits how long the node's end takes: for running tasks to end, and for
-	// announcing the departure. Default: 10 s.
+	// DrainTimeout limits how long a shutdown takes, which includes waiting for running tasks and announcing the node's
+	// departure. The default is DefaultDrainTimeout.
 	DrainTimeout time.Duration
-	// Remember is how long jobs that have ended are remembered at most, with their outputs. Default: until there are more than 1024,
-	// the oldest of which are forgotten in any case.
+	// Remember limits how long the node retains finished jobs and their output. By default there is no time limit. In
+	// either case, the oldest jobs are forgotten when there are more than 1,024.
 	Remember time.Duration
-	// Snapshots is how many bytes of disk files of jobs that other machines leave here may take, with what their commands have made. Default: a quarter of the disk of DataDir.
+	// Snapshots limits the disk space, in bytes, for the files of jobs that other machines hand over to this node,
+	// including the files that their commands create. The default is a quarter of the disk that holds DataDir.
 	Snapshots int64
-	// Logger gets what the node has to say; a healthy one says little. Default: nothing.
+	// Logger receives the node's log messages, of which a healthy node writes few. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	inMemory func(peer.ID) inmemory.Network // instead of a port; for package nodetest
-	shares   []task.Share                   // what Shares says
-	supplies []task.Supply                  // what Has says, but for cores and memory
-	users    *command.Users                 // what RunAs says
-	groups   []control.Group                // what Groups says
-	memory   int64                          // bytes for tasks; 0: as many as the machine has
+	inMemory func(peer.ID) inmemory.Network // replaces the real network; set by package nodetest
+	shares   []task.Share                   // parsed from Shares
+	supplies []task.Supply                  // parsed from Has, without cores and memory
+	users    *command.Users                 // parsed from RunAs
+	groups   []control.Group                // parsed from Groups
+	memory   int64                          // bytes for tasks, parsed from Has; 0 means all of the machine's memory
 }
 
-// DefaultDrainTimeout is how long a node that ends waits for what runs, and tries to tell the
-// others.
+// DefaultDrainTimeout is the default for Config.DrainTimeout.
 const DefaultDrainTimeout = 10 * time.Second
 
-// The kinds of tasks that are commands: any command, or those alone that are WebAssembly programs.
+// These are the task kinds for Config.Accept. KindExec stands for any command, and KindWasm only for commands that are
+// WebAssembly programs.
 const (
 	KindExec = "exec"
 	KindWasm = "wasm"
 )
 
-// isSandboxed reports whether commands of others may use nothing of this machine but their own files.
+// isSandboxed reports whether other nodes' commands are confined to their own files.
 func (c *Config) isSandboxed() bool {
 	return slices.Contains(c.Accept, KindWasm) && !slices.Contains(c.Accept, KindExec)
 }
 
-// Bounds of a configuration. The first ones are what an announcement has room for.
+// These are the limits of a configuration. The first ones follow from the size of an announcement.
 const (
 	maxName    = 128 // bytes
 	maxLabels  = 32
@@ -135,15 +145,15 @@ const (
 	minToken   = control.MinToken
 )
 
-// ErrConfig is wrapped by errors that a Config's contents are to blame for.
+// ErrConfig is wrapped by every error that is caused by an invalid [Config].
 var ErrConfig = errors.New("invalid configuration")
 
-// networked reports whether the configuration asks for other nodes at all.
+// networked reports whether the configuration needs a network.
 func (c *Config) networked() bool {
 	return len(c.Listen) > 0 || len(c.Join) > 0 || c.MDNS || c.Host != nil || c.inMemory != nil
 }
 
-// withDefaults returns c with its defaults, or what is wrong with it.
+// withDefaults validates c and returns it with the defaults filled in.
 func (c Config) withDefaults() (Config, error) {
 	if c.Name == "" {
 		c.Name, _ = os.Hostname()
@@ -233,8 +243,8 @@ func (c *Config) check() error {
 	return checkLabels(c.Labels)
 }
 
-// CheckListen returns what is wrong with a HOST:PORT to listen on. The host is an address,
-// empty for all addresses, localhost, or private.
+// CheckListen returns an error if s is not a valid HOST:PORT address for Config.Listen. HOST must be an IP address,
+// "localhost", "private", or empty for all addresses.
 func CheckListen(s string) error {
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
@@ -268,7 +278,8 @@ func checkLabels(labels map[string]string) error {
 	return nil
 }
 
-// withReservedLabels returns labels with those that a job has to require here: "!gpu" stands for "gpu", too.
+// withReservedLabels returns a copy of labels in which each reserving key, such as "!gpu", also appears without the
+// "!".
 func withReservedLabels(labels map[string]string) map[string]string {
 	all := maps.Clone(labels)
 	for k, v := range labels {
@@ -279,8 +290,8 @@ func withReservedLabels(labels map[string]string) map[string]string {
 	return all
 }
 
-// clip bounds what an error repeats.
+// clip shortens user input for an error message.
 func clip(s string) string { return task.Clip(s, 60) }
 
-// kindFunc is what an announcement calls registered Go functions.
+// kindFunc is the task kind that a node announces if it has registered Go functions.
 const kindFunc = "func"

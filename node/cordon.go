@@ -10,15 +10,16 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file lets an operator empty a machine: what steal/core/cordon.go says of a cordon. It outlives the node's process, since a restart is what it is often for.
+// This file lets an operator cordon a node in order to empty it; see steal/core/cordon.go. The cordon is stored on
+// disk, because it often prepares for a restart.
 
-// maxBusyListed is how much of what runs is named.
+// maxBusyListed limits the number of running pieces that cordonStatus lists.
 const maxBusyListed = 100
 
-// setCordon has nothing start any more, or work start again.
+// setCordon stops the node from starting tasks, or lets it start them again.
 func (w *work) setCordon(on bool) {
 	w.cordoned.Store(on)
-	_ = w.driver.Tell(core.Cordon{On: on}) // else the node has ended
+	_ = w.driver.Tell(core.Cordon{On: on}) // fails only if the node has stopped
 	w.load.Stir()
 }
 
@@ -46,7 +47,7 @@ func (a api) Cordon(ctx context.Context, what control.Cordoning, within time.Dur
 	return is, err
 }
 
-// cordonStatus is what keeps the node from being empty.
+// cordonStatus reports whether the node is cordoned, and which tasks it still has.
 func (n *Node) cordonStatus(ctx context.Context) (control.Cordon, error) {
 	is := control.Cordon{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Cordoned: n.work.cordoned.Load(), Busy: []control.Busy{}}
 	var busy []core.Busy

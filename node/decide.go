@@ -24,19 +24,21 @@ import (
 )
 
 const (
-	// viewTTL is how old the view of others may be on which decisions rest. Their news come about once a second; reading
-	// a thousand members takes about a millisecond.
+	// viewTTL is how long decisions may use the same view of the cluster. Load reports arrive about once a second, and
+	// reading a thousand members takes about a millisecond.
 	viewTTL = 500 * time.Millisecond
-	// decisionTTL is how long a decision may be followed: news of load are about as old, and many things happen in it.
+	// decisionTTL is how long a decision may be followed. It is about the age of the load reports behind the decision.
 	decisionTTL = 2 * time.Second
-	// gatherTimeout is how long it is waited for the state machine's view of the lines.
+	// gatherTimeout is how long to wait for the scheduler's information about peers.
 	gatherTimeout = time.Second
 )
 
-// Decide returns where a task should run, here or at which node, by what is known of all: how long it would wait, travel and run
-// there, at best guess and at worst. It starts nothing. Decisions are made within microseconds; twice a second one takes
-// a fresh look at the cluster first. Report what became of it: that is how estimates get better. (Tasks that ran
-// anywhere teach, too.) If no node may run the task the decision says so, and is no error. It may be
+// Decide recommends a node for a task, which may be this node. It compares the median and pessimistic estimates of how
+// long the task would wait, travel and run on each known node. It does not start the task. If no node may run the task,
+// Decide returns a Decision that is not [Decision.Placeable], and no error.
+//
+// A decision takes microseconds, except that the view of the cluster is refreshed twice a second. Pass the outcome to
+// [Node.Report] to improve later estimates. The node also learns from its other tasks, wherever they ran. Decide may be
 // called concurrently.
 func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, error) {
 	s, err := s.withOptions(o)
@@ -50,9 +52,9 @@ func (n *Node) Decide(ctx context.Context, s Spec, o ...CallOption) (Decision, e
 	return n.work.decider.decide(ctx, a)
 }
 
-// Report records the outcome of a task that was placed by d: the time from the decision to the outcome, and the error, if
-// any. A timeout or a late failure shows that the task takes at least that long on d's target, and later decisions avoid
-// that node until it has recovered. Do not report tasks that were placed in another way. Report may be called
+// Report records the outcome of a task that was placed by d: the time from the decision to the outcome, and the error,
+// if any. A timeout or a late failure shows that the task takes at least that long on d's target, and later decisions
+// avoid that node until it has recovered. Do not report tasks that were placed in another way. Report may be called
 // concurrently.
 func (n *Node) Report(d Decision, took time.Duration, err error) {
 	if d.decider == nil || d.decider.node != n || !d.Placeable() {
@@ -63,28 +65,28 @@ func (n *Node) Report(d Decision, took time.Duration, err error) {
 	d.decider.model.Report(proc.Clock(), &cost.Report{Ask: d.ask, Expected: d.chosen, Took: took, Failed: err != nil, TimedOut: isTimeout(err)})
 }
 
-// A decider keeps a node's cost model fed. Lock order: looking, mu; the driver's goroutine takes mu, so it is not asked
-// anything while mu is held.
+// A decider keeps a node's cost model up to date. The lock order is refreshMu, then mu. The driver's goroutine takes
+// mu, so code that holds mu must not wait for the driver.
 type decider struct {
 	node         *Node
-	refreshMu    sync.Mutex // held during a fresh look
+	refreshMu    sync.Mutex // held while the view of the cluster is refreshed
 	shortCommits atomic.Uint64
 
 	mu           sync.Mutex
-	model        *cost.Model   // guarded by mu, like what follows
-	self         cost.Peer     // this node as it was told to the model
-	refreshedAt  time.Duration // when the others were
+	model        *cost.Model   // guarded by mu, like the fields below
+	self         cost.Peer     // this node, as last passed to the model
+	refreshedAt  time.Duration // when the view was last refreshed; -1 before the first time
 	lastID       DecisionID
-	lastAsk      cost.Ask          // the last question, here so that it is not allocated
-	countByLevel map[string]uint64 // decisions by level; "here"
-	levels       map[string]string // of peers
+	lastAsk      cost.Ask          // the current request; a field so that it is not allocated
+	countByLevel map[string]uint64 // the number of decisions by the target's distance level, or "here"
+	levels       map[string]string // the distance level of each peer
 }
 
 func newDecider(n *Node) *decider {
 	return &decider{node: n, model: cost.New(), refreshedAt: -1, countByLevel: make(map[string]uint64)}
 }
 
-// decide makes one decision.
+// decide chooses a node for a task.
 func (d *decider) decide(ctx context.Context, a cost.Ask) (Decision, error) {
 	if err := d.refreshView(ctx); err != nil {
 		return Decision{}, err
@@ -127,14 +129,14 @@ func (d *decider) decision(now time.Duration, a *cost.Ask, c *cost.Choice) Decis
 	}
 }
 
-// updateOwnLoad updates the model with this node's free cores. mu is held.
+// updateOwnLoad updates the model with this node's free cores. The caller must hold mu.
 func (d *decider) updateOwnLoad(now time.Duration) {
 	d.self.Load.Free, d.self.Load.At = max(0, d.self.Cores-d.node.work.exec.BusyCores()), now
 	d.model.Update(d.self)
 }
 
-// refreshView brings the model's view of the cluster up to date if it is old. While another goroutine does that, look returns
-// at once and the old view holds; only for the first view does it wait.
+// refreshView updates the model's view of the cluster if it is stale. If another goroutine is already doing so, it
+// returns immediately and the old view is used, unless there is no view yet.
 func (d *decider) refreshView(ctx context.Context) error {
 	d.mu.Lock()
 	looked := d.refreshedAt
@@ -159,20 +161,20 @@ func (d *decider) refreshView(ctx context.Context) error {
 	return nil
 }
 
-// What was gathered: this node first.
+// A clusterView is a snapshot of the members for the cost model. The first peer is this node.
 type clusterView struct {
 	peers  []cost.Peer
 	levels map[string]string
 	at     time.Duration
 }
 
-// A line is what the state machine knows of one to a peer.
+// A peerLink is the scheduler's information about a peer: the connection's speed and the peer's functions.
 type peerLink struct {
 	way       cost.Way
 	functions []uint32
 }
 
-// gather reads members, loads and lines.
+// gather collects the members, their loads and the speed of the links to them.
 func (d *decider) gather(ctx context.Context) (g clusterView, err error) {
 	n := d.node
 	var surplus time.Duration
@@ -212,7 +214,7 @@ func (d *decider) gather(ctx context.Context) (g clusterView, err error) {
 	return g, nil
 }
 
-// memberCost is a member in the words of the cost model.
+// memberCost converts a member to the cost model's type.
 func memberCost(id string, m *gossip.Member, digest uint64, l peerLink, now time.Duration) cost.Peer {
 	p := cost.Peer{ID: id, RTT: m.RTT, Pace: l.way.Pace, Functions: l.functions}
 	if p.RTT == 0 {
@@ -238,10 +240,10 @@ func memberCost(id string, m *gossip.Member, digest uint64, l peerLink, now time
 	return p
 }
 
-// labelZone is the label that says in which zone a node is.
+// labelZone is the label that names a node's zone.
 const labelZone = "zone"
 
-// estimates returns what the model expected of every node at a decision.
+// estimates returns the model's estimate for every node, for a decision that was made at the given time.
 func (d *decider) estimates(a *cost.Ask, at time.Duration, chosen *cost.Estimate) []Estimate {
 	names := make(map[string]string)
 	all := d.node.Members()
@@ -286,7 +288,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 		}
 		*t.to = time.Duration(t.seconds * float64(time.Second))
 	}
-	ask, err := a.node.costAsk(context.WithoutCancel(ctx), &s) // how long a client waits is no deadline of the task
+	ask, err := a.node.costAsk(context.WithoutCancel(ctx), &s) // the request's deadline is not the task's
 	if err != nil {
 		return control.Decision{}, apierr.From(err)
 	}
@@ -297,7 +299,7 @@ func (a api) Decide(ctx context.Context, q control.Deciding) (control.Decision, 
 	return d.view(), nil
 }
 
-// collect exports how good decisions are.
+// collect exports the accuracy of the estimates as a metric.
 func (d *decider) collect(m metricWriter) {
 	d.mu.Lock()
 	a := d.model.Accuracy()
@@ -305,7 +307,7 @@ func (d *decider) collect(m metricWriter) {
 	m.gauge("decision_error_ratio", "Recent error of the median time estimate for tasks placed with Decide, in either direction: 0.25 means a factor of 1.25. 0 if no times were reported.", a.Ratio, nil)
 }
 
-// decisionCounts is how many decisions there were, by level, or "here".
+// decisionCounts returns the number of decisions by the target's distance level, or "here" for this node.
 func (d *decider) decisionCounts() map[string]uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -316,8 +318,8 @@ func (d *decider) decisionCounts() map[string]uint64 {
 	return all
 }
 
-// A learner is the home of a node's tasks that lets the cost model see each outcome as it is committed: what ran
-// where for how long. So stealing teaches Decide.
+// A learner wraps the home table and passes the run time and node of each committed outcome to the cost model. Decide
+// thereby also learns from tasks that were placed by stealing.
 type learner struct {
 	*home.Table
 	d *decider
@@ -332,7 +334,8 @@ func (l learner) Committed(c core.Commit, outputs []steal.Output) {
 }
 
 const (
-	// sampleBelow is how long tasks are of which every one teaches. Of shorter ones one in sampleEvery does: they are many, and alike.
+	// The model learns from every task that takes at least sampleBelow. Shorter tasks are numerous and similar, so it
+	// learns from one in sampleEvery.
 	sampleBelow = time.Millisecond
 	sampleEvery = 64
 )
@@ -352,7 +355,7 @@ func (d *decider) learn(t *home.Table, c *core.Commit) {
 	}
 	s := cost.Sample{In: -1, Out: 0, Ran: each}
 	if kind == task.KindProc {
-		s.In = 0 // of commands it is not known what they read
+		s.In = 0 // the input size of a command is unknown
 	}
 	for _, v := range c.Values {
 		s.Out += int64(len(v))
@@ -363,7 +366,7 @@ func (d *decider) learn(t *home.Table, c *core.Commit) {
 	d.model.Learn(proc.Clock(), name, string(c.Host), s)
 }
 
-// translateDriverError translates an error of the driver for the caller of a decision.
+// translateDriverError converts an error of the driver to the error that Decide returns.
 func translateDriverError(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return err

@@ -16,22 +16,24 @@ import (
 	"github.com/filchsched/filch/steal/cost"
 )
 
-// A Decision says where a task should go, and what that rests on. It costs no allocation; what people want to read is made
-// by Explain.
+// A Decision is the result of [Node.Decide] or [Func.Decide]: the node that should run a task, and the reason. Making
+// one does not allocate. [Decision.Explain] adds the details on demand.
 type Decision struct {
 	ID     DecisionID
-	Target string // the peer ID of the node; "": no node may run it
-	Local  bool   // the target is this node
-	// Confidence is how likely it is that the task usually ends sooner at the target than at the best of the others, 0 to 1.
+	Target string // peer ID of the chosen node; empty if no node may run the task
+	Local  bool   // the target is the node that made the decision
+	// Confidence is the probability, from 0 to 1, that the task typically finishes sooner on the target than on the
+	// best other node.
 	Confidence float64
-	// Margin is by how much the target's 90th percentile is better than that of the best of the others. It is negative
-	// where staying, or a trial, was preferred.
+	// Margin is the amount by which the target's 90th percentile beats that of the best other node. It is negative if
+	// the decision favoured staying on this node, or trying out a node.
 	Margin time.Duration
-	// Reason is why, in some words.
+	// Reason is a short explanation of the choice.
 	Reason string
-	// Expires is when to decide anew: what it rests on is old then. A Decision may be followed until then.
+	// Expires is the time after which the decision is stale and should no longer be followed.
 	Expires time.Time
-	// Candidates are all nodes, the best first, then those that are none, each with why. Explain fills it.
+	// Candidates lists the estimates for all nodes, best first, followed by the nodes that were rejected. It is nil
+	// until Explain is called.
 	Candidates []Estimate
 
 	decider *decider
@@ -40,29 +42,29 @@ type Decision struct {
 	chosen  cost.Estimate
 }
 
-// A DecisionID names a decision of one node's life.
+// A DecisionID identifies a decision among those that a node has made since it started.
 type DecisionID uint64
 
-// String is such as "d42".
+// String returns the ID in the form "d42".
 func (id DecisionID) String() string { return "d" + strconv.FormatUint(uint64(id), 10) }
 
-// A Dist is how long something takes: half of the time at most P50, nine times of ten at most P90.
+// A Dist describes the distribution of a duration by its median (P50) and its 90th percentile (P90).
 type Dist struct{ P50, P90 time.Duration }
 
-// An Estimate is what is expected of a node, from the decision to the outcome.
+// An Estimate is the predicted time from a decision to the task's outcome on one node, with its components.
 type Estimate struct {
 	Node     string // peer ID
-	Name     string // for people
+	Name     string // the node's name
 	Total    Dist
-	Queue    Dist // until a core is free, including the delay that overdue calls suggest
-	Transfer Dist // of the task and its input
-	Cold     Dist // what the first time there takes more
-	Exec     Dist // the run
-	Return   Dist // of the outcome
-	// StateAge is how old the news of its load are; −1: there are none.
+	Queue    Dist // waiting for a free core, including the delay that overdue calls suggest
+	Transfer Dist // sending the task and its input
+	Cold     Dist // the extra time for the first execution on that node
+	Exec     Dist // running the task
+	Return   Dist // sending the outcome back
+	// StateAge is the age of the node's last load report, or -1 if there is none.
 	StateAge time.Duration
-	Samples  int    // of this function there; old ones count less
-	Rejected string // why it is no candidate; "": it is one
+	Samples  int    // the number of measurements of this function on that node; old ones count less
+	Rejected string // why the node cannot run the task; empty if it can
 }
 
 func dist(d cost.Dist) Dist { return Dist{d.P50(), d.P90()} }
@@ -73,14 +75,14 @@ func (d *Decision) Expired() bool { return time.Now().After(d.Expires) }
 // Placeable reports whether there is a node that may run the task.
 func (d *Decision) Placeable() bool { return d.Target != "" }
 
-// Explain fills Candidates with what is expected of every node now, and tells the whole for people: the reason and a
-// table, a line per node. It may be called as long as the node runs.
+// Explain fills in Candidates with the current estimates for all nodes, and returns a readable report: the reason for
+// the decision and a table with a row for each node. It may be called for as long as the node is running.
 func (d *Decision) Explain() string {
 	v := d.view()
 	return v.Text()
 }
 
-// view fills Candidates and is the decision as the control API tells it.
+// view fills in Candidates and converts the decision to the control API's type.
 func (d *Decision) view() control.Decision {
 	if d.decider != nil && d.Candidates == nil {
 		d.Candidates = d.decider.estimates(&d.ask, d.at, &d.chosen)
@@ -111,27 +113,29 @@ func controlDist(d Dist) control.Dist {
 	return control.Dist{P50Seconds: d.P50.Seconds(), P90Seconds: d.P90.Seconds()}
 }
 
-// A Spec is a task for which Node.Decide looks for a place: a function or a command. Of Common, what says where
-// a task may run and what it needs counts.
+// A Spec describes a task for [Node.Decide]. Exactly one of Function and Command must be set. Of the fields in Common,
+// only the placement constraints and the resource requirements are used.
 type Spec struct {
 	Common
-	Function string   // the name under which it is registered, with its version if it has one
-	Command  *Command // instead of a function
-	InBytes  int64    // that would travel with it: of a function, its encoded argument
-	OutBytes int64    // that would come back; negative: as many as usual
-	// Takes is what it takes on a usual core, in the caller's opinion; 0: none. What was seen goes over it.
+	Function string   // the function's registered name, including its version if it has one
+	Command  *Command // the command, if the task is not a function call
+	InBytes  int64    // the size of the input that would be sent, such as the encoded argument
+	OutBytes int64    // the size of the output; negative to use the size of earlier outputs
+	// Takes is the caller's estimate of the run time on a typical core, or 0 if there is none. Measured times take
+	// precedence.
 	Takes time.Duration
-	// Deadline is how soon the outcome has to be here, from now. 0: that of the context, if it has one.
+	// Deadline is the time from now within which the outcome must be back on this node. If it is 0, the context's
+	// deadline is used, if there is one.
 	Deadline time.Duration
-	// Zones are the values of the label "zone" that a node must have, one of them: the data must not leave them. Nil: anywhere. This
-	// node has to be in them, too, if the task is to run here.
+	// Zones restricts the task, and thus its data, to nodes whose "zone" label has one of these values. That includes
+	// this node. If Zones is nil, all zones are allowed.
 	Zones []string
-	// Energy is how many seconds of waiting it is worth to save this machine a second of a core at work, as on
-	// a battery. 0: none.
+	// Energy is the number of seconds of delay that is acceptable to save one core-second on this machine, for example
+	// because it runs on a battery. If it is 0, energy is ignored.
 	Energy float64
 }
 
-// costAsk puts a Spec into the words of the cost model, or says what is wrong with it.
+// costAsk validates a Spec and converts it to the cost model's type.
 func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	a = cost.Ask{
 		Function: s.Function, Kind: task.KindFunc, In: s.InBytes, Out: s.OutBytes, Hint: s.Takes, Deadline: s.Deadline,
@@ -149,7 +153,7 @@ func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 		a.Function, a.Kind = programName(*s.Command), task.KindProc
 	} else {
 		if exact := s.Function + call.ExactMark; n.functions.Lookup(exact) != nil {
-			a.Function = exact // that is how this node calls it
+			a.Function = exact // the name under which this node calls the function
 		}
 		a.Hash, a.NotHere = core.FunctionHash(a.Function), n.functions.Lookup(a.Function) == nil
 	}
@@ -165,7 +169,7 @@ func (n *Node) costAsk(ctx context.Context, s *Spec) (a cost.Ask, err error) {
 	return a, context.Cause(ctx)
 }
 
-// maxEnergy bounds Spec.Energy: a second of a core is not worth a quarter of an hour of waiting.
+// maxEnergy limits Spec.Energy. Saving one core-second is never worth more than about a quarter of an hour of delay.
 const maxEnergy = 1000
 
 func idStrings(list []core.PeerID) []string {

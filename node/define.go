@@ -16,54 +16,56 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// A Func is a Go function with a name. Every node of the program can run it, and so can every node of another program
-// that defines it in the same version. Make it with Define. A Func is a small value; its methods may be called
-// concurrently.
+// A Func is a named Go function that nodes can run. Create one with [Define]. Every node in the program can run it, and
+// so can the nodes of other programs that define the same name and version. A Func is a small value, and its methods
+// may be called concurrently.
 //
-// A node calls it where there is room: here, without encoding anything, or at a peer that asks for work. It may run
-// more than once for one call (at a peer that is lost meanwhile, say), and the call has one result.
+// A call runs wherever a core is free: on the caller's node, without any encoding, or on a peer that asks for work. The
+// function may run more than once for one call, for example if a peer is lost, but the call has exactly one result.
 type Func[A, R any] struct{ d *definition[A, R] }
 
-// A definition is what a Func points to. It is never changed.
+// A definition holds the data of a Func. It is immutable.
 type definition[A, R any] struct {
-	name     string // for people
-	wireName string // name@version, for nodes, and a mark if its values have the exact form
+	name     string // the name passed to Define
+	wireName string // name@version, followed by call.ExactMark if values use the exact form
 	fn       func(context.Context, A) (R, error)
 	codecs[A, R]
 	canonical    call.Codec[R] // like result, but equal values have equal encodings
 	customResult bool          // the program has supplied the result's codec
 
-	argFiles       *call.Finder       // finds the Files in an argument; nil: there are none
-	resultFiles    *call.Finder       // the same for a result
-	defaultOptions []CallOption       // of each call
-	knownTypes     func() *call.Types // that may lie in interfaces, and errors that callers tell apart
-	// legacy is for nodes of the first release, which know only the first form and the name without the mark; nil: they know the codecs
-	// above, or have none in common.
+	argFiles       *call.Finder       // finds the Files in an argument; nil if the type cannot contain any
+	resultFiles    *call.Finder       // finds the Files in a result; nil if the type cannot contain any
+	defaultOptions []CallOption       // applied to every call, before its own options
+	knownTypes     func() *call.Types // the types that interfaces may hold, and the errors that callers can match
+	// legacy is used with nodes of the first release, which know only the first form of values and the name without the
+	// mark. It is nil if those nodes understand the codecs above, or cannot exchange the values at all.
 	legacy *legacyForm[A, R]
 }
 
-// codecs are how the values of a function travel.
+// codecs encode and decode the argument and the result of a function.
 type codecs[A, R any] struct {
 	args   call.Codec[A]
 	result call.Codec[R]
 }
 
-// A legacyForm is how nodes of the first release and this one call each other where that release changes some values.
+// A legacyForm holds the codecs for exchanging calls with nodes of the first release, for types whose values that
+// release may alter.
 type legacyForm[A, R any] struct {
-	incoming    codecs[A, R] // their calls here, as they have always been
-	outgoing    codecs[A, R] // calls from here: an argument that would arrive changed stays
-	lossyResult reflect.Type // that of the result, if it could come back changed: then none is called; nil: it cannot
+	incoming    codecs[A, R] // for calls from those nodes, in the format that they have always used
+	outgoing    codecs[A, R] // for calls to those nodes; an argument that would be altered is not sent
+	lossyResult reflect.Type // the result's type if it could be altered, which rules out calls to those nodes
 }
 
-// Name is the name that the function was defined by; Version is its version.
+// Name returns the name that was passed to Define.
 func (f Func[A, R]) Name() string { return f.d.name }
 
-// Version is the version that goes with the name: what Version set, or the build of the program.
+// Version returns the function's version, which is either set by the [Version] option or identifies the program's
+// build.
 func (f Func[A, R]) Version() string {
 	return strings.TrimSuffix(f.d.wireName[len(f.d.name)+1:], call.ExactMark)
 }
 
-// A DefOption changes what Define makes.
+// A DefOption configures a function that is created by [Define].
 type DefOption func(*defOptions)
 
 type defOptions struct {
@@ -71,31 +73,34 @@ type defOptions struct {
 	args, reply   any
 	types         []reflect.Type
 	errors        []error
-	pointerErrors []error // that are variables, too, beside having a known type
+	pointerErrors []error // error variables whose type is registered too
 	with          []CallOption
 }
 
-// Version gives a function a version of its own. Nodes call each other's functions only in the same version; say a new one
-// when arguments, result or meaning change. Without it the version is the build of the program, so that two builds never
-// mix.
+// Version sets the function's version. Nodes exchange calls only if their versions of the function match, so choose a
+// new number whenever the argument, the result or the meaning changes. By default the version identifies the build of
+// the program, so different builds never exchange calls.
 func Version(n uint) DefOption {
 	return func(o *defOptions) { o.version = "v" + strconv.FormatUint(uint64(n), 10) }
 }
 
-// A Codec turns values into bytes and back. It is called concurrently. Decode gets bytes of other nodes, and must return an
-// error for whatever it cannot take.
+// A Codec converts values to bytes and back. Its methods are called concurrently. Decode receives bytes from other
+// nodes, and must return an error for any input that it cannot decode.
 type Codec[T any] = call.Codec[T]
 
-// Codecs has a function's arguments and results travel by codecs of its own instead of MessagePack.
+// Codecs sets custom codecs for a function's argument and result, in place of MessagePack.
 func Codecs[A, R any](args Codec[A], result Codec[R]) DefOption {
 	return func(o *defOptions) { o.args, o.reply = args, result }
 }
 
-// Types names errors that callers tell apart, variables and types: with Types(ErrNotFound, (*QuotaError)(nil)), errors.Is and errors.As find them in
-// what the function returned, wherever it ran. The usual variables of Go's library need no naming. Values of such types may have 16 KiB in one error, encoded.
+// Types registers error variables and error types, so that callers can match them even if the function ran on another
+// node. With Types(ErrNotFound, (*QuotaError)(nil)), errors.Is and errors.As find both in the error of a call. The
+// common error variables of the standard library are always registered. The registered values in one error may take up
+// to 16 KiB when encoded.
 //
-// It also names types of values that lie in an any, in an argument or a result, when nothing else of the function names them: Types(Circle{},
-// Square{}). A value of a type that is not known keeps its call on the node.
+// Types also registers the concrete types of interface values in arguments and results, as in Types(Circle{},
+// Square{}). That is necessary only for types that appear nowhere else in the function's argument or result type. A
+// call with a value of an unregistered type stays on its node.
 func Types(values ...any) DefOption {
 	return func(o *defOptions) {
 		for _, v := range values {
@@ -104,7 +109,8 @@ func Types(values ...any) DefOption {
 	}
 }
 
-// addType is Types for one value. The places in errors travel: old nodes count them in the same way.
+// addType registers one argument of Types. Errors are sent as indices into o.errors, so the numbering must match that
+// of earlier releases.
 func (o *defOptions) addType(v any) {
 	if v == nil {
 		return
@@ -115,7 +121,7 @@ func (o *defOptions) addType(v any) {
 	null := pointer && reflect.ValueOf(v).IsNil()
 	if isError && !call.Shows(t) {
 		if null {
-			err = errors.New("") // which no error is
+			err = errors.New("") // a placeholder that matches no error
 		}
 		o.errors = append(o.errors, err)
 	} else if isError && pointer && !null {
@@ -126,33 +132,38 @@ func (o *defOptions) addType(v any) {
 	}
 }
 
-// With has all calls of the function have these options, in front of those that a call is given: With(Retries(5), Backoff(time.Second, time.Minute)).
-// Inside of functions such a call costs as much as one with options of its own.
+// With sets default options for all calls of the function, as in With(Retries(5), Backoff(time.Second, time.Minute)). A
+// call's own options are applied after them. Inside a function, such a call costs as much as any other call with
+// options.
 func With(o ...CallOption) DefOption {
 	return func(d *defOptions) { d.with = append(d.with, o...) }
 }
 
-// Define makes fn callable by nodes under a name of letters, digits and "._/-". It is meant for package variables: nodes
-// know the functions that are defined before they start.
+// Define registers fn under a name, so that nodes can call it. The name may contain letters, digits and the characters
+// "._/-". A node knows only the functions that were defined before it was created, so use Define to initialise a
+// package variable:
 //
 //	var Resize = node.Define("resize", func(ctx context.Context, in Image) (Image, error) { … })
 //
-// The argument is read-only: a call that is tried again, or runs at two nodes, gets the same. Values arrive as they
-// were sent; a call with one that cannot travel stays on its node. What fn returns as an error is a *TaskError at the
-// caller; a panic is one as well, and takes nothing else down, except where Go allows no recovery: a fatal error, such
-// as concurrent writes of a map, and a panic on a goroutine that fn has started.
+// fn must not modify its argument, because a retry or a concurrent attempt may receive the same value. Values arrive on
+// other nodes exactly as they were sent, and a call whose argument cannot be sent stays on its node.
 //
-// fn's context is cancelled when its result is not wanted any more: the caller's context is done, or another attempt was
-// faster. It must not be kept after fn has returned.
+// If fn returns an error or panics, the caller gets a [*TaskError]. A panic affects nothing else, except where Go
+// allows no recovery: in a fatal error, such as concurrent map writes, and on a goroutine that fn has started.
 //
-// Define panics if name and version are taken, if the name is not one, or if A or R cannot travel, as one with a channel. It
-// also panics if A contains a Future: pass futures to [Func.After], and combine several with [All] or [Both].
+// fn's context is cancelled when the result is no longer needed, because the caller's context is done or another
+// attempt has finished first. The context must not be used after fn has returned.
+//
+// Define panics if the name is invalid, if the name and version are already defined, or if A or R can never be encoded,
+// for example because it contains a channel. It also panics if A contains a Future: pass futures to [Func.After], and
+// combine several with [All] or [Both].
 func Define[A, R any](name string, fn func(context.Context, A) (R, error), o ...DefOption) Func[A, R] {
 	d, err := newDefinition(name, fn, o)
 	return d.register(name, err)
 }
 
-// DefineSelf is Define for a function that calls itself: fn gets the Func that DefineSelf returns. Go allows no package variable that depends on itself.
+// DefineSelf is like [Define], but for a recursive function: fn receives the Func that DefineSelf returns. It exists
+// because Go does not allow the initialiser of a package variable to refer to that variable.
 func DefineSelf[A, R any](name string, fn func(ctx context.Context, self Func[A, R], a A) (R, error), o ...DefOption) Func[A, R] {
 	var self Func[A, R]
 	called := func(ctx context.Context, a A) (R, error) { return fn(ctx, self, a) }
@@ -160,11 +171,12 @@ func DefineSelf[A, R any](name string, fn func(ctx context.Context, self Func[A,
 		called = nil
 	}
 	d, err := newDefinition(name, called, o)
-	self.d = d // before a node can call it
+	self.d = d // before any node can call the function
 	return d.register(name, err)
 }
 
-// register makes a definition known to the nodes that are made from now on. err is why there is none.
+// register makes a definition known to the nodes that are created from now on. It panics if that fails, or if err, the
+// error from newDefinition, is not nil.
 func (d *definition[A, R]) register(name string, err error) Func[A, R] {
 	if err == nil {
 		err = addDefined(d)
@@ -175,10 +187,10 @@ func (d *definition[A, R]) register(name string, err error) Func[A, R] {
 	return Func[A, R]{d}
 }
 
-// fullName is name and version, as people see them.
+// fullName returns the function's name and version, for messages.
 func (d *definition[A, R]) fullName() string { return strings.TrimSuffix(d.wireName, call.ExactMark) }
 
-// handlers is what other nodes call by which name.
+// handlers returns the handlers for calls from other nodes, by wire name.
 func (d *definition[A, R]) handlers() map[string]Function {
 	m := map[string]Function{d.wireName: d.handler(&d.codecs)}
 	if d.legacy != nil {
@@ -187,7 +199,7 @@ func (d *definition[A, R]) handlers() map[string]Function {
 	return m
 }
 
-// encoders write arguments that lie at this node for others, by the same names.
+// encoders returns, by wire name, the encoders for retained values that other nodes request as arguments.
 func (d *definition[A, R]) encoders() map[string]encoder {
 	by := func(args call.Codec[A]) encoder {
 		return func(v any) ([]byte, error) {
@@ -210,10 +222,10 @@ func isFuture(t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[interface{ isFuture() }]())
 }
 
-// An encoder writes the argument of one function.
+// An encoder encodes a value as the argument of a particular function.
 type encoder func(any) ([]byte, error)
 
-// isValidName reports whether a function may have a name.
+// isValidName reports whether name is a valid function name.
 func isValidName(name string) bool {
 	return name != "" && !strings.ContainsAny(name[:1], "./-") && !strings.ContainsFunc(name, func(r rune) bool {
 		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("_./-", r))
@@ -269,8 +281,8 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	return d, err
 }
 
-// codecOf returns the program's own codec for values of T, if there is one, and else that of the first form; nil: they
-// have only the exact one.
+// codecOf returns the program's own codec for T if there is one, and otherwise the codec of the first form. It returns
+// nil if T can be encoded only in the exact form.
 func codecOf[T any](own any) (call.Codec[T], error) {
 	if own != nil {
 		c, ok := own.(call.Codec[T])
@@ -289,7 +301,7 @@ func codecOf[T any](own any) (call.Codec[T], error) {
 	return nil, nil
 }
 
-// useExactForm has values travel in the exact form where the first one would change them, or has none of them.
+// useExactForm switches the function to the exact form if the first form would alter its values or cannot encode them.
 func (d *definition[A, R]) useExactForm(o *defOptions, types []reflect.Type) error {
 	inFirst, marked := d.args != nil && d.result != nil, len(d.wireName)+len(call.ExactMark) <= call.MaxName
 	switch {
@@ -318,7 +330,7 @@ func (d *definition[A, R]) useExactForm(o *defOptions, types []reflect.Type) err
 	return nil
 }
 
-// handler is the function over encoded values, as another node calls it.
+// handler returns the untyped Function that serves calls from other nodes with these codecs.
 func (d *definition[A, R]) handler(by *codecs[A, R]) Function {
 	return func(ctx context.Context, body []byte) ([]byte, error) { return d.handleCall(ctx, by, body) }
 }
@@ -350,7 +362,7 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 			if err == nil {
 				return
 			}
-			for _, key := range shared { // also after a panic: the next attempt must not get what this one has left of its argument
+			for _, key := range shared { // also after a panic: the next attempt must not see an argument that this one has modified
 				exchangeOf(n).Drop(key)
 			}
 		}()
@@ -370,9 +382,9 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 	return b, err
 }
 
-// callEncoded calls the function as if its caller were another node (Config.EncodeAlways). An argument that does not travel, since it has its
-// meaning in this process only or is too large, is taken as it is: without EncodeAlways, too, its call stays on its node. A result that is too
-// large fails the call, as it would on another node.
+// callEncoded calls the function as if the caller were on another node, for Config.EncodeAlways. An argument that is
+// too large or has meaning only in this process is passed as it is, because such a call always stays on its node. A
+// result that is too large fails the call, as it would on another node.
 func (d *definition[A, R]) callEncoded(ctx context.Context, n *Node, a A) (v R, err error) {
 	before, err := d.args.Append(nil, a)
 	if errors.Is(err, call.ErrStays) || errors.Is(err, call.ErrTooLarge) || len(before) > home.MaxArgument {

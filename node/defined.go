@@ -39,7 +39,7 @@ func addDefined[A, R any](f *definition[A, R]) error {
 	return nil
 }
 
-// encodeArgument returns the encoding of a value as the argument of a function.
+// encodeArgument encodes v as the argument of the function with the given wire name.
 func (d *definitionRegistry) encodeArgument(function string, v any) ([]byte, error) {
 	d.mu.Lock()
 	encode := d.args[function]
@@ -50,7 +50,7 @@ func (d *definitionRegistry) encodeArgument(function string, v any) ([]byte, err
 	return encode(v)
 }
 
-// registerAll registers them all.
+// registerAll adds all defined functions to r.
 func (d *definitionRegistry) registerAll(r *call.Registry) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

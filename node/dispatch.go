@@ -8,10 +8,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// executorsByKind hands each piece to the executor of its kind. It implements steal.Executor.
+// executorsByKind passes each piece to the executor for its kind. It implements steal.Executor.
 type executorsByKind map[task.Kind]steal.Executor
 
-// Wants implements steal.Executor: every kind needs to be told what to run, unless it knows.
+// Wants implements steal.Executor. It returns false if any executor already knows what the job runs.
 func (k executorsByKind) Wants(id core.JobID) bool {
 	for _, to := range k {
 		if !to.Wants(id) {
@@ -32,7 +32,7 @@ func (k executorsByKind) Start(r steal.Run, end func(steal.End)) {
 	}})
 }
 
-// Order implements steal.Executor. An executor without the piece does nothing.
+// Order implements steal.Executor. Executors that do not have the piece ignore the order.
 func (k executorsByKind) Order(p core.Piece, o steal.Order) {
 	for _, to := range k {
 		to.Order(p, o)

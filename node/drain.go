@@ -9,10 +9,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// shutDownGracefully ends the work of this node and announces to the others that it leaves. That happens once, and later calls
-// wait for it; the shortest of their timeouts limits the wait for running tasks.
+// shutDownGracefully drains the node and announces its departure. It does so once, and later calls wait for the first.
+// The shortest of their timeouts limits the wait for running tasks.
 func (n *Node) shutDownGracefully(within time.Duration) {
-	defer time.AfterFunc(within*3/4, n.expireDrain).Stop() // the rest is for telling the others
+	defer time.AfterFunc(within*3/4, n.expireDrain).Stop() // the last quarter is for announcing the departure
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	n.shutdownOnce.Do(func() {
@@ -23,15 +23,15 @@ func (n *Node) shutDownGracefully(within time.Duration) {
 		}
 		drainAndHandOver(n, min(within, n.config.DrainTimeout)/8)
 		if err := n.network.cluster.Leave(ctx); err != nil {
-			// The others will find out by themselves; the node ends all the same.
+			// The other nodes will detect the departure themselves, so the shutdown continues.
 			n.log.Warn("other nodes may not have been told that this node is leaving", "err", err)
 		}
 	})
 }
 
-// drainAndHandOver ends the work of a node in a cluster so that its peers repeat as little as possible. It hands over
-// the results that it keeps for them, and returns the calls that do not finish in time. This may take up to grace longer
-// than the wait for running tasks.
+// drainAndHandOver drains a node in a cluster so that its peers have to repeat as little work as possible. It hands
+// over the results that it retains for them, and returns the calls that do not finish in time. This may take up to
+// grace longer than the wait for running tasks.
 func drainAndHandOver(n *Node, grace time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var background sync.WaitGroup
@@ -75,7 +75,7 @@ func interruptCalls(ctx context.Context, w *work) {
 	})
 }
 
-// drain ends the work, within ctx.
+// drain waits for running tasks until ctx is done, and logs any work that remains unfinished.
 func (n *Node) drain(ctx context.Context) {
 	if err := n.work.drain(ctx); err != nil {
 		n.log.Warn("the node is shutting down with tasks still running", "err", err)
@@ -85,8 +85,8 @@ func (n *Node) drain(ctx context.Context) {
 	}
 }
 
-// awaitJobs waits while tasks of this node's own jobs run, here or at peers, until ctx is done. It returns
-// the jobs that still have tasks without an outcome. Those that are not durable are lost with this node, their home.
+// awaitJobs waits until no task of this node's jobs is running on any node, or until ctx is done. It returns the jobs
+// that still have tasks without an outcome. Unless they are durable, those jobs are lost when this node stops.
 func (n *Node) awaitJobs(ctx context.Context) (open []*Job) {
 	for _, j := range n.work.table.Jobs() {
 		if !n.awaitJob(ctx, j) {
@@ -96,18 +96,18 @@ func (n *Node) awaitJobs(ctx context.Context) (open []*Job) {
 	return open
 }
 
-// awaitJob waits for a job for as long as any of its tasks runs.
+// awaitJob waits for as long as any task of the job is running, and reports whether the job has finished.
 func (n *Node) awaitJob(ctx context.Context, j *Job) bool {
 	for pause := time.Millisecond; j.Ended().IsZero(); pause = min(2*pause, 50*time.Millisecond) {
 		var queued, held uint64
 		if n.work.driver.Ask(ctx, func(c *core.Core) { queued, held, _ = c.Counts(j.ID) }) != nil {
 			return false
 		}
-		if held == 0 && queued > 0 { // no core runs any of it, though all free cores were offered
+		if held == 0 && queued > 0 { // no task is running, although all free cores have had their chance
 			return false
 		}
 		select {
-		case <-j.Done(): // also when the last outcome is on its way from the state machine
+		case <-j.Done(): // also covers a last outcome that is still on its way from the scheduler
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return false
@@ -116,7 +116,7 @@ func (n *Node) awaitJob(ctx context.Context, j *Job) bool {
 	return true
 }
 
-// logUnfinished names the jobs that are lost with this node, or wait for its next start.
+// logUnfinished logs the jobs that will be lost with this node, or will resume at its next start.
 func (n *Node) logUnfinished(ctx context.Context) {
 	for _, j := range n.awaitJobs(ctx) {
 		if j.Durable() {

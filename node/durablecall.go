@@ -11,16 +11,21 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Durable has the calls of a Call, Go or MapSlice survive the process, as one job with this name that is on disk before any of them starts. The node
-// needs a Config.DataDir. A call of the same function with the same name and arguments, from the next process with that directory, too, takes the job up: it returns the
-// outcomes that there are, failures included, and waits for the others. What has its outcome does not run again, for as long as the node remembers the job.
+// Durable makes the calls of a Call, Go or MapSlice survive a restart of the process. They form one job with the given
+// name, which is written to disk before any of them starts. The node must have a Config.DataDir.
 //
-// Files are the same arguments if their names and contents are. The node keeps them, and those of results, for as long as it remembers the job.
+// Repeating the call with the same function, name and arguments attaches to the existing job, even in a later process
+// with the same data directory. It returns the recorded outcomes, including failures, and waits for the rest. A call
+// that has an outcome does not run again for as long as the node remembers the job.
 //
-// The end of the context, or of the process, leaves the job running; Job.Cancel ends it. A result may have 1 MiB, encoded.
+// Two [File] arguments count as the same if their names and contents are equal. The node retains the Files in arguments
+// and results for as long as it remembers the job.
+//
+// Cancelling the context or stopping the process does not cancel the job; use Job.Cancel for that. An encoded result
+// may take up to 1 MiB.
 func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
-// durableJob returns the job of durable calls: a new one, or the one that there is.
+// durableJob returns the existing job for these durable calls, or submits a new one.
 func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
 	switch {
 	case o.timeout > 0:
@@ -50,14 +55,14 @@ func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *c
 	}
 	n.work.durableMu.Lock()
 	defer n.work.durableMu.Unlock()
-	if j, err := d.findDurableJob(n, by, &s); j != nil || err != nil { // meanwhile
+	if j, err := d.findDurableJob(n, by, &s); j != nil || err != nil { // another caller may have submitted it meanwhile
 		return j, by, err
 	}
 	j, err := n.work.table.Submit(ctx, s)
 	return j, by, n.translateEnded(err)
 }
 
-// findDurableJob returns the job of durable calls with the name of s; nil: there is none.
+// findDurableJob returns the durable job with the title of s, or nil. It fails if that job has different calls.
 func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Submission) (*Job, error) {
 	for _, j := range n.work.table.Jobs() {
 		if j.Title != s.Title || j.Kind != task.KindFunc || !j.Durable() {
@@ -71,7 +76,7 @@ func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Sub
 	return nil, nil
 }
 
-// durableCall is a single one.
+// durableCall implements Go with the Durable option.
 func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *callOptions) *Future[R] {
 	j, by, err := d.durableJob(ctx, n, []A{a}, o)
 	if err != nil {
@@ -87,7 +92,7 @@ func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *cal
 	return f
 }
 
-// waitForJob waits for a job; its tasks may have failed.
+// waitForJob waits for a job to finish. Failed tasks do not count as an error.
 func waitForJob(ctx context.Context, j *Job) error {
 	err := j.Wait(ctx)
 	switch {
@@ -99,7 +104,7 @@ func waitForJob(ctx context.Context, j *Job) error {
 	return err
 }
 
-// outcomeOf is what a call of a job has returned.
+// outcomeOf returns the result or the error of the job's call with index i.
 func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (v R, err error) {
 	o, err := j.Outcome(i)
 	switch {
@@ -115,7 +120,7 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (
 	return d.decodeResult(n, by, o.Result)
 }
 
-// durableSlice is MapSlice for durable calls.
+// durableSlice implements MapSlice with the Durable option.
 func (d *definition[A, R]) durableSlice(ctx context.Context, n *Node, in []A, o *callOptions) ([]R, error) {
 	j, by, err := d.durableJob(ctx, n, in, o)
 	if err != nil {

@@ -12,11 +12,13 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the Files of Durable calls survive the process. The home keeps those of arguments before the job is accepted, and those of a result before the node that ran
-// the call reports its outcome. The journal names them with their keys. The next process keeps them again before its store deletes anything, and until the job is forgotten.
+// This file makes the Files of Durable calls survive a restart. The home node stores the files of the arguments before
+// it accepts the job, and the files of a result before the executing node reports the outcome. The journal lists them
+// with their keys. After a restart, the node pins them again before its store deletes anything, and retains them until
+// the job is forgotten.
 
-// retainForJob has the node keep files for a durable job, also through a power failure. refs are the job's own, and each has another file. from returns the members that
-// may have a file which is not here.
+// retainForJob retains files for a durable job and syncs them to disk. refs must belong to the job and refer to
+// distinct files. from returns the members that may have a file that this node lacks.
 func (k *fileTable) retainForJob(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) ([]home.KeptFile, error) {
 	if err := k.fetchAll(ctx, refs, from); err != nil {
 		return nil, err
@@ -47,7 +49,7 @@ func (k *fileTable) retainForJob(ctx context.Context, refs []*fileRef, from func
 	return files, err
 }
 
-// parseFileRecord is the other half of what retainForJob records. path is where the file lies; "": in the store.
+// parseFileRecord decodes a record that retainForJob has written. path is empty if the file is in the store.
 func parseFileRecord(record []byte) (r *fileRef, path string, err error) {
 	length, n := binary.Uvarint(record)
 	if n <= 0 || length > uint64(len(record)-n) {
@@ -61,7 +63,7 @@ func parseFileRecord(record []byte) (r *fileRef, path string, err error) {
 	return f.ref, path, nil
 }
 
-// restoreJobFiles has the node keep the files of jobs of earlier processes.
+// restoreJobFiles retains the files of jobs that were restored from the journal.
 func (k *fileTable) restoreJobFiles(jobs []*Job) {
 	for _, j := range jobs {
 		files := j.Files()
@@ -75,7 +77,7 @@ func (k *fileTable) restoreJobFiles(jobs []*Job) {
 	}
 }
 
-// restoreFile also returns a reference to a file that is lost.
+// restoreFile retains the file of one record. If its contents are missing, it returns a reference as well as an error.
 func (k *fileTable) restoreFile(record []byte) (*fileRef, error) {
 	r, path, err := parseFileRecord(record)
 	if err != nil {
@@ -87,7 +89,7 @@ func (k *fileTable) restoreFile(record []byte) (*fileRef, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(s.Missing(r.contents)) > 0 { // room for it would be that of others
+		if len(s.Missing(r.contents)) > 0 { // pinning it would reserve space that other files need
 			err = fmt.Errorf("this node no longer stores the file %s", r.name)
 		} else {
 			kept.pin, err = s.Pin(r.contents)
@@ -99,7 +101,7 @@ func (k *fileTable) restoreFile(record []byte) (*fileRef, error) {
 	return r, nil
 }
 
-// retainArgumentFiles has the node keep the Files in the arguments of durable calls, and give them out from now on.
+// retainArgumentFiles retains the Files in the arguments of durable calls, and makes this node their source.
 func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by *codecs[A, R], s *home.Submission) (err error) {
 	if d.argFiles == nil {
 		return nil
@@ -123,7 +125,7 @@ func (d *definition[A, R]) retainArgumentFiles(ctx context.Context, n *Node, by 
 	return err
 }
 
-// changeFiles returns an encoded call with a change to what each File in its argument refers to.
+// changeFiles applies change to each File in the argument of an encoded call, and returns the new encoding.
 func (d *definition[A, R]) changeFiles(by *codecs[A, R], body []byte, change func(*fileRef)) ([]byte, error) {
 	e, args, err := openEnvelope(body)
 	if err != nil {
@@ -139,7 +141,8 @@ func (d *definition[A, R]) changeFiles(by *codecs[A, R], body []byte, change fun
 	return by.args.Append(e.append(nil), a)
 }
 
-// sameCall returns what compares two encoded calls. Files are the same if names and contents are: each process has other keys for them.
+// sameCall returns a function that compares two encoded calls. It compares Files by name and contents, because their
+// keys differ between processes.
 func (d *definition[A, R]) sameCall(by *codecs[A, R]) func(a, b []byte) bool {
 	if d.argFiles == nil {
 		return bytes.Equal
@@ -154,7 +157,7 @@ func (d *definition[A, R]) sameCall(by *codecs[A, R]) func(a, b []byte) bool {
 	return func(a, b []byte) bool { return bytes.Equal(a, b) || bytes.Equal(plain(a), plain(b)) }
 }
 
-// retainDurableResult has the node keep the Files of a result for a durable call that has no outcome yet.
+// retainDurableResult retains the Files in the result of a durable call, unless the call already has an outcome.
 func (k *fileTable) retainDurableResult(ctx context.Context, job core.JobID, index uint64, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
 	j := k.table.Job(job)
 	if j == nil || !j.Durable() {

@@ -8,33 +8,33 @@ import (
 	"time"
 )
 
-// An envelope travels with the argument of a call: the time left until its deadline, and the name of its parent.
+// An envelope is the header that precedes the encoded argument of a call. Its format is:
 //
-//	byte     flags: 1 deadline, 2 parent, 4 more, 8 the argument lies elsewhere; above them, in the upper half, the number of the format, 0 or 1
-//	uvarint  nanoseconds that are left, if there is a deadline
-//	uvarint  depth, uvarint length and text of the parent's ID, if it has one; behind a blank the caller's traceparent, if there is one. A node
-//	         that does not know of these runs the call, and takes both for the ID
-//	uvarint  length and bytes of what is not needed to run the call, if there is more: the ticket of a result that may stay, a byte 1 if the
-//	         caller's node records claims, and what a later filch appends
-//	uvarint  length and text of the peer ID of the node that has the argument, if it lies elsewhere, and the key there. Releases that do not know of this
-//	         refuse the call, which then runs at its home
-//	uvarint  length and bytes of the argument's holes (hole.go), in format 1 only. Earlier releases refuse that format, as above
+//	byte     flags: 1 deadline, 2 parent, 4 extensions, 8 remote argument; the upper four bits are the format, 0 or 1
+//	uvarint  with flag 1: the nanoseconds until the deadline
+//	uvarint  with flag 2: the depth, then the length and text of the parent's ID. A space and the caller's
+//	         traceparent may follow the ID. A node that does not know traceparents treats both as the ID.
+//	uvarint  with flag 4: the length and bytes of data that is not needed to run the call: the ticket that allows
+//	         retaining the result, a byte 1 if the caller's node records claims, and fields of later releases
+//	uvarint  with flag 8: the length and text of the peer ID of the node that has the argument, then its key there.
+//	         Releases that do not know this flag refuse the call, which then runs on its home node.
+//	uvarint  in format 1: the length and bytes of the argument's holes (hole.go). Earlier releases refuse this too.
 //	…        the argument
 type envelope struct {
-	timeLeft    time.Duration // of the deadline; 0: none
-	depth       int32         // of parents
-	parent      string        // its TaskID
-	traceparent string        // of the caller; "": none
-	resultKey   retainedKey   // the ticket with which a large result may stay; zero: it travels
+	timeLeft    time.Duration // until the deadline; 0 if there is none
+	depth       int32         // the number of ancestors
+	parent      string        // the parent's TaskID
+	traceparent string        // the caller's trace header, if any
+	resultKey   retainedKey   // the ticket that allows retaining a large result; zero if it must be sent
 	claims      bool          // the caller's node understands a retained.Receipt and records claims
 	holes       string        // the encoded holes of the argument
-	argRef      retainedRef   // where the argument lies; zero: it follows
+	argRef      retainedRef   // where the argument is retained; zero if it follows the envelope
 }
 
 const (
 	flagDeadline = 1
 	flagParent   = 2
-	flagMore     = 4 // the first release refuses it: only for nodes that announce a newer one
+	flagMore     = 4 // the first release refuses this flag, so it is only for nodes that announce a later one
 	flagFrom     = 8
 	formatHoles  = 1 << 4
 	maxParentID  = 256 // bytes
@@ -89,7 +89,7 @@ func (e *envelope) append(b []byte) []byte {
 
 var errEnvelope = errors.New("cannot decode a function call from another node: run the same release of filch on both nodes")
 
-// openEnvelope parts what append has put together from the argument.
+// openEnvelope decodes the envelope at the start of b, and returns the rest as the encoded argument.
 func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 	if len(b) == 0 || b[0]&^(flagDeadline|flagParent|flagMore|flagFrom|formatHoles) != 0 {
 		return e, nil, errEnvelope
@@ -155,7 +155,8 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 	return e, b, nil
 }
 
-// readParent parts the parent's ID from the traceparent. A node that does not know of the latter appends the numbers of its own children to both.
+// readParent splits text into the parent's ID and the traceparent. A node that does not know traceparents appends the
+// numbers of its children after both, so those numbers are moved back to the ID.
 func (e *envelope) readParent(text string) {
 	e.parent = text
 	if i := strings.LastIndexByte(text, ' '); i >= 0 && len(text)-i > traceparentLen {
@@ -165,7 +166,7 @@ func (e *envelope) readParent(text string) {
 	}
 }
 
-// withDeadline is ctx with the deadline.
+// withDeadline returns ctx with the envelope's deadline, if it has one.
 func (e *envelope) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if e.timeLeft == 0 {
 		return ctx, func() {}

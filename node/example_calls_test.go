@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// single starts a node on its own.
+// single starts a standalone node.
 func single(ctx context.Context) *node.Node {
 	n, err := node.Start(ctx, node.Config{Workers: 1})
 	if err != nil {
@@ -28,12 +28,12 @@ var digest = node.Define("example/digest", func(ctx context.Context, text string
 		sum += int(b)
 	}
 	if text == "slow" {
-		<-ctx.Done() // the request is over
+		<-ctx.Done() // the request has ended
 	}
 	return sum, nil
 }, node.Version(1))
 
-// A server answers "503 Service Unavailable" while as many calls are under way as it wants.
+// A server can answer "503 Service Unavailable" when the maximum number of calls is in flight.
 func ExampleFunc_TryGo() {
 	ctx := context.Background()
 	n := single(ctx)
@@ -53,7 +53,7 @@ func ExampleFunc_TryGo() {
 		fmt.Fprint(w, sum)
 	}
 
-	slow, ok := digest.TryGo(ctx, n, "slow", node.MaxInFlight(1)) // takes the only place
+	slow, ok := digest.TryGo(ctx, n, "slow", node.MaxInFlight(1)) // takes the only slot
 	answer := httptest.NewRecorder()
 	upload(answer, httptest.NewRequest("GET", "/?text=abc", nil))
 	fmt.Println(ok, answer.Code)
@@ -74,7 +74,8 @@ var grow = node.Define("example/grow", func(_ context.Context, state []byte) ([]
 	return next, nil
 }, node.Version(1))
 
-// A chain of calls: each gets what the one before has returned. A large state stays with the node that made it, as long as the next call runs there.
+// In a chain of calls, each call receives the result of the previous one. A large result stays on the node that
+// computed it, provided that the next call runs there.
 func ExampleFunc_After() {
 	ctx := context.Background()
 	n := single(ctx)
@@ -121,7 +122,8 @@ func timed[A, R any](name string, seen *strings.Builder, fn func(context.Context
 	}
 }
 
-// For has what a call needs beside its argument. The values of a context stay on its node.
+// For wraps an argument with the data that a call needs in addition, because context values are not sent to other
+// nodes.
 type For[A any] struct {
 	Tenant string
 	Of     A
@@ -129,7 +131,7 @@ type For[A any] struct {
 
 type tenantKey struct{}
 
-// forTenant has the tenant in the context of fn, wherever that runs.
+// forTenant puts the tenant into fn's context, on whichever node fn runs.
 func forTenant[A, R any](fn func(context.Context, A) (R, error)) func(context.Context, For[A]) (R, error) {
 	return func(ctx context.Context, a For[A]) (R, error) {
 		return fn(context.WithValue(ctx, tenantKey{}, a.Tenant), a.Of)
@@ -137,13 +139,14 @@ func forTenant[A, R any](fn func(context.Context, A) (R, error)) func(context.Co
 }
 
 var (
-	seen  strings.Builder // of a test with one core; a program has a logger here
+	seen  strings.Builder // enough for an example with one core; a real program would use a logger
 	greet = node.Define("example/greet", timed("greet", &seen, forTenant(func(ctx context.Context, name string) (string, error) {
 		return fmt.Sprintf("%v greets %s", ctx.Value(tenantKey{}), name), nil
 	})), node.Version(1))
 )
 
-// Logging, tenants and the like are generic functions around those that are defined. For tracing across nodes there is Config.Observer.
+// Features such as logging and tenants can be generic wrappers around the function that is passed to Define. For
+// tracing across nodes, use Config.Observer.
 func Example_middleware() {
 	ctx := context.Background()
 	n := single(ctx)
@@ -156,7 +159,7 @@ func Example_middleware() {
 	// greet took less than a minute: true <nil>
 }
 
-// pair starts two members of a cluster in this process. Programs have one node each, mostly.
+// pair starts two members of a cluster in this process. Most programs have only one node.
 func pair(ctx context.Context) (a, b *node.Node) {
 	a, err := node.Start(ctx, node.Config{Listen: []string{"127.0.0.1:0"}, Workers: 1})
 	if err != nil {
@@ -185,7 +188,7 @@ func ExampleNode_WaitMembers() {
 
 var answer = node.Define("example/answer", func(_ context.Context, half int) (int, error) { return 2 * half, nil }, node.Version(1))
 
-// A decision is advice: a call that follows it goes to its target, and elsewhere when that is gone.
+// A decision is advice. A call that follows it runs on its target, or on another node if the target is gone.
 func ExampleFollow() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -199,7 +202,7 @@ func ExampleFollow() {
 	fmt.Println(d.Target == b.ID(), err)
 	b.Drain(ctx)
 	fmt.Println(answer.Call(ctx, a, 21, node.Follow(d)))
-	_, err = answer.Call(ctx, a, 21, node.At(d.Target)) // At is no advice
+	_, err = answer.Call(ctx, a, 21, node.At(d.Target)) // unlike Follow, At is binding
 	fmt.Println(err != nil)
 	// Output:
 	// true <nil>
@@ -207,7 +210,7 @@ func ExampleFollow() {
 	// true
 }
 
-// The metrics of two nodes in one registry need a label each.
+// To put the metrics of two nodes into one registry, give each node a label.
 func ExampleNode_Collector() {
 	ctx := context.Background()
 	n := single(ctx)

@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// alone starts a node on its own; with Listen and Join in the Config it would be a member of a cluster.
+// alone starts a standalone node. With Listen and Join in its Config, it would be a member of a cluster.
 func alone(ctx context.Context) *node.Node {
 	n, err := node.Start(ctx, node.Config{Workers: 2})
 	if err != nil {
@@ -21,7 +21,7 @@ func alone(ctx context.Context) *node.Node {
 	return n
 }
 
-// What callers tell apart: a variable, and a type with fields.
+// These are the errors that callers want to match: a variable, and a type with fields.
 var errSoldOut = errors.New("sold out")
 
 type quotaError struct{ Limit int }
@@ -38,7 +38,7 @@ var order = node.Define("example/order", func(_ context.Context, n int) (string,
 	return "on its way", nil
 }, node.Version(1), node.Types(errSoldOut, (*quotaError)(nil)))
 
-// errors.Is and errors.As find the errors that a function is defined with, wherever it ran.
+// errors.Is and errors.As find the errors that were registered with Types, wherever the function ran.
 func ExampleTypes() {
 	ctx := context.Background()
 	n := alone(ctx)
@@ -57,7 +57,7 @@ func ExampleTypes() {
 
 var tries atomic.Int32
 
-// fetch fails twice, as a service may that has just been started. A name that does not exist stays wrong.
+// fetch fails twice, like a service that has just been started. A missing name is a permanent error.
 var fetch = node.Define("example/fetch", func(_ context.Context, name string) (string, error) {
 	if name == "" {
 		return "", node.Permanent(fs.ErrNotExist)
@@ -68,7 +68,8 @@ var fetch = node.Define("example/fetch", func(_ context.Context, name string) (s
 	return "contents of " + name, nil
 }, node.Version(1), node.With(node.Retries(5), node.Backoff(10*time.Millisecond, time.Minute)))
 
-// Retries try an error again, a panic as well, but not what is Permanent. With gives all calls of a function the same options.
+// Retries repeats a call after an error or a panic, unless the error is Permanent. With sets the options for all calls
+// of a function.
 func ExampleBackoff() {
 	ctx := context.Background()
 	n := alone(ctx)
@@ -85,15 +86,15 @@ func ExampleBackoff() {
 	// true
 }
 
-// A Reading shows what a struct may have to travel. All fields do, unexported ones too.
+// A Reading shows which kinds of fields can be sent to other nodes. Unexported fields are sent too.
 type Reading struct {
 	Sensor  string
-	At      time.Time // with its zone
+	At      time.Time // keeps its time zone
 	Values  map[string][]float64
 	Last    *Reading // a copy, or nil
-	Err     error    // its text; errors.Is finds the usual variables, and those of node.Types
-	Extra   any      // a basic type, one that is part of the argument or result, or one of node.Types
-	File    *os.File `msgpack:"-"` // is left out
+	Err     error    // keeps its text; errors.Is finds standard errors and those in node.Types
+	Extra   any      // a basic type, a type in the argument or result, or one in node.Types
+	File    *os.File `msgpack:"-"` // not sent
 	quality int
 }
 
@@ -106,7 +107,7 @@ var check = node.Define("example/check", func(_ context.Context, r Reading) (Rea
 
 func ExampleDefine() {
 	ctx := context.Background()
-	// Without EncodeAlways nothing is encoded where a call stays on its node. Tests set it, as package nodetest does.
+	// A call that stays on its node is encoded only with EncodeAlways. Set it in tests, as package nodetest does.
 	n, err := node.Start(ctx, node.Config{Workers: 1, EncodeAlways: true})
 	if err != nil {
 		panic(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/filchsched/filch/node"
 )
 
-// Functions are package variables: every node of the program knows them when it starts.
+// Define functions in package variables, so that every node of the program knows them when it starts.
 var (
 	double = node.Define("example/double", func(_ context.Context, x int) (int, error) {
 		if x > 1000 {
@@ -36,7 +36,7 @@ var (
 	}, node.Version(1))
 )
 
-// start starts a node on its own; with Listen and Join in the Config it would be a member of a cluster.
+// start starts a standalone node. With Listen and Join in its Config, it would be a member of a cluster.
 func start(ctx context.Context) *node.Node {
 	n, err := node.Start(ctx, node.Config{Workers: 2})
 	if err != nil {
@@ -93,7 +93,7 @@ func ExampleFunc_Go() {
 	n := start(ctx)
 	defer n.Drain(ctx)
 
-	a, b := double.Go(ctx, n, 1), double.Go(ctx, n, 2) // both are under way
+	a, b := double.Go(ctx, n, 1), double.Go(ctx, n, 2) // both calls are now in flight
 	x, _ := a.Wait(ctx)
 	y, _ := b.Wait(ctx)
 	fmt.Println(x + y)
@@ -144,7 +144,7 @@ func ExampleReducer_ReduceSlice() {
 	// Output: be 2; not 1; or 1; to 2; <nil>
 }
 
-// sum is recursive, so it is defined where it can name itself.
+// sum is recursive, so it is defined in a place where it can refer to itself.
 var sum node.Func[[]int, int]
 
 func init() {

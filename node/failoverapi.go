@@ -16,10 +16,10 @@ import (
 
 // This file connects the node to package failover, which lets jobs outlive their home node.
 
-// replicasDir is the directory of their logs in the data directory.
+// replicasDir is the subdirectory of the data directory that holds the logs of job replicas.
 const replicasDir = "copies"
 
-// openReplicas opens the logs. Without a data directory or a network there are none.
+// openReplicas opens the logs of job replicas. A node without a data directory or a network has none.
 func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 	if n.self.dir == "" || n.network == nil {
 		return nil
@@ -34,7 +34,7 @@ func (w *work) openReplicas(n *Node, self core.PeerID) (err error) {
 	return err
 }
 
-// submitReplicated submits a job, with copies if it is to have some.
+// submitReplicated submits a job, with replicas if it asks for any.
 func (w *work) submitReplicated(ctx context.Context, c *CommandJob, s home.Submission) (*Job, error) {
 	if c.Copies == 0 {
 		return w.table.Submit(ctx, s)

@@ -10,8 +10,9 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// Permanent returns an error with which a function fails for good: Retries do not try it again. errors.Is and errors.As see err in it, and of nil it
-// is nil. A failure of a call that a function passes on is permanent if it was. Nodes of earlier releases try it again all the same.
+// Permanent marks err as an error that [Retries] must not retry. The result wraps err for errors.Is and errors.As, and
+// Permanent(nil) is nil. If a function returns the permanent failure of another call, its own failure is permanent too.
+// Nodes of earlier releases ignore the mark.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -19,7 +20,7 @@ func Permanent(err error) error {
 	return &call.Error{Kind: call.Permanent, Err: err}
 }
 
-// withEncodedErrors returns an error of the function with what travels of it to the caller's node.
+// withEncodedErrors attaches the encoding of the known errors in err, which is sent to the caller's node.
 func (d *definition[A, R]) withEncodedErrors(err error) error {
 	if known := d.encodeError(err); known != nil {
 		return &call.Wrapping{Err: err, Known: known}
@@ -27,12 +28,12 @@ func (d *definition[A, R]) withEncodedErrors(err error) error {
 	return err
 }
 
-// withDecodedErrors returns a failure with what another node has sent of the function's error.
+// withDecodedErrors makes err wrap the known errors that another node has sent in encoded form.
 func (d *definition[A, R]) withDecodedErrors(err error, known []byte) error {
 	return home.Wrapping(err, d.decodeError(known))
 }
 
-// asRemoteError is an error of the function as it would arrive from another node.
+// asRemoteError returns the function's error as it would arrive from another node.
 func (d *definition[A, R]) asRemoteError(err error) error {
 	if _, passedOn := err.(*home.TaskError); passedOn {
 		return err
@@ -40,8 +41,8 @@ func (d *definition[A, R]) asRemoteError(err error) error {
 	return &call.Error{Kind: call.KindOf(err), Err: call.Joined(err.Error(), d.knownErrorsIn(err))}
 }
 
-// classifyError returns the error of a function that ran with ctx. If the function reports a deadline of its own, such as
-// that of a database query, the error is marked as an ordinary failure, because the call has not timed out.
+// classifyError returns the error of a function that ran with ctx. If the function reports a deadline of its own, such
+// as that of a database query, the error is marked as an ordinary failure, because the call has not timed out.
 func classifyError(ctx context.Context, err error) error {
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrTimedOut), errors.Is(ctx.Err(), context.DeadlineExceeded):
@@ -65,8 +66,8 @@ func timedOutAfter(timeout, last error) error {
 	return fmt.Errorf("%w; the last attempt had failed: %w", timeout, last)
 }
 
-// contextError returns why the context of a call has ended. A deadline is the call's, whatever cause the caller has given
-// it.
+// contextError returns the reason why a call's context is done. After a deadline, the error always matches ErrTimedOut,
+// whatever cause the caller has set.
 func contextError(ctx context.Context) error {
 	err := context.Cause(ctx)
 	switch {
@@ -78,8 +79,8 @@ func contextError(ctx context.Context) error {
 	return err
 }
 
-// markTimedOut returns a failure behind the deadline as one of ErrTimedOut. A function that gives up at its deadline fails in
-// its own words, and whether its call was cancelled before is decided by microseconds.
+// markTimedOut makes a failure that occurs after the deadline match ErrTimedOut. A function that gives up at its
+// deadline returns its own error, and otherwise a race of microseconds would decide which of the two the caller sees.
 func markTimedOut(err error, deadline time.Time) error {
 	e, ok := err.(*home.TaskError)
 	if !ok || deadline.IsZero() || call.Failure(e.Exit) != call.Failed || time.Now().Before(deadline) {
@@ -90,33 +91,35 @@ func markTimedOut(err error, deadline time.Time) error {
 	return &timedOut
 }
 
-// Kinds of failures of calls, for errors.Is.
+// These errors classify the failures of calls. Test for them with errors.Is.
 var (
-	// ErrPanic: the function panicked. The *TaskError has the stack.
+	// ErrPanic means that the function panicked. The *TaskError contains the stack trace.
 	ErrPanic = home.ErrPanic
-	// ErrArgument: the argument could not be decoded where the call ran.
+	// ErrArgument means that the node that ran the call could not decode the argument.
 	ErrArgument = home.ErrArgument
-	// ErrResult: the result could not be encoded where the call ran, or not be decoded here.
+	// ErrResult means that the executing node could not encode the result, or the caller's node could not decode it.
 	ErrResult = home.ErrResult
-	// ErrPermanent: the function has returned its error as Permanent. Another failure of a call with Retries has used these up.
+	// ErrPermanent means that the function returned an error marked with Permanent. If a call with Retries fails with
+	// another error of the function, it has used up its retries.
 	ErrPermanent = home.ErrPermanent
-	// ErrTooDeep: more than MaxNesting calls are one inside of the other.
+	// ErrTooDeep means that calls were nested more than MaxNesting levels deep.
 	ErrTooDeep = home.ErrTooDeep
-	// ErrTimedOut: the deadline of the call has passed. It is a context.DeadlineExceeded, too. A function that returns
-	// context.DeadlineExceeded for a deadline of its own has not timed out.
+	// ErrTimedOut means that the call's deadline has passed. It also matches context.DeadlineExceeded. A call has not
+	// timed out if its function returns context.DeadlineExceeded because of a deadline of its own.
 	ErrTimedOut = home.ErrTimedOut
-	// ErrUnknownFunction: the node that was to run the call does not have the function in this version. The *TaskError
-	// names the node.
+	// ErrUnknownFunction means that the node chosen for the call does not have this version of the function. The
+	// *TaskError names that node.
 	ErrUnknownFunction = home.ErrUnknownFunction
-	// ErrLost: the nodes that ran the call were lost, and so often that the call is the likely cause.
+	// ErrLost means that nodes were lost so often while they ran the call that the call is the likely cause.
 	ErrLost = home.ErrLost
-	// ErrNoCapableNode: no known member could run the call, by what was asked for; the reasons are counted.
+	// ErrNoCapableNode means that no known member meets the call's requirements. The message counts the reasons.
 	ErrNoCapableNode = errors.New("no node can run the call")
-	// ErrDraining: the node ends, or has ended, and takes no calls; those under way have no result.
+	// ErrDraining means that the node is shutting down or has stopped. It accepts no new calls, and calls that are
+	// still in flight get no result.
 	ErrDraining = errors.New("the node is shutting down")
 )
 
-// startError returns why a call has not begun: its context has ended, or err.
+// startError returns the reason why a call did not start: the context's error if it is done, and otherwise err.
 func (n *Node) startError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return contextError(ctx)

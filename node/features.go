@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file connects the features in node/internal to the node. Each of them lists what it needs.
+// This file connects the features in node/internal to the node. Each feature declares what it needs from the node.
 
 // newRecorder connects a recorder to the node.
 func (w *work) newRecorder(n *Node) *recorder.Recorder {
@@ -37,7 +37,7 @@ func (w *work) newRecorder(n *Node) *recorder.Recorder {
 func (w *work) newTransfers(n *Node) *transfer.Transfers {
 	c := transfer.Config{
 		ID: string(n.peerID()), Name: n.config.Name, Dir: n.self.dir, Log: n.log, Members: n.Members, OpenStore: n.files.storage.open, Tell: w.tell,
-		Folder: func(key carry.Key) *carry.Folder { return w.files.Folder(key) }, // w.files is made later
+		Folder: func(key carry.Key) *carry.Folder { return w.files.Folder(key) }, // w.files is created later
 	}
 	if n.network != nil {
 		c.Network, c.Distances = n.network.wire, n.network.cluster.Members

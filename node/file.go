@@ -20,31 +20,33 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A File is a file that typed functions take and return, as it is or anywhere inside of a value. What travels with a call is a reference: some hundred bytes, and 32 for each 4 MiB of the file. A
-// node fetches the contents when a function there opens the file, once for all calls, from the nearest member that has them. Make one with Node.ShareFile or
-// Node.NewFile.
+// A File is a reference to a read-only file that typed functions can take and return, either directly or anywhere
+// inside a value. Create one with [Node.ShareFile] or [Node.NewFile]. A call sends only the reference, which takes a
+// few hundred bytes plus 32 bytes for each 4 MiB of contents. When a function opens the file, its node fetches the
+// contents from the nearest member that has them, once for all calls.
 //
-// A File is a small value that may be copied and used concurrently. Its node keeps the contents until the last copy in the process is garbage, or Release. The
-// contents of a File that a function returns are on the caller's node before the call returns. Those of Durable calls survive the process, and stay for as long as the node
-// remembers the job.
+// A File is a small value that may be copied and used concurrently. The node retains the contents until the last copy
+// of the File is garbage collected, or until [File.Release] is called. If a function returns a File, the contents are
+// on the caller's node before the call returns. The Files of [Durable] calls survive a restart, and are retained for as
+// long as the node remembers the job.
 type File struct{ ref *fileRef }
 
-// A fileRef is what travels of a File. It is not changed once there is a File.
+// A fileRef is the part of a File that is sent to other nodes. It is immutable once a File points to it.
 type fileRef struct {
-	key      pieces.Key // under which members give the contents out
+	key      pieces.Key // the secret with which members request the contents
 	name     string
 	modified int64 // nanoseconds since 1970
 	contents store.File
-	from     string // peer ID of the node that gives them out
+	from     string // the peer ID of the node that serves the contents
 
-	localNode *Node // that has them for this process; nil: Open finds out
+	localNode *Node // the node in this process that has the contents; if nil, Open uses its context's node
 }
 
-// ErrNoFile is the error of the zero File, which refers to nothing.
+// ErrNoFile is the error for opening the zero File.
 var ErrNoFile = errors.New("the File is uninitialized: create it with ShareFile or NewFile")
 
-// ShareFile returns a File for a file on this machine, which is read once to describe it, and not copied. It has to stay as it is: a call that opens it later fails with
-// a *TaskError that says so.
+// ShareFile returns a File for the file at path. It reads the file once to hash it, but does not copy it. The file must
+// not be modified while it is shared. Otherwise, a call that opens it fails with a *TaskError that reports the change.
 func (n *Node) ShareFile(path string) (File, error) {
 	if !n.isReady() {
 		return File{}, errNotReady
@@ -68,8 +70,8 @@ func (n *Node) ShareFile(path string) (File, error) {
 	return n.files.newFile(r, &fileEntry{path: path}), nil
 }
 
-// NewFile reads r to its end and returns a File with these contents. They lie in the node's store, which takes up to a tenth of its disk. Inside of a function, Here(ctx) is
-// the node.
+// NewFile reads r until EOF and returns a File with that name and those contents. The contents are saved in the node's
+// store, which may use up to a tenth of its disk. Inside a function, use [Here] to get the node.
 func (n *Node) NewFile(name string, r io.Reader) (File, error) {
 	if !n.isReady() {
 		return File{}, errNotReady
@@ -85,14 +87,15 @@ func (n *Node) NewFile(name string, r io.Reader) (File, error) {
 	return n.files.newFile(fileRef{name: name, modified: time.Now().UnixNano(), contents: pin.File}, &fileEntry{pin: pin}), nil
 }
 
-// newFile gives a file that this node keeps its key.
+// newFile assigns a random key to a file that this node has, and starts sharing the file.
 func (k *fileTable) newFile(r fileRef, kept *fileEntry) File {
 	rand.Read(r.key[:]) // never fails
 	k.addFile(&r, kept)
 	return File{&r}
 }
 
-// Name returns the name that the file was made with; for ShareFile the last element of the path. It is "" for the zero File.
+// Name returns the name that was passed to NewFile, or the last element of the path that was passed to ShareFile. It
+// returns "" for the zero File.
 func (f File) Name() string {
 	if f.ref == nil {
 		return ""
@@ -108,9 +111,9 @@ func (f File) Size() int64 {
 	return f.ref.contents.Size
 }
 
-// ID names the contents: Files with the same contents have the same ID, on each node and in each process. It is the key
-// for what a function remembers of a file, such as a parsed table. A File itself is no such key: each call has a copy,
-// and copies are not equal. It is "" for the zero File.
+// ID returns a hash of the contents. Files with equal contents have the same ID on every node and in every process, so
+// use it as the key when you cache data derived from a file, such as a parsed table. The File itself is not a suitable
+// key, because each call may get a copy that compares unequal. ID returns "" for the zero File.
 func (f File) ID() string {
 	if f.ref == nil {
 		return ""
@@ -123,11 +126,14 @@ func (f File) ID() string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// String returns name and size.
+// String returns the file's name and size.
 func (f File) String() string { return fmt.Sprintf("%s (%d bytes)", f.Name(), f.Size()) }
 
-// Open returns the contents for reading. Inside of a function, on any node, ctx is the function's; the first call there fetches the file, and lends the core to other work
-// meanwhile. Elsewhere the File has to be one that this process made, or got as a result. The caller closes the reader.
+// Open opens the contents for reading. The caller must close the reader.
+//
+// Inside a function, pass the function's context. The first Open on a node fetches the contents, and lends the core to
+// other work in the meantime. Outside a function, the File must have been created by this process or returned to it by
+// a call.
 func (f File) Open(ctx context.Context) (*FileReader, error) {
 	if f.ref == nil {
 		return nil, ErrNoFile
@@ -146,22 +152,24 @@ func (f File) Open(ctx context.Context) (*FileReader, error) {
 	return r, nil
 }
 
-// Release has the node that made the File, or got it as a result, give up the contents now, for all copies of the File, unless a Durable call has it. Calls that open it
-// later may fail. Files need not be released: see File.
+// Release frees the contents immediately on the node that created the File or received it as a result. It affects all
+// copies of the File, so calls that open it later may fail. It does nothing if a Durable call uses the File. Calling
+// Release is optional, because the contents are also freed when the File is garbage collected.
 func (f File) Release() {
 	if f.ref != nil && f.ref.localNode != nil {
 		f.ref.localNode.files.dropFile(f.ref.key)
 	}
 }
 
-// A FileReader reads a File. It is an fs.File, an io.Seeker and an io.ReaderAt; ReadAt may be called concurrently.
+// A FileReader reads the contents of a [File]. It implements fs.File, io.Seeker and io.ReaderAt. ReadAt may be called
+// concurrently.
 type FileReader struct {
 	*io.SectionReader
 	ref     *fileRef
 	release func() error // may be called several times
 }
 
-// newFileReader has the contents released by Close, or when the reader is garbage.
+// newFileReader returns a reader that calls release when it is closed or garbage collected.
 func newFileReader(ref *fileRef, r io.ReaderAt, release func() error) *FileReader {
 	release = sync.OnceValue(release)
 	open := &openContents{r}
@@ -169,7 +177,8 @@ func newFileReader(ref *fileRef, r io.ReaderAt, release func() error) *FileReade
 	return &FileReader{io.NewSectionReader(open, 0, ref.contents.Size), ref, release}
 }
 
-// openContents is garbage when no reader of them is left, and no read is under way.
+// openContents carries the reader's cleanup. It becomes unreachable when no reader refers to it and no read is in
+// progress.
 type openContents struct{ io.ReaderAt }
 
 // ReadAt implements io.ReaderAt.
@@ -186,7 +195,7 @@ func (r *FileReader) Stat() (fs.FileInfo, error) { return fileInfo{r.ref}, nil }
 
 var _ fs.File = (*FileReader)(nil)
 
-// fileInfo is a File as fs.FileInfo.
+// fileInfo implements fs.FileInfo for a File.
 type fileInfo struct{ *fileRef }
 
 // Name implements fs.FileInfo.
@@ -207,19 +216,20 @@ func (fileInfo) IsDir() bool { return false }
 // Sys implements fs.FileInfo.
 func (fileInfo) Sys() any { return nil }
 
-// fileFormat begins the encoding of a File:
+// fileFormat is the version number at the start of an encoded File. The encoding is:
 //
-//	byte      fileFormat; a reader refuses others
-//	16 bytes  key
-//	varint    time of the last change
-//	text      name, node
-//	uvarint   size, then 32 bytes for each piece
+//	byte      fileFormat; a decoder refuses other values
+//	16 bytes  the key
+//	varint    the modification time
+//	text      the name, then the peer ID of the source, each preceded by its length
+//	uvarint   the size, followed by a 32-byte hash for each piece
 const fileFormat = 1
 
-// maxFileText bounds the name of a file, and that of its node, bytes.
+// maxFileText limits the length of a file's name and of its source's peer ID, in bytes.
 const maxFileText = 4096
 
-// MarshalBinary implements encoding.BinaryMarshaler. The reference has the secret that opens the file at other members.
+// MarshalBinary implements encoding.BinaryMarshaler. The encoding contains the secret key with which members can fetch
+// the contents.
 func (f File) MarshalBinary() ([]byte, error) {
 	r := f.ref
 	if r == nil {

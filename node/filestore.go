@@ -19,12 +19,13 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// fileTable are the contents of the Files that this process has. Each is given up with the last File that refers to it.
+// A fileTable tracks the contents of the Files that this node has. An entry is dropped when the last File that refers
+// to it is garbage collected.
 type fileTable struct {
 	places  store.Places
 	storage storage
 
-	// connect sets these before the node is ready.
+	// connect sets these fields before the node is ready.
 	node      *Node // is only stored in Files, as their keeper
 	self      string
 	log       *slog.Logger
@@ -32,7 +33,7 @@ type fileTable struct {
 	transfers *transfer.Transfers
 	table     *home.Table
 
-	mu      sync.Mutex // guards the rest
+	mu      sync.Mutex // guards entries
 	entries map[pieces.Key]*fileEntry
 }
 
@@ -44,16 +45,17 @@ func (k *fileTable) connect(n *Node, t *transfer.Transfers, table *home.Table) {
 	}
 }
 
-// A fileEntry is in the store, and pinned there, or in its place.
+// A fileEntry is a file that is either pinned in the store or shared from its original path.
 type fileEntry struct {
 	pin  *store.Pin
-	path string // "": it is in the store
-	refs int    // that refer to it; guarded by fileTable.mu, like what follows
+	path string // empty if the file is in the store
+	refs int    // the number of fileRefs that refer to it; guarded by fileTable.mu, like durable
 
-	durable bool // a durable job refers to it: Release does not end it
+	durable bool // a durable job refers to the file, so Release does not drop it
 }
 
-// addFile makes r the first reference to a file that this node has, and gives the file out to members that have the key.
+// addFile registers a file that this node has, with r as its first reference, and serves it to members that have its
+// key.
 func (k *fileTable) addFile(r *fileRef, kept *fileEntry) {
 	var from pieces.Source
 	if path, f := kept.path, r.contents; path != "" {
@@ -61,11 +63,11 @@ func (k *fileTable) addFile(r *fileRef, kept *fileEntry) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.transfers.Pieces.Share(r.key, r.contents, from) // with the lock: what drops the last reference to the file unshares it
+	k.transfers.Pieces.Share(r.key, r.contents, from) // under the lock, because dropping the last reference unshares the file
 	if k.entries == nil {
 		k.entries = make(map[pieces.Key]*fileEntry)
 	}
-	if k.entries[r.key] != nil { // it was brought twice
+	if k.entries[r.key] != nil { // the file was fetched twice
 		kept.pin.Release()
 	} else {
 		k.entries[r.key] = kept
@@ -73,7 +75,7 @@ func (k *fileTable) addFile(r *fileRef, kept *fileEntry) {
 	k.addRefLocked(r)
 }
 
-// addRef has the node keep a file for as long as r is reachable; false: it does not have the file.
+// addRef retains a file for as long as r is reachable. It returns false if this node does not have the file.
 func (k *fileTable) addRef(r *fileRef) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -100,7 +102,7 @@ func (k *fileTable) releaseRef(key pieces.Key, kept *fileEntry) {
 	}
 }
 
-// dropFile gives up a file now.
+// dropFile releases a file immediately, unless a durable job refers to it.
 func (k *fileTable) dropFile(key pieces.Key) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -116,7 +118,7 @@ func (k *fileTable) dropLocked(key pieces.Key, kept *fileEntry) {
 	kept.pin.Release()
 }
 
-// pathOf returns where a file of this node is outside of the store; "": it is in the store, or not here.
+// pathOf returns the path of a file that is shared in place. It returns "" if the file is in the store or unknown.
 func (k *fileTable) pathOf(key pieces.Key) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,7 +128,8 @@ func (k *fileTable) pathOf(key pieces.Key) string {
 	return ""
 }
 
-// markDurable has a file stay for a durable job, and returns where it is, as pathOf does. here is false if it was released meanwhile.
+// markDurable marks a file as used by a durable job, and returns its path as pathOf does. here is false if the file has
+// been released.
 func (k *fileTable) markDurable(key pieces.Key) (path string, here bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -138,7 +141,7 @@ func (k *fileTable) markDurable(key pieces.Key) (path string, here bool) {
 	return kept.path, true
 }
 
-// collectFiles gives up the Files that are garbage: the store has no room for another one.
+// collectFiles runs the garbage collector to release unreachable Files. The store calls it when it is full.
 func collectFiles() {
 	done := make(chan struct{})
 	runtime.AddCleanup(new(fileRef), func(done chan struct{}) { close(done) }, done)
@@ -149,12 +152,13 @@ func collectFiles() {
 	}
 }
 
-// fetchAll has the node keep files for as long as each of refs is reachable, and fetches those that are not here. Nothing else refers to refs yet. from returns the members to ask
-// for a file. Small files come together: each takes a round trip, whatever the line has room for.
+// fetchAll fetches the files that this node lacks, and retains each file for as long as its reference is reachable. No
+// other goroutine may use refs yet. from returns the members to ask for a file. Small files are fetched concurrently,
+// because each costs a round trip regardless of the bandwidth.
 func (k *fileTable) fetchAll(ctx context.Context, refs []*fileRef, from func(*fileRef) []pieces.Member) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var large sync.Mutex // held while a file comes that fills the line, and the memory of a fetch
+	var large sync.Mutex // serialises the fetches of large files, each of which uses the full bandwidth and a buffer
 	var next atomic.Int64
 	var fetching sync.WaitGroup
 	for range min(maxConcurrentFetches, len(refs)) {
@@ -171,9 +175,9 @@ func (k *fileTable) fetchAll(ctx context.Context, refs []*fileRef, from func(*fi
 }
 
 const (
-	// maxConcurrentFetches is how many small files a node fetches at once for a result.
+	// maxConcurrentFetches is the number of small files that a node fetches concurrently for one result.
 	maxConcurrentFetches = 32
-	// largeFileSize is from how many bytes on a file is none of them.
+	// largeFileSize is the size in bytes from which files are fetched one at a time.
 	largeFileSize = 256 << 10
 )
 
@@ -192,7 +196,7 @@ func (k *fileTable) fetchOne(ctx context.Context, r *fileRef, from func(*fileRef
 	return err
 }
 
-// readFile opens a file for this process, and fetches it first if it is not here.
+// readFile opens a file for reading, and fetches it first if this node does not have it.
 func (k *fileTable) readFile(ctx context.Context, r *fileRef) (*FileReader, error) {
 	if path := k.pathOf(r.key); path != "" {
 		f, err := os.Open(path)
@@ -227,19 +231,19 @@ func (k *fileTable) readFile(ctx context.Context, r *fileRef) (*FileReader, erro
 	}), nil
 }
 
-// storeDir is a directory in the data directory.
+// storeDir is the subdirectory of the data directory that holds the store.
 const storeDir = "store"
 
-// A storage is the store of a node. It is opened when it is first needed: in the data directory, else in a temporary one.
+// A storage opens a node's store on first use, in the data directory or else in a temporary directory.
 type storage struct {
 	dataDir string // "" if the node has none
 
-	mu     sync.Mutex // guards the rest
+	mu     sync.Mutex // guards the fields below
 	store  *store.Store
-	remove func() // nil: the store stays
+	remove func() // removes a temporary store; nil until the store is open
 }
 
-// open may be called concurrently. An error is no reason not to try again.
+// open returns the store, and opens it if necessary. It may be called concurrently, and again after an error.
 func (s *storage) open() (*store.Store, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,7 +267,7 @@ func (s *storage) open() (*store.Store, error) {
 	return opened, nil
 }
 
-// close removes what was temporary. Nothing uses the store any more.
+// close removes the store if it is temporary. The store must no longer be in use.
 func (s *storage) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,8 +14,9 @@ import (
 	"github.com/filchsched/filch/steal/cost"
 )
 
-// Decide returns where a call of the function with this argument should run: on node n or at which of those that it knows,
-// as Node.Decide does, with the argument's size. Follow has a call go there; Node.Report says what became of it.
+// Decide recommends a node for a call of the function with this argument. It is like [Node.Decide], and takes the input
+// size from the encoded argument. Use [Follow] to send a call to the chosen node, and [Node.Report] to record the
+// outcome.
 func (f Func[A, R]) Decide(ctx context.Context, n *Node, a A, o ...CallOption) (Decision, error) {
 	if f.d == nil {
 		return Decision{}, errNoFunction
@@ -37,16 +38,17 @@ func (f Func[A, R]) Decide(ctx context.Context, n *Node, a A, o ...CallOption) (
 	return n.Decide(ctx, Spec{Function: f.d.wireName, InBytes: int64(len(encoded)), OutBytes: -1}, slices.Concat(f.d.defaultOptions, o)...)
 }
 
-// encodeBuffers is where arguments are encoded of which only the size is wanted.
+// encodeBuffers holds buffers for arguments that are encoded only to measure their size.
 var encodeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-const maxEncodeBuffer = 1 << 20 // bytes that are kept
+const maxEncodeBuffer = 1 << 20 // larger buffers are not returned to the pool
 
-// Follow has a call run where a decision said. That is one node, Decision.Target, which may be this one; the call waits for a core there. A decision is
-// advice: one that has expired, found no place, or contradicts the other options, is not followed, and when its target is gone, before the call starts or
-// while it runs, the call runs wherever there is room. Durable calls follow none.
+// Follow sends a call to the node that a decision chose, which may be the caller's node. The call waits there for a
+// free core. The decision is only advice: it is ignored if it has expired, found no node or contradicts other options,
+// and for Durable calls. If the target is lost before or while it runs the call, any node may take the call.
 //
-// While the call is overdue, later decisions avoid its node. The call itself keeps waiting; see Offload for an alternative.
+// While the call is overdue, later decisions avoid its node. The call itself keeps waiting; see [Offload] for an
+// alternative.
 func Follow(d Decision) CallOption {
 	return func(o *callOptions) {
 		if d.Placeable() && !d.Expired() {
@@ -55,8 +57,8 @@ func Follow(d Decision) CallOption {
 	}
 }
 
-// submitFollowing submits a call with Follow, and tells the cost model when the call begins and ends. The model can then
-// avoid the call's node as soon as the call is overdue, long before the caller reports it.
+// submitFollowing submits a call with Follow, and tells the cost model when the call begins and ends. The model can
+// then avoid the call's node as soon as the call is overdue, long before the caller reports it.
 func (d *definition[A, R]) submitFollowing(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
 	decision := o.decision
 	by := decision.decider
@@ -98,8 +100,9 @@ func isTimeout(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// applyDecision returns the terms of a call that follows a decision, and those that hold when its target is gone; nil: there
-// is no such decision. That the target is able was found a moment ago; to look again costs more than a short call.
+// applyDecision restricts the terms to the target of the followed decision. It also returns the terms to fall back on
+// if the target is lost, or nil if no decision applies. It does not check the target's capabilities again, because the
+// decision has just done so and the check costs more than a short call.
 func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Terms) {
 	to, w := core.PeerID(o.target), &t.Where
 	if to == "" || w.Local || len(w.On) > 0 && !slices.Contains(w.On, to) || slices.Contains(w.Avoid, to) {
@@ -114,16 +117,17 @@ func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Te
 	return t, &otherwise
 }
 
-// Zones keeps a call, and so its argument, on nodes with one of these values of the label "zone", among those that are known when it
-// begins.
+// Zones restricts a call, and thus its argument, to nodes whose "zone" label has one of the given values. Only nodes
+// that are known when the call starts are considered.
 func Zones(zones ...string) CallOption {
 	return func(o *callOptions) { o.zones = append(o.zones, zones...) }
 }
 
-// Energy is for Decide: how many seconds of waiting it is worth to save this machine a second of a core at work, as on a battery.
+// Energy tells Decide how many seconds of delay are acceptable to save one core-second on this machine, for example
+// because it runs on a battery.
 func Energy(weight float64) CallOption { return func(o *callOptions) { o.energy = weight } }
 
-// restrictToZones bounds terms by the zones that were asked for.
+// restrictToZones restricts the terms to the known members in the given zones.
 func (n *Node) restrictToZones(t *core.Terms, zones []string) error {
 	if len(zones) == 0 {
 		return nil
@@ -142,7 +146,7 @@ func (n *Node) restrictToZones(t *core.Terms, zones []string) error {
 	return nil
 }
 
-// withOptions is the Spec with what options say.
+// withOptions returns the Spec with the requirements of the options added.
 func (s Spec) withOptions(list []CallOption) (Spec, error) {
 	o, err := applyOptions(list)
 	if err != nil || len(list) == 0 {

@@ -21,14 +21,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Function is a Go function over encoded values that tasks may call by name. It must not
-// keep args after it has returned, and what it returns is the node's. It may run several times for
-// one call, at different nodes, and is not stopped when its result is not wanted any more,
-// except through ctx.
+// A Function is an untyped function that tasks call by name, with an encoded argument and result. Most programs use
+// [Define] instead. A Function must not retain args after it returns, and the node takes ownership of the slice that it
+// returns. It may run several times for one call, on different nodes. When its result is no longer needed, ctx is
+// cancelled, but the function is not stopped in any other way.
 type Function = func(ctx context.Context, args []byte) ([]byte, error)
 
-// Register makes a function known under a name, which all nodes that know it share. A node
-// that had none when it started does not run calls, and refuses.
+// Register adds a function to the node. The function must have the same name on all nodes that run it. Register fails
+// on a running node that was started without any functions, because such a node cannot run calls.
 func (n *Node) Register(name string, f Function) error {
 	if n.isReady() && n.work.calls == nil {
 		return fmt.Errorf("function %q: this node was started without functions, so it cannot run calls: list at least one in Config.Functions, or register one before Run", clip(name))
@@ -50,7 +50,7 @@ func (n *Node) Register(name string, f Function) error {
 
 func (n *Node) knowsFunctions() bool { return len(n.functions.Names()) > 0 }
 
-// functionHashes are the functions as offers name them, in order.
+// functionHashes returns the sorted hashes by which offers identify this node's functions.
 func (n *Node) functionHashes() (hashes []uint32) {
 	for _, name := range n.functions.Names() {
 		hashes = append(hashes, core.FunctionHash(name))
@@ -59,10 +59,12 @@ func (n *Node) functionHashes() (hashes []uint32) {
 	return hashes
 }
 
-// functionDigest reports whether two nodes know the same functions; 0 is none.
+// functionDigest returns a hash of the names of this node's functions, or 0 if it has none. Nodes compare digests to
+// find out whether they have the same functions.
 func (n *Node) functionDigest() uint64 { return digestOf(n.functions.Names()) }
 
-// legacyFormDigest is functionDigest of a node that has the same functions and knows only the first form of values.
+// legacyFormDigest returns the functionDigest of a node that has the same functions, but knows only the first form of
+// values.
 func (n *Node) legacyFormDigest() uint64 {
 	var names []string
 	for _, name := range n.functions.Names() {
@@ -83,7 +85,7 @@ func digestOf(names []string) uint64 {
 	return max(1, h.Sum64())
 }
 
-// kinds are what this node runs for others, as it announces them.
+// kinds returns the task kinds that this node announces to its peers.
 func (n *Node) kinds() []string {
 	kinds := slices.Clone(n.config.Accept)
 	if slices.Contains(kinds, KindExec) && !slices.Contains(kinds, KindWasm) && proc.Interprets() {
@@ -95,11 +97,11 @@ func (n *Node) kinds() []string {
 	return kinds
 }
 
-// buildIDLen is how many hex digits name a build: enough that no two of one cluster share them.
+// buildIDLen is the number of hex digits in a build ID, which is enough to tell the builds in one cluster apart.
 const buildIDLen = 12
 
-// buildID names the build of the running program: a hash of the build ID that Go's linker leaves in it, or
-// of all of the file. Two builds of the same source by the same toolchain have the same.
+// buildID identifies the build of the running program. It is a hash of the Go linker's build ID, or of the whole
+// executable if that has none. Builds of the same source with the same toolchain have the same ID.
 var buildID = sync.OnceValue(func() string {
 	path, err := os.Executable()
 	if err != nil {
@@ -130,12 +132,13 @@ var buildID = sync.OnceValue(func() string {
 	return hex.EncodeToString(h.Sum(nil))[:buildIDLen]
 })
 
-// buildIDSearchBytes is how many of the first bytes of a program have its build ID.
+// buildIDSearchBytes is the number of bytes at the start of an executable that are searched for the linker's build ID.
 const buildIDSearchBytes = 32 << 10
 
-// goBuildID finds the linker's mark: a note in an ELF file, and text in others; nil: there is none. Package debug/elf finds it as well, and is large.
+// goBuildID returns the linker's build ID from the start of an executable, or nil. The ID is a note in ELF files, and
+// text in other formats. Package debug/elf could find it too, but would enlarge the program.
 func goBuildID(begin []byte) []byte {
-	const note, length = "\x04\x00\x00\x00Go\x00\x00", 4 // type and name; before them the length of the ID
+	const note, length = "\x04\x00\x00\x00Go\x00\x00", 4 // the note's type and name, which follow the length of the ID
 	if i := bytes.Index(begin, []byte(note)); i >= length {
 		size := binary.LittleEndian.Uint32(begin[i-length:])
 		if id := begin[i+len(note):]; size > 0 && uint64(size) <= uint64(len(id)) {

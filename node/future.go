@@ -9,45 +9,47 @@ import (
 	"github.com/filchsched/filch/exec"
 )
 
-// A Future is a result that may not be there yet. Its methods may be called concurrently, and several times.
+// A Future is the result of a call that may not have finished yet. Its methods may be called concurrently and
+// repeatedly.
 type Future[R any] struct {
-	// state is nil while the call runs and no goroutine waits for it, ended when it has its result, and otherwise how
-	// to notify the waiting goroutine.
+	// state is nil while the call runs and nothing waits for it, and endedState once the call has its result. Otherwise
+	// it holds the waiters to notify.
 	state atomic.Pointer[waiter]
-	// Written before state is ended, and not afterwards but under far.mu.
+	// These fields are written before state becomes endedState. Afterwards they are written only under live.mu.
 	value R
 	err   error
-	live  *liveState[R] // nil: the call has never been in a table
+	live  *liveState[R] // nil if the call has never been in the home table
 
-	// Of a child that was spawned on a stack, the one of its parent. When that has joined the child, the child's memory serves
-	// another one, unless a goroutine has asked for its end before (settle). So others may use child after Done only.
+	// These fields are set for a child that was spawned on its parent's stack, which is owner. Once the parent has
+	// joined the child, the child's memory is reused, unless another goroutine has asked to be notified (see settle).
+	// Other goroutines must therefore call Done before they use child.
 	owner *exec.Ctx // constant
 	child *attempt
-	join  *exec.Child[spawnedChild, struct{}] // only the owner uses it
+	join  *exec.Child[spawnedChild, struct{}] // used only by the owner's goroutine
 }
 
-// liveState is what a future of a call in the node's table has besides.
+// A liveState is the additional state of a future whose call is not a plain child, such as a call in the home table.
 type liveState[R any] struct {
 	mu     sync.Mutex
-	raw    []byte // the result as it came from another process, or what its error wraps; decode makes a value or an error of it
-	ranOn  string // node that ran it
+	raw    []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode
+	ranOn  string // the peer ID of the node that ran the call
 	decode func(raw []byte, err error) (R, error)
 	cancel func(cause error)
-	source source[R] // has the result of After, All or Both in place of the fields above; nil for other calls
+	source source[R] // provides the result of After, All or Both instead of the fields above; otherwise nil
 
 	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
 	// must be called without mu.
 	lastFailure func() error
 }
 
-// waiter is how a future tells of its end.
+// A waiter is an entry in the list of parties to notify when a future ends.
 type waiter struct {
 	ended chan struct{}
-	hook  func(failed bool) // nil: none
-	older *waiter           // has the earlier hooks, and the same channel
+	hook  func(failed bool) // may be nil
+	older *waiter           // the previous entry, which shares the channel
 }
 
-// endedState marks a future that has its result.
+// endedState is the state of a future that has its result.
 var endedState = func() *waiter {
 	w := &waiter{ended: make(chan struct{})}
 	close(w.ended)
@@ -56,7 +58,7 @@ var endedState = func() *waiter {
 
 func (f *Future[R]) isDone() bool { return f.state.Load() == endedState }
 
-// settle is the end of the call. It reports whether no other goroutine has asked for it.
+// settle marks the future as ended and notifies its waiters. It reports whether there were none.
 func (f *Future[R]) settle() (alone bool) {
 	failed := f.err != nil // read before Wait may decode the result
 	w := f.state.Swap(endedState)
@@ -101,21 +103,22 @@ func (f *Future[R]) hasFailed() bool {
 	return f.err != nil
 }
 
-// failedFuture is a future of a call that did not even begin.
+// failedFuture returns the future of a call that could not be started.
 func failedFuture[R any](err error) *Future[R] {
 	f := &Future[R]{err: err}
 	f.settle()
 	return f
 }
 
-// Ready returns a Future that has its result: the beginning of a chain of After.
+// Ready returns a Future that already has the result v. Use it to start a chain of [Func.After] calls.
 func Ready[R any](v R) *Future[R] {
 	f := &Future[R]{value: v}
 	f.settle()
 	return f
 }
 
-// Done is closed when the call has ended. Inside a function Wait is better: it lends the core away.
+// Done returns a channel that is closed when the call has ended. Inside a function, prefer [Future.Wait], which lends
+// the core to other work while it waits.
 func (f *Future[R]) Done() <-chan struct{} {
 	w := f.state.Load()
 	if w == nil {
@@ -127,12 +130,13 @@ func (f *Future[R]) Done() <-chan struct{} {
 	return w.ended
 }
 
-// Wait returns what the function returned; a failure of the function is a *TaskError. If ctx is done first, Wait
-// returns its cause, which is ErrTimedOut for a deadline; the call goes on unless ctx is its own. If a deadline passes
-// while the call is being retried, the error also wraps the failure of the last attempt.
+// Wait waits for the call to end and returns its result. If the function failed, the error is a [*TaskError]. If ctx is
+// done first, Wait returns its cause, or [ErrTimedOut] for a deadline, and the call continues unless it was started
+// with the same context. If a deadline passes while the call is being retried, the error also wraps the failure of the
+// last attempt.
 //
-// Inside a function, on its own goroutine, Wait runs a child at once that no other core has taken, and else lends the
-// core to other work meanwhile.
+// Inside a function, on that function's goroutine, Wait runs a child itself if no other core has taken it. Otherwise it
+// lends the core to other work while it waits.
 func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 	if !f.isDone() {
 		if err := f.await(ctx); err != nil {
@@ -193,7 +197,7 @@ func (f *Future[R]) await(ctx context.Context) error {
 		}
 		err := f.waitLendingCore(ctx, c)
 		if err == nil && f.join != nil {
-			f.joinChild(c) // it has ended: this gives its memory back
+			f.joinChild(c) // the child has ended, so this only recycles it
 		}
 		return err
 	}
@@ -203,7 +207,7 @@ func (f *Future[R]) await(ctx context.Context) error {
 	return f.waitDone(ctx)
 }
 
-// joinChild joins the child.
+// joinChild runs the child or waits for it, and then recycles it.
 func (f *Future[R]) joinChild(c *exec.Ctx) {
 	t := f.join
 	f.join = nil
@@ -222,7 +226,7 @@ func (f *Future[R]) endsWith(ctx context.Context) bool {
 	return reflect.TypeOf(ctx).Comparable() && ctx == f.child.parent
 }
 
-// waitLendingCore waits without the core.
+// waitLendingCore waits for the call and lends the core to other work in the meantime.
 func (f *Future[R]) waitLendingCore(ctx context.Context, c *exec.Ctx) (err error) {
 	c.Block(func() { err = f.waitDone(ctx) })
 	return err
@@ -242,20 +246,21 @@ func (f *Future[R]) waitDone(ctx context.Context) error {
 	}
 }
 
-// Cancel ends the call, wherever it runs, with its children: unless it has its result, it ends with an error, at once if it
-// is not running on this node, and else when the function returns; the function sees its context cancelled
-// with the cause (nil: context.Canceled). It does not wait.
+// Cancel cancels the call and its children, wherever they run, and does not wait for them. It does nothing if the call
+// already has a result. Otherwise the call fails: when the function returns if it is running on this node, and else
+// immediately. The function's context is cancelled with the given cause, or with context.Canceled if cause is nil.
 func (f *Future[R]) Cancel(cause error) {
 	switch {
 	case f.isDone():
 	case f.owner == nil:
 		f.live.cancel(cause)
-	case f.Done() != endedState.ended: // so the child's memory stays its own
+	case f.Done() != endedState.ended: // calling Done prevents the reuse of the child's memory
 		f.child.cancellable().cancel(cause)
 	}
 }
 
-// node returns the node that ran the call; "" if it stayed where it was called, or did not run.
+// node returns the peer ID of the node that ran the call. It returns "" if the call did not run, or was a child that
+// stayed with its parent.
 func (f *Future[R]) node() string {
 	if f.live == nil {
 		return ""

@@ -8,7 +8,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// applyGang sets that the commands of a job start together, so many at a time. They end with their leases: a member that runs on somewhere would be beside its successor.
+// applyGang validates c.Gang and records it in the terms. The commands of a gang must stop when their lease expires,
+// because they would otherwise run alongside their replacements.
 func (c *CommandJob) applyGang(t *core.Terms) error {
 	switch n := c.taskCount(); {
 	case c.Gang == 0:
@@ -28,7 +29,7 @@ func (c *CommandJob) applyGang(t *core.Terms) error {
 	return nil
 }
 
-// taskCount is how many there are.
+// taskCount returns the number of tasks in the job.
 func (c *CommandJob) taskCount() int {
 	if c.array != nil {
 		return int(min(c.array.Last-c.array.First, MaxTasks)) + 1
@@ -39,7 +40,7 @@ func (c *CommandJob) taskCount() int {
 	return len(c.Commands)
 }
 
-// maxGang bounds the commands that start together: each of them gets the names of all nodes.
+// maxGang limits the size of a gang, because each of its commands receives the node names of all the others.
 const maxGang = 1024
 
 // namesOf returns the names of nodes, or their IDs if they are not known.

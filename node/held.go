@@ -16,8 +16,8 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// This file is the executing node's side of After: it collects an argument from the nodes that keep its parts, and keeps
-// a large result. Package retained stores and transfers the results.
+// This file is the executing node's side of After. It collects an argument from the nodes that retain its parts, and
+// retains a large result. Package retained stores and transfers the results.
 
 // A retainedKey is the key of a retained result, or the ticket that allows a call's result to be retained.
 type retainedKey = retained.Key
@@ -30,13 +30,13 @@ type retainedRef struct {
 
 const (
 	minRetainedSize       = 64 << 10 // a result with a shorter encoding is sent to the caller's node at once
-	retainedMemoryDivisor = 8        // retained results take at most this fraction of the memory for tasks
+	retainedMemoryDivisor = 8        // retained results may take the memory for tasks divided by this number
 )
 
 // retainedResults is a node's state for After. The zero value is ready.
 type retainedResults struct {
 	retained.State
-	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see stake
+	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see workAtRisk
 
 	releases atomic.Pointer[releaseCheck]
 }
@@ -73,8 +73,8 @@ func (h retainedHost) Present(member string) bool {
 // digestBuffers holds buffers for encodings that are needed only for their digest.
 var digestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// encodeAnswer returns the answer to a call of the given home node: the encoded result, or a receipt if the result stays on
-// this node.
+// encodeAnswer returns the response to a call from the given home node: the encoded result, or a receipt if this node
+// retains the result.
 func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
 	if e.resultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
 		b, err := by.result.Append(nil, v)
@@ -107,8 +107,8 @@ func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *c
 	return slices.Clone(b), nil
 }
 
-// loadArgument returns the argument of a call from another node. shared lists the results that this node keeps and that the
-// argument shares memory with.
+// loadArgument returns the argument of a call from another node. shared lists the retained results on this node with
+// which the argument shares memory.
 func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope, args []byte) (a A, shared []retainedKey, err error) {
 	x := exchangeOf(n)
 	switch e.argRef.node {

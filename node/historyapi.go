@@ -8,7 +8,7 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// This file has the handlers of the control API for what a node remembers of its past. Package recorder keeps it.
+// This file has the control API's handlers for a node's history, which package recorder maintains.
 
 // History implements control.Backend.
 func (a api) History(ctx context.Context, q control.HistoryQuery) (control.History, error) {
@@ -16,7 +16,7 @@ func (a api) History(ctx context.Context, q control.HistoryQuery) (control.Histo
 	if err := a.checkReady(); err != nil {
 		return control.History{}, err
 	}
-	id, _, _ := n.parseJob(q.Job, false) // else it is a name
+	id, _, _ := n.parseJob(q.Job, false) // if it is not an ID, q.Job is a job's name
 	h, found := n.work.recorder.History(q, id)
 	listed := control.Activity{Jobs: []control.ActiveJob{}}
 	jobs := n.newActiveJobs(ctx, &listed)

@@ -6,11 +6,11 @@ import (
 	"reflect"
 )
 
-// A hole is a part of an argument that is not sent with the call, because it is a result that some node keeps. The
+// A hole is a part of an argument that is not sent with the call, because it is a result that some node retains. The
 // argument has a zero value in its place, and the node that runs the call fills it in.
 //
-// Holes are encoded one after the other. Each consists of the keeper's peer ID, the function, the key and the path. The
-// first three are preceded by their length and the path by its number of indices, and all numbers are uvarints.
+// Holes are encoded one after the other. Each consists of the retaining node's peer ID, the function, the key and the
+// path. The first three are preceded by their length and the path by its number of indices. All numbers are uvarints.
 type hole struct {
 	at       retainedRef
 	function string // the wire name of the function that returned the result
@@ -96,8 +96,8 @@ func (h *hole) fill(argument reflect.Value, part any) error {
 	return nil
 }
 
-// nodeWithMostBytes returns the node that has most of an argument's bytes. self is the caller's node, which has the local bytes
-// outside the holes.
+// nodeWithMostBytes returns the node that has most of an argument's bytes. self is the caller's node, which has the
+// local bytes outside the holes.
 func nodeWithMostBytes(self string, local int64, holes []hole) string {
 	bytes := map[string]int64{self: local}
 	for _, h := range holes {

@@ -13,21 +13,21 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 )
 
-// nodeIdentity is the identity of a node, and what it remembers, for as long as it runs.
+// A nodeIdentity holds a node's identity and the state that it loaded from its data directory at the start.
 type nodeIdentity struct {
 	identity          identity.Identity
 	secret            identity.Secret
 	cluster           identity.Cluster
-	ring              *identity.Keyring // the secrets at the start; Node.keyring has the present ones
-	newToCluster      bool              // nothing was remembered of this cluster before
+	ring              *identity.Keyring // the secrets at the start; Node.keyring returns the current ones
+	newToCluster      bool              // the node had no stored state for this cluster
 	incarnation       uint64
-	afterOlderRelease bool     // the last process in dir was of an earlier release
-	taskKey           [32]byte // signs what is granted to others
-	dir               string   // "" without a disk
+	afterOlderRelease bool     // the previous process in dir ran an earlier release
+	taskKey           [32]byte // signs the grants to other nodes
+	dir               string   // the data directory; empty if there is none
 }
 
-// loadIdentity takes the data directory and reads, or makes, this node's identity. The start is
-// counted on disk when it returns. Without a data directory the node gets a new identity.
+// loadIdentity locks the data directory and reads or creates the node's identity. The new incarnation is on disk when
+// it returns. Without a data directory, the node gets a new identity.
 func (n *Node) loadIdentity() (*datadir.Dir, error) {
 	if n.config.DataDir == "" {
 		n.self = nodeIdentity{identity: identity.New(), incarnation: 1, newToCluster: true}
@@ -57,7 +57,7 @@ func (n *Node) loadIdentity() (*datadir.Dir, error) {
 	return dir, nil
 }
 
-// readIdentity reads a node's identity from its data directory, and counts the start.
+// readIdentity reads a node's identity from its data directory, and increments its incarnation.
 func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, error) {
 	s, err := dir.Load(invited)
 	if err != nil {
@@ -69,20 +69,24 @@ func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, err
 	}, nil
 }
 
-// ErrDataDirInUse is wrapped by the error for a data directory that another node has.
+// ErrDataDirInUse is wrapped by the error for a data directory that another node is using.
 var ErrDataDirInUse = datadir.ErrInUse
 
-// ChangeOver takes a data directory for a node that is about to be given a join string; the error says which node uses it. end gives it up. If the node
-// joins, and never met another member, its own cluster is forgotten; another cluster is kept, and the start refuses a join string that does not fit.
+// ChangeOver locks the data directory at path in preparation for giving its node a join string. If a node is using the
+// directory, the error identifies that node.
+//
+// Call end to unlock the directory. If joins is true and the node has never met another member, end discards the node's
+// own cluster, so that it can join a new one. Otherwise the stored cluster remains, and the node refuses to start with
+// a join string for a different cluster.
 func ChangeOver(path string) (end func(joins bool) error, err error) { return datadir.ChangeOver(path) }
 
-// An invitation is what all join strings say together.
+// An invitation is the combined contents of all join strings.
 type invitation struct {
 	secret *identity.Secret // nil without a join string
 	peers  []peer.AddrInfo
 }
 
-// readInvitations reads join strings, which have to be of one cluster.
+// readInvitations parses join strings, which must all be for the same cluster.
 func readInvitations(texts []string) (invitation, error) {
 	var all invitation
 	for i, text := range texts {
@@ -114,8 +118,8 @@ func readInvitations(texts []string) (invitation, error) {
 	return all, nil
 }
 
-// InvitedTo returns the public name of the cluster that join strings are of, as About has
-// it. The error says what is wrong with them.
+// InvitedTo returns the public ID of the cluster that the join strings are for, as [Node.About] reports it. It returns
+// an error if a string is invalid, or if they are for different clusters.
 func InvitedTo(joinStrings []string) (cluster string, err error) {
 	i, err := readInvitations(joinStrings)
 	if err != nil || i.secret == nil {
@@ -124,8 +128,8 @@ func InvitedTo(joinStrings []string) (cluster string, err error) {
 	return i.secret.Cluster().ID(), nil
 }
 
-// JoinString returns what another machine needs to join this node's cluster: the secret,
-// and where this node is. Keep it as one keeps a password.
+// JoinString returns the string with which another node can join this node's cluster; see Config.Join. It contains the
+// cluster's secret and the addresses of a few members, so treat it like a password.
 func (n *Node) JoinString(ctx context.Context) (string, error) {
 	j, err := api{n}.JoinString(ctx)
 	return j.JoinString, err

@@ -17,7 +17,7 @@ import (
 // This file has the handlers of the control API for jobs that move to another node together with their files. Package
 // jobfiles does the work.
 
-// jobsIn returns the jobs of a submission: those that are submitted together, or itself.
+// jobsIn returns the jobs of a submission: those in s.Together, or else s itself.
 func jobsIn(s *control.Submission) []control.Submission {
 	if len(s.Together) > 0 {
 		return s.Together
@@ -52,7 +52,7 @@ func (a api) Send(ctx context.Context, home string, s control.Submission, tell f
 
 var errDependentReplicas = errors.New("copies: jobs with dependencies cannot have replicas, because a node that takes over a job would not have the jobs that it depends on")
 
-// receive takes the jobs of a submission with their files from another member.
+// receive accepts the jobs of a submission, and their files, from another member.
 func (a api) receive(ctx context.Context, s *control.Submission, all []control.Submission, tell func(control.Sent)) (j control.Submitted, err error) {
 	n := a.node
 	files, err := n.work.files.Expect(s)
@@ -66,9 +66,9 @@ func (a api) receive(ctx context.Context, s *control.Submission, all []control.S
 		all[i].Carry, all[i].By = true, s.By
 	}
 	err = n.work.files.Receive(ctx, files, all, tell, func() (err error) {
-		if j, err = a.submitReceived(ctx, all, files); err == nil && ctx.Err() != nil { // the sender was interrupted just now, and does not learn the names
+		if j, err = a.submitReceived(ctx, all, files); err == nil && ctx.Err() != nil { // the sender has just been interrupted, and will not learn the job IDs
 			for _, one := range append([]control.Job{j.Job}, j.Together...) {
-				_, _ = a.Cancel(ctx, one.ID) // else the job runs, and a user cancels it
+				_, _ = a.Cancel(ctx, one.ID) // if this fails, the job runs until a user cancels it
 			}
 		}
 		return err
@@ -76,8 +76,8 @@ func (a api) receive(ctx context.Context, s *control.Submission, all []control.S
 	return j, err
 }
 
-// chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get replicas
-// of the files, or nil if the jobs ask for none.
+// chooseFileReplicas checks that this node may store the files of jobs from sender. It returns the members that get
+// replicas of the files, or nil if the jobs ask for none.
 func (a api) chooseFileReplicas(all []control.Submission, sender string) (keepers []string, err error) {
 	n := a.node
 	for i := range all {
@@ -141,7 +141,7 @@ func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
 	if err := a.checkReady(); err != nil {
 		return control.Fetched{}, err
 	}
-	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) { // else its home need not be a member any more
+	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) { // a full job ID is used as it is, because its home node may no longer be a member
 		job, _, err := a.node.parseJob(name, false)
 		if err != nil {
 			return control.Fetched{}, apierr.From(err)

@@ -11,9 +11,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// parseJob reads what people call a job: HOME/START.NUMBER, where HOME is a peer ID, the
-// end of one, or a node's name; without it the job is this node's. A task has its index
-// after that; rest is it, without the slash.
+// parseJob parses a job ID of the form HOME/START.NUMBER. HOME is a peer ID, a suffix of one, or a node's name, and
+// defaults to this node. If withTask is true, the ID must be followed by a slash and a task index.
 func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, err error) {
 	parts := strings.Split(s, "/")
 	if withTask {
@@ -37,7 +36,7 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	return id, index, err
 }
 
-// findPeer finds a node by its peer ID, the end of one, or its name.
+// findPeer finds a node by its peer ID, a suffix of that ID, or its name.
 func (n *Node) findPeer(name string) (core.PeerID, error) {
 	ids, err := findMembers(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
 	switch {

@@ -21,45 +21,45 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Job is a set of tasks that was submitted to a node. See its methods for waiting,
-// cancelling and outcomes.
+// A Job is a set of tasks that were submitted to a node together. Its methods wait for the job, cancel it, and return
+// the outcomes of its tasks.
 type Job = home.Job
 
-// A TaskOutcome is what one task of a job ended in.
+// A TaskOutcome describes how one task of a job ended.
 type TaskOutcome = home.Outcome
 
-// JobCounts is how many tasks of a job are in which state.
+// JobCounts holds the number of a job's tasks in each state.
 type JobCounts = home.JobCounts
 
-// Cancelled is what is known about a job's cancel.
+// Cancelled describes the progress of a job's cancellation.
 type Cancelled = home.Cancelled
 
-// A JobError says that a job has ended and not all of its tasks are done.
+// A JobError reports that a job has ended and that some of its tasks did not succeed.
 type JobError = home.JobError
 
-// A TaskError is how a task failed, with all its retries.
+// A TaskError describes the failure of a task, after any retries.
 type TaskError = home.TaskError
 
 // ErrCancelled is the error of a task that had no outcome when its job was cancelled.
 var ErrCancelled = home.ErrCancelled
 
-// ErrTooMany is wrapped by errors for what is beyond a bound.
+// ErrTooMany is wrapped by the errors for requests that exceed a limit, such as [MaxTasks] or [MaxJobs].
 var ErrTooMany = home.ErrTooMany
 
-// MaxTasks is how many tasks a job may have.
+// MaxTasks is the maximum number of tasks in a job.
 const MaxTasks = home.MaxTasks
 
-// MaxJobs is how many unfinished jobs a node may have.
+// MaxJobs is the maximum number of unfinished jobs on a node.
 const MaxJobs = home.MaxJobs
 
-// Where bounds where tasks may run. The zero value is: anywhere.
+// Where restricts the nodes on which tasks may run. The zero value allows all nodes.
 type Where = control.Where
 
-// Common is what jobs of all kinds can ask for.
+// Common holds the settings that all kinds of jobs share, such as placement constraints and resource requirements.
 type Common = control.Demands
 
-// A Command is one task of a CommandJob. Argv is executed as it is. If Line is there, too, the shell
-// gets that instead where the two would not do the same; without Argv it always does.
+// A Command is one task of a [CommandJob]. Argv is executed directly, and Line is run by the shell. If both are set,
+// Line is used only if it would behave differently from Argv.
 type Command struct {
 	Argv []string
 	Line string
@@ -69,49 +69,53 @@ type Command struct {
 type CommandJob struct {
 	Common
 	Commands []Command
-	Dir      string        // where they run, an absolute path; they leave for nodes that prove they have it
-	Anywhere bool          // in a scratch directory instead, on any node that runs commands
-	Carry    bool          // on any node that runs commands, with the files of Dir that they open; what they change there comes back
-	Send     []string      // with Carry: patterns of the files that go along, see carry.Choice; nil: all
-	Fetch    []string      // the same of those that come back
-	Env      []string      // "NAME=value"; the whole environment, or with Anywhere what is declared
-	Umask    int           // negative: that of the node that runs them
-	Timeout  time.Duration // for one command; 0: none
-	// AutoMemory requests as much memory as commands of the same program have used on this node, instead of Memory. One that uses it up starts again with twice as much.
+	Dir      string        // the absolute working directory; other nodes run the commands only if they share it
+	Anywhere bool          // run in a scratch directory instead of Dir, on any node that accepts commands
+	Carry    bool          // run on any such node: send the files in Dir that a command opens, and copy changes back
+	Send     []string      // with Carry, patterns for the files to send (see carry.Choice); nil means all
+	Fetch    []string      // with Carry, patterns for the files to copy back; nil means all
+	Env      []string      // "NAME=value" entries: the whole environment or, with Anywhere, only the declared variables
+	Umask    int           // if negative, the executing node's umask is used
+	Timeout  time.Duration // the time limit for each command; 0 means none
+	// AutoMemory replaces Memory with the amount that commands of the same program have used on this node. A command
+	// that runs out of memory is restarted with twice as much.
 	AutoMemory bool
-	Keep       bool // a node that is cut off goes on with what it runs
-	// Durable has the job survive the node, for which the node needs a Config.DataDir: the next node with that directory goes on with the job, under its name.
-	// A command whose outcome was recorded does not run again; one that ran on the node when that ended does.
+	Keep       bool // let a node that loses contact with the home node continue its running commands
+	// Durable makes the job survive a restart of the node, which must have a Config.DataDir. The next node with that
+	// directory resumes the job under the same ID. Commands with a recorded outcome do not run again, but commands that
+	// were running on the node when it stopped do.
 	Durable bool
-	// Copies is how many other members keep the job's records, so that the job can go on at another node if this one does not come back: see "filch take". It
-	// makes the job durable, and needs as many members that accept commands. The job runs only while more than half of these nodes, this one included, reach
-	// each other.
+	// Copies is the number of other members that store a replica of the job, so that another node can take the job over
+	// if this one does not come back; see "filch take". It implies Durable, and requires that many members that accept
+	// commands. The job runs only while a majority of these nodes, including this one, can reach each other.
 	Copies int
-	// Gang has so many commands in a row start together, or none of them; 0: each by itself. Each learns FILCH_GANG_RANK, from 0, FILCH_GANG_SIZE, and
-	// FILCH_GANG_HOSTS, the names of the nodes by rank, with commas between them.
+	// Gang divides the commands into groups of this many consecutive commands. All commands of a group start together.
+	// If Gang is 0, commands start independently. Each command gets the environment variables FILCH_GANG_RANK (counted
+	// from 0), FILCH_GANG_SIZE and FILCH_GANG_HOSTS (the comma-separated node names, in order of rank).
 	Gang int
-	// Private has other users and nodes see only the job's name and counts. Nodes estimate time and memory for the commands of all private jobs together.
+	// Private hides everything but the job's name and task counts from other users and nodes. The commands of all
+	// private jobs share one estimate of run time and memory.
 	Private bool
-	At      time.Time // none of the commands starts before; zero: they start at once
+	At      time.Time // the earliest time at which a command may start; zero means now
 
-	array        *control.Array        // in place of several Commands: one, for each number
+	array        *control.Array        // if set, the only entry of Commands is repeated for each number
 	table        *control.CommandTable // all commands, if Commands has only the first
 	dependencies []home.Link
-	deferStart   bool               // nothing starts before home.Table.Start
-	extraPaths   []string           // with Carry: further paths that commands may read and change
-	received     *jobfiles.Received // with Carry: where the files are; nil: here
-	submitter    *string            // the submitter, as command.Submitter returns it; nil: this process's user
+	deferStart   bool               // no task starts before home.Table.Start is called
+	extraPaths   []string           // with Carry, additional paths that commands may read and change
+	received     *jobfiles.Received // with Carry, the files received from another machine; nil if they are local
+	submitter    *string            // as command.Submitter returns it; nil means this process's user
 }
 
-// A CallJob is a job of calls of one registered function, one for each of Args.
+// A CallJob is a job that calls a registered [Function] once for each element of Args.
 type CallJob struct {
 	Common
 	Function string
-	Args     [][]byte // belong to the node afterwards
-	Durable  bool     // as for a CommandJob. A result may have 1 MiB then
+	Args     [][]byte // the encoded arguments; the node takes ownership of them
+	Durable  bool     // like CommandJob.Durable; limits each result to 1 MiB
 }
 
-// terms are what a job of this node leases its tasks by.
+// terms converts a job's settings to scheduling terms, and resolves the node names in them.
 func (n *Node) terms(c *Common) (core.Terms, error) {
 	if !n.isReady() {
 		return core.Terms{}, errNotReady
@@ -127,13 +131,13 @@ func (n *Node) terms(c *Common) (core.Terms, error) {
 	}
 }
 
-// memberListDelay is how long a node that has joined may be missing in the lists of members other than the one through which it joined. A name that
-// no node has is refused after that, unless byName still waits for names.
+// memberListDelay is how long a node that has just joined may be unknown to members other than the one that it joined
+// through. An unknown name is refused after this time, unless findMembers is still waiting for names.
 const memberListDelay = 500 * time.Millisecond
 
-// SubmitCommands leaves a job of commands with this node, which is its home: the job lives
-// as long as the node does, or longer if it is durable. The job itself is ended by Job.Cancel, not by ctx. A job that no known
-// member could take is refused, with the reasons counted.
+// SubmitCommands submits a job of commands, with this node as its home node. The job lasts until the node stops, or
+// longer if it is durable. ctx applies only to the submission; use Job.Cancel to cancel the job. If no known member
+// could run the job, SubmitCommands returns an error that counts the reasons.
 func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	t, err := n.terms(&c.Common)
 	if err != nil {
@@ -173,11 +177,11 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	if c.Anywhere {
 		header.Dir = ""
 	}
-	var runs []string // which nodes can execute the program
+	var runs []string // the labels that a node needs to execute the program
 	if one := c.Commands[0]; !c.Anywhere {
 		runs = fit.Program(c.Dir, firstWords(one))
 		if (len(one.Argv) == 0 || command.ShellLine(one.Argv, one.Line) != "") && slices.Contains(runs, task.WebAssembly) {
-			runs = nil // no shell can
+			runs = nil // a shell cannot run a WebAssembly program
 		}
 	}
 	if c.Carry {
@@ -220,8 +224,8 @@ func (n *Node) SubmitCommands(ctx context.Context, c CommandJob) (*Job, error) {
 	return n.launch(ctx, &c, &header, s)
 }
 
-// checkClusterResources checks a job of commands that needs resources of the whole cluster, and sees to it that its commands end
-// with their leases: the licence of one that runs on somewhere would be lent twice.
+// checkClusterResources validates a job of commands that needs cluster-wide resources. It also makes the commands stop
+// when their lease expires, because a resource such as a licence could otherwise be in use twice.
 func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 	needs := t.Needs.ClusterWide()
 	if len(needs) == 0 {
@@ -235,7 +239,7 @@ func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 	case copies > 0:
 		return fmt.Errorf("%s: a job that needs a cluster-wide resource cannot have replicas, because no other node could take it over: remove --copies",
 			needs[0].Name)
-	case t.Keep && !t.Where.Local: // no command that stays here is ever cut off
+	case t.Keep && !t.Where.Local: // a local command cannot lose contact with its home node
 		return fmt.Errorf("%s: with --keep, commands on an unreachable node could still use this resource after filch gives it to another node: "+
 			"remove --keep, or add --local", needs[0].Name)
 	}
@@ -245,7 +249,8 @@ func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 
 var errClusterResourceForCall = errors.New("Go functions cannot use cluster-wide resources: submit the work as a command")
 
-// launch submits the tasks of a job of commands, with what they need at other nodes: a proof of their directory, or its files.
+// launch submits a job of commands, after preparing what other nodes need to run them: a proof of the job's directory,
+// or its files.
 func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
 	t := &s.Terms
 	if header.Carry != nil {
@@ -263,14 +268,14 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 	if err == nil && header.Carry == nil && !c.Anywhere && !t.Where.Local && n.network != nil {
 		var unproved error
 		if proof, unproved = n.proveDir(header.By, c.Dir); unproved != nil {
-			// A directory where this node cannot write cannot be proved to other nodes: the commands stay here.
+			// A proof requires write access to the directory. Without one, the commands must run on this node.
 			n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "dir", c.Dir, "err", unproved)
 			t.Where.Local = true
 		} else {
 			t.Where.Dir = &proof.Dir
 		}
 	}
-	if err == nil && n.Joined() { // else an able member may still appear
+	if err == nil && n.Joined() { // before joining, a capable member may still appear
 		err = fit.Admit(t, n.Members())
 	}
 	if err == nil {
@@ -299,7 +304,7 @@ func toJobfilesCommands(all []Command) []jobfiles.Command {
 	return converted
 }
 
-// programName is what estimates of a command are kept by: its first word.
+// programName returns the base name of a command's first word, under which its estimates are stored.
 func programName(c Command) string {
 	const most = 128
 	name := "sh"
@@ -309,7 +314,7 @@ func programName(c Command) string {
 	return name[:min(len(name), most)]
 }
 
-// firstWords is the line of a command that a shell runs, else the name of the program.
+// firstWords returns the command's shell line if it needs a shell, and otherwise the name of its program.
 func firstWords(c Command) string {
 	if line := command.ShellLine(c.Argv, c.Line); line != "" {
 		return line
@@ -320,14 +325,14 @@ func firstWords(c Command) string {
 	return c.Line
 }
 
-// openResult takes a command's result apart.
+// openResult decodes a command's result.
 func openResult(value []byte) (home.Printed, error) {
 	r, err := command.DecodeResult(value)
 	return home.Printed{Stdout: r.Stdout, Stderr: r.Stderr, Signal: r.Signal, Reason: r.Reason, Peak: r.Usage.MaxMemory}, err
 }
 
-// SubmitCalls leaves a job of calls with this node. It need not know the function itself;
-// then others run the calls.
+// SubmitCalls submits a job of function calls, with this node as its home node. If the function is not registered on
+// this node, other nodes run the calls.
 func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
 	t, err := n.terms(&c.Common)
 	if err != nil {
@@ -340,8 +345,8 @@ func (n *Node) SubmitCalls(ctx context.Context, c CallJob) (*Job, error) {
 	return n.work.table.Submit(ctx, home.Submission{Title: c.Title, Terms: t, Header: []byte(c.Function), Bodies: c.Args})
 }
 
-// checkCallTerms keeps calls away from this node if it does not know the function: its own tasks
-// are tried here whatever it announces.
+// checkCallTerms validates the terms of calls. If this node does not have the function, it also excludes this node,
+// because a home node tries to run its own tasks regardless of the functions that it announces.
 func (n *Node) checkCallTerms(function string, t *core.Terms) error {
 	if len(t.Needs.ClusterWide()) > 0 {
 		return errClusterResourceForCall
@@ -361,18 +366,18 @@ func (n *Node) checkCallTerms(function string, t *core.Terms) error {
 	return nil
 }
 
-// CallOptions are the terms of calls.
+// CallOptions names the function and holds the settings for [Node.Calls].
 type CallOptions struct {
 	Common
 	Function string
 }
 
-// Calls are the calls of one function under one set of options: Call waits, Go calls
-// back. See Node.Calls.
+// Calls is a handle for calling one function with one set of options. Its Call method waits for the result, and its Go
+// method delivers the result to a callback. See [Node.Calls].
 type Calls = home.Calls
 
-// Calls returns what calls a function, on this node or wherever a node takes the call
-// from it. Keep it: looking it up costs more than a call.
+// Calls returns a handle for calling a registered [Function], on this node or on any peer that steals the call. Reuse
+// the handle, because creating it costs more than a call.
 func (n *Node) Calls(ctx context.Context, o CallOptions) (*Calls, error) {
 	t, err := n.terms(&o.Common)
 	if err != nil {
@@ -390,8 +395,8 @@ func (n *Node) Calls(ctx context.Context, o CallOptions) (*Calls, error) {
 	return n.work.table.Calls(ctx, t)
 }
 
-// Call calls a function once and returns what it returned. An error of the function's is a
-// *TaskError. args must not be changed before the function has returned.
+// Call calls a registered [Function] once and returns its result. If the function fails, the error is a [*TaskError].
+// The caller must not modify args until the function has returned.
 func (n *Node) Call(ctx context.Context, function string, args []byte) ([]byte, error) {
 	c, err := n.Calls(ctx, CallOptions{Function: function})
 	if err != nil {
@@ -400,8 +405,8 @@ func (n *Node) Call(ctx context.Context, function string, args []byte) ([]byte, 
 	return c.Call(ctx, args)
 }
 
-// Jobs returns the jobs that were submitted to this node, the oldest first. Ended ones are
-// forgotten when there are many.
+// Jobs returns the jobs that were submitted to this node, oldest first. Finished jobs are eventually forgotten; see
+// Config.Remember.
 func (n *Node) Jobs() []*Job {
 	if !n.isReady() {
 		return nil
@@ -409,9 +414,9 @@ func (n *Node) Jobs() []*Job {
 	return n.work.table.Jobs()
 }
 
-// CheckPlaces returns what is wrong with labels that a job prefers, or with the key that it spreads its tasks over; nil if nothing is.
+// CheckPlaces validates the labels that a job prefers, and the label key over which it spreads its tasks.
 //
-// Deprecated: submitting the job returns the same.
+// Deprecated: Submitting the job returns the same error.
 func CheckPlaces(prefer []string, spread string) error {
 	_, err := fit.Terms(&control.Demands{Prefer: prefer, Spread: spread})
 	return err

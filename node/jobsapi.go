@@ -37,7 +37,7 @@ func (a api) SubmitTogether(ctx context.Context, all []control.Submission) ([]co
 	return a.submitAll(ctx, all, nil)
 }
 
-// submitAll submits all jobs or none. away is where their files are; nil: here.
+// submitAll submits either all of the jobs or none. away holds their files if those came from another machine.
 func (a api) submitAll(ctx context.Context, all []control.Submission, away *jobfiles.Received) (views []control.Job, err error) {
 	if err := a.checkReady(); err != nil {
 		return nil, err
@@ -79,7 +79,8 @@ func (a api) submitAll(ctx context.Context, all []control.Submission, away *jobf
 	return views, nil
 }
 
-// submit submits a job, after others of this node. With later, nothing of it starts before home.Table.Start. away is where its files are; nil: here.
+// submit submits a job that depends on the jobs in after. If later is true, no task starts before home.Table.Start is
+// called. away holds the job's files if those came from another machine.
 func (a api) submit(ctx context.Context, s control.Submission, after []home.Link, later bool, away *jobfiles.Received) (*Job, error) {
 	if err := a.checkReady(); err != nil {
 		return nil, err
@@ -93,7 +94,7 @@ func (a api) submit(ctx context.Context, s control.Submission, after []home.Link
 		c.At = *s.At
 	}
 	if c.submitter = s.By; c.submitter != nil && !command.IsSubmitter(*c.submitter) {
-		c.submitter = new(string) // of an earlier release, which does not say
+		c.submitter = new(string) // an earlier release does not identify the submitter
 	}
 	if s.Umask != nil {
 		c.Umask = *s.Umask
@@ -152,7 +153,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 	return slices.Concat(all, a.node.work.failover.UnlistedJobs(), a.lostJobs()), nil
 }
 
-// findJob returns a job of this node by what people call it.
+// findJob returns the job of this node with the given ID, in any form that parseJob accepts.
 func (a api) findJob(name string) (*Job, error) {
 	if err := a.checkReady(); err != nil {
 		return nil, err
@@ -216,7 +217,7 @@ func (a api) Wait(ctx context.Context, name string, stuck bool) (control.Job, er
 	if stuck {
 		wait = j.Await
 	}
-	if err := wait(ctx); errors.Is(err, home.ErrEnded) && a.Follow(name) == "" { // else the client asks again, and is led there
+	if err := wait(ctx); errors.Is(err, home.ErrEnded) && a.Follow(name) == "" { // if the job has moved, the client asks again and is redirected
 		return control.Job{}, apierr.From(err)
 	}
 	return apiview.Redact(ctx, j, a.node.viewJob(j)), nil
@@ -263,7 +264,8 @@ func (n *Node) viewOutput(j *Job, o TaskOutcome) control.Output {
 	}
 }
 
-// addProgress adds how many tasks of an unfinished job run, how long the rest takes, or why none runs.
+// addProgress adds to the view of an unfinished job the number of running tasks, the estimated remaining time, and the
+// reasons why tasks are waiting.
 func (n *Node) addProgress(ctx context.Context, j *Job, v *control.Job, members []Member, cores func(core.PeerID) int) {
 	if v.Ended != nil {
 		return
@@ -287,7 +289,7 @@ func (n *Node) addProgress(ctx context.Context, j *Job, v *control.Job, members 
 	v.NextWaits = n.formatReasons(next...)
 	if len(why) > 0 && j.Kind == task.KindProc {
 		if err := fit.Check(&terms, members).Err(); err != nil {
-			why = []string{err.Error()} // nothing that ends here helps
+			why = []string{err.Error()} // no member can run the job, so the other reasons do not matter
 		}
 	}
 	if v.State == control.JobRunning {
@@ -296,7 +298,7 @@ func (n *Node) addProgress(ctx context.Context, j *Job, v *control.Job, members 
 	}
 }
 
-// lastTaskWaitReasons returns why the last task of a job does not start, as others do; nil: it has started.
+// lastTaskWaitReasons returns the reasons why the last task of a job is queued, or nil if it is not.
 func lastTaskWaitReasons(c *core.Core, id core.JobID) []string {
 	if tasks := c.Tasks(id); tasks > 0 {
 		if s := c.ExplainTask(id, tasks-1); s.State == "queued" {
@@ -306,7 +308,8 @@ func lastTaskWaitReasons(c *core.Core, id core.JobID) []string {
 	return nil
 }
 
-// formatReasons joins reasons. Jobs of this node have its name there, so that they are found from each node.
+// formatReasons joins reasons into one text. In job IDs, it replaces this node's peer ID with its name, so that the IDs
+// are readable and still work on any node.
 func (n *Node) formatReasons(why ...string) string {
 	text, self := core.Reword(strings.Join(why, "; ")), n.self.identity.ID().String()
 	if !strings.Contains(text, self) {
@@ -324,7 +327,7 @@ func coresOf(members []Member) func(core.PeerID) int {
 	return func(id core.PeerID) int { return all[id] }
 }
 
-// viewJob is a job as it is told.
+// viewJob converts a job to the control API's type.
 func (n *Node) viewJob(j *Job) control.Job {
 	c := j.Counts()
 	v := control.Job{
@@ -398,17 +401,18 @@ func (n *Node) viewTask(j *Job, o TaskOutcome) control.Task {
 		v.Reason = v.Host + ": " + o.Reason
 	default:
 		v.Reason = command.NotStartedAt(v.Host, o.Reason, "on "+n.config.Name)
-		if v.Reason == strings.TrimPrefix(o.Reason, "filch: ") { // the program is missing here, too
+		if v.Reason == strings.TrimPrefix(o.Reason, "filch: ") { // the program is missing on this node too
 			v.Reason = v.Host + ": " + v.Reason
 		}
 	}
 	return v
 }
 
-// nameOf is a node's name, or its ID if it has none that is known here, or not alone.
+// nameOf returns a node's name, or its ID if the name is unknown or ambiguous.
 func (n *Node) nameOf(id string) string { return n.nameIn(n.Members(), id) }
 
-// nameIn is nameOf with the members at hand. A former member keeps its name, unless a present one has taken that.
+// nameIn is like nameOf, but uses the given list of members. A former member keeps its name unless a current member has
+// the same one.
 func (n *Node) nameIn(all []Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
 		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id)})
@@ -416,7 +420,7 @@ func (n *Node) nameIn(all []Member, id string) string {
 	return apiview.NameAmong(all, id)
 }
 
-// findVisibleJob is find for requests that want more of a job than its name and counts.
+// findVisibleJob is like findJob, but fails if the client may see only the job's name and counts.
 func (a api) findVisibleJob(ctx context.Context, name string) (*Job, error) {
 	j, err := a.findJob(name)
 	if err == nil && apiview.HidesJob(ctx, j) {
@@ -430,7 +434,8 @@ func (a api) Explain(ctx context.Context, which string) (control.Explanation, er
 	return a.node.Explain(ctx, which)
 }
 
-// Explain returns what happened to a task, JOB/INDEX, and why, wherever it was submitted.
+// Explain reports where a task is, what has happened to it, and why. which is a task ID of the form JOB/INDEX. The task
+// may have been submitted to any node in the cluster.
 func (n *Node) Explain(ctx context.Context, which string) (control.Explanation, error) {
 	if err := (api{n}).checkReady(); err != nil {
 		return control.Explanation{}, err

@@ -22,12 +22,12 @@ import (
 	"github.com/filchsched/filch/node/internal/problem"
 )
 
-// A joiner brings a node into its cluster, in the background: a machine that boots without a network is a node all the
-// same, and reports that it has not joined.
+// A joiner joins a node to its cluster in the background. A machine that boots without a network therefore still has a
+// working node, which reports that it has not joined.
 //
-// A join string with the addresses of another cluster's members is a mistake of the user. On the first start it ends Run
-// with an error, and leaves nothing in the data directory that would hinder a second try. On later starts the node only
-// logs the error and keeps trying, because a node of a running cluster must not end when a machine at an old address has
+// A join string with the addresses of another cluster's members is a user error. On the first start it ends Run with an
+// error, and leaves nothing in the data directory that would hinder a second try. On later starts the node only logs
+// the error and keeps trying, because a node of a running cluster must not stop when a machine at an old address has
 // moved to another cluster.
 type joiner struct {
 	self     *nodeIdentity
@@ -38,7 +38,7 @@ type joiner struct {
 	problems *problem.Set
 	joined   *joinState
 
-	lastFailed atomic.Pointer[failedDiscovery] // the last one; nil if there was none
+	lastFailed atomic.Pointer[failedDiscovery] // the latest discovered member that could not be joined, or nil
 }
 
 // A joinState records that a member has answered, or that there was none to join.
@@ -58,20 +58,19 @@ func (s *joinState) isSet() bool {
 	}
 }
 
-// Pauses between tries to join: the first at once, then growing up to a minute, each
-// between half and all of it, so that a rack that boots does not knock in step.
+// The first attempt to join is immediate, and the delay between attempts then doubles up to a minute. Each delay is
+// shortened randomly by up to half, so that machines that boot together do not retry together.
 const (
 	firstJoinDelay = 500 * time.Millisecond
 	maxJoinDelay   = time.Minute
-	joinTimeout    = 30 * time.Second // for one try
+	joinTimeout    = 30 * time.Second // for one attempt
 )
 
-// run tries the members in the join strings until one answers, and each member that mDNS
-// finds, when it finds it.
+// run tries the members in the join strings until one answers. It also joins through each member that mDNS discovers.
 func (j *joiner) run(ctx context.Context) error {
 	toTry := slices.DeleteFunc(slices.Clone(j.invited), func(p peer.AddrInfo) bool { return p.ID == j.self.identity.ID() })
 	if len(toTry) == 0 {
-		j.joined.set() // no member to join: this node begins a cluster, or mDNS finds one
+		j.joined.set() // this node starts a new cluster, or finds one through mDNS
 	}
 	try := make(chan time.Time, 1)
 	try <- time.Now()
@@ -99,13 +98,14 @@ func (j *joiner) run(ctx context.Context) error {
 	}
 }
 
-// joinDiscovered joins through a member that was found on the local network. mDNS tells of each once an hour, and it may not
-// answer at that moment: so the cluster learns of it, and dials it again while it is missing.
+// joinDiscovered joins through a member that was discovered on the local network. mDNS reports each member only once an
+// hour, and the member may not answer at that moment. It is therefore passed to the gossip layer, which keeps dialling
+// it.
 func (j *joiner) joinDiscovered(ctx context.Context, found peer.AddrInfo) {
 	j.cluster.Learn(found)
 	if m, ok := j.cluster.Member(found.ID); ok && m.State == core.Alive && j.joined.isSet() {
 		j.wire.Learn(found.ID, found.Addrs)
-		return // joining through every member would connect each node with all others
+		return // joining through every member would connect each node to all others
 	}
 	if err := j.joinOnce(ctx, []peer.AddrInfo{found}); err != nil {
 		j.lastFailed.Store(&failedDiscovery{found.ID, err})
@@ -113,19 +113,20 @@ func (j *joiner) joinDiscovered(ctx context.Context, found peer.AddrInfo) {
 	}
 }
 
-// An unmet is a member that was found on the local network and did not answer at first.
+// A failedDiscovery records a member that was discovered on the local network but could not be joined.
 type failedDiscovery struct {
 	id  peer.ID
 	why error
 }
 
-// discoveryProblem is what is wrong until such a member is met; "" if nothing is.
+// discoveryProblem describes the last failedDiscovery. It returns "" if there is none, or if that member is known by
+// now.
 func (j *joiner) discoveryProblem() string {
 	u := j.lastFailed.Load()
 	if u == nil {
 		return ""
 	}
-	if _, known := j.cluster.Member(u.id); known { // it was met; if it is gone by now, that is another matter
+	if _, known := j.cluster.Member(u.id); known { // contact was made, even if the member has left since
 		j.lastFailed.CompareAndSwap(u, nil)
 		return ""
 	}
@@ -143,8 +144,7 @@ func (j *joiner) joinOnce(ctx context.Context, peers []peer.AddrInfo) error {
 	return nil
 }
 
-// handleJoinError logs why joining failed, once for each reason, and returns an error if
-// trying on makes no sense.
+// handleJoinError logs why joining failed, once for each reason. It returns an error if retrying is pointless.
 func (j *joiner) handleJoinError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -152,7 +152,7 @@ func (j *joiner) handleJoinError(ctx context.Context, err error) error {
 	var wrong *identity.WrongClusterError
 	if errors.As(err, &wrong) && j.self.newToCluster {
 		if j.self.dir != "" {
-			datadir.ForgetSecret(j.self.dir) // a second try, with the right join string, is as the first
+			datadir.ForgetSecret(j.self.dir) // so that a start with the right join string is a first start again
 		}
 		return fmt.Errorf("the nodes at the join string's addresses belong to a different cluster: %w", wrong)
 	}
@@ -173,7 +173,7 @@ func (j *joiner) handleJoinError(ctx context.Context, err error) error {
 	return nil
 }
 
-// loopbackOnly names where peers are if none of them is at an address that another machine could reach; else "".
+// loopbackOnly returns one of the peers' addresses if all of them are loopback addresses, and "" otherwise.
 func loopbackOnly(peers []peer.AddrInfo) string {
 	at := ""
 	for _, p := range peers {

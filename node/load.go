@@ -12,20 +12,19 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// loadPeriod is how often a node that is at work looks at its load, for the news. One
-// at rest does not look.
+// loadPeriod is how often a busy node samples its load for the gossip layer. An idle node does not sample it.
 const loadPeriod = time.Second
 
-// loadReporter reports to gossip how busy the node is. While anything begins or ends, or waits, it looks
-// once a period; when all is still it sleeps until stirred, without a timer.
+// A loadReporter tells the gossip layer how busy the node is. It samples the load once per period while tasks start,
+// finish or wait. Otherwise it sleeps, without a timer, until Stir is called.
 type loadReporter struct {
 	recorder.Signal
-	samples atomic.Uint64 // how often it looked
+	samples atomic.Uint64 // the number of samples taken
 }
 
 func newLoadReporter() *loadReporter { return &loadReporter{Signal: recorder.NewSignal()} }
 
-// run looks and tells until ctx is done.
+// run samples the load with now and passes changes to tell, until ctx is done.
 func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossipcore.Load, error), tell func(gossipcore.Load)) error {
 	var was gossipcore.Load
 	first := true
@@ -36,7 +35,7 @@ func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossi
 		l.samples.Add(1)
 		is, err := now(ctx)
 		if err != nil {
-			return nil // the driver has ended, and so will the node
+			return nil // the driver has stopped, so the node is stopping too
 		}
 		if first || is != was {
 			tell(is)
@@ -60,17 +59,17 @@ func (l *loadReporter) run(ctx context.Context, now func(context.Context) (gossi
 	}
 }
 
-// loadNow is this node's load: cores that no task holds, and what waits that others could run.
+// loadNow returns this node's load: its free cores, and the queued work that other nodes could take.
 func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	var surplus time.Duration
 	var uses []core.Use
 	err := n.work.driver.Ask(ctx, func(c *core.Core) { surplus, uses = c.Surplus(), c.Uses() })
 	if err != nil {
-		return gossipcore.Load{}, err // the question may still be answered, into these variables
+		return gossipcore.Load{}, err // the driver may still write to surplus and uses
 	}
 	is := gossipcore.Load{FreeCores: max(0, n.work.cores()-n.work.exec.BusyCores()), Queued: surplus}
 	if _, homes := n.work.driver.Waiting(); len(homes) > 0 {
-		is.FreeCores = 0 // for others
+		is.FreeCores = 0 // a node with a backlog of output takes no tasks from other nodes
 	}
 	for k, u := range uses {
 		is.Uses[k] = gossipcore.Use{Of: u.Ceiling, Held: uint64(u.Held), Next: uint64(u.Next), Idle: u.Idle}
@@ -85,20 +84,21 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 	return is, err
 }
 
-// slackReporter reports to stealing the cores that it counts as busy and the engine leaves idle: their tasks wait, for children that
-// other nodes have, say. So such a core looks for other work.
+// A slackReporter tells the scheduler about cores that it counts as busy although the engine leaves them idle, for
+// example because their tasks are waiting for children on other nodes. The scheduler then finds other work for those
+// cores.
 type slackReporter struct {
-	idle     atomic.Int64 // workers of the engine that sleep
-	reported atomic.Int64 // cores that the state machine was told last; -1 while that is found out
+	idle     atomic.Int64 // the number of sleeping workers in the engine
+	reported atomic.Int64 // the number of cores last reported; -1 while it is being recomputed
 	cores    func() int
-	exec     atomic.Pointer[recorder.Tally] // nil until there is one
+	exec     atomic.Pointer[recorder.Tally] // nil until the executor has been created
 	wake     chan struct{}
 }
 
 func (s *slackReporter) init(cores func() int) { s.cores, s.wake = cores, make(chan struct{}, 1) }
 
-// unusedCores returns how many cores functions hold without using them. Commands do not count, because a worker sleeps for
-// each core that a command uses.
+// unusedCores returns the number of cores that functions occupy without using them. Commands do not count, because a
+// worker sleeps for each core that a command uses.
 func (s *slackReporter) unusedCores() int64 {
 	x := s.exec.Load()
 	if x == nil {
@@ -107,8 +107,8 @@ func (s *slackReporter) unusedCores() int64 {
 	return max(0, s.idle.Load()-int64(max(0, s.cores()-x.FunctionCores())))
 }
 
-// setIdle takes from the engine how many workers sleep. It does not block, and wakes no goroutine while all sleeping
-// workers are free cores: each call begins and ends so.
+// setIdle receives the number of sleeping workers from the engine. It does not block. It wakes no goroutine if all
+// sleeping workers correspond to free cores, which is the usual case at the start and end of a call.
 func (s *slackReporter) setIdle(idle int) {
 	s.idle.Store(int64(idle))
 	if s.unusedCores() == 0 && s.reported.Load() == 0 {
@@ -120,7 +120,7 @@ func (s *slackReporter) setIdle(idle int) {
 	}
 }
 
-// run passes it on, at the pace of the driver.
+// run reports the unused cores to the driver, as fast as the driver accepts the reports, until ctx is done.
 func (s *slackReporter) run(ctx context.Context, w *work) error {
 	for {
 		select {
@@ -128,14 +128,14 @@ func (s *slackReporter) run(ctx context.Context, w *work) error {
 			return nil
 		case <-s.wake:
 		}
-		was := s.reported.Swap(-1) // so that what changes from here on wakes us again
+		was := s.reported.Swap(-1) // any change from now on wakes this goroutine again
 		now := s.unusedCores()
 		s.reported.Store(now)
 		if was == 0 && now == 0 {
-			continue // while there is some it is told again: what was told may have been used up, and come to wait as well
+			continue // a positive count is always sent again, because tasks that took the reported cores may be waiting too
 		}
 		if w.driver.Tell(core.Slack{Cores: int(now)}) != nil {
-			return nil // it has ended
+			return nil // the driver has stopped
 		}
 	}
 }

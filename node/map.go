@@ -8,19 +8,22 @@ import (
 	"slices"
 )
 
-// An Outcome is what one call of a Map ended in.
+// An Outcome is the result of one call of [Func.Map].
 type Outcome[R any] struct {
-	Index int // of the input, from 0
+	Index int // the position of the input, counted from 0
 	Value R
-	Err   error  // nil, a *TaskError, or why the call was cancelled
-	Node  string // peer ID of the node that ran it; "" if it stayed in the function that has called, or did not run
+	Err   error  // nil, a *TaskError, or the reason why the call was cancelled
+	Node  string // peer ID of the node that ran the call; empty if it did not run, or was a child that stayed local
 }
 
-// Map calls the function for each value of in, by way of node n, and yields the outcomes, failures among them, in the order
-// of the inputs, or with AsTheyEnd as the calls end. in is asked for a value when there is room for another call: at most
-// MaxInFlight (1,024) are under way or wait to be yielded, so that in may be endless and memory stays bounded. in is
-// iterated over by the caller's goroutine. When ctx is done, the calls that are under way are cancelled, their outcomes are
-// yielded, and no further input is asked for; when the caller stops iterating, they are cancelled as well.
+// Map calls the function through node n for each value of in, and yields the outcomes, including failures. Outcomes are
+// yielded in the order of the inputs, or in the order of completion with [AsTheyEnd].
+//
+// Map reads in on the caller's goroutine, and only when there is room for another call. At most [MaxInFlight] calls (by
+// default 1,024) are running or waiting to be yielded, so memory stays bounded even if in is infinite.
+//
+// When ctx is done, Map stops reading in, cancels the calls in flight and yields their outcomes. Those calls are also
+// cancelled if the caller stops iterating.
 func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallOption) iter.Seq[Outcome[R]] {
 	return func(yield func(Outcome[R]) bool) {
 		if f.d == nil {
@@ -36,7 +39,7 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 			return
 		}
 		if o = append(slices.Clip(o), withoutInFlightLimit); opt.isPlain() && opt.timeout == 0 && len(f.d.defaultOptions) == 0 {
-			o = nil // the rest is Map's own
+			o = nil // the remaining options concern only Map itself
 		}
 		most := cmp.Or(opt.inFlight, defaultInFlight)
 		ctx, cancel := context.WithCancel(ctx)
@@ -62,7 +65,7 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 	}
 }
 
-// A window is the calls that are under way, or have ended and wait to be yielded.
+// A window holds the calls of a Map that are in flight or waiting to be yielded.
 type window[R any] interface {
 	len() int
 	add(i int, f *Future[R])
@@ -70,11 +73,11 @@ type window[R any] interface {
 }
 
 func outcomeOf[R any](ctx context.Context, i int, f *Future[R]) Outcome[R] {
-	v, err := f.Wait(context.WithoutCancel(ctx)) // it ends soon after ctx does
+	v, err := f.Wait(context.WithoutCancel(ctx)) // the call ends soon after ctx is done
 	return Outcome[R]{Index: i, Value: v, Err: err, Node: f.node()}
 }
 
-// orderedWindow yields the oldest first.
+// An orderedWindow yields outcomes in the order of the inputs.
 type orderedWindow[R any] struct {
 	first int
 	open  []*Future[R]
@@ -92,9 +95,9 @@ func (w *orderedWindow[R]) next(ctx context.Context) Outcome[R] {
 	return outcomeOf(ctx, w.first-1, f)
 }
 
-// unorderedWindow yields what ends first.
+// An unorderedWindow yields outcomes in the order in which the calls end.
 type unorderedWindow[R any] struct {
-	ended chan int // has room for all that are open
+	ended chan int // buffered for all open calls
 	open  map[int]*Future[R]
 }
 

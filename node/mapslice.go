@@ -18,26 +18,28 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// A MapError says which call of a MapSlice failed first, in the order of time; the others were cancelled.
+// A MapError identifies the call of a [Func.MapSlice] that failed first. The remaining calls were cancelled.
 type MapError struct {
-	Index int   // of the argument
-	Err   error // a *TaskError, or why the call was cancelled
+	Index int   // the position of the call's argument in the input
+	Err   error // a *TaskError, or the reason why the call was cancelled
 }
 
-// Error returns both.
+// Error returns the call's index and its error message.
 func (e *MapError) Error() string { return fmt.Sprintf("call %d: %v", e.Index, e.Err) }
 
 // Unwrap returns Err.
 func (e *MapError) Unwrap() error { return e.Err }
 
-// MapSlice calls the function for each element of in, by way of node n, and returns the results in the same order. The first
-// failure cancels what has not ended; the error is a *MapError then, and the results that there are come along. After
-// a failure, MapSlice waits up to half a second for the cancelled functions on this node to return, but not for those on other
-// nodes. in belongs to MapSlice until it returns; what its elements point to is read by cancelled functions until they return, too.
+// MapSlice calls the function through node n for each element of in, and returns the results in the same order.
 //
-// From outside of a function the calls are one job, which peers take parts of; a million of them cost the protocol some
-// hundred records. There may be home.MaxTasks (1,048,576) at once; Map has no such bound. Inside of a function they are its
-// children.
+// The first failure cancels all unfinished calls. MapSlice then returns a [*MapError] together with the results that
+// are available. It waits up to half a second for the cancelled functions on this node to return, but does not wait for
+// those on other nodes. The caller must not modify in until MapSlice returns. Cancelled functions may read the data
+// that its elements point to for longer, until they return.
+//
+// Outside a function, the calls form one job of which peers steal ranges, so a million calls need only a few hundred
+// protocol records. The input may have up to [MaxTasks] (1,048,576) elements; [Func.Map] has no such limit. Inside a
+// function, the calls are children of that function.
 func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOption) ([]R, error) {
 	if f.d == nil {
 		return nil, errNoFunction
@@ -69,7 +71,7 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 		return nil, n.translateEnded(err)
 	}
 	t.Where.MaxRunning = uint32(opt.inFlight)
-	in = slices.Clone(in) // calls that were cancelled may begin after the return, when the caller has other elements in it
+	in = slices.Clone(in) // a cancelled call may start after MapSlice has returned and the caller has reused the slice
 	s := &sliceCalls[A, R]{def: f.d, codecs: by, node: n, in: in, out: make([]R, len(in)), state: make([]atomic.Uint32, len(in)), firstFailed: -1}
 	if opt.timeout > 0 {
 		var cancel context.CancelFunc
@@ -100,7 +102,7 @@ func (f Func[A, R]) MapSlice(ctx context.Context, n *Node, in []A, o ...CallOpti
 	return out, err
 }
 
-// awaitBriefly gives cancelled children cancelGracePeriod to end.
+// awaitBriefly waits up to cancelGracePeriod for cancelled children to end.
 func awaitBriefly[R any](ctx context.Context, children []*Future[R]) {
 	ctx, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 	defer cancel()
@@ -111,7 +113,7 @@ func awaitBriefly[R any](ctx context.Context, children []*Future[R]) {
 	}
 }
 
-// mapInside is MapSlice for children.
+// mapInside implements MapSlice inside a function, with up to most children at a time.
 func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOption, most int) ([]R, error) {
 	outer := ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -123,7 +125,7 @@ func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOpti
 			window = append(window, f.Go(ctx, n, in[i], o...))
 			i++
 		}
-		// The oldest last: the newest are joined for the least.
+		// Join the older half of the window from newest to oldest, because newer children are cheaper to join.
 		half := (len(window) + 1) / 2
 		if i == len(in) {
 			half = len(window)
@@ -144,41 +146,41 @@ func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOpti
 	return out, nil
 }
 
-// maxChildWindow is how many children of a MapSlice wait at once: enough for every core and peer, and fewer than a deque has
-// room for.
+// maxChildWindow limits the outstanding children of a MapSlice. It is enough to keep all cores and peers busy, and less
+// than the capacity of a deque.
 const maxChildWindow = 512
 
-// sliceCalls are the calls of a MapSlice. It is the range's home.LiveRange.
+// sliceCalls holds the calls of a MapSlice outside a function. It implements home.LiveRange.
 type sliceCalls[A, R any] struct {
 	def         *definition[A, R]
-	codecs      *codecs[A, R] // that they travel by
+	codecs      *codecs[A, R] // encode the arguments and the results
 	node        *Node
 	in          []A
-	encoded     [][]byte // of in, before the first run; nil: when needed
+	encoded     [][]byte // in as it was before the first attempt; nil to encode on demand
 	deadline    time.Time
-	traceparent string // of the caller; "": none
+	traceparent string // the caller's trace header, if any
 
 	out   []R // out[i] is written by the goroutine that sets state[i] to resultWritten
 	state []atomic.Uint32
 
 	mu            sync.Mutex
-	raw           [][]byte // results that came from other processes; nil: none
-	firstFailed   int      // index of the first failure; -1: none
+	raw           [][]byte // the encoded results from other nodes; nil until there is one
+	firstFailed   int      // the index of the first failure, or -1
 	firstErr      error
-	encodedErrors []byte             // what another node has sent of that
-	knownErrors   map[uint64][]error // known errors in those of runs on this node, by index
-	stop          func()             // cancels the rest; nil: not known yet
-	files         []*fileRef         // that came for results in raw
+	encodedErrors []byte             // the known errors that firstErr wraps, as another node has sent them
+	knownErrors   map[uint64][]error // the known errors that local failures wrap, by index
+	stop          func()             // cancels the remaining calls; nil until cancelWith is called
+	files         []*fileRef         // retains the files of the results in raw
 
-	retried map[uint64]home.Reply // the last failures of calls that were tried again, by index
+	retried map[uint64]home.Reply // the last failure of each retried call, by index
 }
 
-// States of a call. The first result counts, whichever run has it.
+// These are the states of a call's result. The first attempt to deliver a result wins.
 const (
 	resultNone    uint32 = iota
-	resultWriting        // a run on this node is writing it
-	resultWritten        // it has
-	resultSettled        // told by the table, or not wanted any more
+	resultWriting        // a local attempt is writing the result
+	resultWritten        // a local attempt has written the result
+	resultSettled        // the table has reported the outcome, or the result is no longer wanted
 )
 
 func (s *sliceCalls[A, R]) encodeAll() error {
@@ -188,7 +190,7 @@ func (s *sliceCalls[A, R]) encodeAll() error {
 		s.encoded[i], err = s.codecs.args.Append([]byte{}, a)
 		switch {
 		case errors.Is(err, call.ErrStays), errors.Is(err, call.ErrTooLarge):
-			s.encoded[i] = nil // it stays here, and is tried again with the same value
+			s.encoded[i] = nil // the call stays on this node, and retries use the same value
 		case err != nil:
 			return fmt.Errorf("%s: argument %d cannot be encoded: %w", s.def.fullName(), i, err)
 		}
@@ -196,7 +198,7 @@ func (s *sliceCalls[A, R]) encodeAll() error {
 	return nil
 }
 
-// cancelWith is told what to cancel, and does so if a call has failed already.
+// cancelWith sets the range to cancel after a failure, and cancels it now if a call has already failed.
 func (s *sliceCalls[A, R]) cancelWith(r *home.Range) {
 	s.mu.Lock()
 	s.stop = r.Cancel
@@ -248,7 +250,7 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 	return nil
 }
 
-// recordFailure keeps what a failure on this node wraps.
+// recordFailure records the known errors that a local failure wraps.
 func (s *sliceCalls[A, R]) recordFailure(i uint64, err error) {
 	known := s.def.knownErrorsIn(err)
 	s.mu.Lock()
@@ -272,8 +274,8 @@ func (s *sliceCalls[A, R]) Retried(i uint64, r home.Reply) {
 	s.retried[i] = r
 }
 
-// lastFailure returns the last failure of the first call that was tried again and has no result, or nil. The caller must
-// hold s.mu.
+// lastFailure returns the last failure of the first call that was tried again and has no result, or nil. The caller
+// must hold s.mu.
 func (s *sliceCalls[A, R]) lastFailure() error {
 	for _, i := range slices.Sorted(maps.Keys(s.retried)) {
 		if r := s.retried[i]; s.state[i].Load() != resultWritten && (s.raw == nil || s.raw[i] == nil) {
@@ -307,7 +309,7 @@ func (s *sliceCalls[A, R]) Settle(i uint64, r home.Reply) {
 		}
 		return
 	}
-	if s.firstFailed < 0 { // what a failure has cancelled comes after it
+	if s.firstFailed < 0 { // later errors may be cancellations that the first failure caused
 		s.firstFailed, s.firstErr, s.encodedErrors = int(i), markTimedOut(r.Err, s.deadline), r.Value
 		if r.Node == s.node.peerID() {
 			s.firstErr = home.Wrapping(s.firstErr, s.knownErrors[i])
@@ -318,11 +320,11 @@ func (s *sliceCalls[A, R]) Settle(i uint64, r home.Reply) {
 	}
 }
 
-// results returns the results when the range has ended. Runs that lost the race for a result may still be under way.
+// results returns the results after the range has ended. Attempts that lost the race for a result may still be running.
 func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error) {
 	for i := range s.state {
 		for !s.state[i].CompareAndSwap(resultNone, resultSettled) && s.state[i].Load() == resultWriting {
-			runtime.Gosched() // a few instructions
+			runtime.Gosched() // the writer needs only a few instructions
 		}
 	}
 	s.mu.Lock()

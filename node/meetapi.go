@@ -11,7 +11,8 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// Meet implements control.Backend: the node dials a new member. So a machine behind a firewall adds those that cannot dial it.
+// Meet implements control.Backend. It dials a new member, which lets a node behind a firewall add machines that cannot
+// dial it.
 func (a api) Meet(ctx context.Context, id string, addrs []string) error {
 	n := a.node
 	if err := a.checkReady(); err != nil {

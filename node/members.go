@@ -16,12 +16,11 @@ import (
 	"github.com/filchsched/filch/node/internal/follower"
 )
 
-// Member is what a node knows of one member of its cluster. It is the form in which the
-// control API tells it, too.
+// A Member describes one member of the cluster, as a node sees it. The control API uses the same type.
 type Member = control.Member
 
-// Members returns what the node knows of every member, itself included, by name and then
-// ID. It is empty before the node is ready.
+// Members returns all members that the node knows, including itself, sorted by name and then by ID. It returns nil
+// before the node is ready.
 func (n *Node) Members() []Member {
 	if !n.isReady() {
 		return nil
@@ -39,16 +38,16 @@ func (n *Node) Members() []Member {
 	return all
 }
 
-// The name of a new member is in its record, which arrives some 100 ms after the member itself.
+// A new member's name is part of its record, which arrives a few hundred milliseconds after the member is first seen.
 const (
-	listNamesTimeout  = 2 * time.Second // how long lists of members wait for it
-	lookupNameTimeout = 7 * time.Second // how long a name that no other member has waits for it: a fetch that times out, and the next
+	listNamesTimeout  = 2 * time.Second // how long a list of members waits for the record
+	lookupNameTimeout = 7 * time.Second // how long the lookup of an unknown name waits; allows for one retry of the fetch
 )
 
-// namedMembers is Members for callers that look for names. It waits for those of members that have just joined.
+// namedMembers is like Members, but first waits briefly for the names of members that have just joined.
 func (n *Node) namedMembers(ctx context.Context) []Member { return n.awaitNames(ctx, listNamesTimeout) }
 
-// awaitNames returns Members as soon as all have names that came less than within ago, and after within at the latest.
+// awaitNames returns Members once every member that joined less than within ago has a name, or after within.
 func (n *Node) awaitNames(ctx context.Context, within time.Duration) []Member {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
@@ -63,7 +62,8 @@ func (n *Node) awaitNames(ctx context.Context, within time.Duration) []Member {
 	return n.Members()
 }
 
-// findMembers returns what find makes of the members. If a name may be that of a new member, it tries again when that has arrived.
+// findMembers applies find to the members. If find misses a name that may belong to a new member, findMembers waits for
+// the missing names and tries again.
 func findMembers[T any](n *Node, find func([]Member) (T, error)) (T, error) {
 	if found, err := find(n.namedMembers(context.Background())); !errors.Is(err, fit.ErrNamesMissing) {
 		return found, err
@@ -71,7 +71,7 @@ func findMembers[T any](n *Node, find func([]Member) (T, error)) (T, error) {
 	return find(n.awaitNames(context.Background(), lookupNameTimeout))
 }
 
-// standaloneMember is how a node without a network sees itself.
+// standaloneMember returns the Member that describes a node without a network.
 func (n *Node) standaloneMember() Member {
 	free, age := max(0, n.cores()-n.work.exec.BusyCores()), 0.0
 	return Member{
@@ -83,7 +83,7 @@ func (n *Node) standaloneMember() Member {
 	}
 }
 
-// viewMember is a member as it is told.
+// viewMember converts a member to the control API's type.
 func (n *Node) viewMember(m gossip.Member) Member {
 	v := Member{
 		Name: m.Name, ID: m.ID.String(), Self: m.Self, State: m.State.String(),

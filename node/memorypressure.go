@@ -8,18 +8,18 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// pressureInterval is how often a node looks whether memory is short. A Pressure expects about a second.
+// pressureInterval is how often a node checks for memory pressure. proc.Pressure expects an interval of about a second.
 const pressureInterval = time.Second
 
-// followMemory reports to stealing that memory is short, while tasks run here or have lately (steal/core/pressure.go). short is that of a proc.Pressure, but for
-// tests.
+// followMemory tells the scheduler when memory is low (see steal/core/pressure.go). It checks while tasks are running,
+// and for as long as the pressure lasts. short is proc.Pressure.Short, except in tests.
 func (w *work) followMemory(ctx context.Context, n *Node, short func(now time.Duration) bool) error {
 	pause := time.NewTimer(pressureInterval)
 	defer pause.Stop()
 	for was := false; ; {
 		woken := w.exec.NextStart()
 		if !was && w.exec.BusyCores() == 0 {
-			select { // without a timer: an idle node sleeps
+			select { // an idle node sleeps without a timer
 			case <-ctx.Done():
 				return nil
 			case <-woken:
@@ -39,7 +39,7 @@ func (w *work) followMemory(ctx context.Context, n *Node, short func(now time.Du
 			n.log.Warn("this machine is low on memory: until memory is freed, the node takes no tasks from other nodes; commands submitted with \"--yield requeue\" are stopped and queued again")
 		}
 		if was = is; is && w.driver.Tell(core.Scarce{}) != nil {
-			return nil // it has ended, and so will the node
+			return nil // the driver has stopped, so the node is stopping too
 		}
 	}
 }

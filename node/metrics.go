@@ -18,15 +18,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// maxConcurrentScrapes bounds scrapes at once: each walks all members.
+// maxConcurrentScrapes limits concurrent scrapes, because each one visits all members.
 const maxConcurrentScrapes = 4
 
-// scrapeTimeout bounds how long a scrape waits for the state machine.
+// scrapeTimeout limits how long a scrape waits for the scheduler.
 const scrapeTimeout = 2 * time.Second
 
-// Metrics implements control.Backend. Each call makes a handler with a registry of its
-// own, which costs microseconds beside a scrape, so that a process with several nodes
-// has no registry to share.
+// Metrics implements control.Backend. Each call creates its own registry, so that several nodes in one process share no
+// state. That takes microseconds, which is little compared to a scrape.
 func (a api) Metrics() http.Handler {
 	if err := a.checkReady(); err != nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -39,19 +38,24 @@ func (a api) Metrics() http.Handler {
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{MaxRequestsInFlight: maxConcurrentScrapes})
 }
 
-// Collector returns the node's metrics, those of docs/metrics.md, for a registry of the program's own: registry.MustRegister(n.Collector()). Two nodes in one
-// registry need a label each: prometheus.WrapRegistererWith. A node that is not ready has none. Nothing is in the default registry by itself.
+// Collector returns a Prometheus collector for the node's metrics, which docs/metrics.md lists. The node registers
+// nothing in the default registry, so register the collector yourself:
+//
+//	registry.MustRegister(n.Collector())
+//
+// To register several nodes in one registry, give each a label with prometheus.WrapRegistererWith. The collector yields
+// no metrics until the node is ready.
 func (n *Node) Collector() prometheus.Collector { return nodeCollector{n} }
 
-// A scrape collects what a node can tell at one moment. There are no peer IDs among the
-// labels: a cluster's churn would fill the database.
+// A nodeCollector implements prometheus.Collector for a node. No label contains a peer ID, because the number of time
+// series would grow with every new member.
 type nodeCollector struct{ node *Node }
 
 func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("filch_"+name, help, labels, nil)
 }
 
-// Describe says nothing: which metrics there are depends on the node.
+// Describe implements prometheus.Collector. It sends nothing, because the set of metrics depends on the node.
 func (s nodeCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -88,9 +92,9 @@ func (s nodeCollector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// collectJobs counts the jobs of this node that have not ended.
+// collectJobs exports the number of this node's unfinished jobs, by state.
 func (n *Node) collectJobs(m metricWriter) {
-	const scheduled = "scheduled" // paused until its time, which needs no user
+	const scheduled = "scheduled" // paused until its start time, so no user has to act
 	states := map[string]int{control.JobRunning: 0, scheduled: 0, control.JobPaused: 0, control.JobStuck: 0, control.JobCutOff: 0}
 	for _, j := range n.Jobs() {
 		if !j.Ended().IsZero() {
@@ -109,7 +113,7 @@ func (n *Node) collectJobs(m metricWriter) {
 	}
 }
 
-// collectMachine exports what is in use of the node's machine, and its speed.
+// collectMachine exports the resource usage and the speed of the node's machine.
 func (n *Node) collectMachine(m metricWriter) {
 	cpu, speed := math.NaN(), 0.0
 	if g := n.work.recorder.OwnGauges(n.Members()); g != nil {
@@ -131,7 +135,7 @@ func (n *Node) collectMachine(m metricWriter) {
 			m.gauge("disk_free_bytes", "Free space on the disk that holds the data directory (data) or temporary files (tmp).", float64(free), []string{"disk"}, disk)
 		}
 	}
-	devices := map[string][]int{"gpu": nil} // there on every node, so that sums are 0 and not absent
+	devices := map[string][]int{"gpu": nil} // every node reports GPUs, so that sums are 0 rather than absent
 	for _, s := range n.config.supplies {
 		if len(s.Indices) > 0 {
 			devices[s.Name] = s.Indices
@@ -146,11 +150,11 @@ func (n *Node) collectMachine(m metricWriter) {
 // noTenant is the label of work without a tenant: Prometheus treats an empty label as a missing one.
 const noTenant = "(none)"
 
-// collectTenants exports what tenants have held here. The node bounds the rows, and with them the labels.
+// collectTenants exports each tenant's usage of this node. The recorder limits the number of rows, and thus of labels.
 func collectTenants(m metricWriter, rows []control.Used) {
 	sums := map[string]control.Used{noTenant: {}}
 	for _, u := range rows {
-		tenant := cmp.Or(strings.ToValidUTF8(u.Tenant, "?"), noTenant) // another member has chosen it
+		tenant := cmp.Or(strings.ToValidUTF8(u.Tenant, "?"), noTenant) // the name may come from another member
 		s := sums[tenant]
 		sums[tenant] = control.Used{CoreHours: s.CoreHours + u.CoreHours, GPUHours: s.GPUHours + u.GPUHours, Tasks: s.Tasks + u.Tasks, Failed: s.Failed + u.Failed}
 	}
@@ -163,7 +167,7 @@ func collectTenants(m metricWriter, rows []control.Used) {
 	}
 }
 
-// metricWriter writes metrics to a channel.
+// A metricWriter sends metrics to a channel.
 type metricWriter struct{ out chan<- prometheus.Metric }
 
 func (m metricWriter) gauge(name, help string, v float64, labels []string, values ...string) {
@@ -174,7 +178,7 @@ func (m metricWriter) counter(name, help string, v uint64, labels []string, valu
 	m.floatCounter(name, help, float64(v), labels, values...)
 }
 
-// floatCounter is a counter with fractions.
+// floatCounter writes a counter that may have a fractional value.
 func (m metricWriter) floatCounter(name, help string, v float64, labels []string, values ...string) {
 	m.out <- prometheus.MustNewConstMetric(describe(name, help, labels...), prometheus.CounterValue, v, values...)
 }
@@ -188,7 +192,7 @@ func (m metricWriter) histogram(name, help string, h *core.Histogram, labels []s
 	m.out <- prometheus.MustNewConstHistogram(describe(name, help, labels...), h.Count(), h.Sum.Seconds(), buckets, values...)
 }
 
-// collect tells what the cluster counted, and the wire if it counts.
+// collect exports the counters of the gossip layer, and those of the wire if it has any.
 func (n *network) collect(m metricWriter) {
 	s := n.cluster.Stats()
 	c := s.Core

@@ -43,7 +43,8 @@ func withoutDeadNamesakes(n *Node, names []string) []string {
 	return names
 }
 
-// reachableMembers returns the members that answer. It does not ask again if all but one have recently failed to.
+// reachableMembers returns the members that answer a probe. It does not probe again if all but one have recently failed
+// to answer.
 func reachableMembers(n *Node, members []gossip.Member) []gossip.Member {
 	x := exchangeOf(n)
 	silent := func(m gossip.Member) bool { return !m.Self && !x.Reachable(m.ID.String()) }

@@ -16,7 +16,7 @@ import (
 	"github.com/filchsched/filch/node/internal/rotation"
 )
 
-// membership is what a node needs of its cluster: *gossip.Cluster.
+// membership is the part of *gossip.Cluster that a node uses.
 type membership interface {
 	Run(context.Context) error
 	Join(context.Context, []peer.AddrInfo) error
@@ -33,12 +33,12 @@ type membership interface {
 	Stats() gossip.Stats
 }
 
-// A network is a node's part of the world: the port, and the cluster behind it.
+// A network holds the parts of a node that communicate with other nodes. A standalone node has none.
 type network struct {
 	wire     wire
 	cluster  membership
 	peers    *peerapi.Peers
-	rotation *rotation.Rotator // nil in a program's own libp2p host
+	rotation *rotation.Rotator // nil if the node uses Config.Host
 	joiner   *joiner
 }
 
@@ -46,7 +46,7 @@ func (n *network) close() {
 	n.wire.Close()
 }
 
-// connect opens the port and prepares the cluster. dir is nil without a disk.
+// connect opens the node's port and prepares the gossip layer. dir is nil if there is no data directory.
 func (n *Node) connect(dir *datadir.Dir) (*network, error) {
 	w, err := openWire(n, dir)
 	if err != nil {
@@ -87,12 +87,11 @@ func (n *Node) connect(dir *datadir.Dir) (*network, error) {
 	return &network{wire: w, cluster: cluster, joiner: j, peers: peers, rotation: r}, nil
 }
 
-// addrsPeriod is how often the node looks whether its addresses are still the same. A
-// laptop that changes networks is found again by those that it dials, at once; this is
-// for the others.
+// addrsPeriod is how often the node checks whether its addresses have changed. When a laptop changes networks, the
+// peers that it dials learn its new address immediately. The check informs the other peers.
 const addrsPeriod = 15 * time.Second
 
-// followAddrs announces this node's addresses anew when they change.
+// followAddrs announces this node's addresses again whenever they change.
 func (n *Node) followAddrs(ctx context.Context) error {
 	was := announcedAddrs(n.network.wire.Addrs())
 	for range again.Every(ctx, addrsPeriod) {

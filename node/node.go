@@ -21,58 +21,59 @@ import (
 	"github.com/filchsched/filch/node/internal/problem"
 )
 
-// A Node is one node of a cluster, or a node on its own. Make one with New or Start. All
-// methods may be called concurrently.
+// A Node runs tasks, either as a member of a cluster or standalone. Create one with [New] or [Start]. All its methods
+// may be called concurrently.
 type Node struct {
 	config   Config
-	invite   invitation // what the join strings say
+	invite   invitation // parsed from Config.Join
 	workers  int
-	cpus     int // of the whole machine
+	cpus     int // the CPU count of the whole machine
 	coreUse  proc.CoreUse
 	memory   int64
 	log      *slog.Logger
-	names    *gossip.Names // of members, in log
+	names    *gossip.Names // the names of members, for log messages
 	files    fileTable
 	retained retainedResults
 	started  time.Time
 
 	runOnce  sync.Once
-	ready    chan struct{} // closed when the node listens and answers
-	stopping chan struct{} // closed when the node is asked to end
+	ready    chan struct{} // closed when the node is listening and answering requests
+	stopping chan struct{} // closed when the shutdown begins
 	ended    chan struct{} // closed when Run has returned
-	stopOnce sync.Once     // closes asked
+	stopOnce sync.Once     // closes stopping
 
-	// Written by Run before ready is closed, and not afterwards; read after it.
+	// Run sets these fields before it closes ready. They are read-only afterwards.
 	self    nodeIdentity
-	network *network // nil for a node that asks for no other
+	network *network // nil for a standalone node
 	work    *work
 
 	functions   call.Registry
-	callCache   sync.Map // home.LiveCalls by the function's name
+	callCache   sync.Map // home.LiveCalls by wire name; see also limiterKey and localOnlyKey
 	descendants descendantCache
 	exporter    exporter
-	resized     atomic.Int64 // cores for tasks since Resize; 0: as many as at the start
+	resized     atomic.Int64 // the number of cores set by Resize; 0 if it was never called
 
 	joined       joinState
 	leaving      atomic.Bool
-	shutdownOnce sync.Once       // says it
-	drainCtx     context.Context // over when what runs was waited for long enough
+	shutdownOnce sync.Once       // runs the graceful shutdown
+	drainCtx     context.Context // done when the shutdown stops waiting for running tasks
 	expireDrain  context.CancelFunc
 	problems     problem.Set
 
-	mu  sync.Mutex // nothing is called while it is held
-	err error      // guarded by mu: what Run returned, or the goodbye while it runs
+	mu  sync.Mutex // guards err; no other code is called while it is held
+	err error      // the result of Run
 }
 
-// ErrEnded is the error of a node that has ended, or was ended before it was ready.
+// ErrEnded is the error for using a node that has stopped, or that was stopped before it was ready.
 var ErrEnded = home.ErrEnded
 
-// ErrCopied is wrapped by the error of a node that has ended because another one with its identity is the older one. A new
-// start ends in the same way, unless the node gets a new identity: the error's text says how.
+// ErrCopied is wrapped by the error of a node that has stopped because an older node has the same identity, usually
+// after a data directory was copied. Restarting fails in the same way until the node gets a new identity. The error
+// message explains how to do that.
 var ErrCopied = gossip.ErrTwice
 
-// New checks the configuration and returns a node that has not started: Run it. The
-// errors wrap ErrConfig.
+// New validates the configuration and returns a node that has not started yet. Call [Node.Run] to start it. All errors
+// wrap [ErrConfig].
 func New(c Config) (*Node, error) {
 	c, err := c.withDefaults()
 	if err != nil {
@@ -102,8 +103,8 @@ func New(c Config) (*Node, error) {
 	return n, nil
 }
 
-// Start makes a node, runs it until ctx is done or Drain is called, and returns it when it
-// is ready. If it cannot start, the error says why.
+// Start creates a node, runs it in the background, and returns it once it is ready. The node runs until ctx is done or
+// [Node.Drain] is called. Start returns an error if the node cannot start.
 func Start(ctx context.Context, c Config) (*Node, error) {
 	n, err := New(c)
 	if err != nil {
@@ -121,9 +122,9 @@ func Start(ctx context.Context, c Config) (*Node, error) {
 	}
 }
 
-// Run is the node's life: it returns when ctx is done, when Drain or Leave was asked for,
-// each time after announcing the departure, or with an error when the node cannot start or go on. It
-// may be called once.
+// Run starts the node and blocks until it has stopped. When ctx is done, Drain is called or the control API asks the
+// node to leave, Run shuts the node down gracefully and returns nil. It returns an error if the node cannot start or
+// continue. Run may be called only once.
 func (n *Node) Run(ctx context.Context) error {
 	err := ErrEnded
 	n.runOnce.Do(func() {
@@ -131,24 +132,24 @@ func (n *Node) Run(ctx context.Context) error {
 		n.mu.Lock()
 		n.err = err
 		n.mu.Unlock()
-		n.requestStop() // also where a part broke
+		n.requestStop() // also if a part has failed
 		close(n.ended)
 	})
 	return err
 }
 
-// Ready is closed when the node listens and its control socket answers. Whether it has
-// joined is another question: see Joined. It never closes for a node that cannot start.
+// Ready returns a channel that is closed when the node is listening and its control socket answers. The node may not
+// have joined its cluster yet; see [Node.Joined]. The channel is never closed if the node fails to start.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// Ending returns a channel that is closed when the node begins to end, for whatever reason. Announcing the departure
-// follows.
+// Ending returns a channel that is closed when the node begins to shut down for any reason, before it announces its
+// departure.
 func (n *Node) Ending() <-chan struct{} { return n.stopping }
 
-// Done is closed when Run has returned.
+// Done returns a channel that is closed when Run has returned.
 func (n *Node) Done() <-chan struct{} { return n.ended }
 
-// Err is what Run returned; nil until then.
+// Err returns the error that Run returned, or nil if Run has not returned yet.
 func (n *Node) Err() error {
 	select {
 	case <-n.ended:
@@ -160,10 +161,12 @@ func (n *Node) Err() error {
 	return n.err
 }
 
-// Drain announces the departure and ends the node. It returns what Run returned, or the error of
-// ctx if that is done first; the node goes on ending then. Jobs that were
-// submitted to the node and have not ended by then are lost: the Logger gets their names, Jobs
-// still lists them, and their Wait returns ErrEnded.
+// Drain shuts the node down gracefully: it hands back queued work, waits up to Config.DrainTimeout for running tasks,
+// and announces the departure. It returns the result of Run. If ctx is done first, Drain returns its cause and the
+// shutdown continues in the background.
+//
+// This node's jobs that have not finished by then are lost, unless they are durable. The node logs their names,
+// [Node.Jobs] still lists them, and their Wait method returns [ErrEnded].
 func (n *Node) Drain(ctx context.Context) error {
 	n.requestStop()
 	select {
@@ -174,8 +177,7 @@ func (n *Node) Drain(ctx context.Context) error {
 	}
 }
 
-// ID is the node's peer ID, the name under which its cluster knows it. It is "" before the
-// node is ready.
+// ID returns the node's peer ID, which identifies it in its cluster. It returns "" before the node is ready.
 func (n *Node) ID() string {
 	if !n.isReady() {
 		return ""
@@ -183,14 +185,16 @@ func (n *Node) ID() string {
 	return n.self.identity.ID().String()
 }
 
-// Name is what people call the node: Config.Name, or the host's name.
+// Name returns the node's name, which is Config.Name or else the machine's host name.
 func (n *Node) Name() string { return n.config.Name }
 
-// Joined reports whether the node has reached a member of its cluster, or had none to reach.
+// Joined reports whether the node has contacted a member of its cluster. It is also true if there was no member to
+// contact.
 func (n *Node) Joined() bool { return n.joined.isSet() }
 
-// WaitJoined returns when Joined is true; with why the node ended if it did before; or, when
-// ctx is done, with why joining has failed so far. The member through which the node joined lists it then, and the others do a moment later.
+// WaitJoined waits until [Node.Joined] is true. At that point, the member through which the node joined lists it, and
+// the other members do so a moment later. If the node stops first, WaitJoined returns the reason. If ctx is done first,
+// it returns an error that says why joining has failed so far.
 func (n *Node) WaitJoined(ctx context.Context) error {
 	select {
 	case <-n.joined.done:
@@ -229,10 +233,10 @@ func (n *Node) isReady() bool {
 	}
 }
 
-// runParts is Run. It takes the data directory, counts the start on disk, opens the port, restores the jobs, and opens the
-// control socket, in this order. The start must be on disk before the port opens, because the incarnation fences off old
-// attempts and must never be used twice. The node is then ready, whether or not it has joined its cluster. The parts end
-// in the opposite order.
+// runParts implements Run. It locks the data directory, records the new incarnation, opens the port, restores the jobs,
+// and opens the control socket, in this order. The incarnation must be on disk before the port opens, because it fences
+// off old attempts and must never be used twice. The node is then ready, whether or not it has joined its cluster. The
+// parts stop in the opposite order.
 func (n *Node) runParts(parent context.Context) (err error) {
 	dir, err := n.loadIdentity()
 	if err != nil {
@@ -247,7 +251,7 @@ func (n *Node) runParts(parent context.Context) (err error) {
 		n.workers = workerCount(n.config, n.shareCores(n.workers))
 		defer n.coreUse.Close()
 	}
-	// What runs goes on until the goodbye is said, whatever happens to parent.
+	// The parts must keep running during the graceful shutdown, so they are not cancelled with parent.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
 	var parts sync.WaitGroup
 	defer func() {
@@ -291,7 +295,7 @@ func (n *Node) runParts(parent context.Context) (err error) {
 	case <-parent.Done():
 	case <-n.stopping:
 	case <-ctx.Done():
-		return context.Cause(ctx) // a part broke
+		return context.Cause(ctx) // a part has failed
 	}
 	n.requestStop()
 	if !errors.Is(context.Cause(parent), inmemory.ErrKilled) {
@@ -300,7 +304,7 @@ func (n *Node) runParts(parent context.Context) (err error) {
 	return nil
 }
 
-// explainCopied adds to ErrCopied how this node gets an identity of its own.
+// explainCopied adds instructions for getting a new identity to an error that wraps ErrCopied.
 func (n *Node) explainCopied(err error) error {
 	if !errors.Is(err, ErrCopied) || n.self.dir == "" {
 		return err

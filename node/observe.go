@@ -6,26 +6,32 @@ import (
 	"sync"
 )
 
-// An Observer follows calls of typed functions through the cluster, so that they can be traced or counted. Its methods are called
-// concurrently and should be quick; a panic in them fails the call. Without an Observer a call costs nothing more.
+// An Observer is notified of the calls of typed functions, so that a program can trace or count them across the
+// cluster. Set it in Config.Observer. Its methods are called concurrently and should return quickly. A panic in one of
+// them fails the call. Without an Observer, calls have no such overhead.
 //
-// The node that runs a function, and the attempt, are Here, TaskID and Attempt of its context. Of a call that runs more than once, each run is observed.
+// If a call runs more than once, each attempt is observed. Pass the context to [Here], [TaskID] and [Attempt] to
+// identify the node, the task and the attempt.
 type Observer interface {
-	// Traceparent returns what travels with a call from its caller to the node that runs it: the header of that name in W3C Trace Context, version 00. ctx is the
-	// caller's. Anything else than such a header is not sent. Durable calls have none, since they outlive their caller.
+	// Traceparent returns the trace header to send with a call that is made with ctx. The result is sent only if it is
+	// a valid traceparent header of W3C Trace Context, version 00. Durable calls have no header, because they outlive
+	// their caller.
 	Traceparent(ctx context.Context) string
-	// Running is called before a function runs, on its goroutine and with its context. The function gets the context that Running returns, made from ctx.
-	// ended is called behind the function, with its error; for a panic that is ErrPanic. nil: not needed. traceparent is that of the caller; it is empty
-	// for a child that did not leave its parent's node, whose ctx has the values of its parent's.
+	// Running is called before a function runs, on the function's goroutine and with its context. It returns the
+	// context that the function receives, which must be derived from ctx. If ended is not nil, it is called afterwards
+	// with the function's error, or with ErrPanic after a panic.
+	//
+	// traceparent is the caller's header. It is empty for a child that stayed on its parent's node, because ctx then
+	// has the values of the parent's context.
 	Running(ctx context.Context, function, traceparent string) (of context.Context, ended func(error))
 }
 
-// traceparentLen is the length of such a header in version 00.
+// traceparentLen is the length of a traceparent header of version 00.
 const traceparentLen = 55
 
 var traceparentPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`) })
 
-// traceparent returns what travels with a call that is made with ctx.
+// traceparent returns the trace header for a call that is made with ctx, or "" if there is no valid one.
 func (n *Node) traceparent(ctx context.Context) string {
 	if n.config.Observer == nil {
 		return ""
@@ -36,7 +42,7 @@ func (n *Node) traceparent(ctx context.Context) string {
 	return ""
 }
 
-// callObserved is fn, between the two halves of Observer.Running if there is an Observer.
+// callObserved calls fn, and notifies the node's Observer before and afterwards if there is one.
 func callObserved[A, R any](at *attempt, function, traceparent string, a A, fn func(context.Context, A) (R, error)) (v R, err error) {
 	o := at.node.config.Observer
 	if o == nil {
@@ -44,7 +50,7 @@ func callObserved[A, R any](at *attempt, function, traceparent string, a A, fn f
 	}
 	ctx, ended := o.Running(at, function, traceparent)
 	if ended != nil {
-		err = ErrPanic // until fn has returned
+		err = ErrPanic // overwritten unless fn panics
 		defer func() { ended(err) }()
 	}
 	return fn(ctx, a)

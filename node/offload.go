@@ -24,17 +24,17 @@ import (
 // every few seconds, until it has recovered.
 //
 // Options that restrict the nodes, such as Zones and At, apply to every run, and Timeout covers all runs together.
-// Offload takes precedence over Follow, and cannot be combined with Durable, Prefer, Rate or Spread. It has no effect on
-// a MapSlice outside of a function, whose calls are distributed by work stealing.
+// Offload takes precedence over Follow, and cannot be combined with Durable, Prefer, Rate or Spread. It has no effect
+// on a MapSlice outside of a function, whose calls are distributed by work stealing.
 func Offload() CallOption { return func(o *callOptions) { o.offload = true } }
 
-// OnPlacement has report called once for each call with Offload that has begun, just before the call returns. report
-// runs on another goroutine and must not block.
+// OnPlacement sets a function that is called once for each call with [Offload] that has started, just before the call
+// returns. report runs on another goroutine and must not block.
 func OnPlacement(report func(Placement)) CallOption {
 	return func(o *callOptions) { o.onPlacement = report }
 }
 
-// A Placement says where a call with Offload ran, and why.
+// A Placement describes where a call with [Offload] ran, and why.
 type Placement struct {
 	Node       string   // peer ID of the node whose result or error the call returned; empty if there is none
 	Local      bool     // Node is the caller's node
@@ -70,12 +70,12 @@ type offloadedCall[A, R any] struct {
 	arg     A
 	options callOptions // for each run
 
-	ctx      context.Context // of all runs
+	ctx      context.Context // the context of all runs
 	release  func()          // cancels the runs, and frees the timer and the call's place in MaxInFlight
 	decision Decision
 	race     *cost.Race   // guarded by decider.mu; nil if no node was chosen
-	ended    chan *run[R] // has room for all runs
-	runs     int          // that have begun
+	ended    chan *run[R] // buffered for all runs
+	runs     int          // the number of runs that have started
 }
 
 // A run is one of the calls that an offloadedCall consists of.

@@ -10,9 +10,10 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// This file has what a node of root does for other users of its machine. They ask at the socket of a group, and what the node opens for them it opens with their rights.
+// This file lets a node that runs as root serve the other users of its machine. They connect to the socket of a group,
+// and the node accesses files on their behalf with their permissions.
 
-// parseGroups reads Groups.
+// parseGroups parses c.Groups.
 func (c *Config) parseGroups() error {
 	c.groups = nil
 	for _, text := range c.Groups {
@@ -28,7 +29,7 @@ func (c *Config) parseGroups() error {
 	return nil
 }
 
-// checkGuestJob returns why a job of another user is refused.
+// checkGuestJob returns an error if a job uses features that are reserved for the user that runs the node.
 func (a api) checkGuestJob(s *control.Submission) error {
 	refused := func(message, hint string) error {
 		return &control.Error{Status: http.StatusForbidden, Message: message, Reason: control.ReasonForbidden, Hint: hint}
@@ -52,13 +53,13 @@ func (a api) Owner(name string) (string, error) {
 	}
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil {
-		return command.Submitter(), nil // it runs functions
+		return command.Submitter(), nil // the job runs functions, not commands
 	}
 	return h.By, nil
 }
 
-// proveDir makes a proof of a job's directory, with the rights of the user that runs its commands. Its end removes the file whatever is at the path by then: only proofs
-// have such names.
+// proveDir creates a proof of a job's directory, with the permissions of the user that runs its commands. Removing the
+// proof deletes whatever file is at its path by then, which is safe because only proofs have such names.
 func (n *Node) proveDir(by, dir string) (proof *steal.Proof, err error) {
 	as, err := n.config.users.Of(by)
 	if err != nil {

@@ -15,13 +15,13 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// maxOutputs is how many tasks one answer with outputs has at most.
+// maxOutputs limits the number of tasks in one response of Outputs.
 const maxOutputs = 1000
 
 const (
-	// minOutputPollDelay is how long the lines of running commands gather between two answers to the same reader.
+	// minOutputPollDelay is how long the output of running commands accumulates between two responses to one client.
 	minOutputPollDelay = 200 * time.Millisecond
-	// maxOutputPollDelay is the pause between two looks at commands that print nothing: it grows up to that.
+	// maxOutputPollDelay is the limit to which the polling delay grows while the commands print nothing.
 	maxOutputPollDelay = time.Second
 )
 
@@ -49,7 +49,7 @@ func (a api) Outputs(ctx context.Context, name string, after int, wanted control
 			return all, err
 		}
 		if len(all.Outputs) == 0 && !all.Over && !errors.Is(ctx.Err(), context.Canceled) {
-			if running := a.node.work.liveOutput.Read(ctx, j, wanted, seen); len(running) > 0 { // perhaps of tasks that began when others had ended
+			if running := a.node.work.liveOutput.Read(ctx, j, wanted, seen); len(running) > 0 { // may include tasks that started after others had ended
 				at := all.After
 				if all, err = a.endedOutputs(cancelledContext, j, at, wanted, seen, running); err != nil {
 					return all, err
@@ -64,21 +64,22 @@ func (a api) Outputs(ctx context.Context, name string, after int, wanted control
 	}
 }
 
-// cancelledContext is a context that has ended.
+// cancelledContext is a context that is already done.
 var cancelledContext = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }()
 
-// endedOutputs returns tasks that have ended, with what they printed behind what was seen; none from the first on of which running has something.
+// endedOutputs returns the finished tasks, with the output that the client has not seen yet. It stops at the first task
+// that also appears in running.
 func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control.Tasks, seen *control.Seen, running []control.Output) (control.Outputs, error) {
 	all := control.Outputs{Outputs: []control.Output{}, After: after}
 	size := 0
-	// With what there is the answer leaves.
+	// Wait only for the first outcome, and then return all that are available.
 	waiting, enough := context.WithCancel(ctx)
 	var stuck sync.WaitGroup
-	if j.Follows() { // nothing more comes while it is stuck
+	if j.Follows() { // stop waiting if the job is stuck on a dependency
 		stuck.Go(func() { _ = j.Await(waiting); enough() })
 	}
 	defer stuck.Wait()
@@ -115,8 +116,8 @@ func (a api) endedOutputs(ctx context.Context, j *Job, after int, wanted control
 	return all, nil
 }
 
-// cutSeen removes from the output of a task that ended what a reader has seen while it ran, and the task from seen. It reports whether the reader saw the output of
-// another attempt.
+// cutSeen removes from a finished task's output the part that the client saw while the task ran, and removes the task
+// from seen. It reports whether the client saw the output of a different attempt.
 func cutSeen(j *Job, o *TaskOutcome, seen *control.Seen) (again bool) {
 	if seen == nil {
 		return false

@@ -7,11 +7,12 @@ import (
 	"github.com/filchsched/filch/exec/call"
 )
 
-// This file encodes the errors that a function's error wraps. A function that passes on the failure of another call need
-// not register that function's Types again: those errors are encoded with the other function's Types, under its name.
+// This file encodes the errors that a function's error wraps. A function that passes on the failure of another call
+// need not register that function's Types again: those errors are encoded with the other function's Types, under its
+// name.
 
-// A forwardedErrors holds the known errors of a function whose failure another function has passed on. It keeps the function's
-// name, so that the errors can be passed on again.
+// A forwardedErrors holds the known errors of a function whose failure another function has passed on. It records the
+// function's name, so that the errors can be passed on again.
 type forwardedErrors struct {
 	function string // name and version
 	known    []error

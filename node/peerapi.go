@@ -10,7 +10,7 @@ import (
 )
 
 // This file lets members ask each other about jobs. Package peerapi carries the requests, and control.NewMemberGuard
-// limits what they may ask.
+// limits which requests are allowed.
 
 // Way implements control.Backend.
 func (a api) Way(member string) (http.RoundTripper, error) {

@@ -15,12 +15,12 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// This file says what is wrong between this node and others: where one is not reached, and why nothing comes of it.
+// This file diagnoses connectivity problems between this node and other members.
 
-// reachabilityChecker is what a wire may offer besides: whether there is any way to a peer.
+// A reachabilityChecker is a wire that can report that there is no route to a peer.
 type reachabilityChecker interface{ Unreached(id peer.ID) bool }
 
-// reachProblems lists what is wrong with the ways to other members now, each as "about: what; what to do".
+// reachProblems lists the current connectivity problems, each in the form "topic: problem: remedy".
 func (n *Node) reachProblems() (all []string) {
 	if n.network == nil {
 		return nil
@@ -63,7 +63,7 @@ func (n *Node) reachProblems() (all []string) {
 	return all
 }
 
-// whyRefused says why a member refuses this node; "": the error is another one.
+// whyRefused explains why a member has refused this node. It returns "" if err is not a refusal.
 func whyRefused(err error) string {
 	if rotated := new(host.RotatedError); errors.As(err, &rotated) {
 		return rotated.Error()
@@ -74,13 +74,15 @@ func whyRefused(err error) string {
 	return ""
 }
 
-// memberLabel is what a member is called in a message.
+// memberLabel returns a member's name, or its ID if it has no name.
 func memberLabel(m gossip.Member) string { return cmp.Or(m.Name, m.ID.String()) }
 
-// minRedialRounds is after how many rounds of dialling the remembered members a node takes them for lost: the first begins after a second.
+// minRedialRounds is the number of times that a node dials its remembered members before it reports them as lost. The
+// first round starts after a second.
 const minRedialRounds = 2
 
-// isolationProblem returns the problem of a node that is alone although it remembers others; "" if it is not.
+// isolationProblem describes the problem of a node that remembers other members but can reach none. It returns "" if
+// the node is not isolated.
 func isolationProblem(members []gossip.Member, known []peer.AddrInfo, tries uint64) string {
 	left := make(map[peer.ID]bool)
 	for _, m := range members {

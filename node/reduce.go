@@ -7,17 +7,18 @@ import (
 	"slices"
 )
 
-// A Reducer maps a function over inputs and combines the results, near where they are made: what travels is one result for
-// each part that another node has taken. Make it with DefineReduce.
+// A Reducer applies a function to many inputs and combines the results into one. Results are combined on the nodes that
+// compute them, so only one result is sent for each part that another node takes. Create a Reducer with [DefineReduce].
 type Reducer[A, R any] struct{ r *reduction[A, R] }
 
-// reduceBatch is how many inputs of a sequence are one call at first: enough to be worth splitting, few enough to
-// be in memory many times.
+// reduceBatch is the number of inputs in each call of Reduce. A batch is large enough to be worth splitting, and small
+// enough that many fit in memory.
 const reduceBatch = 256
 
-// DefineReduce makes fn and combine a reduction that nodes know by a name, as Define does. combine must be associative,
-// combine(combine(a, b), c) == combine(a, combine(b, c)); it need not be commutative, since the order of the inputs is kept.
-// It may change and return its first argument.
+// DefineReduce registers a reduction under a name, as [Define] does for a function. fn maps an input to a result, and
+// combine merges two results. combine must be associative, that is, combine(combine(a, b), c) must equal combine(a,
+// combine(b, c)). It need not be commutative, because the order of the inputs is preserved. It may modify and return
+// its first argument.
 func DefineReduce[A, R any](name string, fn func(context.Context, A) (R, error), combine func(R, R) R, o ...DefOption) Reducer[A, R] {
 	if fn == nil || combine == nil {
 		panic(fmt.Sprintf("node: DefineReduce %q: the function and the combine function must not be nil", name))
@@ -27,8 +28,9 @@ func DefineReduce[A, R any](name string, fn func(context.Context, A) (R, error),
 	return Reducer[A, R]{r}
 }
 
-// Reduce reduces the values of in by way of node n; of none it is the zero R. in may be longer than memory: parts of it
-// are calls, at most MaxInFlight of them at once. The first failure cancels the rest.
+// Reduce reduces the values of in through node n. If in is empty, it returns the zero R. The input need not fit in
+// memory, because it is read in batches, of which at most [MaxInFlight] are in flight. The first failure cancels the
+// remaining work.
 func (r Reducer[A, R]) Reduce(ctx context.Context, n *Node, in iter.Seq[A], o ...CallOption) (all R, err error) {
 	outer := ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -45,16 +47,17 @@ func (r Reducer[A, R]) Reduce(ctx context.Context, n *Node, in iter.Seq[A], o ..
 		}
 		all = r.r.combine(all, part.Value)
 	}
-	if !whole { // Map asks for no more when its context is done
+	if !whole { // Map stops reading its input when its context is done
 		return *new(R), contextError(outer)
 	}
 	return all, nil
 }
 
-// inOrderOnly takes AsTheyEnd back: the order of the inputs is promised.
+// inOrderOnly overrides AsTheyEnd, because Reduce promises to preserve the order of the inputs.
 func inOrderOnly(o *callOptions) { o.asTheyEnd = false }
 
-// ReduceSlice is Reduce for inputs that are in memory. They are one call, which splits while a core has room.
+// ReduceSlice is like [Reducer.Reduce] for a slice. It makes a single call, which splits itself whenever a core is
+// idle.
 func (r Reducer[A, R]) ReduceSlice(ctx context.Context, n *Node, in []A, o ...CallOption) (R, error) {
 	if len(in) == 0 {
 		return *new(R), nil
@@ -62,7 +65,7 @@ func (r Reducer[A, R]) ReduceSlice(ctx context.Context, n *Node, in []A, o ...Ca
 	return r.r.part.Call(ctx, n, in, o...)
 }
 
-// batches are the values of in, so many at a time. It sets whole when there is no more.
+// batches yields the values of in as slices of up to n values. It sets *whole once it has yielded all of them.
 func batches[A any](in iter.Seq[A], n int, whole *bool) iter.Seq[[]A] {
 	return func(yield func([]A) bool) {
 		var b []A
@@ -81,14 +84,14 @@ func batches[A any](in iter.Seq[A], n int, whole *bool) iter.Seq[[]A] {
 	}
 }
 
-// A reduction is what a Reducer's function does.
+// A reduction holds the functions of a Reducer.
 type reduction[A, R any] struct {
 	fn      func(context.Context, A) (R, error)
 	combine func(R, R) R
 	part    Func[[]A, R]
 }
 
-// reduce reduces one input after the other, and splits off the right half of what is left whenever an idle core would
+// reduce reduces the inputs in order, and splits off the right half of the remaining inputs whenever an idle core would
 // take it.
 func (r *reduction[A, R]) reduce(ctx context.Context, in []A) (all R, err error) {
 	if len(in) == 0 {

@@ -21,7 +21,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the node's part in jobs that survive it: package home keeps them in the journal.
+// This file restores durable jobs after a restart. Package home stores them in the journal.
 
 // A jobProof proves a job's directory to peers until the job ends.
 type jobProof struct {
@@ -29,13 +29,14 @@ type jobProof struct {
 	proof *steal.Proof
 }
 
-// restore opens the journal, and returns the jobs that earlier starts of the node have left there. Without a data directory there is none.
+// restore opens the journal and returns the jobs that earlier processes have stored in it. A node without a data
+// directory has no journal.
 func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err error) {
 	if n.self.dir == "" {
 		return nil, nil
 	}
 	former := formerProcess(n.self.dir)
-	if n.self.afterOlderRelease { // it did not write the list
+	if n.self.afterOlderRelease { // an earlier release did not update the list of accepted jobs
 		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
 	}
 	jobs, err := w.table.Restore(home.Journal{
@@ -82,7 +83,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	return restored, nil
 }
 
-// journalProblem returns why the journal cannot be written; empty: it can be. w is nil before the node is ready.
+// journalProblem returns the reason why the journal cannot be written, or "". w is nil before the node is ready.
 func (w *work) journalProblem() string {
 	if w == nil {
 		return ""
@@ -90,7 +91,7 @@ func (w *work) journalProblem() string {
 	return w.table.Full()
 }
 
-// lostJobsProblem returns the jobs that this node has accepted, and of which its disk has nothing any more.
+// lostJobsProblem returns the jobs that this node has accepted, but whose records have disappeared from its disk.
 func (a api) lostJobs() (all []control.Job) {
 	for _, j := range a.node.work.table.Lost() {
 		at := apiview.ByClock(j.Lost)
@@ -102,7 +103,7 @@ func (a api) lostJobs() (all []control.Job) {
 	return all
 }
 
-// lostJobsProblem says that there are some; empty: there are none.
+// lostJobsProblem describes the lost jobs, or returns "" if there are none.
 func (n *Node) lostJobsProblem() string {
 	const most = 5
 	all := api{n}.lostJobs()
@@ -118,10 +119,11 @@ func (n *Node) lostJobsProblem() string {
 		len(all), filepath.Join(n.self.dir, datadir.JournalDir), strings.Join(names, ", "), todo)
 }
 
-// formerCommandsTimeout is how long a node waits for the commands of a process that was killed. They have two seconds to end before they are killed, too.
+// formerCommandsTimeout is how long a node waits for the commands of its killed predecessor to exit. Those commands get
+// two seconds before they are killed too.
 const formerCommandsTimeout = 5 * time.Second
 
-// formerProcess returns the number of the process that had the journal last; 0: none is known.
+// formerProcess returns the ID of the process that last locked the journal, or 0 if it is unknown.
 func formerProcess(dir string) int {
 	text, _ := os.ReadFile(filepath.Join(dir, datadir.JournalDir, "lock"))
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
@@ -137,7 +139,8 @@ func describeCommands(s *home.Submission) {
 	}
 }
 
-// proveAgain makes a new proof of a job's directory, if it needs one: the old one may be gone with the process that made it.
+// proveAgain creates a new proof of a job's directory if the job needs one, because the old proof may have been removed
+// when its process exited.
 func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	if at.Dir == nil {
 		return nil
@@ -156,7 +159,7 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	return proof
 }
 
-// watchProofs removes the proofs of restored jobs when these end.
+// watchProofs removes the proof of each restored job when the job ends.
 func (w *work) watchProofs() {
 	for _, p := range w.proofs {
 		w.goTracked(func() { <-p.job.Done(); p.proof.Remove() })

@@ -24,13 +24,14 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file brings the Files in a result to the home of the call, before the result itself travels. So the outcome that the home records never refers to a file that only
-// the other node has. While the home cannot be reached the function counts as running, and its files stay in the store.
+// This file delivers the Files in a result to the call's home node before the result itself is sent. A recorded outcome
+// therefore never refers to a file that only the executing node has. While the home node is unreachable, the function
+// counts as running and its files stay in the store.
 
-// resultsProtocol carries, for one call:
+// resultsProtocol delivers the files of one call. The two sides send:
 //
-//	node   uvarint job and index; uvarint count, then for each File its length and encoding
-//	home   a byte resultWaits every few seconds while it fetches the files; at the end resultKept, or resultRefused and a text
+//	executing node  the job, the index and the count as uvarints, then each File's length and encoding
+//	home node       resultWaits every few seconds while it fetches, then resultKept, or resultRefused and a reason
 const resultsProtocol protocol.ID = "/filch/results/1"
 
 const (
@@ -40,26 +41,26 @@ const (
 )
 
 const (
-	// homeTimeout is how long the home may say nothing, and homeHeartbeatInterval how often it does say something.
+	// homeTimeout is how long the home node may be silent, and homeHeartbeatInterval is how often it sends resultWaits.
 	homeTimeout           = 20 * time.Second
 	homeHeartbeatInterval = 5 * time.Second
 
-	// maxHomeRetryDelay is the longest pause between two tries to reach the home.
+	// maxHomeRetryDelay is the longest delay between two attempts to reach the home node.
 	maxHomeRetryDelay = 10 * time.Second
 
-	// maxResultRefs bounds the encodings of the Files of one result, bytes.
+	// maxResultRefs limits the total size of the encoded Files of one result, in bytes.
 	maxResultRefs = 64 << 20
 )
 
-// fileFinder finds the Files in values of these types; nil: they have none.
+// fileFinder returns a Finder for the Files in values of these types, or nil if they cannot contain any.
 func fileFinder(types ...reflect.Type) *call.Finder {
 	return call.NewFinder(reflect.TypeFor[File](), types...)
 }
 
-// refsIn returns what the Files in a value refer to.
+// refsIn returns the references of all Files in v.
 func refsIn[T any](find *call.Finder, v T) (refs []*fileRef) {
 	if find == nil {
-		return nil // without making an interface of v
+		return nil // avoids converting v to an interface
 	}
 	find.Each(v, func(f reflect.Value) {
 		if r := (*fileRef)(f.Field(0).UnsafePointer()); r != nil {
@@ -69,17 +70,17 @@ func refsIn[T any](find *call.Finder, v T) (refs []*fileRef) {
 	return refs
 }
 
-// A refusal is the home's reason why it does not keep the files of a result.
+// A refusal is the home node's reason for not storing the files of a result.
 type refusal struct{ why string }
 
 func (r *refusal) Error() string { return r.why }
 
-// deliverToHome returns when the home of a running call has the Files of its result, or does not want them any more.
+// deliverToHome blocks until the home node of a running call has the Files of its result, or no longer wants them.
 func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []*fileRef) error {
-	defer runtime.KeepAlive(refs) // the files go with them
+	defer runtime.KeepAlive(refs) // the contents are released once refs is unreachable
 	home, here := string(t.Piece.Job.Home), k.self
 	var body []byte
-	var own []*fileRef // copies, which nothing else refers to yet
+	var own []*fileRef // private copies of the references
 	seen := make(map[pieces.Key]bool)
 	for _, r := range refs {
 		if r.from == home && home != here || seen[r.key] {
@@ -122,7 +123,7 @@ func (k *fileTable) deliverToHome(ctx context.Context, t *function.Task, refs []
 	return err
 }
 
-// offerResult asks the home once. A *refusal is its last word.
+// offerResult makes one attempt to deliver the files. If the error is a *refusal, retrying is pointless.
 func (k *fileTable) offerResult(ctx context.Context, home peer.ID, ask []byte) error {
 	dialled, cancel := context.WithTimeout(ctx, control.MemberDialTimeout)
 	s, err := k.wire.OpenStream(dialled, home, resultsProtocol)
@@ -155,7 +156,7 @@ func (k *fileTable) offerResult(ctx context.Context, home peer.ID, ask []byte) e
 	}
 }
 
-// serveResults keeps the Files of results that other nodes bring, until ctx is done.
+// serveResults accepts the Files of results from other nodes until ctx is done.
 func (k *fileTable) serveResults(ctx context.Context) error {
 	k.wire.HandleStreams(resultsProtocol, func(s gossip.Stream) {
 		if err := k.handleResultStream(ctx, s); err != nil {
@@ -169,7 +170,7 @@ func (k *fileTable) serveResults(ctx context.Context) error {
 	return nil
 }
 
-// A fileKeeper is a call that waits for its outcome. It keeps the Files that are brought for its result, until it has that.
+// A fileKeeper is a call that is waiting for its outcome. It retains the Files of its result until that is decoded.
 type fileKeeper interface{ keep([]*fileRef) }
 
 func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) error {
@@ -181,7 +182,7 @@ func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) err
 	_ = s.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	over := make(chan struct{})
-	go func() { // the other node says nothing more, so all that can come is its end
+	go func() { // the other node sends nothing more, so Read returns only when the stream ends
 		defer close(over)
 		_, _ = s.Read(make([]byte, 1))
 		cancel()
@@ -221,11 +222,11 @@ func (k *fileTable) handleResultStream(ctx context.Context, s gossip.Stream) err
 	}
 }
 
-// fetchResultFiles fetches the Files of a call that still waits.
+// fetchResultFiles fetches and retains the Files for the result of a call that has no outcome yet.
 func (k *fileTable) fetchResultFiles(ctx context.Context, from string, job core.JobID, index uint64, refs []*fileRef) error {
 	members := func(r *fileRef) []pieces.Member { return k.transfers.MembersByID([]string{from, r.from}) }
 	call, waits := k.table.WaitingCall(job, index).(fileKeeper)
-	if !waits { // its outcome is there, or it is a durable one
+	if !waits { // the call already has an outcome, or it is durable
 		return k.retainDurableResult(ctx, job, index, refs, members)
 	}
 	if err := k.fetchAll(ctx, refs, members); err != nil {

@@ -25,7 +25,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	if k := len(which.Tasks) - 1; k >= 0 && which.Tasks[k].Last >= j.N {
 		return control.Job{}, apierr.From(fmt.Errorf("job %v has only tasks 0 to %d, so %v is out of range", j.ID, j.N-1, which.Tasks))
 	}
-	a.node.work.retryMu.Lock() // so that no task is retried twice at once
+	a.node.work.retryMu.Lock() // prevents concurrent requests from retrying the same task
 	defer a.node.work.retryMu.Unlock()
 	states := which.States
 	if len(states) == 0 {
@@ -53,7 +53,7 @@ func (a api) Retry(ctx context.Context, name string, which control.Retrying) (co
 	return apiview.Redact(ctx, again, a.node.viewJob(again)), nil
 }
 
-// wholeGangs adds the tasks to some that start together with them.
+// wholeGangs extends a sorted list of task indices to all tasks in their gangs.
 func wholeGangs(some []int, size int) (all []int) {
 	if size == 0 {
 		return some
@@ -70,7 +70,7 @@ func wholeGangs(some []int, size int) (all []int) {
 	return all
 }
 
-// retry submits tasks of a job again, as a job of their own: the first one keeps its outcomes and outputs.
+// retry submits some tasks of a job again as a new job. The original job keeps its outcomes and output.
 func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 	s := home.Submission{Title: of.Title, Terms: of.Terms(), Header: of.Header(), Again: &home.Again{Job: of.ID}}
 	var commands []Command
@@ -101,11 +101,11 @@ func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 	if header.Carry != nil && c.Copies > 0 {
 		return nil, fmt.Errorf("job %v cannot be retried, because it was submitted with both --carry and --copies: submit the tasks as a new job on %s", of.ID, header.Carry.Away.Name)
 	}
-	s.Terms.Where.Dir = nil // its proof is made anew
+	s.Terms.Where.Dir = nil // launch creates a new proof
 	return n.launch(ctx, &c, &header, s)
 }
 
-// appendIndex adds the next index to spans.
+// appendIndex adds i, which must be greater than all earlier indices, to a list of spans.
 func appendIndex(all []core.Span, i uint64) []core.Span {
 	if k := len(all) - 1; k >= 0 && all[k].Hi == i {
 		all[k].Hi++

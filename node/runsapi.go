@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// registerRun lists a run. The caller calls left when the run has left.
+// registerRun adds a run to the node's list. The caller must call left when the run disconnects.
 func (n *Node) registerRun(job *home.Stream, about session.About) (left func()) {
 	if !session.IsRun(about.ID) {
 		about.ID = session.NewID()
@@ -25,7 +25,7 @@ func (n *Node) registerRun(job *home.Stream, about session.About) (left func()) 
 	}
 }
 
-// Runs returns the runs of command lines ("filch run") that have their home at this node, or lately had, the oldest first.
+// Runs returns the current and recent "filch run" invocations that have this node as their home node, oldest first.
 func (n *Node) Runs() []control.Run {
 	all := []control.Run{}
 	if !n.isReady() {
@@ -58,7 +58,7 @@ func (a api) Runs(ctx context.Context) ([]control.Run, error) {
 		}
 	})
 	if err != nil {
-		return []control.Run{}, apierr.From(err) // the question may still be answered, into all
+		return []control.Run{}, apierr.From(err) // the driver may still write to all
 	}
 	return all, nil
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/filchsched/filch/node/internal/rotation"
 )
 
-// This file answers an operator that rotates the cluster's secret. The operator's key stays with the caller.
+// This file has the control API's handlers for rotating the cluster's secret. The operator's key stays with the client.
 
-// keyring returns the cluster's present secrets.
+// keyring returns the cluster's current secrets.
 func (n *Node) keyring() *identity.Keyring {
 	if n.network == nil || n.network.rotation == nil {
 		return n.self.ring
@@ -19,7 +19,7 @@ func (n *Node) keyring() *identity.Keyring {
 	return n.network.rotation.Keyring()
 }
 
-// rotation returns what rotates the secret, or why there is none.
+// rotation returns the node's Rotator, or an error that explains why it has none.
 func (a api) rotation() (*rotation.Rotator, error) {
 	if err := a.checkReady(); err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func (a api) rotation() (*rotation.Rotator, error) {
 	return n.network.rotation, nil
 }
 
-// Secret implements control.Backend. It brings all members that answer to the same state first.
+// Secret implements control.Backend. It first synchronises the secrets of all reachable members.
 func (a api) Secret(ctx context.Context) (is control.Secret, err error) {
 	r, err := a.rotation()
 	if err != nil {

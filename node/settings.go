@@ -16,31 +16,31 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 )
 
-// Settings are the settings of a node by their names ("listen", "data-dir"), from one or
-// several sources, each with where it was said, so that what is wrong can be
-// told with its place. The zero Settings say nothing. Not for concurrent use.
+// Settings holds a node's settings by name, such as "listen" or "data-dir", as read from flags, the environment or a
+// file. Each setting records its source, so that an error can point to it. The zero value is empty and ready to use.
+// Settings is not safe for concurrent use.
 type Settings struct{ values map[string]settingValue }
 
-// settingValue is what one source said of one setting.
+// A settingValue holds the values that one source gives for a setting.
 type settingValue struct {
 	values []string
-	origin string // "--listen", "FILCH_LISTEN", "/etc/filch.toml: listen"
+	origin string // for example "--listen", "FILCH_LISTEN" or "/etc/filch.toml: listen"
 }
 
-// A setting is one of what the command line, the environment and the file can say. All
-// share one name: listen is --listen, FILCH_LISTEN and a key of the file.
+// A setting describes one configuration item. Its name is used by all sources: listen is the flag --listen, the
+// variable FILCH_LISTEN and a key in the file.
 type setting struct {
 	name       string
 	repeatable bool // several values are allowed
-	// isSeparator cuts the value of an environment variable into several; nil: it is one.
+	// isSeparator splits an environment variable into several values. If it is nil, the variable is one value.
 	isSeparator func(rune) bool
 	set         func(*Config, []string) error
 }
 
 func isCommaOrSpace(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' }
 
-// settings is the one table of all settings. It is a function so that nothing is made
-// when a program that has no node starts.
+// settings returns the table of all settings. It is a function rather than a variable, so that a program without a node
+// does not pay for it at startup.
 func settings() []setting {
 	text := func(to func(*Config) *string) func(*Config, []string) error {
 		return func(c *Config, v []string) error { *to(c) = v[0]; return nil }
@@ -95,7 +95,7 @@ func settings() []setting {
 			}
 			return nil
 		}},
-		{name: "carry", set: func(_ *Config, v []string) error { // for runs: nodes check it only
+		{name: "carry", set: func(_ *Config, v []string) error { // used by runs; a node only validates it
 			_, err := parseBool(v[0])
 			return err
 		}},
@@ -114,7 +114,7 @@ func settings() []setting {
 	}
 }
 
-// parseDays is time.ParseDuration with days before the rest, as in 7d or 1d12h.
+// parseDays is like time.ParseDuration, but also accepts a leading number of days, as in 7d or 1d12h.
 func parseDays(s string) (time.Duration, error) {
 	days, rest, ok := strings.Cut(s, "d")
 	if !ok {
@@ -169,7 +169,7 @@ func parseBool(s string) (bool, error) {
 	return b, nil
 }
 
-// findSetting returns the setting of that name.
+// findSetting returns the setting with the given name.
 func findSetting(name string) (setting, bool) {
 	all := settings()
 	i := slices.IndexFunc(all, func(s setting) bool { return s.name == name })
@@ -179,8 +179,8 @@ func findSetting(name string) (setting, bool) {
 	return all[i], true
 }
 
-// Say records what a source says of a setting, in place of what was said before. It
-// panics if there is no such setting.
+// Say sets the values of a setting, and replaces any earlier ones. where names their source for error messages, as in
+// "--listen". Say panics if there is no setting with that name.
 func (s *Settings) Say(name, where string, values ...string) {
 	if _, ok := findSetting(name); !ok {
 		panic("node: there is no setting " + name)
@@ -191,13 +191,13 @@ func (s *Settings) Say(name, where string, values ...string) {
 	s.values[name] = settingValue{values, where}
 }
 
-// Said returns what is said of a setting, and where; ok is false if nothing is.
+// Said returns the values of a setting and their source. ok is false if the setting has not been set.
 func (s *Settings) Said(name string) (values []string, where string, ok bool) {
 	v, ok := s.values[name]
 	return v.values, v.origin, ok
 }
 
-// Over lays what s says over what under says.
+// Over returns the settings of s and under together. If both have a setting, s takes precedence.
 func (s Settings) Over(under Settings) Settings {
 	all := maps.Clone(under.values)
 	if all == nil {
@@ -207,8 +207,8 @@ func (s Settings) Over(under Settings) Settings {
 	return Settings{all}
 }
 
-// EnvironmentSettings reads the FILCH_ variables: FILCH_DATA_DIR is the setting data-dir.
-// A variable that is empty says nothing. lookup is os.LookupEnv or a stand-in.
+// EnvironmentSettings reads settings from the environment variables that begin with FILCH_. For example, FILCH_DATA_DIR
+// sets data-dir. Empty variables are ignored. lookup is usually os.LookupEnv.
 func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
 	var s Settings
 	for _, to := range settings() {
@@ -226,14 +226,15 @@ func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
 	return s
 }
 
-// maxSettingsFile bounds a configuration file, in bytes.
+// maxSettingsFile limits the size of a configuration file, in bytes.
 const maxSettingsFile = 1 << 20
 
-// settingsFormat is what a configuration file may say to be: format = 1. A setting more is no other format.
+// settingsFormat is the version that a configuration file may declare with "format = 1". Adding a setting does not
+// change it.
 const settingsFormat = 1
 
-// FileSettings reads a configuration file: TOML with the settings' names as keys, and
-// "labels" as a table beside "label". An unknown key is an error.
+// FileSettings reads settings from a TOML file whose keys are the names of the settings. Labels may be given either in
+// the list "label" or in the table "labels". An unknown key is an error.
 func FileSettings(path string) (Settings, error) {
 	text, err := datadir.ReadFile(path, maxSettingsFile)
 	if err != nil {
@@ -303,7 +304,7 @@ func (s *Settings) setFromFile(path, key string, v any) error {
 	return nil
 }
 
-// scalar returns a plain value of TOML as text.
+// scalar converts a TOML string, integer or boolean to text.
 func scalar(v any) (string, bool) {
 	switch v := v.(type) {
 	case string:
@@ -323,8 +324,9 @@ func settingNames() (all []string) {
 	return append(all, "labels")
 }
 
-// Apply sets in c what s contains, in the order of the table, so that solo comes after listen. An error names the place
-// of the wrong setting. Apply skips join-file: the caller reads that file before and sets join instead.
+// Apply stores the settings in c. It applies them in a fixed order, in which solo comes after listen. An error names
+// the source of the invalid setting. Apply ignores join-file: the caller must read that file first and set join
+// instead.
 func (s Settings) Apply(c *Config) error {
 	if on, where, _ := s.Said("solo"); len(on) == 1 && on[0] == "true" {
 		for _, other := range []string{"join", "join-file", "listen"} {

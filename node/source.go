@@ -20,8 +20,8 @@ type source[R any] interface {
 
 // A layout collects the parts of a value that are not included in it.
 type layout struct {
-	usable  func(retainedRef) bool        // reports whether a part may be left on the node that keeps it
-	holes   []hole                        // the parts that were left there
+	usable  func(retainedRef) bool        // reports whether a part may stay on the node that retains it
+	holes   []hole                        // the parts that stay on other nodes
 	missing []func(context.Context) error // each brings one of the other parts to this node
 }
 
@@ -68,7 +68,8 @@ func valueOf[R any](ctx context.Context, s source[R]) (R, error) {
 // transfersAtOnce is the number of parts of one value that are fetched or computed again concurrently.
 const transfersAtOnce = 16
 
-// transferAll calls do for each i below n, several at a time. It returns the first error, which cancels the other calls.
+// transferAll calls do for each i below n, several at a time. It returns the first error, which cancels the other
+// calls.
 func transferAll(ctx context.Context, n int, do func(ctx context.Context, i int) error) (first error) {
 	if n == 1 {
 		return do(ctx, 0)
@@ -92,7 +93,7 @@ func transferAll(ctx context.Context, n int, do func(ctx context.Context, i int)
 	return first
 }
 
-// findGone asks the keepers of the holes which results they no longer have, and adds those to gone.
+// findGone asks the nodes that retain the holes which results they no longer have, and adds those to gone.
 func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[retainedRef]bool) map[retainedRef]bool {
 	if len(holes) == 1 {
 		return gone // asking would not help: the only alternative is to send the value
@@ -118,7 +119,7 @@ func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[r
 	return gone
 }
 
-// A stake is the work that has gone into results of which the caller's node has no copy.
+// A workAtRisk is the work that has gone into results of which the caller's node has no copy.
 type workAtRisk struct {
 	work  time.Duration
 	since time.Duration // the node's total of such work before the oldest of these calls; meaningless if work is 0

@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A protocolCount is what the state machine counted.
+// A protocolCount is a snapshot of the scheduler's statistics.
 type protocolCount struct {
 	stats  core.Stats
 	given  []core.GivenCount
@@ -24,19 +24,20 @@ type protocolCount struct {
 	handed map[uint8]uint64
 }
 
-// protocolCounts asks the state machine for its counts.
+// protocolCounts returns the scheduler's statistics.
 func (n *Node) protocolCounts(ctx context.Context) (protocolCount, error) {
 	var p protocolCount
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
 		p = protocolCount{c.Stats(), c.Given(), c.Times(), c.Asks(), c.Handed()}
 	}); err != nil {
-		return protocolCount{}, apierr.From(err) // the question may still be answered, into p
+		return protocolCount{}, apierr.From(err) // the driver may still write to p
 	}
 	return p, nil
 }
 
-// Steals returns what this node took from others and others from it, since it started. What was lent on counts
-// for both: as taken where it ran, and as given where it was lent on.
+// Steals returns the numbers of tasks that this node has stolen from other nodes, and that they have stolen from it,
+// since it started. A task that was passed on to a third node counts as stolen on the node that ran it, and as given on
+// the node that passed it on.
 func (n *Node) Steals(ctx context.Context) (control.Steals, error) {
 	if err := (api{n}).checkReady(); err != nil {
 		return control.Steals{Steals: []control.Steal{}}, err
@@ -64,7 +65,7 @@ func (n *Node) steals(p *protocolCount) control.Steals {
 		}
 		return cmp.Or(members[string(id)].Name, string(id))
 	}
-	// A run is called by its node, where that is known: its own name and command stand beside that.
+	// A run is shown under the name of its node if that is known. Its own name and command are in other fields.
 	home := func(x *control.Steal, id, node core.PeerID) {
 		x.HomeID, x.Home = string(id), name(id)
 		if session.IsRun(id) && node != "" {
@@ -108,13 +109,13 @@ func (n *Node) steals(p *protocolCount) control.Steals {
 	return s
 }
 
-// levels are those at which another node can be, the near ones first.
+// levels lists the distance levels at which another node can be, nearest first.
 var levels = []string{gossipcore.LevelHost.String(), gossipcore.LevelRack.String(), gossipcore.LevelZone.String(), gossipcore.LevelRemote.String()}
 
-// levelOrder is the near ones first.
+// levelOrder returns a sort key that puts near levels first.
 func levelOrder(level string) int { return 1 + slices.Index(levels, level) }
 
-// levelName is the level of a peer as the state machine has it. One that is not known counts as far there.
+// levelName returns the name of a level that the scheduler uses. An unknown level counts as the farthest.
 func levelName(level uint8) string {
 	if name := gossipcore.Level(level).String(); slices.Contains(levels, name) {
 		return name
@@ -122,7 +123,7 @@ func levelName(level uint8) string {
 	return levels[len(levels)-1]
 }
 
-// collect exports what the work counted. There are no peers and no tasks among the labels.
+// collect exports the metrics about tasks. No label identifies a peer or a task.
 func (w *work) collect(n *Node, m metricWriter) {
 	for _, c := range w.table.Counts() {
 		m.counter("tasks_total", "Finished tasks that were submitted to this node, by kind and state.", c.N, []string{"kind", "state"}, string(c.Kind), c.State.String())
@@ -180,9 +181,9 @@ func (n *Node) collectSteals(m metricWriter, p *protocolCount) {
 	m.counter("frozen_steps_total", "Number of times this process detected that it had been suspended.", t["frozen_steps"], nil)
 }
 
-// collectTimes exports how long things took, and where tasks went.
+// collectTimes exports the histograms of waiting, running and stealing times, and the counts of placements.
 func collectTimes(m metricWriter, p *protocolCount, decided map[string]uint64) {
-	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // there before their first task
+	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // export both kinds even before their first task
 		if _, ok := p.times[k]; !ok {
 			p.times[k] = core.KindTimes{}
 		}
@@ -216,7 +217,7 @@ func collectTimes(m metricWriter, p *protocolCount, decided map[string]uint64) {
 	}
 }
 
-// collectDriver exports what the driver counted.
+// collectDriver exports the driver's counters.
 func (w *work) collectDriver(m metricWriter, s steal.Stats) {
 	m.counter("transfer_bytes_total", "Bytes of task traffic between nodes (assignments, heartbeats, arguments and outputs), by direction.", s.ControlIn+s.DataIn, []string{"dir"}, "in")
 	m.counter("transfer_bytes_total", "Bytes of task traffic between nodes (assignments, heartbeats, arguments and outputs), by direction.", s.ControlOut+s.DataOut, []string{"dir"}, "out")

@@ -10,17 +10,16 @@ import (
 	"github.com/filchsched/filch/node/internal/apierr"
 )
 
-// Event is a change of what a node knows of its members; see the constants of control
-// for the kinds.
+// An Event reports a change in a node's view of the members. The Event constants in package control list the kinds.
 type Event = control.Event
 
-// watchHeartbeatInterval is how often a watcher gets an event although nothing has happened, so that
-// both sides notice a dead connection.
+// watchHeartbeatInterval is how often a watcher gets an event even if nothing has changed, so that both sides can
+// detect a dead connection.
 const watchHeartbeatInterval = 15 * time.Second
 
-// Watch yields an event for each member there is, then "synced", then what changes, until
-// ctx is done or the node ends; the last event says why it is the last. A consumer that
-// is slow misses steps of a member, never its newest state.
+// Watch yields an event for each current member, then a "synced" event, and then an event for each change. It stops
+// when ctx is done or the node stops; in the second case, a final event gives the reason. A slow consumer may miss
+// intermediate states of a member, but never its latest state.
 func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		if !n.isReady() {
@@ -29,7 +28,7 @@ func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		changes := n.changes(ctx) // before the members are listed, so that nothing falls between
+		changes := n.changes(ctx) // subscribe before listing the members, so that no change is missed
 		for _, m := range n.Members() {
 			if !yield(Event{Kind: control.EventPresent, Time: time.Now(), Node: &m}) {
 				return
@@ -42,8 +41,9 @@ func (n *Node) Watch(ctx context.Context) iter.Seq[Event] {
 	}
 }
 
-// WaitMembers returns when the node knows count members that are alive and have said what they have, itself among them. If ctx is done before, the error
-// says how many there are; it wraps the cause of ctx. A node that ends before returns ErrEnded, and one without a network fails at once for a count above 1.
+// WaitMembers waits until the node knows at least count members, including itself, that are alive and have announced
+// their resources. If ctx is done first, the error wraps its cause and says how many members there are. If the node
+// stops first, the error is [ErrEnded]. On a standalone node, a count above 1 fails immediately.
 func (n *Node) WaitMembers(ctx context.Context, count int) error {
 	there := 0
 	enough := func() bool {
@@ -74,7 +74,7 @@ func (n *Node) WaitMembers(ctx context.Context, count int) error {
 	return ErrEnded
 }
 
-// yieldChanges yields changes until there can be no more.
+// yieldChanges yields changes and heartbeats until ctx is done, the node stops or yield returns false.
 func (n *Node) yieldChanges(ctx context.Context, changes <-chan Event, yield func(Event) bool) {
 	beat := time.NewTicker(watchHeartbeatInterval)
 	defer beat.Stop()
@@ -101,8 +101,8 @@ func (n *Node) yieldChanges(ctx context.Context, changes <-chan Event, yield fun
 	}
 }
 
-// changes returns the members that change, as they are when they are taken. A node on its
-// own has none.
+// changes returns a channel of events for members that change. Each event has the member's state at the time when the
+// event is prepared. On a standalone node, the channel never delivers anything.
 func (n *Node) changes(ctx context.Context) <-chan Event {
 	if n.network == nil {
 		return make(chan Event)

@@ -23,17 +23,17 @@ import (
 	stealing "github.com/filchsched/filch/steal/wire"
 )
 
-// A wire is the network below a node's cluster, with what a node needs besides.
+// A wire is the transport that a node uses: a gossip.Network with the additional methods that the node needs.
 type wire interface {
 	gossip.Network
-	// Found delivers members that were found on the local network; nil without mDNS.
+	// Found returns a channel of the members that are discovered on the local network, or nil without mDNS.
 	Found() <-chan peer.AddrInfo
-	// Known are the peers remembered from before, the one met last first.
+	// Known returns the remembered peers, starting with the most recently seen.
 	Known() []peer.AddrInfo
 	Close() error
 }
 
-// announcedAddrs are the addresses that fit into an announcement, as text, in the order given.
+// announcedAddrs formats the addresses that fit into an announcement, in the given order.
 func announcedAddrs(addrs []multiaddr.Multiaddr) []string {
 	var all []string
 	for _, a := range addrs {
@@ -44,15 +44,15 @@ func announcedAddrs(addrs []multiaddr.Multiaddr) []string {
 	return all[:min(len(all), gossipcore.MaxAddrs)]
 }
 
-// DefaultPort is where "filch up" listens unless it is told otherwise, on UDP and TCP.
+// DefaultPort is the UDP and TCP port on which "filch up" listens by default.
 const DefaultPort = host.DefaultPort
 
-// PrivateListen returns HOST:PORT for each address that this machine has now and the Internet does
-// not route. Where there are none, it is the loopback address. In Config.Listen, "private:PORT" stands for the same
-// addresses, and for those that the machine gets later.
+// PrivateListen returns a HOST:PORT address for each of this machine's current addresses that is not routed on the
+// Internet, or for the loopback address if there are none. In Config.Listen, "private:PORT" stands for the same
+// addresses, and also for those that the machine gets later.
 func PrivateListen(port int) ([]string, error) { return host.PrivateListen(port) }
 
-// openWire opens the node's port. dir is nil without a disk.
+// openWire opens the node's port. dir is nil if there is no data directory.
 func openWire(n *Node, dir *datadir.Dir) (wire, error) {
 	if open := n.config.inMemory; open != nil {
 		return memoryWire{open(n.self.identity.ID())}, nil
@@ -75,7 +75,7 @@ func openWire(n *Node, dir *datadir.Dir) (wire, error) {
 	return hostWire{gossip.NewHostNetwork(h), h}, nil
 }
 
-// hostWire is the libp2p host in the form that a node needs.
+// hostWire adapts filch's own libp2p host to the wire interface.
 type hostWire struct {
 	*gossip.HostNetwork
 	host *host.Host
@@ -87,24 +87,24 @@ func (w hostWire) Found() <-chan peer.AddrInfo { return w.host.Found() }
 // Known implements wire.
 func (w hostWire) Known() []peer.AddrInfo { return w.host.Known() }
 
-// Unreached implements reaches.
+// Unreached implements reachabilityChecker.
 func (w hostWire) Unreached(id peer.ID) bool { return w.host.Unreached(id) }
 
-// Down implements downs.
+// Down implements exitDetector.
 func (w hostWire) Down(ctx context.Context, id peer.ID) bool { return w.host.Down(ctx, id) }
 
-// Speaks reports whether a peer knows a protocol. Package rotation asks for it.
+// Speaks reports whether a peer supports a protocol. Package rotation calls it.
 func (w hostWire) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, error) {
 	return w.host.Speaks(ctx, id, p)
 }
 
-// Rekey has the host admit connections with new keys. Package rotation calls it.
+// Rekey makes the host admit connections with new keys. Package rotation calls it.
 func (w hostWire) Rekey(k identity.Keys) { w.host.Rekey(k) }
 
 // Close implements wire.
 func (w hostWire) Close() error { return w.host.Close() }
 
-// collect exports what the host counted.
+// collect exports the host's counters.
 func (w hostWire) collect(m metricWriter) { collectHost(m, w.host.Stats()) }
 
 func collectHost(m metricWriter, s host.Stats) {
@@ -130,13 +130,13 @@ func collectHost(m metricWriter, s host.Stats) {
 	}
 }
 
-// refusalReasons are all there are, so that a counter is there before its first count.
+// refusalReasons lists all reasons for refusing a connection, so that each counter is exported even while it is zero.
 var refusalReasons = []host.Reason{
 	host.WrongCluster, host.NoCertificate, host.Expired, host.NotForPeer, host.Forged,
 	host.NotFilch, host.Abandoned, host.Silent, host.Crowded, host.TooMany, host.Expelled,
 }
 
-// foreignWire is the program's own libp2p host (Config.Host) in the form that a node needs.
+// foreignWire adapts the program's own libp2p host (Config.Host) to the wire interface.
 type foreignWire struct {
 	*gossip.ForeignNetwork
 	foreign *host.Foreign
@@ -153,16 +153,16 @@ func openForeign(n *Node) (wire, error) {
 // Found implements wire.
 func (foreignWire) Found() <-chan peer.AddrInfo { return nil }
 
-// Known implements wire. The addresses of former members are the program's to remember, in its peerstore.
+// Known implements wire. The program must remember the addresses of former members itself, in its peerstore.
 func (foreignWire) Known() []peer.AddrInfo { return nil }
 
-// Close implements wire. The host stays.
+// Close implements wire. It does not close the program's host.
 func (w foreignWire) Close() error { return w.foreign.Close() }
 
-// collect exports what was counted.
+// collect exports the host's counters.
 func (w foreignWire) collect(m metricWriter) { collectHost(m, w.foreign.Stats()) }
 
-// useHostIdentity gives the node the identity of the host.
+// useHostIdentity replaces the node's identity with that of the libp2p host.
 func (s *nodeIdentity) useHostIdentity(h libp2phost.Host) error {
 	id, err := host.ForeignIdentity(h)
 	if err != nil {
@@ -178,7 +178,7 @@ func init() {
 	}
 }
 
-// memoryWire is a network in memory in the form that a node needs.
+// memoryWire adapts an in-memory network to the wire interface.
 type memoryWire struct{ inmemory.Network }
 
 // Found implements wire.
@@ -193,8 +193,8 @@ func (w memoryWire) Close() error {
 	return nil
 }
 
-// peerStreams is a node's wire as stealing sees it. The peer at the other end of a stream
-// is a member: the wire admits no others. A PeerID is a peer ID as text.
+// peerStreams adapts a node's wire to steal.Network. The peer at the other end of a stream is always a member, because
+// the wire admits no other connections. A core.PeerID is the text form of a peer ID.
 type peerStreams struct{ wire gossip.Network }
 
 // Open implements steal.Network.
@@ -215,7 +215,7 @@ func (p peerStreams) Handle(name string, f func(core.PeerID, steal.Stream)) {
 	p.wire.HandleStreams(protocol.ID(name), func(s gossip.Stream) { f(core.PeerID(s.Peer().String()), s) })
 }
 
-// exitDetector is a wire that knows when the process of a peer has ended; see host.Host.Down.
+// An exitDetector is a wire that can tell when a peer's process has exited; see host.Host.Down.
 type exitDetector interface {
 	Down(context.Context, peer.ID) bool
 }
@@ -227,7 +227,7 @@ func (p peerStreams) Down(ctx context.Context, of core.PeerID) bool {
 	return err == nil && ok && w.Down(ctx, id)
 }
 
-// noStreams is the network of a node on its own.
+// noStreams is the steal.Network of a standalone node.
 type noStreams struct{}
 
 // Open implements steal.Network.
@@ -238,7 +238,8 @@ func (noStreams) Open(context.Context, core.PeerID, string) (steal.Stream, error
 // Handle implements steal.Network.
 func (noStreams) Handle(string, func(core.PeerID, steal.Stream)) {}
 
-// protocolVersions returns the versions of the stealing protocol that a member has announced. Guests have announced nothing: what their link to this node carries is of the oldest version.
+// protocolVersions returns the versions of the stealing protocol that a member has announced. Guests announce nothing,
+// so their connections to this node use the oldest version.
 func (n *Node) protocolVersions(p core.PeerID) (unknown stealing.Versions) {
 	id, err := peer.Decode(string(p))
 	if err != nil || n.network == nil {

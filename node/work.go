@@ -42,8 +42,8 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// work is a node's part in running tasks: the jobs submitted to it, the driver that
-// steals, and who executes what.
+// work holds the parts of a node that schedule and run tasks: the table of its jobs, the driver of the stealing
+// protocol, and the executors.
 type work struct {
 	driver         *steal.Driver
 	table          *home.Table
@@ -55,45 +55,45 @@ type work struct {
 	decider        *decider
 	files          *jobfiles.Files
 	cordoned       atomic.Bool
-	coreCount      func() int    // cores that are for tasks now
-	membersChanged chan struct{} // has a value when a member has changed since failStranded looked
+	coreCount      func() int    // returns the current number of cores for tasks
+	membersChanged chan struct{} // signals to failStranded that a member has changed
 
 	engine     *exec.Engine       // nil without functions
 	calls      *function.Executor // nil without functions
 	commands   *crews.Executor
-	goroutines sync.WaitGroup // for jobs to end
+	goroutines sync.WaitGroup // the goroutines started by goTracked
 	transfers  *transfer.Transfers
 	failover   *failover.Replicas
 	explainer  *explain.Explainer
 	liveOutput *liveoutput.Reader
-	journal    *journal.Log   // of jobs that survive the node; nil without a data directory
-	proofs     []jobProof     // of jobs that the journal had
-	durableMu  sync.Mutex     // held while Durable calls look for the job of their name, or make it
+	journal    *journal.Log   // stores durable jobs; nil without a data directory
+	proofs     []jobProof     // the directory proofs of restored jobs
+	durableMu  sync.Mutex     // held while Durable calls look up or create their job
 	retryMu    sync.Mutex     // held while tasks to retry are chosen and submitted
-	replicas   *copies.Copies // of jobs with copies; nil without a data directory, and without a network
+	replicas   *copies.Copies // the replicas of jobs; nil without a data directory or a network
 
 	drainTimeout  time.Duration // Config.DrainTimeout
-	closeDeadline time.Time     // when functions are left to themselves; zero: patience from close on
+	closeDeadline time.Time     // when to stop waiting for functions; if zero, drainTimeout after close is called
 }
 
-// goTracked runs f, which ends when a job does, or the table.
+// goTracked runs f on a goroutine that close waits for. f must return once its job has ended or the table has stopped.
 func (w *work) goTracked(f func()) { w.goroutines.Go(f) }
 
-// tell passes events to the driver. Parts that are made before the driver use it.
+// tell passes events to the driver. Parts that are created before the driver use it.
 func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
 
-// ask runs f on the scheduler's state. Parts that are made before the driver use it.
+// ask runs f on the scheduler's state. Parts that are created before the driver use it.
 func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
 
 func (w *work) cores() int { return w.coreCount() }
 
-// notifyActivity notifies the goroutines that look at the node: something was submitted, began or ended.
+// notifyActivity wakes the goroutines that sample the node's state, after a task was submitted, started or finished.
 func (w *work) notifyActivity() {
 	w.load.Stir()
 	w.recorder.Stir()
 }
 
-// newWork composes it. The network is there already; nothing runs yet.
+// newWork creates and connects the parts of work, but does not start them. n.network must already be set up.
 func (n *Node) newWork() (*work, error) {
 	w := &work{load: newLoadReporter(), coreCount: n.cores, drainTimeout: n.config.DrainTimeout, membersChanged: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
@@ -169,7 +169,7 @@ func (n *Node) newWork() (*work, error) {
 	return w, nil
 }
 
-// coreConfig is what the state machine is told of this node.
+// coreConfig returns the scheduler's configuration for this node.
 func (n *Node) coreConfig(self core.PeerID) core.Config {
 	c := core.Config{
 		ID: self, Incarnation: n.self.incarnation, Key: n.self.taskKey, Seed: seed(),
@@ -181,21 +181,21 @@ func (n *Node) coreConfig(self core.PeerID) core.Config {
 	return c
 }
 
-// seed is for choices that need not be secret, and shall not be those of others.
+// seed returns a random seed, so that nodes make different scheduling choices. It need not be secret.
 func seed() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// begin runs the parts.
+// begin starts the background parts with the given function.
 func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
 	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
-		w.goTracked(command.SweepScratch) // a killed node may have left much, and no command may come
+		w.goTracked(command.SweepScratch) // a killed node may have left many files, and a command that would clean up may never come
 	}
 	begin("files of jobs", w.files.Run)
 	if w.replicas != nil {
@@ -227,19 +227,19 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	}
 }
 
-// drain hands back what has not started, and waits until nothing runs here and nothing is owed to
-// others, nor at peers for a run of this machine, or ctx is done. Nothing is taken any more.
+// drain stops accepting work and hands back the tasks that have not started. It then waits until ctx is done, or until
+// this node runs no tasks, holds no tasks of other nodes, and peers hold no tasks of this machine's runs.
 func (w *work) drain(ctx context.Context) error {
 	w.closeDeadline = time.Now().Add(w.drainTimeout)
 	w.table.Refuse()
 	if err := w.driver.Tell(core.Drain{}); err != nil {
-		return nil // it has ended
+		return nil // the driver has stopped
 	}
 	others := ""
 	if again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
 		var held uint64
 		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.TasksAway(c) }) != nil {
-			return ctx.Err() == nil, ctx.Err() // held may be written yet; without an end of ctx the driver has ended
+			return ctx.Err() == nil, ctx.Err() // the driver may still write to held; unless ctx is done, it has stopped
 		}
 		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
 		return held == 0 && w.exec.BusyCores() == 0, nil
@@ -249,7 +249,7 @@ func (w *work) drain(ctx context.Context) error {
 	return nil
 }
 
-// unfinishedJobs counts the jobs of this node that have not ended.
+// unfinishedJobs returns the number of this node's jobs that have not ended.
 func (w *work) unfinishedJobs() (jobs int) {
 	for _, j := range w.table.Jobs() {
 		if j.Ended().IsZero() {
@@ -259,7 +259,7 @@ func (w *work) unfinishedJobs() (jobs int) {
 	return jobs
 }
 
-// close ends what executes, after the driver has ended: no command outlives the node.
+// close stops the executors, so that no command outlives the node. The driver must have stopped.
 func (w *work) close() {
 	w.goroutines.Wait()
 	w.closeFunctions()
@@ -267,15 +267,15 @@ func (w *work) close() {
 	w.transfers.Wait()
 	w.recorder.Close()
 	if w.journal != nil {
-		_ = w.journal.Close() // what counts is synced
+		_ = w.journal.Close() // all important records have been synced
 	}
 }
 
-// cancelGracePeriod is what functions have at least to return in after their contexts have ended.
+// cancelGracePeriod is the time that functions get to return after their context was cancelled.
 const cancelGracePeriod = 500 * time.Millisecond
 
-// closeFunctions cancels the functions that run and waits for them until the node has to have ended. One that goes on
-// cannot be stopped: it is named, and left to itself.
+// closeFunctions cancels the running functions and waits for them until the shutdown deadline. Go cannot stop a
+// function that ignores its context, so such a function is logged and abandoned.
 func (w *work) closeFunctions() {
 	if w.calls != nil {
 		w.calls.Close()
@@ -300,14 +300,15 @@ func (a api) Session(ctx context.Context, conn net.Conn) error { return a.node.S
 // Files implements control.Backend.
 func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.Files(ctx, conn) }
 
-// Files serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. The connection is closed when Files returns.
+// Files serves a connection from a "filch run" process that offers files to peers. It waits for one peer and relays the
+// data between the two. Files closes conn before it returns.
 func (n *Node) Files(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	return n.whenReady(ctx, func() error { return n.work.transfers.HandOver(ctx, conn) })
 }
 
-// Session serves the connection of a "filch run" that has its job's home at this node, until it ends or ctx is done. It is closed when Session
-// returns.
+// Session serves a connection from a "filch run" process that uses this node as its job's home node, until the run ends
+// or ctx is done. Session closes conn before it returns.
 func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 	if !n.isReady() {
 		conn.Close()
@@ -324,27 +325,27 @@ func (n *Node) checkRun(t *core.Terms, header []byte) error {
 	return n.checkClusterResources(t, 0)
 }
 
-// pastJob returns the name of a job of an earlier process of this node.
+// pastJob returns the ID of this node's job with the given number, and reports whether an earlier process started it.
 func (n *Node) pastJob(number uint64) (core.JobID, bool) {
 	start := number >> 32
 	return core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: number}, start > 0 && start < n.self.incarnation
 }
 
-// remoteTasks returns how many tasks of a job peers have.
+// remoteTasks returns the number of a job's tasks that peers hold.
 func (w *work) remoteTasks(ctx context.Context, id core.JobID) (tasks uint64, err error) {
 	err = w.driver.Ask(ctx, func(c *core.Core) { tasks = c.Away(id) })
 	return tasks, err
 }
 
-// Guest refuses the connection of a "filch run" of the first release, which then runs its commands by itself.
+// Guest refuses a connection from a "filch run" of the first release, which then runs its commands by itself.
 //
-// Deprecated: use Session.
+// Deprecated: Use [Node.Session].
 func (n *Node) Guest(_ context.Context, conn net.Conn) error {
 	conn.Close()
 	return errors.New(`this node does not support "filch run" from the first release of filch: upgrade the filch program that you ran`)
 }
 
-// cores is how many cores are for tasks now.
+// cores returns the current number of cores for tasks.
 func (n *Node) cores() int {
 	if c := n.resized.Load(); c > 0 {
 		return int(c)
@@ -352,7 +353,7 @@ func (n *Node) cores() int {
 	return n.workers
 }
 
-// Resize changes how many cores are for tasks, from 1 on. What runs is not stopped.
+// Resize sets the number of cores for tasks, which must be at least 1. It does not stop tasks that are running.
 func (n *Node) Resize(workers int) error {
 	if workers < 1 || workers > maxWorkers {
 		return fmt.Errorf("workers: %d is not between 1 and %d", workers, maxWorkers)
