@@ -34,7 +34,7 @@ type attempt struct {
 	self     spawnedChild // the child that contains this attempt; constant
 	nextFree spawnedChild // the next entry in the caller's freeChildren
 	// Only the function's own goroutine uses these fields.
-	freeChildren  spawnedChild // children whose memory is free: a list by next
+	freeChildren  spawnedChild // children that can be reused, linked by nextFree
 	childrenInUse uint32       // the number of children that cannot be reused yet
 }
 

@@ -108,7 +108,7 @@ func Need(needs ...string) CallOption {
 	return func(o *callOptions) { o.Needs = append(o.Needs, needs...) }
 }
 
-// As sets the tenant on whose behalf the call runs, as a path such as "lab/vision". On each node, the call counts
+// As sets the tenant that the call is charged to, as a path such as "lab/vision". On each node, the call counts
 // toward that tenant's share; see Config.Shares.
 func As(tenant string) CallOption { return func(o *callOptions) { o.Common.As = tenant } }
 

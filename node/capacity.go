@@ -300,7 +300,7 @@ func (n *Node) followCores(ctx context.Context, allowed func() int) error {
 }
 
 // shareCores returns this node's part of the usable CPUs when it shares them with other nodes on the machine. A node
-// whose cores are all busy asks for all usable CPUs.
+// with no idle core asks for all usable CPUs.
 func (n *Node) shareCores(usable int) int {
 	if !n.config.ShareCores || usable == 0 {
 		return usable

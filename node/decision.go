@@ -127,7 +127,7 @@ type Spec struct {
 	// Deadline is the time from now within which the outcome must be back on this node. If it is 0, the context's
 	// deadline is used, if there is one.
 	Deadline time.Duration
-	// Zones restricts the task, and thus its data, to nodes whose "zone" label has one of these values. That includes
+	// Zones restricts the task, and thus its data, to nodes with one of these values in the "zone" label. That includes
 	// this node. If Zones is nil, all zones are allowed.
 	Zones []string
 	// Energy is the number of seconds of delay that is acceptable to save one core-second on this machine, for example

@@ -73,7 +73,7 @@ type defOptions struct {
 	args, reply   any
 	types         []reflect.Type
 	errors        []error
-	pointerErrors []error // error variables whose type is registered too
+	pointerErrors []error // error variables of a type that is registered too
 	with          []CallOption
 }
 
@@ -146,7 +146,7 @@ func With(o ...CallOption) DefOption {
 //	var Resize = node.Define("resize", func(ctx context.Context, in Image) (Image, error) { … })
 //
 // fn must not modify its argument, because a retry or a concurrent attempt may receive the same value. Values arrive on
-// other nodes exactly as they were sent, and a call whose argument cannot be sent stays on its node.
+// other nodes exactly as they were sent, and a call stays on its node if its argument cannot be sent.
 //
 // If fn returns an error or panics, the caller gets a [*TaskError]. A panic affects nothing else, except where Go
 // allows no recovery: in a fatal error, such as concurrent map writes, and on a goroutine that fn has started.

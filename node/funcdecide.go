@@ -117,7 +117,7 @@ func (o *callOptions) applyDecision(n *Node, t core.Terms) (core.Terms, *core.Te
 	return t, &otherwise
 }
 
-// Zones restricts a call, and thus its argument, to nodes whose "zone" label has one of the given values. Only nodes
+// Zones restricts a call, and thus its argument, to nodes with one of these values in the "zone" label. Only nodes
 // that are known when the call starts are considered.
 func Zones(zones ...string) CallOption {
 	return func(o *callOptions) { o.zones = append(o.zones, zones...) }

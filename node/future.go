@@ -28,7 +28,7 @@ type Future[R any] struct {
 	join  *exec.Child[spawnedChild, struct{}] // used only by the owner's goroutine
 }
 
-// A liveState is the additional state of a future whose call is not a plain child, such as a call in the home table.
+// A liveState is the additional state of a future for anything but a plain child, such as a call in the home table.
 type liveState[R any] struct {
 	mu     sync.Mutex
 	raw    []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode

@@ -91,7 +91,7 @@ func (w *work) journalProblem() string {
 	return w.table.Full()
 }
 
-// lostJobsProblem returns the jobs that this node has accepted, but whose records have disappeared from its disk.
+// lostJobs returns the jobs that this node has accepted, but whose records have disappeared from its disk.
 func (a api) lostJobs() (all []control.Job) {
 	for _, j := range a.node.work.table.Lost() {
 		at := apiview.ByClock(j.Lost)

@@ -233,7 +233,7 @@ const maxSettingsFile = 1 << 20
 // change it.
 const settingsFormat = 1
 
-// FileSettings reads settings from a TOML file whose keys are the names of the settings. Labels may be given either in
+// FileSettings reads settings from a TOML file with the names of the settings as keys. Labels may be given either in
 // the list "label" or in the table "labels". An unknown key is an error.
 func FileSettings(path string) (Settings, error) {
 	text, err := datadir.ReadFile(path, maxSettingsFile)

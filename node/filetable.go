@@ -26,7 +26,7 @@ type fileTable struct {
 	storage storage
 
 	// connect sets these fields before the node is ready.
-	node      *Node // is only stored in Files, as their keeper
+	node      *Node // used only to set fileRef.localNode
 	self      string
 	log       *slog.Logger
 	wire      wire // nil for a standalone node

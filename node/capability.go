@@ -40,7 +40,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 }
 
 // membersWith returns a predicate that reports whether a member has the function, and whether that is known at all. It
-// is known for members that announce the same functions as this node, and for members whose offers have listed theirs.
+// is known for members that announce the same functions as this node, and for members that have listed theirs in offers.
 func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) {
 	hash := core.FunctionHash(wire)
 	told := make(map[string]bool)
