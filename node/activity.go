@@ -16,11 +16,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file tells what the node runs now, and what it ran lately, whatever the home of the tasks. Only the history is kept all the time: everything else is
-// looked up when a viewer asks.
+// This file reports the tasks that the node is running and has recently run, whichever node is their home. Only the
+// history is recorded continuously. Everything else is looked up when a client asks.
 
-// maxUnderWay is how many running pieces one answer has.
-const maxUnderWay = 100
+// maxActiveTasks limits the number of running pieces in one response.
+const maxActiveTasks = 100
 
 // Activity implements control.Backend.
 func (a api) Activity(ctx context.Context) (control.Activity, error) { return a.activity(ctx, false) }
@@ -33,13 +33,13 @@ func (a api) BriefActivity(ctx context.Context) (control.Activity, error) {
 func (a api) activity(ctx context.Context, brief bool) (control.Activity, error) {
 	n := a.node
 	is := control.Activity{Node: n.config.Name, NodeID: n.self.identity.ID().String(), Jobs: []control.ActiveJob{}, Running: []control.ActiveTask{}}
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return is, err
 	}
 	is.Cores = n.cores()
 	now, running, ended := n.work.exec.Recent()
 	jobs := n.newActiveJobs(ctx, &is)
-	silent := make(map[core.JobID]bool) // runs that do not describe their tasks
+	silent := make(map[core.JobID]bool) // jobs of runs that failed to describe a task
 	var frozen []core.FrozenPiece
 	if err := n.work.driver.Ask(ctx, func(c *core.Core) { frozen = c.Frozen() }); err != nil {
 		return is, apierr.From(err)
@@ -48,17 +48,17 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	if !brief {
 		use = n.work.recorder.MachineUse(ctx)
 	}
-	var begun []proc.Process // of the commands in is.Running
+	var begun []proc.Process // the first process of each command in is.Running
 	for k := range running {
-		if k == maxUnderWay {
+		if k == maxActiveTasks {
 			is.More = len(running) - k
 			break
 		}
 		r := &running[k]
-		t, first := n.underWay(r, now, silent)
-		t.Job = jobs.of(r.Job)
+		t, first := n.describeRunning(r, now, silent)
+		t.Job = jobs.indexOf(r.Job)
 		hides := jobs.hides(t.Job)
-		holds(use, &t, r.Job.Tenant, !hides)
+		recordDeviceUse(use, &t, r.Job.Tenant, !hides)
 		if hides {
 			t.Task, t.Runs, t.Devices, first = 0, control.Private, nil, proc.Process{}
 		}
@@ -72,13 +72,13 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		for k, used := range proc.MemoryOf(begun) {
 			is.Running[k].MemoryBytes = used
 		}
-		if is.Use = use; is.More == 0 { // else one of the tasks that are not listed may have them
+		if is.Use = use; is.More == 0 { // otherwise an unlisted task may be using the devices
 			n.work.recorder.MarkDevicesOfOthers(use)
 		}
 	}
 	is.Past.WindowSeconds = history.Window.Seconds()
 	for _, e := range ended {
-		job := jobs.of(e.Job)
+		job := jobs.indexOf(e.Job)
 		if jobs.hides(job) {
 			e.Task, e.Exit = 0, 0
 		}
@@ -92,9 +92,9 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 
 var stateNames = map[task.State]string{task.Done: control.TaskDone, task.Failed: control.TaskFailed, task.Cancelled: control.TaskCancelled}
 
-// underWay describes a piece that runs, but for its job, and returns the first process of its command, if it is known. Its commands run one after the other: those that have ended are
-// left out.
-func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
+// describeRunning describes a running piece, except for its job, and returns the first process of its command if that
+// is known. The commands of a piece run one after another, and those that have finished are omitted.
+func (n *Node) describeRunning(r *history.Running, now time.Duration, silent map[core.JobID]bool) (t control.ActiveTask, first proc.Process) {
 	t = control.ActiveTask{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), RanSeconds: (now - r.Start).Seconds()}
 	for _, g := range r.Rows {
 		t.Cores = append(t.Cores, [2]int{g.First, g.N})
@@ -134,7 +134,7 @@ func (n *Node) underWay(r *history.Running, now time.Duration, silent map[core.J
 	return t, first
 }
 
-// showLine is command.Show, without the shell that a run has put before a line of its template.
+// showLine is like command.Show, but omits the shell that a run has wrapped around a command line.
 func showLine(b *command.Body) string {
 	if len(b.Argv) == 3 && b.Argv[1] == "-c" {
 		return b.Argv[2]
@@ -142,22 +142,23 @@ func showLine(b *command.Body) string {
 	return b.ShownLine()
 }
 
-// activeJobs lists the jobs of an Activity once each.
+// activeJobs builds the job list of an Activity, in which each job appears once.
 type activeJobs struct {
-	ctx     context.Context // of the request
-	node    *Node
-	is      *control.Activity
-	members []Member
-	index   map[core.JobID]int
-	hidden  []bool // by index: the request gets only names and counts
+	ctx      context.Context // the request's context
+	node     *Node
+	activity *control.Activity
+	members  []Member
+	index    map[core.JobID]int
+	hidden   []bool // for each job, whether the client may see only its name and counts
 }
 
 func (n *Node) newActiveJobs(ctx context.Context, is *control.Activity) *activeJobs {
-	return &activeJobs{ctx: ctx, node: n, is: is, members: n.Members(), index: make(map[core.JobID]int)}
+	return &activeJobs{ctx: ctx, node: n, activity: is, members: n.Members(), index: make(map[core.JobID]int)}
 }
 
-// of returns the index of a job in the list; -1: the attempt is of several.
-func (a *activeJobs) of(j history.Job) int {
+// indexOf returns the index of a job in the list, and adds the job if necessary. It returns -1 for an attempt that
+// covers several jobs.
+func (a *activeJobs) indexOf(j history.Job) int {
 	if j.ID == (core.JobID{}) {
 		return -1
 	}
@@ -178,16 +179,17 @@ func (a *activeJobs) of(j history.Job) int {
 	}
 	a.hidden = append(a.hidden, hidden)
 	is.Name, is.Runs = task.Clip(is.Name, apiview.MaxLine), task.Clip(is.Runs, apiview.MaxLine)
-	k = len(a.is.Jobs)
-	a.index[j.ID], a.is.Jobs = k, append(a.is.Jobs, is)
+	k = len(a.activity.Jobs)
+	a.index[j.ID], a.activity.Jobs = k, append(a.activity.Jobs, is)
 	return k
 }
 
-// hides reports whether the request gets only the name of the job with that index, and how many of its tasks run.
+// hides reports whether the client may see only the name and task counts of the job with that index.
 func (a *activeJobs) hides(index int) bool { return index >= 0 && a.hidden[index] }
 
-// holds records that a task of Activity.Jobs has devices. seen: the request may know more of the job than its name.
-func holds(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
+// recordDeviceUse marks the devices in u that task t uses. The task and its tenant are included only if seen is true,
+// which means that the client may see the job's details.
+func recordDeviceUse(u *control.Use, t *control.ActiveTask, tenant string, seen bool) {
 	for i := range u.Devices {
 		if d := &u.Devices[i]; slices.Contains(t.Devices, d.Name) {
 			if d.Job = t.Job; seen {

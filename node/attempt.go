@@ -13,28 +13,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An attempt is one run of a typed function, and the context that the function gets. A child that stays on its stack
-// costs no context beside it: Done makes one when it is asked, and Cancel.
+// An attempt is one execution of a typed function. It is also the context that the function receives, so a child that
+// stays on its stack needs no separate context. A cancellable context is created only when Done or Future.Cancel needs
+// it.
 type attempt struct {
-	parent context.Context // what it is cancelled by, and what it has its values from
-	tree   *callTree
-	node   *Node
-	stack  *exec.Ctx      // that it runs on
-	of     *function.Task // of one that the engine runs, as it was at the start; nil for a child that stayed
-	above  *attempt       // its parent, if that runs on this node
-	root   string         // its parent's name, if that runs elsewhere
-	depth  int32          // of tasks above it
-	number uint32         // among the children of above
-	born   uint32         // children so far; only the function's own goroutine counts
-	over   atomic.Bool
-	own    atomic.Pointer[ownContext] // nil until Done or Cancel needs it
-	child  bool                       // Done is own's: ctx does not end with the function
+	parent       context.Context // provides cancellation and values
+	tree         *callTree
+	node         *Node
+	stack        *exec.Ctx      // the stack that the function runs on
+	engineTask   *function.Task // a copy of the engine's task at the start; nil for a child that stayed on this node
+	caller       *attempt       // the parent's attempt, if the parent runs on this node
+	remoteID     string         // the ID derived from the parent, for a child that went through the home table
+	depth        int32          // the number of ancestors
+	number       uint32         // the position among the caller's children
+	childCount   uint32         // children started so far; written only by the function's goroutine
+	returned     atomic.Bool
+	ownCtx       atomic.Pointer[ownContext] // nil until Done or Cancel needs it
+	needsOwnDone bool                       // Done must use ownCtx, because parent does not end when the function returns
 
-	self spawned // the child that it is part of; constant
-	next spawned // in its parent's spare
-	// Only the function's own goroutine uses them.
-	spare spawned // children whose memory is free: a list by next
-	kept  uint32  // children whose memory is in use
+	self     spawnedChild // the child that contains this attempt; constant
+	nextFree spawnedChild // the next entry in the caller's freeChildren
+	// Only the function's own goroutine uses these fields.
+	freeChildren  spawnedChild // children that can be reused, linked by nextFree
+	childrenInUse uint32       // the number of children that cannot be reused yet
 }
 
 type ownContext struct {
@@ -42,36 +43,37 @@ type ownContext struct {
 	cancel context.CancelCauseFunc
 }
 
-// A callTree is attempts one inside of the other, with nothing between their contexts, so that none has to ask all
-// those above it whether it is cancelled. While none has a context of its own, what holds for the first holds for all.
+// A callTree is a set of nested attempts with no other context between them. It lets an attempt check for cancellation
+// without asking each ancestor: while no attempt in the tree has its own context, they all share the state of base.
 type callTree struct {
-	base context.Context // of the first
-	top  *attempt        // the one that the engine runs, to which trees of children lead back
-	owns atomic.Int32    // attempts that have a context of their own
+	base        context.Context // the parent context of the tree's first attempt
+	top         *attempt        // the attempt that the engine started, from which this tree descends
+	ownContexts atomic.Int32    // the number of attempts that have their own context
 }
 
-// A running call is one that the engine runs: the first attempt of a tree, in one piece of memory.
-type running struct {
+// A rootAttempt is an attempt that the engine started. It holds the attempt, its tree and its task in one allocation.
+type rootAttempt struct {
 	attempt
 	first callTree
 	task  function.Task
 }
 
-// newAttempt is the attempt of a call that the engine runs. id and depth are those of a child of another node's task.
+// newAttempt returns the attempt for a call that the engine runs. If the call is a child of another task, id and depth
+// give its position below that task.
 func newAttempt(ctx context.Context, n *Node, t *function.Task, id string, depth int32) *attempt {
-	r := &running{task: *t}
+	r := &rootAttempt{task: *t}
 	r.first.base, r.first.top = ctx, &r.attempt
-	r.parent, r.tree, r.node, r.stack, r.of, r.root, r.depth = ctx, &r.first, n, t.Stack, &r.task, id, depth
-	r.child = t.Piece.Len() > 1 // ctx goes on with the next call
+	r.parent, r.tree, r.node, r.stack, r.engineTask, r.remoteID, r.depth = ctx, &r.first, n, t.Stack, &r.task, id, depth
+	r.needsOwnDone = t.Piece.Len() > 1 // ctx stays alive for the piece's next call
 	return &r.attempt
 }
 
-// nextAttempt is newAttempt for calls of one piece, one after the other. The memory of the call before is used again if nothing
-// can refer to it that is still of use: no child, and no context made from it.
+// nextAttempt is like newAttempt, for the consecutive calls of one piece. It reuses the previous attempt if that had no
+// children and no context of its own, because nothing can still need it then.
 func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
-	if at, ok := t.Kept.(*attempt); ok && at.parent == ctx && at.born == 0 && at.own.Load() == nil {
-		at.of.Index = t.Index
-		at.over.Store(false)
+	if at, ok := t.Kept.(*attempt); ok && at.parent == ctx && at.childCount == 0 && at.ownCtx.Load() == nil {
+		at.engineTask.Index = t.Index
+		at.returned.Store(false)
 		return at
 	}
 	at := newAttempt(ctx, n, t, "", 0)
@@ -79,13 +81,13 @@ func nextAttempt(ctx context.Context, n *Node, t *function.Task) *attempt {
 	return at
 }
 
-// grow puts a child into the tree of the attempt above it, or begins another one where a context lies between.
-func (a *attempt) grow() {
-	if a.parent == context.Context(a.above) {
-		a.tree = a.above.tree
+// joinTree adds a child to its caller's tree, or starts a new tree if another context lies between the two.
+func (a *attempt) joinTree() {
+	if a.parent == context.Context(a.caller) {
+		a.tree = a.caller.tree
 		return
 	}
-	a.tree = &callTree{base: a.parent, top: a.above.tree.top}
+	a.tree = &callTree{base: a.parent, top: a.caller.tree.top}
 }
 
 type attemptKey struct{}
@@ -104,7 +106,7 @@ func (a *attempt) Deadline() (time.Time, bool) { return a.tree.base.Deadline() }
 
 // Done implements context.Context.
 func (a *attempt) Done() <-chan struct{} {
-	if a.child {
+	if a.needsOwnDone {
 		return a.cancellable().Done()
 	}
 	return a.parent.Done()
@@ -112,32 +114,34 @@ func (a *attempt) Done() <-chan struct{} {
 
 // Err implements context.Context.
 func (a *attempt) Err() error {
-	if err := a.told(); err != nil {
+	if err := a.contextErr(); err != nil {
 		return err
 	}
-	if a.left() {
+	if a.isOrphaned() {
 		return context.Canceled
 	}
 	return nil
 }
 
-// told is Err, but for whether functions above it have returned, at a cost that depth does not raise while none has a context.
-func (a *attempt) told() error {
-	switch own := a.own.Load(); {
+// contextErr is like Err, but ignores whether ancestors have returned. It takes constant time while no attempt in the
+// tree has its own context.
+func (a *attempt) contextErr() error {
+	switch own := a.ownCtx.Load(); {
 	case own != nil:
 		return own.Err()
-	case a.tree.owns.Load() == 0:
+	case a.tree.ownContexts.Load() == 0:
 		return a.tree.base.Err()
-	case a.above != nil && a.above.tree == a.tree:
-		return a.above.told()
+	case a.caller != nil && a.caller.tree == a.tree:
+		return a.caller.contextErr()
 	}
 	return a.parent.Err()
 }
 
-// left reports whether a function above it in its tree has returned and not waited. Beyond the tree the base decides.
-func (a *attempt) left() bool {
-	for p := a.above; p != nil && p.tree == a.tree; p = p.above {
-		if p.over.Load() {
+// isOrphaned reports whether an ancestor in the attempt's tree has returned without waiting for it. Ancestors outside
+// the tree cancel the tree's base context instead.
+func (a *attempt) isOrphaned() bool {
+	for p := a.caller; p != nil && p.tree == a.tree; p = p.caller {
+		if p.returned.Load() {
 			return true
 		}
 	}
@@ -149,7 +153,7 @@ func (a *attempt) Value(key any) any {
 	if _, ok := key.(attemptKey); ok {
 		return a
 	}
-	if own := a.own.Load(); own != nil {
+	if own := a.ownCtx.Load(); own != nil {
 		return own.Value(key)
 	}
 	return a.parent.Value(key)
@@ -158,19 +162,19 @@ func (a *attempt) Value(key any) any {
 // String returns the name that a printed context shows.
 func (a *attempt) String() string { return "filch task " + a.id() }
 
-// cancellable is the attempt's own context.
+// cancellable returns the attempt's own context, and creates it on first use.
 func (a *attempt) cancellable() *ownContext {
-	if own := a.own.Load(); own != nil {
+	if own := a.ownCtx.Load(); own != nil {
 		return own
 	}
 	own := new(ownContext)
 	own.Context, own.cancel = context.WithCancelCause(a.parent)
-	a.tree.owns.Add(1)
-	if !a.own.CompareAndSwap(nil, own) {
+	a.tree.ownContexts.Add(1)
+	if !a.ownCtx.CompareAndSwap(nil, own) {
 		own.cancel(nil)
-		return a.own.Load()
+		return a.ownCtx.Load()
 	}
-	if a.over.Load() {
+	if a.returned.Load() {
 		own.cancel(errReturned)
 	}
 	return own
@@ -178,18 +182,18 @@ func (a *attempt) cancellable() *ownContext {
 
 var errReturned = fmt.Errorf("%w: a task's context was used after the task's function had returned", context.Canceled)
 
-// end is called when the function has returned.
+// end records that the function has returned, and cancels the attempt's own context.
 func (a *attempt) end() {
-	a.over.Store(true)
-	if own := a.own.Load(); own != nil {
+	a.returned.Store(true)
+	if own := a.ownCtx.Load(); own != nil {
 		own.cancel(errReturned)
 	}
 }
 
-// nice is the weight of the call that it is part of, which that of its children is, too. What came from another node gets no
-// more of this one than its own work has, whatever it was worth at home.
+// nice returns the nice value of the outermost call on this node, which its children inherit. A call from another node
+// gets at least 0, so that it never outweighs this node's own work.
 func (a *attempt) nice() int {
-	t := a.tree.top.of
+	t := a.tree.top.engineTask
 	if t.From != "" {
 		return max(0, int(t.Nice))
 	}
@@ -197,23 +201,26 @@ func (a *attempt) nice() int {
 }
 
 // rootJob returns the job that is charged for the call and its descendants.
-func (a *attempt) rootJob() core.JobID { return a.tree.top.of.Root }
+func (a *attempt) rootJob() core.JobID { return a.tree.top.engineTask.Root }
 
-// here reports whether the function's own goroutine asks, so that the stack may be used.
-func (a *attempt) here() bool { return a.stack != nil && a.stack.Current() }
+// onOwnGoroutine reports whether the current goroutine is the one that runs the function. Only that goroutine may use
+// the stack.
+func (a *attempt) onOwnGoroutine() bool { return a.stack != nil && a.stack.Current() }
 
-// id is a name of the task for people: that of its parent and its number among the children, or home and number.
+// id returns a readable name for the task: the parent's ID and the child's number, or the job's ID and the task's
+// index.
 func (a *attempt) id() string {
 	switch {
-	case a.above != nil:
-		return a.above.id() + "." + strconv.FormatUint(uint64(a.number), 10)
-	case a.root != "":
-		return a.root
+	case a.caller != nil:
+		return a.caller.id() + "." + strconv.FormatUint(uint64(a.number), 10)
+	case a.remoteID != "":
+		return a.remoteID
 	}
-	return a.of.Piece.Job.String() + "/" + strconv.FormatUint(a.of.Index, 10)
+	return a.engineTask.Piece.Job.String() + "/" + strconv.FormatUint(a.engineTask.Index, 10)
 }
 
-// Here returns the node that runs the function that ctx was given to, or nil outside of one.
+// Here returns the node that is running the function to which ctx was passed. It returns nil if ctx does not belong to
+// a task.
 func Here(ctx context.Context) *Node {
 	if a := attemptOf(ctx); a != nil {
 		return a.node
@@ -225,8 +232,8 @@ func Here(ctx context.Context) *Node {
 	return nil
 }
 
-// TaskID returns the name of the task that ctx belongs to: home, job and index, as filch explain takes them, and the
-// numbers of children behind points. It is "" outside of a task.
+// TaskID returns the ID of the task that ctx belongs to, in the form HOME/JOB/INDEX that "filch explain" accepts. For a
+// child call, the numbers of the children follow, separated by dots. TaskID returns "" outside a task.
 func TaskID(ctx context.Context) string {
 	if a := attemptOf(ctx); a != nil {
 		return a.id()
@@ -234,21 +241,24 @@ func TaskID(ctx context.Context) string {
 	return ""
 }
 
-// Attempt returns which try at its task the running function is: attempts are ordered, and none is issued twice. A child
-// that did not leave has that of its parent. It is zero outside of a task. N counts the attempts of a job, at all of its tasks: it says nothing of how often this
-// one was tried.
+// Attempt identifies the current execution of the task that ctx belongs to. Attempts are ordered, and none is issued
+// twice. A child that stayed on its parent's node shares the parent's attempt. Outside a task, the result is zero.
+//
+// The field N counts the attempts of all tasks in the job, so it does not tell how often this task has been tried.
 func Attempt(ctx context.Context) task.Attempt {
 	if a := attemptOf(ctx); a != nil {
-		return a.tree.top.of.Piece.Attempt
+		return a.tree.top.engineTask.Piece.Attempt
 	}
 	return task.Attempt{}
 }
 
-// Indices returns the devices that the running function has of a resource that it needs, such as "gpu": no other function or command on this machine has
-// them. Children that run on its node may use them, too. It is nil outside of a task, and for a resource without devices.
+// Indices returns the indices of the devices that are assigned to the running function, for a resource that it
+// requested with [Need], such as "gpu". No other function or command on this machine is given those devices, but
+// children that run on the same node may use them. Indices returns nil outside a task, and for a resource without
+// devices.
 func Indices(ctx context.Context, resource string) []int {
 	if a := attemptOf(ctx); a != nil {
-		return a.tree.top.of.Devices.Of(resource)
+		return a.tree.top.engineTask.Devices.Of(resource)
 	}
 	if t := function.TaskOf(ctx); t != nil {
 		return t.Devices.Of(resource)
@@ -256,28 +266,31 @@ func Indices(ctx context.Context, resource string) []int {
 	return nil
 }
 
-// ShouldYield reports whether a long function without calls of its own should end its turn soon: its result is not
-// wanted any more, or others have waited for long. It costs a few nanoseconds.
+// ShouldYield reports whether a long-running function that makes no calls of its own should give up its core soon,
+// either because its result is no longer needed or because other work has been waiting for a long time. It takes a few
+// nanoseconds.
 func ShouldYield(ctx context.Context) bool {
 	a := attemptOf(ctx)
 	if a == nil {
 		return ctx.Err() != nil
 	}
-	return a.Err() != nil || a.here() && a.stack.ShouldYield()
+	return a.Err() != nil || a.onOwnGoroutine() && a.stack.ShouldYield()
 }
 
-// Hungry reports whether an idle core, here or at a peer, would take the other half if the function split what it has
-// left, and nothing that it split off before is still queued. A function that can split calls it at every step, for a
-// few nanoseconds, and splits only then; so tasks are as large as can be.
+// Hungry reports whether the running function should split its remaining work. That is the case when an idle core, on
+// this node or on a peer, would take the other half, and no earlier half is still queued. Hungry takes a few
+// nanoseconds, so a function can call it at every step and split only on demand, which keeps tasks as large as
+// possible.
 func Hungry(ctx context.Context) bool {
 	a := attemptOf(ctx)
-	return a != nil && a.here() && (a.stack.Hungry() || a.node.exporter.wanted.Load() && a.stack.Queued() == 0)
+	return a != nil && a.onOwnGoroutine() && (a.stack.Hungry() || a.node.exporter.wanted.Load() && a.stack.Queued() == 0)
 }
 
-// Blocking runs fn, which may wait for something outside of the program, and lends the function's core to others
-// for as long. fn must not call functions of nodes with this ctx. Outside of a task it just runs fn.
+// Blocking runs fn and lends the calling function's core to other work until fn returns. Use it when fn waits for
+// something outside the program, such as a network response. fn must not use ctx to make calls through a node. Outside
+// a task, Blocking simply runs fn.
 func Blocking(ctx context.Context, fn func()) {
-	if a := attemptOf(ctx); a != nil && a.here() {
+	if a := attemptOf(ctx); a != nil && a.onOwnGoroutine() {
 		a.stack.Block(fn)
 		return
 	}

@@ -9,29 +9,29 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// sayGoodbye ends the work of this node and announces to the others that it leaves. That happens once, and later calls
-// wait for it; the shortest of their timeouts limits the wait for running tasks.
-func (n *Node) sayGoodbye(within time.Duration) {
-	defer time.AfterFunc(within*3/4, n.hurry).Stop() // the rest is for telling the others
+// shutDownGracefully drains the node and announces its departure. It does so once, and later calls wait for the first.
+// The shortest of their timeouts limits the wait for running tasks.
+func (n *Node) shutDownGracefully(within time.Duration) {
+	defer time.AfterFunc(within*3/4, n.expireDrain).Stop() // the last quarter is for announcing the departure
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	n.goodbye.Do(func() {
+	n.shutdownOnce.Do(func() {
 		n.leaving.Store(true)
 		if n.network == nil {
-			n.drain(n.hurried)
+			n.drain(n.drainCtx)
 			return
 		}
 		drainAndHandOver(n, min(within, n.config.DrainTimeout)/8)
 		if err := n.network.cluster.Leave(ctx); err != nil {
-			// The others will find out by themselves; the node ends all the same.
+			// The other nodes will detect the departure themselves, so the shutdown continues.
 			n.log.Warn("other nodes may not have been told that this node is leaving", "err", err)
 		}
 	})
 }
 
-// drainAndHandOver ends the work of a node in a cluster so that its peers repeat as little as possible. It hands over
-// the results that it keeps for them, and returns the calls that do not finish in time. This may take up to grace longer
-// than the wait for running tasks.
+// drainAndHandOver drains a node in a cluster so that its peers have to repeat as little work as possible. It hands
+// over the results that it retains for them, and returns the calls that do not finish in time. This may take up to
+// grace longer than the wait for running tasks.
 func drainAndHandOver(n *Node, grace time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var background sync.WaitGroup
@@ -39,7 +39,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	defer cancel()
 	background.Go(func() {
 		select {
-		case <-n.hurried.Done():
+		case <-n.drainCtx.Done():
 		case <-ctx.Done():
 		}
 		select {
@@ -50,7 +50,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	})
 	x, handed := exchangeOf(n), make(chan struct{})
 	background.Go(func() { defer close(handed); x.HandOver(ctx) })
-	n.drain(n.hurried)
+	n.drain(n.drainCtx)
 	interruptCalls(ctx, n.work)
 	<-handed
 	// The first round has missed the results whose outcomes were still on their way to the home node.
@@ -64,7 +64,7 @@ func interruptCalls(ctx context.Context, w *work) {
 	if w.calls == nil || !w.calls.Interrupt() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, returnTime)
+	ctx, cancel := context.WithTimeout(ctx, cancelGracePeriod)
 	defer cancel()
 	_ = again.Until(ctx, time.Millisecond, 20*time.Millisecond, func() (bool, error) {
 		var held uint64
@@ -75,39 +75,39 @@ func interruptCalls(ctx context.Context, w *work) {
 	})
 }
 
-// drain ends the work, within ctx.
+// drain waits for running tasks until ctx is done, and logs any work that remains unfinished.
 func (n *Node) drain(ctx context.Context) {
 	if err := n.work.drain(ctx); err != nil {
 		n.log.Warn("the node is shutting down with tasks still running", "err", err)
 	}
-	if n.work.unfinished() > 0 {
+	if n.work.unfinishedJobs() > 0 {
 		n.logUnfinished(ctx)
 	}
 }
 
-// unfinished waits while tasks of this node's own jobs run, here or at peers, until ctx is done. It returns
-// the jobs that still have tasks without an outcome. Those that are not durable are lost with this node, their home.
-func (n *Node) unfinished(ctx context.Context) (open []*Job) {
+// awaitJobs waits until no task of this node's jobs is running on any node, or until ctx is done. It returns the jobs
+// that still have tasks without an outcome. Unless they are durable, those jobs are lost when this node stops.
+func (n *Node) awaitJobs(ctx context.Context) (open []*Job) {
 	for _, j := range n.work.table.Jobs() {
-		if !n.comesToItsEnd(ctx, j) {
+		if !n.awaitJob(ctx, j) {
 			open = append(open, j)
 		}
 	}
 	return open
 }
 
-// comesToItsEnd waits for a job for as long as any of its tasks runs.
-func (n *Node) comesToItsEnd(ctx context.Context, j *Job) bool {
+// awaitJob waits for as long as any task of the job is running, and reports whether the job has finished.
+func (n *Node) awaitJob(ctx context.Context, j *Job) bool {
 	for pause := time.Millisecond; j.Ended().IsZero(); pause = min(2*pause, 50*time.Millisecond) {
 		var queued, held uint64
 		if n.work.driver.Ask(ctx, func(c *core.Core) { queued, held, _ = c.Counts(j.ID) }) != nil {
 			return false
 		}
-		if held == 0 && queued > 0 { // no core runs any of it, though all free cores were offered
+		if held == 0 && queued > 0 { // no task is running, although all free cores have had their chance
 			return false
 		}
 		select {
-		case <-j.Done(): // also when the last outcome is on its way from the state machine
+		case <-j.Done(): // also covers a last outcome that is still on its way from the scheduler
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return false
@@ -116,9 +116,9 @@ func (n *Node) comesToItsEnd(ctx context.Context, j *Job) bool {
 	return true
 }
 
-// logUnfinished names the jobs that are lost with this node, or wait for its next start.
+// logUnfinished logs the jobs that will be lost with this node, or will resume at its next start.
 func (n *Node) logUnfinished(ctx context.Context) {
-	for _, j := range n.unfinished(ctx) {
+	for _, j := range n.awaitJobs(ctx) {
 		if j.Durable() {
 			n.log.Info("an unfinished job will resume when this node restarts", "job", j.ID, "name", j.Title, "tasks", j.N, "without outcome", j.N-j.Counts().Ended())
 			continue

@@ -8,33 +8,33 @@ import (
 	"time"
 )
 
-// An envelope travels with the argument of a call: the time left until its deadline, and the name of its parent.
+// An envelope is the header that precedes the encoded argument of a call. Its format is:
 //
-//	byte     flags: 1 deadline, 2 parent, 4 more, 8 the argument lies elsewhere; above them, in the upper half, the number of the format, 0 or 1
-//	uvarint  nanoseconds that are left, if there is a deadline
-//	uvarint  depth, uvarint length and text of the parent's ID, if it has one; behind a blank the caller's traceparent, if there is one. A node
-//	         that does not know of these runs the call, and takes both for the ID
-//	uvarint  length and bytes of what is not needed to run the call, if there is more: the ticket of a result that may stay, a byte 1 if the
-//	         caller's node records claims, and what a later filch appends
-//	uvarint  length and text of the peer ID of the node that has the argument, if it lies elsewhere, and the key there. Releases that do not know of this
-//	         refuse the call, which then runs at its home
-//	uvarint  length and bytes of the argument's holes (hole.go), in format 1 only. Earlier releases refuse that format, as above
+//	byte     flags: 1 deadline, 2 parent, 4 extensions, 8 remote argument; the upper four bits are the format, 0 or 1
+//	uvarint  with flag 1: the nanoseconds until the deadline
+//	uvarint  with flag 2: the depth, then the length and text of the parent's ID. A space and the caller's
+//	         traceparent may follow the ID. A node that does not know traceparents treats both as the ID.
+//	uvarint  with flag 4: the length and bytes of data that is not needed to run the call: the ticket that allows
+//	         retaining the result, a byte 1 if the caller's node records claims, and fields of later releases
+//	uvarint  with flag 8: the length and text of the peer ID of the node that has the argument, then its key there.
+//	         Releases that do not know this flag refuse the call, which then runs on its home node.
+//	uvarint  in format 1: the length and bytes of the argument's holes (hole.go). Earlier releases refuse this too.
 //	…        the argument
 type envelope struct {
-	left        time.Duration // of the deadline; 0: none
-	depth       int32         // of parents
-	parent      string        // its TaskID
-	traceparent string        // of the caller; "": none
-	keep        heldKey       // the ticket with which a large result may stay; zero: it travels
+	timeLeft    time.Duration // until the deadline; 0 if there is none
+	depth       int32         // the number of ancestors
+	parent      string        // the parent's TaskID
+	traceparent string        // the caller's trace header, if any
+	resultKey   retainedKey   // the ticket that allows retaining a large result; zero if it must be sent
 	claims      bool          // the caller's node understands a retained.Receipt and records claims
 	holes       string        // the encoded holes of the argument
-	from        heldRef       // where the argument lies; zero: it follows
+	argRef      retainedRef   // where the argument is retained; zero if it follows the envelope
 }
 
 const (
 	flagDeadline = 1
 	flagParent   = 2
-	flagMore     = 4 // the first release refuses it: only for nodes that announce a newer one
+	flagMore     = 4 // the first release refuses this flag, so it is only for nodes that announce a later one
 	flagFrom     = 8
 	formatHoles  = 1 << 4
 	maxParentID  = 256 // bytes
@@ -42,24 +42,24 @@ const (
 
 func (e *envelope) append(b []byte) []byte {
 	flags := byte(0)
-	if e.left > 0 {
+	if e.timeLeft > 0 {
 		flags |= flagDeadline
 	}
 	if e.depth > 0 || e.traceparent != "" {
 		flags |= flagParent
 	}
-	if e.keep != (heldKey{}) {
+	if e.resultKey != (retainedKey{}) {
 		flags |= flagMore
 	}
-	if e.from.node != "" {
+	if e.argRef.node != "" {
 		flags |= flagFrom
 	}
 	if e.holes != "" {
 		flags |= formatHoles
 	}
 	b = append(b, flags)
-	if e.left > 0 {
-		b = binary.AppendUvarint(b, uint64(e.left))
+	if e.timeLeft > 0 {
+		b = binary.AppendUvarint(b, uint64(e.timeLeft))
 	}
 	if flags&flagParent != 0 {
 		parent := e.parent[:min(len(e.parent), maxParentID)]
@@ -71,15 +71,15 @@ func (e *envelope) append(b []byte) []byte {
 		b = append(b, parent...)
 	}
 	if flags&flagMore != 0 {
-		more := e.keep[:]
+		more := e.resultKey[:]
 		if e.claims {
 			more = append(more, 1)
 		}
 		b = append(binary.AppendUvarint(b, uint64(len(more))), more...)
 	}
 	if flags&flagFrom != 0 {
-		b = append(binary.AppendUvarint(b, uint64(len(e.from.node))), e.from.node...)
-		b = append(b, e.from.key[:]...)
+		b = append(binary.AppendUvarint(b, uint64(len(e.argRef.node))), e.argRef.node...)
+		b = append(b, e.argRef.key[:]...)
 	}
 	if e.holes != "" {
 		b = append(binary.AppendUvarint(b, uint64(len(e.holes))), e.holes...)
@@ -89,7 +89,7 @@ func (e *envelope) append(b []byte) []byte {
 
 var errEnvelope = errors.New("cannot decode a function call from another node: run the same release of filch on both nodes")
 
-// openEnvelope parts what append has put together from the argument.
+// openEnvelope decodes the envelope at the start of b, and returns the rest as the encoded argument.
 func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 	if len(b) == 0 || b[0]&^(flagDeadline|flagParent|flagMore|flagFrom|formatHoles) != 0 {
 		return e, nil, errEnvelope
@@ -106,8 +106,8 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 		return v
 	}
 	if flags&flagDeadline != 0 {
-		e.left = time.Duration(number(1 << 62))
-		if e.left == 0 {
+		e.timeLeft = time.Duration(number(1 << 62))
+		if e.timeLeft == 0 {
 			err = errEnvelope
 		}
 	}
@@ -124,9 +124,9 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 	}
 	if flags&flagMore != 0 && err == nil {
 		if n := number(uint64(len(b))); err == nil && n <= uint64(len(b)) {
-			if n >= uint64(len(e.keep)) {
-				copy(e.keep[:], b)
-				e.claims = e.keep != heldKey{} && n > uint64(len(e.keep)) && b[len(e.keep)] == 1
+			if n >= uint64(len(e.resultKey)) {
+				copy(e.resultKey[:], b)
+				e.claims = e.resultKey != retainedKey{} && n > uint64(len(e.resultKey)) && b[len(e.resultKey)] == 1
 			}
 			b = b[n:]
 		} else {
@@ -134,10 +134,10 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 		}
 	}
 	if flags&flagFrom != 0 && err == nil {
-		if n := number(maxParentID); err == nil && n > 0 && n+uint64(len(e.from.key)) <= uint64(len(b)) {
-			e.from.node = string(b[:n])
-			copy(e.from.key[:], b[n:])
-			b = b[n+uint64(len(e.from.key)):]
+		if n := number(maxParentID); err == nil && n > 0 && n+uint64(len(e.argRef.key)) <= uint64(len(b)) {
+			e.argRef.node = string(b[:n])
+			copy(e.argRef.key[:], b[n:])
+			b = b[n+uint64(len(e.argRef.key)):]
 		} else {
 			err = errEnvelope
 		}
@@ -155,20 +155,21 @@ func openEnvelope(b []byte) (e envelope, args []byte, err error) {
 	return e, b, nil
 }
 
-// readParent parts the parent's ID from the traceparent. A node that does not know of the latter appends the numbers of its own children to both.
+// readParent splits text into the parent's ID and the traceparent. A node that does not know traceparents appends the
+// numbers of its children after both, so those numbers are moved back to the ID.
 func (e *envelope) readParent(text string) {
 	e.parent = text
 	if i := strings.LastIndexByte(text, ' '); i >= 0 && len(text)-i > traceparentLen {
-		if t, children := text[i+1:i+1+traceparentLen], text[i+1+traceparentLen:]; goodTraceparent().MatchString(t) {
+		if t, children := text[i+1:i+1+traceparentLen], text[i+1+traceparentLen:]; traceparentPattern().MatchString(t) {
 			e.parent, e.traceparent = text[:i]+children, t
 		}
 	}
 }
 
-// within is ctx with the deadline.
-func (e *envelope) within(ctx context.Context) (context.Context, context.CancelFunc) {
-	if e.left == 0 {
+// withDeadline returns ctx with the envelope's deadline, if it has one.
+func (e *envelope) withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if e.timeLeft == 0 {
 		return ctx, func() {}
 	}
-	return context.WithTimeoutCause(ctx, e.left, ErrTimedOut)
+	return context.WithTimeoutCause(ctx, e.timeLeft, ErrTimedOut)
 }

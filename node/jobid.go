@@ -11,9 +11,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// parseJob reads what people call a job: HOME/START.NUMBER, where HOME is a peer ID, the
-// end of one, or a node's name; without it the job is this node's. A task has its index
-// after that; rest is it, without the slash.
+// parseJob parses a job ID of the form HOME/START.NUMBER. HOME is a peer ID, a suffix of one, or a node's name, and
+// defaults to this node. If withTask is true, the ID must be followed by a slash and a task index.
 func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, err error) {
 	parts := strings.Split(s, "/")
 	if withTask {
@@ -32,14 +31,14 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {
-		id.Home, err = n.peerCalled(parts[0])
+		id.Home, err = n.findPeer(parts[0])
 	}
 	return id, index, err
 }
 
-// peerCalled finds a node by its peer ID, the end of one, or its name.
-func (n *Node) peerCalled(name string) (core.PeerID, error) {
-	ids, err := byName(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
+// findPeer finds a node by its peer ID, a suffix of that ID, or its name.
+func (n *Node) findPeer(name string) (core.PeerID, error) {
+	ids, err := findMembers(n, func(all []Member) ([]core.PeerID, error) { return fit.Named([]string{name}, all) })
 	switch {
 	case err != nil:
 		return "", err

@@ -8,19 +8,22 @@ import (
 	"slices"
 )
 
-// An Outcome is what one call of a Map ended in.
+// An Outcome is the result of one call of [Func.Map].
 type Outcome[R any] struct {
-	Index int // of the input, from 0
+	Index int // the position of the input, counted from 0
 	Value R
-	Err   error  // nil, a *TaskError, or why the call was cancelled
-	Node  string // peer ID of the node that ran it; "" if it stayed in the function that has called, or did not run
+	Err   error  // nil, a *TaskError, or the reason why the call was cancelled
+	Node  string // peer ID of the node that ran the call; empty if it did not run, or was a child that stayed local
 }
 
-// Map calls the function for each value of in, by way of node n, and yields the outcomes, failures among them, in the order
-// of the inputs, or with AsTheyEnd as the calls end. in is asked for a value when there is room for another call: at most
-// MaxInFlight (1,024) are under way or wait to be yielded, so that in may be endless and memory stays bounded. in is
-// iterated over by the caller's goroutine. When ctx is done, the calls that are under way are cancelled, their outcomes are
-// yielded, and no further input is asked for; when the caller stops iterating, they are cancelled as well.
+// Map calls the function through node n for each value of in, and yields the outcomes, including failures. Outcomes are
+// yielded in the order of the inputs, or in the order of completion with [AsTheyEnd].
+//
+// Map reads in on the caller's goroutine, and only when there is room for another call. At most [MaxInFlight] calls (by
+// default 1,024) are running or waiting to be yielded, so memory stays bounded even if in is infinite.
+//
+// When ctx is done, Map stops reading in, cancels the calls in flight and yields their outcomes. Those calls are also
+// cancelled if the caller stops iterating.
 func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallOption) iter.Seq[Outcome[R]] {
 	return func(yield func(Outcome[R]) bool) {
 		if f.d == nil {
@@ -28,24 +31,24 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 			return
 		}
 		opt, err := f.d.options(o)
-		if err == nil && opt.durable != "" {
+		if err == nil && opt.durableName != "" {
 			err = errors.New("the Durable option works only with Call, Go and MapSlice, because the input of Map may be endless")
 		}
 		if err != nil {
 			yield(Outcome[R]{Err: err})
 			return
 		}
-		if o = append(slices.Clip(o), unbounded); opt.plain() && opt.timeout == 0 && len(f.d.with) == 0 {
-			o = nil // the rest is Map's own
+		if o = append(slices.Clip(o), withoutInFlightLimit); opt.isPlain() && opt.timeout == 0 && len(f.d.defaultOptions) == 0 {
+			o = nil // the remaining options concern only Map itself
 		}
 		most := cmp.Or(opt.inFlight, defaultInFlight)
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		more, stop := iter.Pull(in)
 		defer stop()
-		var w window[R] = &inOrder[R]{}
+		var w window[R] = &orderedWindow[R]{}
 		if opt.asTheyEnd {
-			w = &asTheyEnd[R]{ended: make(chan int, most), open: make(map[int]*Future[R])}
+			w = &unorderedWindow[R]{ended: make(chan int, most), open: make(map[int]*Future[R])}
 		}
 		for i, over := 0, false; ; {
 			for !over && ctx.Err() == nil && w.len() < most {
@@ -62,7 +65,7 @@ func (f Func[A, R]) Map(ctx context.Context, n *Node, in iter.Seq[A], o ...CallO
 	}
 }
 
-// A window is the calls that are under way, or have ended and wait to be yielded.
+// A window holds the calls of a Map that are in flight or waiting to be yielded.
 type window[R any] interface {
 	len() int
 	add(i int, f *Future[R])
@@ -70,21 +73,21 @@ type window[R any] interface {
 }
 
 func outcomeOf[R any](ctx context.Context, i int, f *Future[R]) Outcome[R] {
-	v, err := f.Wait(context.WithoutCancel(ctx)) // it ends soon after ctx does
+	v, err := f.Wait(context.WithoutCancel(ctx)) // the call ends soon after ctx is done
 	return Outcome[R]{Index: i, Value: v, Err: err, Node: f.node()}
 }
 
-// inOrder yields the oldest first.
-type inOrder[R any] struct {
+// An orderedWindow yields outcomes in the order of the inputs.
+type orderedWindow[R any] struct {
 	first int
 	open  []*Future[R]
 }
 
-func (w *inOrder[R]) len() int { return len(w.open) }
+func (w *orderedWindow[R]) len() int { return len(w.open) }
 
-func (w *inOrder[R]) add(_ int, f *Future[R]) { w.open = append(w.open, f) }
+func (w *orderedWindow[R]) add(_ int, f *Future[R]) { w.open = append(w.open, f) }
 
-func (w *inOrder[R]) next(ctx context.Context) Outcome[R] {
+func (w *orderedWindow[R]) next(ctx context.Context) Outcome[R] {
 	f := w.open[0]
 	w.open[0] = nil
 	w.open = w.open[1:]
@@ -92,20 +95,20 @@ func (w *inOrder[R]) next(ctx context.Context) Outcome[R] {
 	return outcomeOf(ctx, w.first-1, f)
 }
 
-// asTheyEnd yields what ends first.
-type asTheyEnd[R any] struct {
-	ended chan int // has room for all that are open
+// An unorderedWindow yields outcomes in the order in which the calls end.
+type unorderedWindow[R any] struct {
+	ended chan int // buffered for all open calls
 	open  map[int]*Future[R]
 }
 
-func (w *asTheyEnd[R]) len() int { return len(w.open) }
+func (w *unorderedWindow[R]) len() int { return len(w.open) }
 
-func (w *asTheyEnd[R]) add(i int, f *Future[R]) {
+func (w *unorderedWindow[R]) add(i int, f *Future[R]) {
 	w.open[i] = f
 	f.onEnd(func(bool) { w.ended <- i })
 }
 
-func (w *asTheyEnd[R]) next(ctx context.Context) Outcome[R] {
+func (w *unorderedWindow[R]) next(ctx context.Context) Outcome[R] {
 	var i int
 	select {
 	case i = <-w.ended:
