@@ -44,7 +44,7 @@ func (a api) Node(context.Context) (control.Node, error) {
 		Listen: []string{}, Addrs: []string{}, Labels: nonNilMap(n.config.Labels),
 		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.kinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.config.supplies)),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),
-		Started: apiview.ByClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.List(),
+		Started: apiview.ToCurrentClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.List(),
 		DrainTimeoutSeconds: n.config.DrainTimeout.Seconds(),
 	}
 	if slices.Contains(n.config.Accept, KindExec) {

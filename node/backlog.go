@@ -46,9 +46,9 @@ func (n *Node) backlogProblem() string {
 	members := n.Members()
 	var names []string
 	for _, id := range homes {
-		names = append(names, apiview.NameAmong(members, string(id)))
+		names = append(names, apiview.MemberName(members, string(id)))
 	}
 	slices.Sort(names)
 	return fmt.Sprintf("outputs: this node has stopped taking tasks from other nodes, because %d MB of output is waiting to be delivered to %s; it resumes after delivery: start those nodes, or free up space on their disks",
-		size/1e6, apiview.ListSome(slices.Compact(names)))
+		size/1e6, apiview.JoinTruncated(slices.Compact(names)))
 }

@@ -44,11 +44,11 @@ func (n *Node) reachProblems() (all []string) {
 	}
 	if len(dark) > 0 {
 		slices.Sort(dark)
-		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", apiview.ListSome(dark)))
+		all = append(all, fmt.Sprintf("reach: this node cannot connect to %s over UDP or TCP, in either direction, although other nodes can. Tasks can move between them only through a node that reaches both and accepts such tasks: open the port in the firewall on one side", apiview.JoinTruncated(dark)))
 	}
 	if len(noUDP) > 0 {
 		slices.Sort(noUDP)
-		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.ListSome(noUDP)))
+		all = append(all, fmt.Sprintf("udp: UDP packets do not reach %s, so the node uses TCP, which is less efficient: open the port for UDP", apiview.JoinTruncated(noUDP)))
 	}
 	if missing := n.network.joiner.discoveryProblem(); missing != "" {
 		all = append(all, missing)
@@ -105,5 +105,5 @@ func isolationProblem(members []gossip.Member, known []peer.AddrInfo, tries uint
 	if lost == 0 || tries < minRedialRounds {
 		return ""
 	}
-	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.ListSome(at))
+	return fmt.Sprintf("lost: this node has lost contact with its cluster. None of the %d nodes it knows answers at %s: check that they are running and that their port is open. If their addresses have changed, run filch join-string on one of them, and restart this node with the result: filch up --join-file FILE", lost, apiview.JoinTruncated(at))
 }

@@ -54,7 +54,7 @@ func (w *work) newFailover(n *Node) *failover.Replicas {
 			id, _, err := n.parseJob(name, false)
 			return id, err
 		},
-		ProveAgain: func(j *Job, at *core.Where) *steal.Proof { return proveAgain(n, j, at) },
+		RenewDirProof: func(j *Job, at *core.Where) *steal.Proof { return proveAgain(n, j, at) },
 	}
 }
 

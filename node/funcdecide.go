@@ -140,7 +140,7 @@ func (n *Node) restrictToZones(t *core.Terms, zones []string) error {
 		}
 	}
 	if len(in) == 0 {
-		return fmt.Errorf("zones: no node that can run the call is in the requested zones (%s)", apiview.ListSome(zones))
+		return fmt.Errorf("zones: no node that can run the call is in the requested zones (%s)", apiview.JoinTruncated(zones))
 	}
 	t.Where.On = in
 	return nil

@@ -23,11 +23,11 @@ func (n *Node) parseJob(s string, withTask bool) (id core.JobID, index uint64, e
 		parts = parts[:len(parts)-1]
 	}
 	if len(parts) > 2 {
-		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrNoJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrBadJobID)
 	}
 	seq, ok := apiview.ParseSeq(parts[len(parts)-1])
 	if !ok {
-		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrNoJobID)
+		return id, 0, fmt.Errorf("%q is not a job ID: %w", clip(s), apierr.ErrBadJobID)
 	}
 	id = core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: seq}
 	if len(parts) == 2 {

@@ -150,7 +150,7 @@ func (a api) Jobs(ctx context.Context) ([]control.Job, error) {
 		a.node.addProgress(ctx, j, &v, members, cores)
 		all = append(all, apiview.Redact(ctx, j, v))
 	}
-	return slices.Concat(all, a.node.work.failover.UnlistedJobs(), a.lostJobs()), nil
+	return slices.Concat(all, a.node.work.failover.MovedOrCutOffJobs(), a.lostJobs()), nil
 }
 
 // findJob returns the job of this node with the given ID, in any form that parseJob accepts.
@@ -332,11 +332,11 @@ func (n *Node) viewJob(j *Job) control.Job {
 	c := j.Counts()
 	v := control.Job{
 		ID: j.ID.String(), Name: j.Title, Runs: j.Name, Kind: string(j.Kind), State: control.JobRunning, Nice: j.Nice,
-		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ByClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
+		Tasks: j.N, Done: c.Done, Failed: c.Failed, Cancelled: c.Cancelled, Submitted: apiview.ToCurrentClock(j.Submitted), Durable: j.Durable(), MemoryBytes: j.Needs().Memory,
 	}
 	v.Tenant = j.Terms().As
 	if at := j.Ended(); !at.IsZero() {
-		at = apiview.ByClock(at)
+		at = apiview.ToCurrentClock(at)
 		v.Ended, v.State = &at, control.JobDone
 	}
 	if h := apiview.HeaderOf(j); h != nil {
@@ -417,7 +417,7 @@ func (n *Node) nameIn(all []Member, id string) string {
 	if len(all) > 0 && !slices.ContainsFunc(all, func(m Member) bool { return m.ID == id }) {
 		all = append(slices.Clip(all), Member{ID: id, Name: n.work.recorder.MemberName(id)})
 	}
-	return apiview.NameAmong(all, id)
+	return apiview.MemberName(all, id)
 }
 
 // findVisibleJob is like findJob, but fails if the client may see only the job's name and counts.

@@ -210,7 +210,7 @@ func (n *Node) WaitJoined(ctx context.Context) error {
 	for _, p := range n.invite.peers {
 		at = append(at, control.HostPorts(nonNilList(announcedAddrs(p.Addrs)))...)
 	}
-	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.ListSome(at), context.Cause(ctx))
+	return fmt.Errorf("cannot join the cluster: no node has answered at %s: %w", apiview.JoinTruncated(at), context.Cause(ctx))
 }
 
 func (n *Node) requestStop() { n.stopOnce.Do(func() { close(n.stopping) }) }

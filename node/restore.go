@@ -94,10 +94,10 @@ func (w *work) journalProblem() string {
 // lostJobs returns the jobs that this node has accepted, but whose records have disappeared from its disk.
 func (a api) lostJobs() (all []control.Job) {
 	for _, j := range a.node.work.table.Lost() {
-		at := apiview.ByClock(j.Lost)
+		at := apiview.ToCurrentClock(j.Lost)
 		all = append(all, control.Job{
 			ID:   core.JobID{Home: core.PeerID(a.node.ID()), Seq: j.Seq}.String(),
-			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: apiview.ByClock(j.Submitted), Ended: &at, Durable: true,
+			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: apiview.ToCurrentClock(j.Submitted), Ended: &at, Durable: true,
 		})
 	}
 	return all

@@ -49,5 +49,5 @@ func Private(what, node string) error {
 // ErrStandalone is the error of a standalone node that is asked to reach another node.
 var ErrStandalone = errors.New("this node runs standalone, without a network connection to other nodes")
 
-// ErrNoJobID is the error for a malformed job ID. Its message explains the format.
-var ErrNoJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")
+// ErrBadJobID is the error for a malformed job ID. Its message explains the format.
+var ErrBadJobID = errors.New("use an ID as shown by \"filch jobs\": NODE/START.NUMBER, such as web1/3.7; on the job's home node you can omit NODE/")

@@ -32,8 +32,8 @@ func TimeLeft(l home.Left, ok bool) (*float64, *[2]float64) {
 // NonNilBytes returns a copy of b that is never nil, so that JSON has "" and not null.
 func NonNilBytes(b []byte) []byte { return append([]byte{}, b...) }
 
-// NameAmong returns the name of the member with the given ID. It returns the ID if the name is unknown or ambiguous.
-func NameAmong(all []control.Member, id string) string {
+// MemberName returns the name of the member with the given ID. It returns the ID if the name is unknown or ambiguous.
+func MemberName(all []control.Member, id string) string {
 	i := slices.IndexFunc(all, func(m control.Member) bool { return m.ID == id })
 	if i < 0 || all[i].Name == "" {
 		return id
@@ -46,8 +46,8 @@ func NameAmong(all []control.Member, id string) string {
 	return all[i].Name
 }
 
-// ListSome joins the first five names with commas, and appends the number of remaining names.
-func ListSome(names []string) string {
+// JoinTruncated joins the first five names with commas, and appends the number of remaining names.
+func JoinTruncated(names []string) string {
 	const maxNames = 5
 	if len(names) > maxNames {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
@@ -64,9 +64,9 @@ func WithCompetitor(share *control.Share, reasons []string) []string {
 	return append([]string{share.Waits()}, reasons...)
 }
 
-// ByClock converts a time that this process recorded to the current wall clock. Many machines boot with a wrong clock
+// ToCurrentClock converts a time that this process recorded to the current wall clock. Many machines boot with a wrong clock
 // that is corrected later, and clients compute ages from the times in API answers.
-func ByClock(at time.Time) time.Time { return adjustForClockChange(time.Since(at), at, time.Now()) }
+func ToCurrentClock(at time.Time) time.Time { return adjustForClockChange(time.Since(at), at, time.Now()) }
 
 // adjustForClockChange returns the time that lies age before now. That is at, unless the wall clock has been changed by
 // a second or more since then.

@@ -195,7 +195,7 @@ func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id 
 		if e.Run != nil && peer == e.Run.ID {
 			return "the run"
 		}
-		return apiview.NameAmong(all, peer)
+		return apiview.MemberName(all, peer)
 	})
 	e.Peers = []control.Peer{}
 	for _, m := range all {

@@ -132,7 +132,7 @@ func (x *Explainer) MarkRunning(ctx context.Context, id core.JobID, page []contr
 		for k := range page {
 			t := &page[k]
 			if i := uint64(t.Index); p.Running && t.State == control.TaskWaiting && p.From <= i && i < p.To {
-				t.State, t.HostID, t.Host, t.RanSeconds = control.TaskRunning, p.NodeID, apiview.NameAmong(all, p.NodeID), p.RanSeconds
+				t.State, t.HostID, t.Host, t.RanSeconds = control.TaskRunning, p.NodeID, apiview.MemberName(all, p.NodeID), p.RanSeconds
 				t.FrozenFor = p.FrozenFor
 			}
 		}

@@ -128,7 +128,7 @@ func (x *Explainer) searchRun(ctx context.Context, t taskName) (control.Explanat
 		}
 		slices.Sort(where)
 		return control.Explanation{}, &control.Error{
-			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", apierr.Clip(t.run), apiview.ListSome(where)),
+			Status: http.StatusConflict, Message: fmt.Sprintf("several nodes have a run called %q: %s", apierr.Clip(t.run), apiview.JoinTruncated(where)),
 			Reason: control.ReasonBadRequest, Hint: "add the node's name: NODE/RUN/NUMBER",
 		}
 	case taskErr != nil:

@@ -42,7 +42,7 @@ func (x *Explainer) parseTask(s string) (t taskName, err error) {
 	if bad != nil || last == 0 || slices.Contains(parts, "") {
 		_, _, err = x.ParseTask(s)
 		if err == nil {
-			err = apierr.ErrNoJobID
+			err = apierr.ErrBadJobID
 		}
 		return t, err
 	}

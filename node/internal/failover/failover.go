@@ -38,9 +38,9 @@ type Replicas struct {
 	Ready func() error
 	// Describe completes a submission that was read from a log. See home.Journal.
 	Describe func(*home.Submission)
-	// ProveAgain creates a new proof file for a restored job's directory and enters it in Where. Peers read that file
-	// to show that they share the directory. ProveAgain returns nil if there is no proof.
-	ProveAgain func(*home.Job, *core.Where) *steal.Proof
+	// RenewDirProof creates a new proof file for a restored job's directory and enters it in Where. Peers read that file
+	// to show that they share the directory. RenewDirProof returns nil if there is no proof.
+	RenewDirProof func(*home.Job, *core.Where) *steal.Proof
 	// Go starts a goroutine that the node waits for when it closes.
 	Go func(func())
 }
@@ -183,7 +183,7 @@ func (f *Replicas) restoreJob(l *copies.Log) *home.Job {
 	if err == nil {
 		terms := j.Terms()
 		if j.Ended().IsZero() {
-			if proof := f.ProveAgain(j, &terms.Where); proof != nil {
+			if proof := f.RenewDirProof(j, &terms.Where); proof != nil {
 				f.Go(func() { <-j.Done(); proof.Remove() })
 			}
 		}
@@ -205,9 +205,9 @@ func (f *Replicas) restoreJob(l *copies.Log) *home.Job {
 	return nil
 }
 
-// UnlistedJobs returns this node's replicated jobs that are not in its job table. These are the jobs that another node
+// MovedOrCutOffJobs returns this node's replicated jobs that are not in its job table. These are the jobs that another node
 // has taken over, and the jobs that have been waiting for their replicas since this node started.
-func (f *Replicas) UnlistedJobs() (all []control.Job) {
+func (f *Replicas) MovedOrCutOffJobs() (all []control.Job) {
 	if f.Logs == nil {
 		return nil
 	}

@@ -35,8 +35,8 @@ const (
 	forwardedCommandTimeout = 30 * 24 * time.Hour
 )
 
-// PassToOrigin forwards a command to the machine that submitted its job. It implements command.PassOn.
-func (l *RemoteJobs) PassToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
+// ForwardToOrigin forwards a command to the machine that submitted its job. It implements command.PassOn.
+func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *command.Away, talk func(steal.Stream) error) error {
 	members := l.node.Members()
 	i := slices.IndexFunc(members, func(m control.Member) bool { return m.ID == to.Node && m.State == control.StateAlive })
 	if i < 0 {

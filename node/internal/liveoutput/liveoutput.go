@@ -102,7 +102,7 @@ func (l *Reader) planRequests(ctx context.Context, j *home.Job, wanted control.T
 			asks = append(asks, &holderRequest{node: p.NodeID})
 		}
 		v := l.ViewTask(j, home.Outcome{Index: t.Index})
-		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.NameAmong(members, p.NodeID), p.RanSeconds, p.FrozenFor
+		v.State, v.HostID, v.Host, v.RanSeconds, v.FrozenFor = control.TaskRunning, p.NodeID, apiview.MemberName(members, p.NodeID), p.RanSeconds, p.FrozenFor
 		asks[k].tasks, asks[k].seen.Tasks = append(asks[k].tasks, v), append(asks[k].seen.Tasks, t)
 	}
 	for _, t := range seen.Tasks {

@@ -103,7 +103,7 @@ func (f *failedJobs) collectLive(ctx context.Context, n *Config) map[string]live
 		if f.byKey[key] == nil {
 			f.byKey[key], f.changed = &FailedJob{Key: key}, true
 		}
-		f.byKey[key].Seq, f.byKey[key].Last, live[key] = id.Seq, apiview.ByClock(last), is
+		f.byKey[key].Seq, f.byKey[key].Last, live[key] = id.Seq, apiview.ToCurrentClock(last), is
 	}
 	for _, j := range n.Table.Jobs() {
 		if failed := j.Counts().Failed; failed > 0 {

@@ -52,7 +52,7 @@ func (t *Transfers) nearestFirst(ids []string) []pieces.Member {
 func (t *Transfers) MembersByID(ids []string) (all []pieces.Member) {
 	views := t.node.Members()
 	for _, id := range ids {
-		m := pieces.Member{ID: id, Name: apiview.NameAmong(views, id)}
+		m := pieces.Member{ID: id, Name: apiview.MemberName(views, id)}
 		if id != t.node.ID && !slices.Contains(all, m) {
 			all = append(all, m)
 		}
