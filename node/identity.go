@@ -78,7 +78,9 @@ var ErrDataDirInUse = datadir.ErrInUse
 // Call end to unlock the directory. If joins is true and the node has never met another member, end discards the node's
 // own cluster, so that it can join a new one. Otherwise the stored cluster remains, and the node refuses to start with
 // a join string for a different cluster.
-func LockForHandover(path string) (end func(joins bool) error, err error) { return datadir.LockForHandover(path) }
+func LockForHandover(path string) (end func(joins bool) error, err error) {
+	return datadir.LockForHandover(path)
+}
 
 // An invitation is the combined contents of all join strings.
 type invitation struct {

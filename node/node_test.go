@@ -128,6 +128,17 @@ func TestMetricsParse(t *testing.T) {
 
 // TestSettings: flags go over the environment, the environment over the file; errors say
 // where.
+func TestSoloExcludesJoiningInEverySpelling(t *testing.T) {
+	for _, solo := range []string{"true", "1", "TRUE"} {
+		var s Settings
+		s.Say("solo", "FILCH_SOLO", solo)
+		s.Say("listen", "--listen", "127.0.0.1:1")
+		if err := s.Apply(new(Config)); err == nil || !strings.Contains(err.Error(), "cannot be combined") {
+			t.Errorf("FILCH_SOLO=%s with --listen: got %v, want a refusal", solo, err)
+		}
+	}
+}
+
 func TestSettings(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "filch.toml")
 	write := func(text string) {

@@ -169,6 +169,11 @@ func parseBool(s string) (bool, error) {
 	return b, nil
 }
 
+func isTrue(s string) bool {
+	b, _ := parseBool(s) // an invalid value is reported when the setting is applied
+	return b
+}
+
 // findSetting returns the setting with the given name.
 func findSetting(name string) (setting, bool) {
 	all := settings()
@@ -328,7 +333,7 @@ func settingNames() (all []string) {
 // the source of the invalid setting. Apply ignores join-file: the caller must read that file first and set join
 // instead.
 func (s Settings) Apply(c *Config) error {
-	if on, where, _ := s.Said("solo"); len(on) == 1 && on[0] == "true" {
+	if on, where, _ := s.Said("solo"); len(on) == 1 && isTrue(on[0]) {
 		for _, other := range []string{"join", "join-file", "listen"} {
 			if values, and, ok := s.Said(other); ok && len(values) > 0 {
 				return fmt.Errorf("%s and %s cannot be combined: a standalone node does not join a cluster or listen for other nodes", where, and)

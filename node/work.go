@@ -208,7 +208,7 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		begin("children for peers", func(ctx context.Context) error { return n.exporter.run(ctx, n) })
 		begin("cores of children", w.reportSpawning)
 		begin("idle cores", func(ctx context.Context) error { return w.slack.run(ctx, w) })
-		begin("cannot check for calls that no node can run", n.failStranded)
+		begin("calls that no node can run", n.failStranded)
 	}
 	if hashes := n.functionHashes(); len(hashes) > 0 {
 		_ = w.driver.Tell(core.Functions{Hashes: hashes})

@@ -66,7 +66,9 @@ func WithCompetitor(share *control.Share, reasons []string) []string {
 
 // ToCurrentClock converts a time that this process recorded to the current wall clock. Many machines boot with a wrong clock
 // that is corrected later, and clients compute ages from the times in API answers.
-func ToCurrentClock(at time.Time) time.Time { return adjustForClockChange(time.Since(at), at, time.Now()) }
+func ToCurrentClock(at time.Time) time.Time {
+	return adjustForClockChange(time.Since(at), at, time.Now())
+}
 
 // adjustForClockChange returns the time that lies age before now. That is at, unless the wall clock has been changed by
 // a second or more since then.
