@@ -69,6 +69,10 @@ type Lock struct {
 	Exclusive bool
 }
 
+// JournalSuffixes are what SQLite appends to the name of a database to name its journals. A journal is valid only for
+// the contents that the database had when the journal was written.
+var JournalSuffixes = []string{"-wal", "-journal"}
+
 // A Locker is a files.Home that is asked before a command first takes a lock on one of its files. If MayLock returns an
 // error, the command is aborted with that error as its Need.
 type Locker interface {

@@ -373,7 +373,7 @@ func TestEachVersionIsKept(t *testing.T) {
 	}
 }
 
-// TestHalfAResultChangesNothing: whatever the peer had sent when it vanished. After a failure of the command nothing is deleted.
+// TestHalfAResultChangesNothing: whatever the peer had sent when it vanished. A failed command that has rewritten no file deletes nothing.
 func TestHalfAResultChangesNothing(t *testing.T) {
 	f, dir := folder(t, map[string]string{"a": "1", "b": "2"})
 	was, err := f.Entries()
@@ -390,11 +390,11 @@ func TestHalfAResultChangesNothing(t *testing.T) {
 			t.Fatalf("after %d of %d bytes: %v, %q", n, len(whole), err, pathsOf(now))
 		}
 	}
+	if _, err := f.Take(results(t, was, change{op: view.Deleted, path: "b"}, change{op: view.Created, path: "d"}), false, "1"); err != nil || textOf(dir, "b") != "2" {
+		t.Errorf("a command that has failed deletes a file: %v", err)
+	}
 	if _, err := f.Take(bytes.NewReader(whole), false, "1"); err != nil || textOf(dir, "a") != "one" {
 		t.Errorf("all of it: %v", err)
-	}
-	if textOf(dir, "b") != "2" {
-		t.Error("a command that has failed deletes a file")
 	}
 	if left := temporaries(dir); len(left) > 0 {
 		t.Errorf("left behind: %q", left)

@@ -42,7 +42,7 @@ func (f *Folder) checkConflicts(d *delivery) error {
 		}
 	}
 	for i := range d.deleted {
-		if c := &d.deleted[i]; d.succeeded && d.conflict == nil && !f.isCache(c.Path) {
+		if c := &d.deleted[i]; d.deletes && d.conflict == nil && !f.isCache(c.Path) {
 			d.noteConflict(c.Path, f.checkDeletion(d, c))
 		}
 	}
@@ -81,7 +81,7 @@ func (f *Folder) checkFile(d *delivery, s *stagedFile) error {
 		return replace.ErrChanged
 	case s.cannotReplace != nil:
 		return s.cannotReplace
-	case s.old.IsDir() && !d.succeeded:
+	case s.old.IsDir() && !d.deletes:
 		return replace.ErrChanged // the deletions that would empty the directory are not applied
 	case s.old.IsDir():
 		return f.checkEmptied(d, s.Path)

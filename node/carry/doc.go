@@ -62,8 +62,9 @@
 // never half written under its final name, and a full disk changes nothing. Apply then checks that each file is as the
 // command saw it and is not in use (commit.go), and replaces the files in steps that can be undone (package replace).
 // Deletions come afterwards, so that a moved file always exists under one of its names (moves.go). They are applied
-// only if the command succeeded. After a conflict nothing has changed, and the command can run at home. Folder.Take is
-// for commands that cannot: it applies what it can, and saves a conflicting file under another name.
+// only if the command succeeded or has rewritten a file. After a conflict nothing has changed, and the command can run
+// at home. Folder.Take is for commands that cannot: it applies what it can, and saves a conflicting file under another
+// name.
 //
 // If a command has only appended to a file, such as a log, only the new text is sent. It is appended in place, because
 // other processes may have the file open (append.go). If the home is killed after appending the text and before

@@ -114,7 +114,7 @@ func (f *Folder) linkTarget(d *delivery, s *stagedFile) string {
 		file.Close()
 	}
 	if d.isDeleted[at] && (!d.succeeded || info.Mode().Perm() != s.Mode.Perm() || info.ModTime().UnixNano() != s.MTime) {
-		return "" // the old name is not deleted after all, or the file would change before the commit
+		return "" // the old name may not be deleted after all, or the file would change before the commit
 	}
 	return at
 }

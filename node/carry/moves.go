@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/filchsched/filch/exec/view"
 	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
@@ -95,12 +96,33 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 	return nil
 }
 
-// applyDeletions applies the command's deletions, if the command succeeded. With inTheWay, it applies the ones that
-// must precede the new files, and otherwise the rest.
+// appliesDeletions reports whether the deletions of a command are applied. A failed command normally deletes nothing,
+// so that it can be repeated. But if it has rewritten a file, its deletions may be part of that change: a database is
+// corrupt if it gets its new contents and keeps its old journal.
+func (f *Folder) appliesDeletions(d *delivery) bool {
+	return d.succeeded || !d.afterConflict && slices.ContainsFunc(d.files, func(s stagedFile) bool {
+		return s.Was.Path != "" && s.Was.Mode.IsRegular() && s.Mode&fs.ModeAppend == 0 && !s.onlyForLinks && !f.isCache(s.Path)
+	})
+}
+
+// isDeletionDue reports whether a path is deleted in the pass of applyDeletions that inTheWay selects. After a
+// conflict, only the journals of replaced databases are deleted.
+func (d *delivery) isDeletionDue(at string, inTheWay bool) bool {
+	if d.deletes {
+		return d.isInTheWay(at) == inTheWay
+	}
+	return d.afterConflict && slices.ContainsFunc(view.JournalSuffixes, func(suffix string) bool {
+		database, ok := strings.CutSuffix(at, suffix)
+		return ok && d.replaced[database]
+	})
+}
+
+// applyDeletions applies the command's deletions. With inTheWay, it applies the ones that must precede the new files,
+// and otherwise the rest.
 func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 	for i := range d.deleted {
 		c := &d.deleted[i]
-		if !d.succeeded || d.isInTheWay(c.Path) != inTheWay {
+		if !d.isDeletionDue(c.Path, inTheWay) {
 			continue
 		}
 		f.makeParentWritable(d, c.Path)

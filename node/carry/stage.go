@@ -35,7 +35,7 @@ type stagedFile struct {
 
 // A delivery holds the options and the state for applying the results of one command to a folder.
 type delivery struct {
-	succeeded     bool      // the command has succeeded, so its deletions are applied
+	succeeded     bool      // the command has succeeded
 	atomic        bool      // all changes are applied or none; see Apply
 	dryRun        bool      // nothing is written; see Check
 	mayGuess      bool      // the command cannot run at home, so guessed attributes are better than a conflict
@@ -50,11 +50,13 @@ type delivery struct {
 	tx           *replace.Tx
 	conflict     error // the first reason why the results cannot be committed
 	settled      bool  // the changes can no longer be undone
+	deletes      bool  // the command's deletions are applied; see appliesDeletions
 	numTempNames int   // how many temporary names have been used
 
 	files                           []stagedFile
 	deleted, dirs, attributeChanges []fileChange
 	isDeleted                       map[string]bool        // paths that the command has deleted, or replaced by a directory
+	replaced                        map[string]bool        // the existing files that staged files have replaced
 	newDirs                         map[string]bool        // directories to create once all files are staged
 	displaced                       map[string]fs.FileInfo // the files that new directories replace
 	incoming                        map[string]bool        // the paths of the staged files, in lower case
@@ -72,7 +74,7 @@ type delivery struct {
 func (d *delivery) begin(root fileRoot) {
 	d.tx, d.syncSlots = replace.Begin(root), make(chan struct{}, maxConcurrentSyncs)
 	d.isDeleted, d.newDirs, d.incoming, d.unsyncedDirs = make(map[string]bool), make(map[string]bool), make(map[string]bool), make(map[string]bool)
-	d.stagedByLink, d.stagedBySource = make(map[string]string), make(map[string]string)
+	d.stagedByLink, d.stagedBySource, d.replaced = make(map[string]string), make(map[string]string), make(map[string]bool)
 	d.displaced, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
 }
 

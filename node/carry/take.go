@@ -45,9 +45,10 @@ func (t *Taken) Err() error {
 // deliveryMu serializes the deliveries of all folders, because one folder may be inside another.
 var deliveryMu sync.Mutex
 
-// Take applies the changes of a command to the folder. Deletions are applied only if succeeded is true. A file that
-// conflicts is saved under its own name followed by ".filch-" and name. If Take fails before all files are staged, at
-// most new directories remain. After any failure, the caller may retry with the same changes.
+// Take applies the changes of a command to the folder. Deletions are applied only if succeeded is true or the command
+// has rewritten a file. A file that conflicts is saved under its own name followed by ".filch-" and name. If Take fails
+// before all files are staged, at most new directories remain. After any failure, the caller may retry with the same
+// changes.
 func (f *Folder) Take(data io.Reader, succeeded bool, name string) (Taken, error) {
 	return f.TakeOnce(data, succeeded, name, nil)
 }
@@ -93,6 +94,7 @@ func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error
 	defer d.tx.Close()
 	defer f.restoreDirModes(d)
 	err = f.receive(r, d, &t)
+	d.deletes = f.appliesDeletions(d)
 	if err = errors.Join(err, d.waitSynced()); err == nil && len(t.Refused) == 0 && d.atomic {
 		err = f.checkConflicts(d)
 	}
@@ -234,7 +236,7 @@ func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 	default:
 		switch err = f.overwrite(d, s); {
 		case err == nil:
-			t.Old = append(t.Old, s.Path)
+			t.Old, d.replaced[s.Path] = append(t.Old, s.Path), true
 		case isConflict(err) && f.isCache(s.Path):
 			return nil
 		case isConflict(err) && !d.atomic:

@@ -31,8 +31,8 @@ var carryFaults = []fault{
 	{
 		name: "a command that has failed deletes files",
 		file: "node/carry/moves.go",
-		old:  `if !d.succeeded || d.isInTheWay`,
-		new:  `if d.isInTheWay`,
+		old:  `return d.succeeded || !d.afterConflict`,
+		new:  `return true || !d.afterConflict`,
 		test: carryTest("TestHalfAResultChangesNothing"),
 		says: "a command that has failed deletes a file",
 	},
