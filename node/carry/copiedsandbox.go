@@ -322,8 +322,11 @@ func (s *copiedSandbox) startsWithOriginal(ctx context.Context, c *view.Change) 
 	if c.Was.Size == 0 {
 		return true
 	}
+	if c.Size < c.Was.Size {
+		return false
+	}
 	f, err := os.Open(c.File)
-	if err != nil || c.Size < c.Was.Size {
+	if err != nil {
 		return false
 	}
 	defer f.Close()

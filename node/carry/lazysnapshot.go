@@ -109,6 +109,9 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	if err != nil {
 		return err
 	}
+	if len(a.Folders) != len(folders) {
+		return fmt.Errorf("%w: it listed %d directories instead of %d", errProtocol, len(a.Folders), len(folders))
+	}
 	to := g.Maker()
 	defer to.Close()
 	for i := range a.Folders {

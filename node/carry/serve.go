@@ -263,17 +263,18 @@ func (f *Folder) answerRead(e *view.Entry, r *bufio.Reader, w *bufio.Writer) err
 		return errProtocol
 	}
 	file, err := f.openIdle(e)
-	if err == nil && part[1] == uint64(e.Size) && e.Size <= largeFileSize {
-		defer file.Close()
-		return f.answerSmallRead(w, file, e, has)
-	}
-	if err == nil && part[0] > 0 {
-		_, err = file.Seek(int64(part[0]), io.SeekStart)
-	}
 	if err != nil {
 		return writeFailure(w, err)
 	}
 	defer file.Close()
+	if part[1] == uint64(e.Size) && e.Size <= largeFileSize {
+		return f.answerSmallRead(w, file, e, has)
+	}
+	if part[0] > 0 {
+		if _, err := file.Seek(int64(part[0]), io.SeekStart); err != nil {
+			return writeFailure(w, err)
+		}
+	}
 	if err := w.WriteByte(replyBytes); err != nil {
 		return err
 	}
