@@ -65,7 +65,7 @@ func (v *View) RunPlain(ctx context.Context, r *proc.Runner, c proc.Command, bef
 	v.prepareCommand(&c, namespaces)
 	c.Watch.Filter = appendFilter()
 	a := &appendTracker{upperDir: v.Plain(), initialFiles: before, sizeByPath: make(map[string]int64)}
-	if err := v.execute(ctx, r, c, nil, a, at, &res); err != nil {
+	if err := v.execute(ctx, r, c, nil, a, new(creationTracker), at, &res); err != nil {
 		res.fail(err)
 	}
 	return res, func(path string) bool { return a.isAppendOnly("/" + path) }

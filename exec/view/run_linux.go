@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -19,7 +20,8 @@ type runningCommand struct {
 	mountNamespace uint64
 	cancel         context.CancelCauseFunc
 
-	appends *appendTracker
+	appends   *appendTracker
+	creations *creationTracker
 
 	mu              sync.Mutex
 	needs           []Need
@@ -30,15 +32,16 @@ type runningCommand struct {
 var errMustRunAtHome = errors.New("the command must run on the job's home node, because it needs files that are not available to other nodes")
 
 // execute runs c and then ends the processes that it leaves behind. The home node's files are mounted at the path at,
-// and a records the files that c has only appended to. m is nil if the files are in an ordinary directory.
-func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m moment, a *appendTracker, at string, res *Result) error {
+// a records the files that c has only appended to, and created records the names that c creates. m is nil if the files
+// are in an ordinary directory.
+func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m moment, a *appendTracker, created *creationTracker, at string, res *Result) error {
 	inode, err := inodeOf(c.Watch.Namespaces[len(c.Watch.Namespaces)-1])
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a}
+	one := &runningCommand{mountNamespace: inode, cancel: cancel, appends: a, creations: created}
 	var renames func(string)
 	if v.xattrPrefix == userXattrPrefix && m != nil {
 		c.Watch.Filter = renameFilter()
@@ -107,6 +110,12 @@ func (w writeWatcher) Appends(thread uint32, path string, writeOnly bool) {
 	}
 }
 
+func (w writeWatcher) Creates(thread uint32, path string, requested fs.FileMode) {
+	if one := w.uniqueCommandOf(thread); one != nil {
+		one.creations.record(path, requested)
+	}
+}
+
 // CopiesLinked implements files.Watcher. If the thread's command is unknown, it records the file for every running
 // command, because a false alarm only costs a rerun on the home node.
 func (w writeWatcher) CopiesLinked(thread uint32, path string) {
@@ -159,6 +168,9 @@ func (v *View) isUnrenamableDir(ctx context.Context, m moment, upper, path strin
 // because none may continue without a file that it needs. It returns nil for threads of this process and of the mount
 // holder, which report their own errors. The caller holds v.mu.
 func (v *View) commandsOf(thread int) []*runningCommand {
+	if one := v.running[mountNamespaceOf(thread)]; one != nil { // the usual case, which costs one system call
+		return []*runningCommand{one}
+	}
 	if _, err := os.Stat("/proc/self/task/" + strconv.Itoa(thread)); err == nil {
 		return nil
 	}

@@ -45,6 +45,12 @@ type Change struct {
 
 	Fresh     bool // the command created this entry, instead of modifying or renaming one of the home node's
 	Retouched bool // the mode may come from chmod(2) or another path, instead of from the creation at this path
+
+	// Requested holds the permissions with which the command created the entry, before the umask was applied. It is 0
+	// if they are unknown.
+	Requested fs.FileMode
+	// MayChooseMode is set if Requested is unknown, and the command has requested unusual permissions for other entries.
+	MayChooseMode bool
 }
 
 // An Op is a kind of change.
@@ -120,8 +126,11 @@ type Result struct {
 	Changes []Change
 	Times   []Change // existing directories and symbolic links with a new modification time, as Attributes
 	Locks   []Lock
-	Aside   error  // why the files could not be mounted at View.At's path, so that only relative paths worked
-	Needs   []Need // if not empty, the command was aborted, has no results and has to run elsewhere
+	// Absent lists paths that did not exist and that the command has created and removed again, as it would a lock
+	// file. It may be incomplete.
+	Absent []string
+	Aside  error  // why the files could not be mounted at View.At's path, so that only relative paths worked
+	Needs  []Need // if not empty, the command was aborted, has no results and has to run elsewhere
 
 	removeFiles     func()
 	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied up

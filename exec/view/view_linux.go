@@ -191,7 +191,8 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	}
 	v.prepareCommand(&c, namespaces)
 	a := &appendTracker{upperDir: filepath.Join(scratch, "upper"), sizeByPath: make(map[string]int64)}
-	err = v.execute(ctx, r, c, m, a, at, &res)
+	created := new(creationTracker)
+	err = v.execute(ctx, r, c, m, a, created, at, &res)
 	namespaces[len(namespaces)-1].Close()
 	switch ctx, wanted := Collection(ctx, res.State); {
 	case err != nil:
@@ -204,7 +205,8 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 		} else if res.Needs = l.needs; len(l.needs) > 0 {
 			res.Changes = nil
 		} else {
-			res.Times = l.mtimeChanges
+			res.Times, res.Absent = l.mtimeChanges, created.absentNames(ctx, m, &res)
+			created.annotateModes(res.Changes)
 		}
 	}
 	return res

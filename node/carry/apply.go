@@ -24,13 +24,14 @@ func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, ma
 // Apply is the part of Folder.Apply that follows Validate.
 func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	conflict := v.conflict
+	commit := &delivery{succeeded: succeeded, atomic: true, mayGuess: !v.mayRerun, absent: v.absent}
 	if conflict == nil {
-		t, conflict = v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, mayGuess: !v.mayRerun})
+		t, conflict = v.folder.deliver(v.Changes(), commit)
 		if v.mayRerun || !errors.As(conflict, new(*ConflictError)) {
 			return t, conflict
 		}
 	}
-	rescue := &delivery{suffix: name, mayGuess: true, afterConflict: true, keepExisting: v.conflict != nil}
+	rescue := &delivery{suffix: name, mayGuess: true, afterConflict: true, keepExisting: v.conflict != nil || commit.keepExisting}
 	if t, err = v.folder.deliver(v.Changes(), rescue); err != nil || t.Err() != nil {
 		return t, err
 	}
@@ -39,7 +40,7 @@ func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 
 // Check returns the *ConflictError that Apply would return at this moment, and changes nothing.
 func (v *Validated) Check(succeeded bool) error {
-	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuess: !v.mayRerun})
+	_, err := v.folder.deliver(v.Changes(), &delivery{succeeded: succeeded, atomic: true, dryRun: true, mayGuess: !v.mayRerun, absent: v.absent})
 	return err
 }
 

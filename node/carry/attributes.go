@@ -74,7 +74,7 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	inherited := d.tx.Inherited(dir)
 	if !s.writtenInPlace() {
 		sure := false
-		if s.perm, sure = inherited.NewPerm(s.Mode, s.Retouched); !sure && !d.mayGuess {
+		if s.perm, sure = inherited.NewPerm(s.Mode, s.Requested, s.Retouched || s.MayChooseMode); !sure && !d.mayGuess {
 			doubt(errPermissions)
 		}
 	}

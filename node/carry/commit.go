@@ -24,6 +24,7 @@ func (e *ConflictError) Error() string { return fmt.Sprintf("%q %s", e.Path, e.R
 // These errors are reasons for conflicts, in addition to the errors of package replace.
 var (
 	errRemoved      = errors.New("was removed by another process")
+	errCreated      = errors.New("was created by another process, and the command has used the same name for a lock or a temporary file")
 	errForeignOwner = errors.New("has an owner, a group or attributes that only a command on its own machine can preserve")
 	errAttributes   = errors.New("has a group, an ACL or extended attributes that the command could not see on another node")
 	errPermissions  = errors.New("gets its permissions from a default ACL that the command could not see on another node")
@@ -56,6 +57,13 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	}
 	if d.conflict == nil {
 		f.checkMoves(d)
+	}
+	// Validate has checked these names, but it cannot reserve them, and staging the files may have taken long.
+	for _, name := range d.absent {
+		if _, err := f.root.Lstat(name); err == nil {
+			d.noteConflict(name, errCreated)
+			d.keepExisting = true
+		}
 	}
 	return d.conflict
 }
@@ -220,7 +228,7 @@ func (f *Folder) abort(d *delivery, err error) error {
 // attributes cannot be preserved.
 func isConflict(err error) bool {
 	return errors.Is(err, replace.ErrChanged) || errors.Is(err, replace.ErrBusy) || errors.Is(err, errRemoved) || errors.Is(err, errForeignOwner) ||
-		errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
+		errors.Is(err, errCreated) || errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
 // isRefusal reports whether a step has failed for a reason that the command might not encounter if it ran at home, or

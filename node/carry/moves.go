@@ -51,7 +51,7 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	}
 	d.newDirs[c.Path] = true
 	if !d.intoSnapshot {
-		perm, sure := d.tx.Inherited(d.stagingDir(c.Path)).NewPerm(c.Mode, c.Retouched)
+		perm, sure := d.tx.Inherited(d.stagingDir(c.Path)).NewPerm(c.Mode, c.Requested, c.Retouched || c.MayChooseMode)
 		if c.Mode = c.Mode&^fs.ModePerm | perm; !sure && !d.mayGuess && !f.isCache(c.Path) {
 			d.noteConflict(c.Path, errPermissions)
 		}

@@ -27,14 +27,17 @@ const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
 	modeKeepsMode
+	_ // hasVersion
+	modeMayChoose
 
-	resultFlags = modeFresh | modeRetouched | modeKeepsMode
+	resultFlags = modeFresh | modeRetouched | modeKeepsMode | modeMayChoose
 )
 
 // flags yields each field that is encoded as a bit of the mode, together with that bit.
 func (c *fileChange) flags() iter.Seq2[fs.FileMode, *bool] {
 	return func(yield func(fs.FileMode, *bool) bool) {
-		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode)
+		_ = yield(modeSparse, &c.isSparse) && yield(modeFresh, &c.Fresh) && yield(modeRetouched, &c.Retouched) && yield(modeKeepsMode, &c.keepsMode) &&
+			yield(modeMayChoose, &c.MayChooseMode)
 	}
 }
 
@@ -51,7 +54,11 @@ func (c *fileChange) appendTo(b []byte) []byte {
 		}
 	}
 	b = appendEntry(append(b, byte(c.Op)), &e)
-	return appendEntry(appendEntry(appendText(b, c.From), &c.Was), &c.Source)
+	source := c.Source
+	if c.From == "" { // a change cannot get more fields, but earlier releases ignore the source in this case
+		source.Mode = c.Requested
+	}
+	return appendEntry(appendEntry(appendText(b, c.From), &c.Was), &source)
 }
 
 // endOfResults is the byte that ends a list of changes. It takes the place of the next change's operation.
@@ -79,6 +86,9 @@ func readResult(r *bufio.Reader) (c fileChange, err error) {
 	}
 	read(&c.Was)
 	read(&c.Source)
+	if c.From == "" {
+		c.Requested, c.Source.Mode = c.Source.Mode.Perm(), 0
+	}
 	if err == nil && (c.Op < view.Created || c.Op > view.Deleted || !filepath.IsLocal(c.Path)) {
 		err = errProtocol
 	}

@@ -40,7 +40,8 @@ type delivery struct {
 	dryRun        bool      // nothing is written; see Check
 	mayGuess      bool      // the command cannot run at home, so guessed attributes are better than a conflict
 	afterConflict bool      // an earlier delivery found a conflict, and the file in question must not change
-	keepExisting  bool      // Validate has found a conflict, so no existing file is replaced
+	keepExisting  bool      // a premise no longer holds, so no existing file is replaced
+	absent        []string  // paths that must not exist; see premises.Absent
 	suffix        string    // is added to the names of conflicting files
 	appending     Appending // nil if no earlier delivery can have appended anything
 	overrides     bool      // the changes replace any existing file; see observedResults

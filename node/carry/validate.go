@@ -38,6 +38,8 @@ type premises struct {
 	Edited   string // for a command with locks: a file that it may have read, and that has changed since it began
 	Guarded  bool   // the command took an exclusive lock that evidently protects other files
 	ReadOnly bool   // the command changed nothing, so its locks need not be taken at home
+
+	Absent []string // names that the command has created and removed again, which may have served as locks
 }
 
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
@@ -47,7 +49,7 @@ type filePremise struct {
 }
 
 func (p *premises) code(c *pack.Coder) {
-	extra := c.Open(8)
+	extra := c.OpenLater(8, 1)
 	c.Bool(&p.Machine)
 	pack.List(c, &p.Files, maxNames, 6, func(c *pack.Coder, f *filePremise) {
 		extra := c.Open(5)
@@ -64,6 +66,10 @@ func (p *premises) code(c *pack.Coder) {
 	codePath(c, &p.Edited)
 	c.Bool(&p.Guarded)
 	c.Bool(&p.ReadOnly)
+	if extra > 0 {
+		pack.List(c, &p.Absent, maxNames, 1, codePath)
+		extra--
+	}
 	c.Close(extra)
 }
 
@@ -94,6 +100,9 @@ func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64,
 	}
 	if wholeMachine { // otherwise the command sees only a part of each directory
 		p.addDirectories(ran.Changes, changed, deleted)
+	}
+	for i := 0; i < len(ran.Absent) && !p.ReadOnly; i++ {
+		p.Absent = append(p.Absent, ran.Absent[i][1:])
 	}
 	for _, l := range ran.Locks {
 		c := changed[l.Path]
@@ -167,7 +176,8 @@ type Validated struct {
 	mayRerun  bool
 	usesLocks bool
 	lockFiles []*os.File
-	conflict  error // the conflict that Validate has found, if the command cannot run again
+	absent    []string // the paths at home of premises.Absent
+	conflict  error    // the conflict that Validate has found, if the command cannot run again
 }
 
 // Validate checks that what a command has relied on still holds. Each call of results returns the command's results
@@ -214,6 +224,14 @@ func (v *Validated) check(p *premises) error {
 		}
 		if file != nil {
 			v.lockFiles = append(v.lockFiles, file)
+		}
+	}
+	for _, name := range p.Absent {
+		if root, at, ok := f.conflictPath(name, p.Machine); ok {
+			if _, err := root.Lstat(at); err == nil {
+				return f.conflictAt(name, p.Machine, errCreated.Error())
+			}
+			v.absent = append(v.absent, at)
 		}
 	}
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has

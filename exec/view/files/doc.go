@@ -29,7 +29,8 @@
 //   - The kernel caches names, attributes, listings and contents until they are invalidated. A second command makes
 //     hardly any requests.
 //   - The overlay sends a request before it creates or copies up a file, which reveals how a command opens that file
-//     (writes_linux.go).
+//     (writes_linux.go). A missing name that commands may be about to create is therefore not cached
+//     (creations_linux.go).
 //   - The kernel opens pipes, sockets and devices without a request. Their names are therefore not cached, and each
 //     lookup checks in /proc/PID/syscall whether the thread is opening them. 32-bit programs use other system call
 //     numbers, so their opens are not detected and block.

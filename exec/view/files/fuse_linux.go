@@ -42,7 +42,7 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 	}
 	dir, _ := k.node(in.NodeId)
 	if n == nil { // a reply with node ID 0 lets the kernel cache that the name does not exist
-		if created := k.reportCreation(c, &dir, name); !k.reportMissing(&dir, name) && !created {
+		if watched := k.reportCreation(c, &dir, name); !k.reportMissing(&dir, name) && !watched {
 			out.SetEntryTimeout(cacheTTL)
 		}
 		return fuse.OK

@@ -42,6 +42,7 @@ type Server struct {
 	openFiles       openFiles
 
 	watcher atomic.Pointer[Watcher]
+	probes  probeCounter
 	foreign foreignNodes
 }
 

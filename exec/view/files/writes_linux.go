@@ -1,6 +1,7 @@
 package files
 
 import (
+	"io/fs"
 	"path"
 	"runtime"
 
@@ -16,7 +17,8 @@ import (
 // Unlike a seccomp notification, such a request never makes the call fail with EINTR.
 //
 // The overlay asks only once for each name. The creation of a file therefore goes unnoticed if the command has looked
-// for that file before, or has created its directory.
+// for that file before, or has created its directory. The first change in a directory is an exception, because the
+// overlay copies the directory up for it. The overlay also looks up a name again before it removes a new file.
 
 // A Watcher is notified of what threads are about to do. A thread waits until the method returns. The methods may be
 // called concurrently.
@@ -24,6 +26,10 @@ type Watcher interface {
 	// Appends reports that a thread opens a file with O_APPEND, and that its command has not written the file before.
 	// writeOnly is false if the thread can read the file, too.
 	Appends(thread uint32, path string, writeOnly bool)
+	// Creates reports that a thread creates a file, a directory or a link, unless the path exists. requested holds the
+	// type and the permissions before the umask is applied, and is 0 for a link. Creates is also called, with 0,
+	// for a name that a thread removes or renames, since its creation may have gone unnoticed.
+	Creates(thread uint32, path string, requested fs.FileMode)
 	// CopiesLinked reports that the overlay copies up a file with several hard links, which separates this name from
 	// the others.
 	CopiesLinked(thread uint32, path string)
@@ -38,25 +44,31 @@ const MaxRedirect = 256
 // Watch sets the Watcher of the Server.
 func (s *Server) Watch(w Watcher) { s.watcher.Store(&w) }
 
-// reportOpen notifies the Watcher if a thread is opening a path to append to it. It reports whether the call may create
-// the file.
-func (s *Server) reportOpen(c caller, path string) (creates bool) {
+// reportOpen notifies the Watcher if a thread is opening a path to append to it. It returns the thread's call.
+func (s *Server) reportOpen(c caller, path string) nameCall {
 	w := s.watcher.Load()
 	if w == nil {
-		return false
+		return nameCall{}
 	}
-	flags := c.openFlags()
-	if flags&unix.O_APPEND != 0 && flags&unix.O_TRUNC == 0 && flags&unix.O_ACCMODE != unix.O_RDONLY {
+	call := c.nameCall()
+	if flags := call.flags; flags&unix.O_APPEND != 0 && flags&unix.O_TRUNC == 0 && flags&unix.O_ACCMODE != unix.O_RDONLY {
 		(*w).Appends(c.pid, path, flags&unix.O_ACCMODE == unix.O_WRONLY)
 	}
-	return flags&unix.O_CREAT != 0
+	return call
 }
 
-// reportCreation calls reportOpen for a name that is missing from a directory, and reports whether the thread is about
-// to create it. In that case the kernel must not cache the name as missing, or the next command could create it
-// unnoticed.
+// reportCreation notifies the Watcher if a thread creates or removes a name that is missing from a directory. It returns
+// true if the kernel must not cache the name as missing, because a command could then use it unnoticed.
 func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool {
-	return dir.Path != "" && (dir.Path == "/" || k.owner.mayWrite(dir.Entry)) && k.reportOpen(c, path.Join(dir.Path, name))
+	if dir.Path == "" || dir.Path != "/" && !k.owner.mayWrite(dir.Entry) {
+		return false
+	}
+	at := path.Join(dir.Path, name)
+	call := k.reportOpen(c, at)
+	if call.creates() || call.removes {
+		(*k.watcher.Load()).Creates(c.pid, at, call.mode)
+	}
+	return !k.probes.mayCache(at, call)
 }
 
 // ListXAttr answers that extended attributes are not supported, and uses the request to notify the Watcher of a
@@ -74,21 +86,13 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 		}
 	case n.Entry.Type() == tree.TypeFolder && len(n.Path) > MaxRedirect && c.isMovingOut(path.Base(n.Path)):
 		(*w).MovesDeep(c.pid, n.Path)
+	case n.Entry.Type() == tree.TypeFolder && k.owner.mayWrite(n.Entry):
+		call := c.nameCall()
+		if name := c.createdName(call, n.Path); name != "" {
+			(*w).Creates(c.pid, path.Join(n.Path, name), call.mode)
+		}
 	}
 	return 0, fuse.Status(unix.EOPNOTSUPP)
-}
-
-// openFlags returns the flags with which the thread opens a file, or 0 if it is in another call.
-func (c caller) openFlags() uint64 {
-	const open, open32, openat32 = 2, 5, 295 // system call numbers on amd64 and i386
-	switch number, args, ok := c.currentSyscall(); {
-	case !ok:
-	case number == unix.SYS_OPENAT, runtime.GOARCH == "amd64" && number == openat32:
-		return args[2]
-	case runtime.GOARCH == "amd64" && (number == open || number == open32):
-		return args[1]
-	}
-	return 0
 }
 
 // isMovingOut reports whether the thread is renaming an entry with this name into another directory.

@@ -68,27 +68,33 @@ func (a Attributes) AreInherited(from Attributes, isDir bool) bool {
 }
 
 // NewPerm returns the permissions for a new file in a directory. a is the result of Inherited for that directory. The
-// file was created on a machine that did not know the directory's default ACL, and ended up with mode there. retouched
-// says that it may have got that mode from chmod(2).
+// file was created on a machine that did not know the directory's default ACL, and ended up with mode there. requested
+// holds the permissions that its creator asked for, or 0 if they are unknown. retouched says that the mode may have been
+// chosen on purpose, for example with chmod(2).
 //
 // A default ACL takes the place of the umask when a file is created, but it does not restrict chmod(2). sure is false
 // if the result depends on which of the two calls has set the mode.
-func (a Attributes) NewPerm(mode fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
+func (a Attributes) NewPerm(mode, requested fs.FileMode, retouched bool) (perm fs.FileMode, sure bool) {
 	acl, ok := a.extended[defaultACL]
 	if perm = mode.Perm(); !ok {
 		return perm, true
 	}
 	allowed, _ := splitACL(acl)
-	requested := fs.FileMode(0o666) // what programs request if they leave the permissions to the umask
-	if mode.IsDir() || perm&0o111 != 0 {
-		requested = 0o777
+	if requested != 0 && perm != requested&^a.umask { // the request does not explain the mode
+		requested, retouched = 0, true
+	}
+	if requested == 0 {
+		requested = 0o666 // what programs request if they leave the permissions to the umask
+		if mode.IsDir() || perm&0o111 != 0 {
+			requested = 0o777
+		}
 	}
 	switch inherited := allowed & requested; {
 	case perm != requested&^a.umask:
 		return perm, perm&^allowed == 0
 	case perm == inherited:
 		return perm, true
-	case retouched, perm&0o077 == 0, !mode.IsDir() && requested == 0o777:
+	case retouched, perm&0o077 == 0, !mode.IsDir() && perm&0o111 != 0:
 		// Private files and programs get their modes on purpose.
 		return perm, false
 	default:
