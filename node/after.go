@@ -5,33 +5,43 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
+	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/filchsched/filch/exec/call"
 	"github.com/filchsched/filch/gossip"
 	gossipcore "github.com/filchsched/filch/gossip/core"
 	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/node/internal/retained"
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has calls whose argument is the result of another call (After). Between two such calls a large value does not go by way of the caller's node: it stays with the
-// node that made it (held.go), and the next call prefers that node for a second. If another node takes the call, it fetches the value from there.
+// This file implements calls whose argument is the result of other calls. A large result does not pass through the
+// caller's node: it stays with the node that computed it (package retained), and the next call prefers that node for a
+// second. If another node takes the call, it fetches the result directly.
 //
-// A node can be lost with what it has. Then the call that made the value runs again, on the result of the call before it, and so on, back to a value that the caller's
-// node has. To bound that work, the caller's node fetches a copy whenever copyAfter of work would be lost; calls do not wait for the copy.
-//
-// Rejected: to give back what nodes hold (a message for each step; they forget by themselves); two copies of each result (moves every one).
+// If a result is lost, its call runs again, and so do the earlier calls whose results are lost too. To limit that work,
+// the caller's node fetches a copy in the background whenever copyAfter of work is at stake. A step therefore refers to
+// the sources of its inputs, but not to their futures: a result is kept only while the program can reach its future.
 
 const (
 	copyAfter = 10 * time.Second
-	// stepCost is what a call counts for at least, so that a long chain of short ones is cut, too.
+	// stepCost is the least work that a call counts for, so that a long chain of short calls is copied too.
 	stepCost = time.Millisecond
 )
 
-// After calls the function with the result of another call, as soon as there is one, and returns the new call's Future at once. If the other call fails, so does this one,
-// with the same error. Options count from when the call begins. A chain of calls:
+// ErrResultChanged is the error for a result of [Func.After] that was lost after a call had received it, and that had a
+// different value when it was computed again.
+var ErrResultChanged = errors.New("a lost result was computed again, and differs from the value that was already used")
+
+// After calls the function with the result of another call, as soon as there is one, and returns the new call's Future
+// at once. If the other call fails, so does this one, with the same error. Options count from when the call begins. Use
+// [All] or [Both] to wait for several calls. This is a chain of calls:
 //
 //	state := node.Ready(first)
 //	for range 1000 {
@@ -39,226 +49,339 @@ const (
 //	}
 //	last, err := state.Wait(ctx)
 //
-// A result of 64 KiB or more that another node made for After, not for Go, stays there until a call or Wait needs it elsewhere. The next call prefers that node for a second. If
-// the node is lost, what it had made is computed again: functions may run more than once, here as elsewhere. As any argument, the value is read-only. A node
-// keeps such results in up to an eighth of its memory, those that a call has used for ten seconds, others for ten minutes.
+// A result of 64 KiB or more stays on the node that computed it until a call or Wait needs it elsewhere, and the next
+// call prefers that node for a second. Like any argument, the value is read-only. The node keeps the result while its
+// Future is reachable, in up to an eighth of its memory, and hands it to the caller's node if it shuts down gracefully.
+//
+// If the result is evicted or its node is lost, the function runs again. A Future never has two values: if the result
+// had been passed to a call and the new one is encoded differently, Wait and later calls fail with ErrResultChanged.
 func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallOption) *Future[R] {
 	if n == nil {
 		n = Here(ctx)
 	}
 	switch {
 	case f.d == nil:
-		return failed[R](errNoFunction)
+		return failedFuture[R](errNoFunction)
 	case n == nil:
-		return failed[R](errNoNode)
+		return failedFuture[R](errNoNode)
 	case !n.isReady():
-		return failed[R](errNotReady)
+		return failedFuture[R](errNotReady)
 	case a == nil:
-		return failed[R](errors.New("cannot wait for a Future that is nil"))
+		return failedFuture[R](errNilFuture)
 	}
-	if opt, err := f.d.options(o); err != nil || opt.durable != "" {
-		return failed[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
+	if opt, err := f.d.options(o); err != nil || opt.durableName != "" {
+		return failedFuture[R](cmp.Or(err, errors.New("the Durable option works only with Call, Go and MapSlice")))
 	}
-	s := &step[A, R]{f: f, node: n, options: o, making: make(chan struct{}, 1)}
+	s := &step[A, R]{f: f, node: n, options: o, fetchLock: make(chan struct{}, 1)}
 	own, cancel := context.WithCancelCause(ctx)
 	future := new(Future[R])
-	future.far = &far[R]{made: s, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
-	n.work.watch(func() {
+	future.live = &liveState[R]{source: s, lastFailure: s.lastFailure, cancel: func(cause error) { cancel(cmp.Or(cause, context.Canceled)) }}
+	n.work.goTracked(func() {
 		defer context.AfterFunc(n.work.table.Life(), func() { cancel(ErrDraining) })()
-		s.begin(own, a)
+		future.err = s.begin(own, a, future)
 		cancel(nil)
 		future.settle()
 	})
 	return future
 }
 
-// A made value is the result of a call of After that has ended.
-type made[R any] interface {
-	// place returns the node that has the value and the key under which it does; none: the value is here.
-	place(ctx context.Context) (heldRef, R, error)
-	// value returns the value. If it is lost, the call runs again.
-	value(ctx context.Context) (R, error)
-	// work returns about how long it takes to make the value again.
-	work() time.Duration
-}
+var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
-// A step is a call of After, with what it has made.
+// A step is a call of After. Once the call has ended, it is the source of the result.
 type step[A, R any] struct {
-	f       Func[A, R]
-	node    *Node
-	options []CallOption
-	making  chan struct{} // held while the call runs again
+	f         Func[A, R]
+	node      *Node
+	options   []CallOption
+	fetchLock chan struct{}             // locked while the result is fetched or computed again
+	running   atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
-	mu     sync.Mutex // guards what follows; it is held for moments only
-	before *Future[A] // nil: not needed any more
-	at     heldRef    // where the result lies; zero: here only
-	here   bool       // result is the value
-	result R
-	err    error
-	took   time.Duration // to make it, from the last value before it that is here
+	mu         sync.Mutex  // guards the fields below; never held during a call or a transfer
+	input      source[A]   // nil once the result is on this node
+	location   retainedRef // where another node retains the result; zero if none does
+	digest     retained.Digest
+	used       bool  // a call has been told where the result is
+	changedErr error // the result was computed again and differed
+	isLocal    bool  // result and err are final
+	result     R
+	err        error
+	stake      workAtRisk
 }
 
-// begin waits for the call before, runs this one, and has its result copied if much work could be lost.
-func (s *step[A, R]) begin(ctx context.Context, before *Future[A]) {
-	if err := before.until(ctx); err != nil {
-		s.has(heldRef{}, *new(R), err)
-		return
+// begin waits for the input and runs the call for the first time. It returns the call's error.
+func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Future[R]) error {
+	defer runtime.KeepAlive(before) // its result must be kept until the call has ended
+	if err := before.waitDone(ctx); err != nil {
+		s.setResult(*new(R), err)
+		return err
 	}
-	start := time.Now()
-	at, v, err := s.run(ctx, before, true)
-	if err != nil || at == (heldRef{}) {
-		s.has(at, v, err)
-		return
+	input, start := before.source(), time.Now()
+	stays, v, err := s.run(ctx, input, func(r retained.Receipt) {
+		exchangeOf(s.node).Claim(r, futureClaim[A, R]{weak.Make(future), r.Key})
+	})
+	if stays == nil {
+		s.setResult(v, err)
+		return err
 	}
-	took := before.work() + max(stepCost, time.Since(start))
-	if took > copyAfter {
-		took = 0 // the calls behind this one need no copy for what came before
-		defer s.node.work.watch(s.copyHere)
+	stake := input.atStake().add(max(stepCost, time.Since(start)), &s.node.retained.work)
+	needsCopy := stake.work > copyAfter
+	if needsCopy {
+		stake.work = 0 // later calls need no copy for the work up to here
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.before, s.at, s.took = before, at, took
+	s.input, s.location, s.digest, s.stake = input, stays.at, stays.digest, stake
+	s.mu.Unlock()
+	if stays.digest == (retained.Digest{}) { // an earlier release may drop the result at any time, and sends no digest
+		_ = s.fetch(ctx)
+	} else if needsCopy {
+		s.node.work.goTracked(func() { _ = s.fetch(s.node.work.table.Life()) })
+	}
+	return nil
 }
 
-// has records that this node has the value, or why there is none, and where it lies besides. The calls before this one are not needed any more.
-func (s *step[A, R]) has(at heldRef, v R, err error) {
+// setResult records the final value or error, unless there already is one.
+func (s *step[A, R]) setResult(v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at, s.here, s.result, s.err, s.before, s.took = at, true, v, err, nil, 0
+	s.setResultLocked(v, err)
 }
 
-// run runs the call where its argument lies, or near that. stay: a large result stays with the node that has made it.
-func (s *step[A, R]) run(ctx context.Context, before *Future[A], stay bool) (at heldRef, v R, err error) {
-	plain := s.node.hasFirstRelease()
-	for again := plain; ; again = true {
-		var from heldRef
-		var a A
-		if from, a, err = before.place(ctx); from.node != "" && (again || !s.node.isThere(from)) {
-			from = heldRef{}
-			a, err = before.Wait(ctx)
-		}
+func (s *step[A, R]) setResultLocked(v R, err error) {
+	if !s.isLocal {
+		s.isLocal, s.result, s.err, s.input, s.stake = true, v, err, nil, workAtRisk{}
+	}
+}
+
+// run runs the call, preferably where most of its input is. If claim is not nil, a large result may stay on the node
+// that computes it; run then calls claim, and returns the result's location instead of its value.
+func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retained.Receipt)) (stays *remoteResult, v R, err error) {
+	x := exchangeOf(s.node)
+	byValue := false              // the input must be sent with the call
+	var gone map[retainedRef]bool // inputs that their nodes no longer have
+	plain := hasFirstRelease(s.node)
+	for {
+		a, holes, err := resolve(ctx, input, func(at retainedRef) bool { return !plain && !byValue && !gone[at] && x.Reachable(at.node) })
 		if err != nil {
-			return at, v, err
+			return nil, v, err
 		}
-		placed := func(o *callOptions) {
-			if o.from = from; from.node != "" {
-				o.source = func(ctx context.Context) (any, error) { return before.Wait(ctx) }
-			}
-			if stay && !plain {
-				rand.Read(o.keep[:]) // never fails
-			}
+		if plain {
+			claim = nil
 		}
-		v, err = s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...).Wait(ctx)
-		if stays := (*staysThere)(nil); errors.As(err, &stays) {
-			return stays.at, v, nil
+		v, err = s.call(ctx, input, a, holes, claim)
+		if stays, ok := err.(*remoteResult); ok || err == nil {
+			s.running.Store(nil)
+			return stays, v, nil
 		}
 		switch {
-		case !plain && errors.Is(err, ErrArgument): // a node of an earlier release does not know where to get it
+		case !plain && errors.Is(err, ErrArgument): // an earlier release, or a node that cannot decode an input
 			plain = true
-		case again || !errors.Is(err, call.ErrGone):
-			return at, v, err
+		case len(holes) == 0 || !errors.Is(err, call.ErrGone):
+			return nil, v, err
+		default:
+			known := len(gone)
+			gone = findGone(ctx, x, holes, gone)
+			byValue = len(gone) == known // the node that took the call cannot reach an input
 		}
 	}
 }
 
-// hasFirstRelease reports whether a member refuses calls with what After adds. Later releases that know nothing of After skip most of it.
-func (n *Node) hasFirstRelease() bool {
-	return n.network != nil && slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
-		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
-	})
-}
-
-// place implements made.
-func (s *step[A, R]) place(context.Context) (heldRef, R, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.at, s.result, s.err
-}
-
-// value implements made.
-func (s *step[A, R]) value(ctx context.Context) (v R, err error) {
-	s.mu.Lock()
-	at, here, v, err := s.at, s.here, s.result, s.err
-	s.mu.Unlock()
-	if here {
-		return v, err
+// call makes one call with the argument a, whose holes the executing node has to fill.
+func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hole, claim func(retained.Receipt)) (R, error) {
+	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
+	var from retainedRef
+	var inputs string
+	switch {
+	case len(holes) == 1 && len(holes[0].path) == 0:
+		from = holes[0].at
+	case len(holes) > 0:
+		local, _ := s.f.d.args.Append(nil, a) // the call itself reports an error
+		from.node, inputs = nodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), encodeHoles(holes)
 	}
-	if v, err = s.fetch(ctx, at); err == nil {
-		s.has(at, v, nil)
-		return v, nil
+	placed := func(o *callOptions) {
+		o.argRef, o.step = from, stepOptions{inputs, claim}
+		if claim != nil {
+			rand.Read(o.resultKey[:]) // never fails
+		}
+		if len(holes) == 0 {
+			return
+		}
+		o.fetchArg = func(ctx context.Context) (any, error) {
+			a, err := valueOf(ctx, input)
+			if err != nil && ctx.Err() == nil {
+				lost.Store(&err)
+			}
+			return a, err
+		}
 	}
-	if no := (*refusal)(nil); errors.As(err, &no) { // calls there can still have it
-		return v, home.Failed(s.f.d.wire, core.PeerID(at.node), 0, call.BadResult, "the result cannot be sent from the node that computed it: "+no.why)
-	}
-	return s.makeAgain(ctx)
-}
-
-// makeAgain runs the call again, since its result is lost, unless another caller has had it run meanwhile.
-func (s *step[A, R]) makeAgain(ctx context.Context) (v R, err error) {
-	select {
-	case s.making <- struct{}{}:
-		defer func() { <-s.making }()
-	case <-ctx.Done():
-		return v, whyOver(ctx)
-	}
-	s.mu.Lock()
-	before, here, v, err := s.before, s.here, s.result, s.err
-	s.mu.Unlock()
-	if here {
-		return v, err
-	}
-	if _, v, err = s.run(ctx, before, false); ctx.Err() != nil {
-		return v, whyOver(ctx) // another caller may wait longer
-	}
-	if err == nil { // else the next caller may find a node that can run it
-		s.has(heldRef{}, v, nil)
+	future := s.f.Go(ctx, s.node, a, append(slices.Clip(s.options), placed)...)
+	s.running.Store(future)
+	v, err := future.Wait(ctx)
+	if why := lost.Load(); why != nil && errors.As(err, new(*TaskError)) {
+		return v, *why
 	}
 	return v, err
 }
 
-// work implements made.
-func (s *step[A, R]) work() time.Duration {
+// stepOptions are the options that After adds to a call, besides callOptions.argRef, fetchArg and resultKey.
+type stepOptions struct {
+	holes string                 // the encoded holes of the argument; if set, callOptions.argRef only names a preferred node
+	claim func(retained.Receipt) // called by the driver if the result stays on another node; must not block
+}
+
+// hasFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope
+// fields that After adds. Later releases without After skip most of those fields. The answer may be up to
+// releaseCheckTTL old, which at worst costs a refused call.
+func hasFirstRelease(n *Node) bool {
+	if n.network == nil {
+		return false
+	}
+	if c := n.retained.releases.Load(); c != nil && time.Since(c.at) < releaseCheckTTL {
+		return c.hasFirst
+	}
+	first := slices.ContainsFunc(n.network.cluster.Members(), func(m gossip.Member) bool {
+		return m.State.Present() && m.Record != nil && m.Record.Stealing == gossipcore.VersionRange{}
+	})
+	n.retained.releases.Store(&releaseCheck{time.Now(), first})
+	return first
+}
+
+// A releaseCheck caches the result of hasFirstRelease, because listing the members costs more than a short call.
+type releaseCheck struct {
+	at       time.Time
+	hasFirst bool
+}
+
+const releaseCheckTTL = 100 * time.Millisecond
+
+// lastFailure returns the error of the last attempt of the current call that was followed by a retry, or nil.
+func (s *step[A, R]) lastFailure() error {
+	if f := s.running.Load(); f != nil {
+		return f.lastFailure()
+	}
+	return nil
+}
+
+// locate implements source.
+func (s *step[A, R]) locate(l *layout, path []int) (v R, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.took
+	byValue := s.isLocal && len(path) > 0 && s.digest == retained.Digest{} // an earlier release serves only whole arguments
+	switch {
+	case s.location != retainedRef{} && !byValue && l.usable(s.location):
+		s.used = true
+		l.holes = append(l.holes, hole{at: s.location, function: s.f.d.wireName, path: slices.Clone(path), size: s.digest.Size, copied: s.isLocal})
+	case s.isLocal:
+		return s.result, s.err
+	default:
+		l.missing = append(l.missing, s.fetchOrRecompute)
+	}
+	return v, nil
 }
 
-// fetch brings the value here.
-func (s *step[A, R]) fetch(ctx context.Context, at heldRef) (v R, err error) {
-	b, err := s.node.fetchHeld(ctx, at, "")
+// atStake implements source.
+func (s *step[A, R]) atStake() workAtRisk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stake
+}
+
+// fetchOrRecompute makes the result available on this node. If it cannot be fetched, the call runs again.
+func (s *step[A, R]) fetchOrRecompute(ctx context.Context) error {
+	select {
+	case s.fetchLock <- struct{}{}:
+		defer func() { <-s.fetchLock }()
+	case <-ctx.Done():
+		return contextError(ctx)
+	}
+	err := s.fetch(ctx)
+	if err == nil || errors.Is(err, ErrResult) { // calls on its node can still use a result that cannot be sent
+		return err
+	}
+	s.mu.Lock()
+	input, changed := s.input, s.changedErr
+	s.mu.Unlock()
+	switch {
+	case input == nil: // a copy has arrived meanwhile
+		return nil
+	case changed != nil:
+		return changed
+	}
+	_, v, err := s.run(ctx, input, nil)
+	if err != nil { // not final: another caller may wait longer, or find a node that can run the call
+		return err
+	}
+	return s.recordRecomputed(v)
+}
+
+// recordRecomputed records the result of a repeated call, unless it contradicts a value that has been used.
+func (s *step[A, R]) recordRecomputed(v R) error {
+	b, err := s.f.d.canonical.Append(nil, v)
+	digest := retained.DigestOf(b)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.isLocal && s.used && s.digest != (retained.Digest{}) && (err != nil || digest != s.digest) {
+		s.changedErr = fmt.Errorf("%s: %w: make the function and its codec deterministic, or call it with Go instead of After", s.f.d.fullName(), ErrResultChanged)
+		return s.changedErr
+	}
+	s.location = retainedRef{}
+	s.setResultLocked(v, nil)
+	return nil
+}
+
+// fetch copies the result to this node, unless this node has it already.
+func (s *step[A, R]) fetch(ctx context.Context) error {
+	s.mu.Lock()
+	at, here := s.location, s.isLocal
+	s.mu.Unlock()
+	if here {
+		return nil
+	}
+	d := s.f.d
+	b, err := exchangeOf(s.node).Fetch(ctx, at.node, at.key, "")
+	if no, ok := err.(*retained.Refusal); ok {
+		why := "the result cannot be sent from the node that computed it: " + no.Reason
+		return withNodeName(s.node, home.Failed(d.wireName, core.PeerID(at.node), 0, call.BadResult, why))
+	}
 	if err != nil {
-		return v, err
+		return err
 	}
-	return s.f.d.result.Decode(b)
+	v, err := d.result.Decode(b)
+	if err == nil {
+		s.setResult(v, nil)
+	}
+	return err
 }
 
-// copyHere fetches a copy while the value stays where it is. Without one, the call runs again if its result is needed.
-func (s *step[A, R]) copyHere() {
-	ctx := s.node.work.table.Life()
-	at, _, _ := s.place(ctx)
-	if v, err := s.fetch(ctx, at); err == nil {
-		s.has(at, v, nil)
-	}
+// A remoteResult is the outcome of a call whose result has stayed on the node that ran it.
+type remoteResult struct {
+	at     retainedRef
+	digest retained.Digest // zero if that node runs an earlier release
 }
 
-// A staysThere is the outcome of a call whose result has stayed at the node that ran it.
-type staysThere struct{ at heldRef }
+func (s *remoteResult) Error() string { return "the result is stored on node " + s.at.node }
 
-func (s *staysThere) Error() string { return "the result is stored on node " + s.at.node }
-
-// place returns the result, or where it lies.
-func (f *Future[R]) place(ctx context.Context) (at heldRef, v R, err error) {
-	if f.far != nil && f.far.made != nil {
-		return f.far.made.place(ctx)
-	}
-	v, err = f.Wait(ctx)
-	return at, v, err
+// A futureClaim is a retained.Claim that lasts while the Future of a step is reachable.
+type futureClaim[A, R any] struct {
+	future weak.Pointer[Future[R]]
+	key    retainedKey
 }
 
-// work returns about how long it takes to make a result again that is not here.
-func (f *Future[R]) work() time.Duration {
-	if f.far != nil && f.far.made != nil {
-		return f.far.made.work()
+// Wanted implements retained.Claim.
+func (c futureClaim[A, R]) Wanted() bool { return c.future.Value() != nil }
+
+// TakeOver implements retained.Claim.
+func (c futureClaim[A, R]) TakeOver(ctx context.Context) bool {
+	f := c.future.Value()
+	if f == nil || f.waitDone(ctx) != nil {
+		return false
 	}
-	return 0
+	s := f.live.source.(*step[A, R])
+	if s.node.leaving.Load() || s.fetch(ctx) != nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.location.key == c.key {
+		s.location = retainedRef{} // later calls must not wait for the node that is leaving
+	}
+	return true
 }

@@ -21,11 +21,11 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 )
 
-// api is a node as the control API sees it.
+// api implements control.Backend for a node.
 type api struct{ node *Node }
 
-// up returns an error for a node that cannot answer yet.
-func (a api) up() error {
+// checkReady returns an error if the node cannot answer requests yet.
+func (a api) checkReady() error {
 	if a.node.isReady() {
 		return nil
 	}
@@ -35,33 +35,33 @@ func (a api) up() error {
 // Node implements control.Backend.
 func (a api) Node(context.Context) (control.Node, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.Node{}, err
 	}
 	v := control.Node{
 		ID: n.self.identity.ID().String(), Name: n.config.Name,
 		Ready: n.isReady(), Joined: n.Joined(), Leaving: n.leaving.Load(),
-		Listen: []string{}, Addrs: []string{}, Labels: orEmpty(n.config.Labels),
-		Workers: n.cores(), MemoryBytes: n.memory, Kinds: orNone(n.kinds()), WebAssembly: true, Has: orNone(texts(n.config.supplies)),
+		Listen: []string{}, Addrs: []string{}, Labels: nonNilMap(n.config.Labels),
+		Workers: n.cores(), MemoryBytes: n.memory, Kinds: nonNilList(n.kinds()), WebAssembly: true, Has: nonNilList(formatSupplies(n.config.supplies)),
 		Incarnation: n.self.incarnation, DataDir: n.self.dir, PID: os.Getpid(), Version: version(),
-		Started: apiview.ByClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.list(),
+		Started: apiview.ToCurrentClock(n.started), Socket: n.config.Socket, MDNS: n.config.MDNS, Problems: n.problems.List(),
 		DrainTimeoutSeconds: n.config.DrainTimeout.Seconds(),
 	}
 	if slices.Contains(n.config.Accept, KindExec) {
 		v.RunsAs = n.config.users.String()
 	}
-	if why := n.work.fullJournal(); why != "" {
+	if why := n.work.journalProblem(); why != "" {
 		v.Problems = append(v.Problems, "submitted jobs: no tasks can start: "+why+"; free up space on the disk that holds "+n.self.dir)
 	}
 	if n.work.cordoned.Load() {
 		v.Problems = append(v.Problems, "cordoned: this node starts no new tasks; run \"filch uncordon\" to resume")
 	}
-	if n.work.copies != nil {
-		if p := n.work.copies.Waiting(); p != "" {
+	if n.work.replicas != nil {
+		if p := n.work.replicas.Waiting(); p != "" {
 			v.Problems = append(v.Problems, "job replicas: "+p)
 		}
 	}
-	if p := n.lostJobs(); p != "" {
+	if p := n.lostJobsProblem(); p != "" {
 		v.Problems = append(v.Problems, p)
 	}
 	if p := n.backlogProblem(); p != "" {
@@ -72,44 +72,44 @@ func (a api) Node(context.Context) (control.Node, error) {
 		v.Cluster = n.keyring().Cluster().ID()
 		v.Problems = append(v.Problems, n.reachProblems()...)
 		addrs := n.network.wire.Addrs()
-		v.Addrs = orNone(announced(addrs))
+		v.Addrs = nonNilList(announcedAddrs(addrs))
 		v.Listen = control.HostPorts(v.Addrs)
 	}
 	return v, nil
 }
 
-// About is what the node says of itself.
+// About returns the node's description of itself: its identity, addresses, resources and current problems.
 func (n *Node) About(ctx context.Context) (control.Node, error) { return api{n}.Node(ctx) }
 
 // Members implements control.Backend.
 func (a api) Members(ctx context.Context) ([]control.Member, error) {
-	members := a.node.introduced(ctx)
+	members := a.node.namedMembers(ctx)
 	if len(members) > 0 { // the node is ready
 		a.node.work.recorder.AddGauges(members)
 	}
-	return members, a.up()
+	return members, a.checkReady()
 }
 
-// Leave implements control.Backend: it announces the departure first, so that the caller's answer means that the node
-// is out, and then ends the node.
+// Leave implements control.Backend. It announces the departure before it stops the node, so the node has left the
+// cluster when the caller gets the response.
 func (a api) Leave(_ context.Context, within time.Duration) error {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return err
 	}
-	n.sayGoodbye(cmp.Or(within, n.config.DrainTimeout)) // also when the caller is gone: leaving cannot be taken back
-	n.beginEnd()
+	n.shutDownGracefully(cmp.Or(within, n.config.DrainTimeout)) // ignores the request's context, because leaving cannot be undone
+	n.requestStop()
 	return nil
 }
 
-// invitedMembers is how many members a join string names besides this one. More of them help a node that joins later,
-// when some have left; fewer keep the string short enough to paste.
-const invitedMembers = 2
+// maxInvitedMembers is the number of other members that a join string lists. More members help if some have left by the
+// time the string is used, and fewer keep the string short enough to paste.
+const maxInvitedMembers = 2
 
 // JoinString implements control.Backend.
 func (a api) JoinString(context.Context) (control.JoinString, error) {
 	n := a.node
-	if err := a.up(); err != nil {
+	if err := a.checkReady(); err != nil {
 		return control.JoinString{}, err
 	}
 	if n.network == nil {
@@ -124,13 +124,13 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: n.self.identity.ID(), Addrs: addrs})
 	}
 	for _, m := range n.network.cluster.Members() {
-		if len(inv.Peers) > invitedMembers {
+		if len(inv.Peers) > maxInvitedMembers {
 			break
 		}
 		if m.Self || !m.State.Present() || len(m.Addrs) == 0 {
 			continue
 		}
-		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: m.ID, Addrs: parsed(m.Addrs)})
+		inv.Peers = append(inv.Peers, peer.AddrInfo{ID: m.ID, Addrs: parseMultiaddrs(m.Addrs)})
 	}
 	j := control.JoinString{JoinString: inv.Encode(), Cluster: ring.Cluster().ID()}
 	for _, p := range inv.Peers {
@@ -139,8 +139,8 @@ func (a api) JoinString(context.Context) (control.JoinString, error) {
 	return j, nil
 }
 
-// parsed returns the multiaddrs among texts.
-func parsed(texts []string) (all []multiaddr.Multiaddr) {
+// parseMultiaddrs parses texts as multiaddrs and skips the invalid ones.
+func parseMultiaddrs(texts []string) (all []multiaddr.Multiaddr) {
 	for _, t := range texts {
 		if a, err := multiaddr.NewMultiaddr(t); err == nil {
 			all = append(all, a)
@@ -149,14 +149,14 @@ func parsed(texts []string) (all []multiaddr.Multiaddr) {
 	return all
 }
 
-// forgotten is an event's view of a member that is forgotten.
-func forgotten(id peer.ID) *control.Member {
+// forgottenMember returns the Member to put in an event about a member that is no longer listed.
+func forgottenMember(id peer.ID) *control.Member {
 	return &control.Member{ID: id.String(), Addrs: []string{}, Labels: map[string]string{}, Kinds: []string{}}
 }
 
-// serve opens the control API where the configuration asks for it. Requests that arrive before
-// the node is ready wait.
-func (n *Node) serve(dir *datadir.Dir, begin func(string, func(context.Context) error)) error {
+// serveControlAPI serves the control API on the configured sockets and TCP address. Requests that arrive before the
+// node is ready wait until it is.
+func (n *Node) serveControlAPI(dir *datadir.Dir, begin func(string, func(context.Context) error)) error {
 	server := control.NewServer(api{n}, n.log)
 	if path := n.config.Socket; path != "" {
 		socket, err := control.Listen(path)
@@ -205,7 +205,7 @@ func (n *Node) serve(dir *datadir.Dir, begin func(string, func(context.Context) 
 	return nil
 }
 
-// whenReady calls f once the node is ready, or not at all if ctx is done before.
+// whenReady calls f once the node is ready. If ctx is done first, it returns nil without calling f.
 func (n *Node) whenReady(ctx context.Context, f func() error) error {
 	select {
 	case <-n.ready:
@@ -215,9 +215,9 @@ func (n *Node) whenReady(ctx context.Context, f func() error) error {
 	}
 }
 
-// Handler answers the control API and /metrics to callers that have the token, on a listener
-// of the program's. hosts are the names that a request may use for this host, beside addresses and
-// localhost. The token has at least 16 bytes; with a shorter one every request is refused.
+// Handler returns an HTTP handler for the control API and /metrics, which the program can serve on its own listener.
+// Requests must carry token as their bearer token. The token must have at least 16 bytes; otherwise the handler refuses
+// every request. hosts lists the host names that requests may use, in addition to IP addresses and localhost.
 func (n *Node) Handler(token string, hosts ...string) http.Handler {
 	if len(token) < control.MinToken {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -12,77 +12,78 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// MaxNesting is how deep calls may nest: a call beyond it fails with ErrTooDeep. Children that no other core takes run
-// on their parent's goroutine, and Go limits its stack.
+// MaxNesting is the maximum depth of nested calls. A deeper call fails with [ErrTooDeep]. The limit exists because a
+// child that no other core takes runs on its parent's goroutine, and Go limits the size of a goroutine's stack.
 const MaxNesting = 1 << 16
 
-// A spawned child waits in a deque of the engine until its parent, another core, or the exporter takes it.
-type spawned interface {
+// A spawnedChild waits in one of the engine's deques until its parent, another core or the exporter takes it.
+type spawnedChild interface {
 	runHere(c *exec.Ctx)
-	leave(n *Node, t exec.Taken[spawned, struct{}])
+	leave(n *Node, t exec.Taken[spawnedChild, struct{}])
 }
 
-// children is what the engine knows of children: how one runs.
-var children = exec.Define(func(c *exec.Ctx, s spawned) struct{} {
+// childTask is the engine's task type for running a child.
+var childTask = exec.Define(func(c *exec.Ctx, s spawnedChild) struct{} {
 	s.runHere(c)
 	return struct{}{}
 })
 
-// A child is a call inside a function until it has ended: its context and its argument. While it stays on this node it is in
-// no table and is never encoded. Its Future stays with the caller; the child's memory serves the next one (recycle).
+// A child holds the context and the argument of a call that is made inside a function. While it stays on this node, it
+// is in no table and is never encoded. After it has ended, its memory is reused for the next child (see recycle), but
+// its Future is not.
 type child[A, R any] struct {
 	attempt
-	d      *definition[A, R]
+	def    *definition[A, R]
 	arg    A
 	future *Future[R]
 }
 
-// spawn makes a child of the running function, on its own goroutine.
+// spawn starts a child of the running function. It must be called on that function's goroutine.
 func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Future[R] {
 	if above.depth >= MaxNesting {
-		return failed[R](home.Failed(d.wire, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
+		return failedFuture[R](home.Failed(d.wireName, "", 0, call.TooDeep, fmt.Sprintf("%v: the limit is %d levels", home.ErrTooDeep, MaxNesting)))
 	}
-	k, ok := above.spare.(*child[A, R])
-	if direct, _ := ctx.(*attempt); !ok || k.d != d || direct != above || !k.attempt.renew() {
-		k = &child[A, R]{d: d}
+	k, ok := above.freeChildren.(*child[A, R])
+	if direct, _ := ctx.(*attempt); !ok || k.def != d || direct != above || !k.attempt.renew() {
+		k = &child[A, R]{def: d}
 		k.attempt.self = k
-		k.attempt.parent, k.attempt.node, k.attempt.above = ctx, above.node, above
-		k.attempt.depth, k.attempt.child = above.depth+1, true
-		k.attempt.grow()
-		above.spare = nil // of another function: a list of all would have no end
+		k.attempt.parent, k.attempt.node, k.attempt.caller = ctx, above.node, above
+		k.attempt.depth, k.attempt.needsOwnDone = above.depth+1, true
+		k.attempt.joinTree()
+		above.freeChildren = nil // drop free children that do not fit, or the list could grow without limit
 	} else {
-		above.spare = k.attempt.next
+		above.freeChildren = k.attempt.nextFree
 	}
-	above.born++
-	above.kept++
-	k.attempt.number = above.born
+	above.childCount++
+	above.childrenInUse++
+	k.attempt.number = above.childCount
 	f := &Future[R]{owner: above.stack, child: &k.attempt}
 	k.arg, k.future = a, f
-	f.join = children.Spawn(above.stack, k)
+	f.join = childTask.Spawn(above.stack, k)
 	if x := &above.node.exporter; x.wanted.Load() {
-		x.look() // behind the spawn: the exporter sleeps if it finds no child
+		x.wake() // after the spawn, because the exporter goes back to sleep if it finds no child
 	}
 	return f
 }
 
-// recycle keeps the memory of a child for the next one that its parent spawns, when the parent has joined it. A child that has
-// made a context of its own, or has children that were not joined, may still be referred to.
+// recycle puts a joined child on its parent's free list. It skips a child that has its own context or unjoined
+// children, because those may still refer to it.
 func (a *attempt) recycle() {
-	if a.own.Load() == nil && a.kept == 0 && a.parent == context.Context(a.above) {
-		a.above.kept--
-		a.next, a.above.spare = a.above.spare, a.self
+	if a.ownCtx.Load() == nil && a.childrenInUse == 0 && a.parent == context.Context(a.caller) {
+		a.caller.childrenInUse--
+		a.nextFree, a.caller.freeChildren = a.caller.freeChildren, a.self
 	}
 }
 
-// renew makes a recycled child a new one, unless a goroutine that the function has left behind has asked for its context since. If it
-// asks later, its context ends with the new child.
+// renew resets a recycled child for reuse. It returns false if a goroutine that outlived the function has created the
+// child's own context in the meantime. If such a goroutine does so later, its context ends with the new child.
 func (a *attempt) renew() bool {
-	a.over.Store(false)
-	if a.own.Load() != nil {
+	a.returned.Store(false)
+	if a.ownCtx.Load() != nil {
 		a.end()
 		return false
 	}
-	a.born = 0
+	a.childCount = 0
 	return true
 }
 
@@ -91,45 +92,45 @@ func (k *child[A, R]) runHere(c *exec.Ctx) {
 	k.attempt.stack = c
 	f, a := k.future, k.arg
 	k.future, k.arg = nil, *new(A)
-	if err := k.dropped(); err != nil {
+	if err := k.cancelReason(); err != nil {
 		f.err = err
 	} else {
-		f.value, f.err = k.d.run(&k.attempt, a)
+		f.value, f.err = k.def.run(&k.attempt, a)
 	}
 	k.attempt.end()
 	if !f.settle() {
-		k.attempt.kept++ // Cancel may be at it
+		k.attempt.childrenInUse++ // Cancel may be using the child, so prevent its reuse
 	}
 }
 
-// dropped returns why the child need not run any more, or nil.
-func (k *child[A, R]) dropped() error {
-	if k.attempt.told() != nil {
-		return whyOver(&k.attempt)
+// cancelReason returns the reason why the child no longer needs to run, or nil.
+func (k *child[A, R]) cancelReason() error {
+	if k.attempt.contextErr() != nil {
+		return contextError(&k.attempt)
 	}
-	if k.attempt.above.over.Load() {
+	if k.attempt.caller.returned.Load() {
 		return errReturned
 	}
 	return nil
 }
 
-// run calls the function with a value, and makes a *TaskError of what goes wrong.
+// run calls the function, and converts an error or a panic to a *TaskError.
 func (d *definition[A, R]) run(at *attempt, a A) (v R, err error) {
 	returned := false
 	defer func() {
 		if !returned {
-			v, err = *new(R), d.panicked(at, recover())
+			v, err = *new(R), d.panicError(at, recover())
 		}
 	}()
 	if v, err = d.call(at, "", a); err != nil {
 		deadline, _ := at.Deadline()
-		err = late(d.failure(at, err), deadline) // failure calls its Error, which may panic: that of a nil pointer does
+		err = markTimedOut(d.childError(at, err), deadline) // childError calls err.Error, which may panic for a nil pointer
 	}
 	returned = true
 	return v, err
 }
 
-// call is the function, or with Config.EncodeAlways what is left of it by way of encodings.
+// call calls the function. It applies Config.Observer and Config.EncodeAlways if they are set.
 func (d *definition[A, R]) call(at *attempt, traceparent string, a A) (R, error) {
 	c := &at.node.config
 	if c.Observer == nil && !c.EncodeAlways {
@@ -139,28 +140,35 @@ func (d *definition[A, R]) call(at *attempt, traceparent string, a A) (R, error)
 	if c.EncodeAlways {
 		fn = func(ctx context.Context, a A) (R, error) { return d.callEncoded(ctx, at.node, a) }
 	}
-	return observed(at, d.name, traceparent, a, fn)
+	return callObserved(at, d.name, traceparent, a, fn)
 }
 
-// failure is an error of the function as its caller gets it, here as from elsewhere.
-func (d *definition[A, R]) failure(at *attempt, err error) error {
+// childError converts the function's error to the error that its caller would get from another node.
+func (d *definition[A, R]) childError(at *attempt, err error) error {
 	var is *home.TaskError
-	if errors.As(err, &is) && is.Function == d.shown() && err == error(is) {
-		return err // of a call that it passes on
+	if errors.As(err, &is) && is.Function == d.fullName() && err == error(is) {
+		return err // the failure of a recursive call is passed on unchanged
 	}
-	return home.Wrapping(home.Failed(d.wire, at.node.peer(), Attempt(at).N, call.KindOf(err), err.Error()), d.known().AsElsewhere(err))
+	return home.Wrapping(d.childFailed(at, call.KindOf(classifyError(at, err)), err.Error()), d.knownErrorsIn(err))
 }
 
-func (d *definition[A, R]) panicked(at *attempt, v any) error {
+// childFailed returns the error of a child that ran on its parent's node. Such a child is tried only once.
+func (d *definition[A, R]) childFailed(at *attempt, kind call.Failure, reason string) *TaskError {
+	e := home.Failed(d.wireName, at.node.peerID(), Attempt(at).N, kind, reason)
+	e.NodeName, e.Tries = at.node.config.Name, 1
+	return e
+}
+
+func (d *definition[A, R]) panicError(at *attempt, v any) error {
 	if v == nil {
 		v = exec.ErrGoexit
 	}
-	if err, ok := v.(error); ok && errors.Is(err, exec.ErrTooDeep) { // of the engine, which knows the size of the stack
-		return home.Failed(d.wire, at.node.peer(), Attempt(at).N, call.TooDeep, home.ErrTooDeep.Error())
+	if err, ok := v.(error); ok && errors.Is(err, exec.ErrTooDeep) { // the engine has found that the stack is too large
+		return d.childFailed(at, call.TooDeep, home.ErrTooDeep.Error())
 	}
 	stack := string(debug.Stack())
 	if _, after, ok := strings.Cut(stack, "panic("); ok {
 		stack = "panic(" + after
 	}
-	return home.Failed(d.wire, at.node.peer(), Attempt(at).N, call.Panicked, fmt.Sprintf("panic: %v", v)+call.StackMark+stack)
+	return d.childFailed(at, call.Panicked, fmt.Sprintf("panic: %v", v)+call.StackMark+stack)
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// maxSeries is the highest number of a series.
-const maxSeries = 1 << 53
+// maxSeriesNumber is the highest task number that an array job may use.
+const maxSeriesNumber = 1 << 53
 
-// commandsFrom returns the series of one command with numbers from first to last.
-func commandsFrom(c Command, first, last uint64) (*home.Series, error) {
+// arraySeries returns the series that repeats a command for the numbers from first to last.
+func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 	switch {
-	case first > last || last > maxSeries:
+	case first > last || last > maxSeriesNumber:
 		return nil, fmt.Errorf("array: %d to %d is not a valid range of task numbers", first, last)
 	case last-first >= MaxTasks:
 		return nil, fmt.Errorf("array: %d tasks exceed the limit of %d per job: submit several jobs", last-first+1, MaxTasks)
@@ -31,11 +31,11 @@ func commandsFrom(c Command, first, last uint64) (*home.Series, error) {
 	}
 	s := &home.Series{N: int(last-first) + 1, Record: record}
 	describeSeries(s)
-	_, err = s.Make(s.N - 1) // the longest
+	_, err = s.Make(s.N - 1) // validate the longest command
 	return s, err
 }
 
-// describeSeries sets Make of a series that has its Record.
+// describeSeries sets s.Make from s.Record.
 func describeSeries(s *home.Series) {
 	var of command.Series
 	bad := msgpack.Unmarshal(s.Record, &of)
@@ -48,8 +48,8 @@ func describeSeries(s *home.Series) {
 	}
 }
 
-// setCommands takes the commands from a submission. Templates are filled in when a task is needed, except in a job that
-// carries its files, because every command may name some.
+// setCommands takes the commands from a submission. Templates are expanded when a task is needed, except in a job with
+// --carry, where any command may name files that must be known in advance.
 func (c *CommandJob) setCommands(s *control.Submission) (err error) {
 	if c.Carry {
 		err = s.Expand()
@@ -64,9 +64,9 @@ func (c *CommandJob) setCommands(s *control.Submission) (err error) {
 	return err
 }
 
-// commandsIn returns the series of the commands in a table. It has no record, so the journal stores the commands
+// tableSeries returns the series of the commands in a table. It has no record, so the journal stores the commands
 // themselves, in the format that every release reads.
-func commandsIn(table *control.CommandTable) (*home.Series, error) {
+func tableSeries(table *control.CommandTable) (*home.Series, error) {
 	s := &home.Series{N: table.Len(), Make: func(i int) ([]byte, error) {
 		one := table.At(i)
 		body := command.Body{Argv: one.Argv, Line: one.Line, Seq: uint64(i + 1)}

@@ -11,54 +11,59 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Durable has the calls of a Call, Go or MapSlice survive the process, as one job with this name that is on disk before any of them starts. The node
-// needs a Config.DataDir. A call of the same function with the same name and arguments, from the next process with that directory, too, takes the job up: it returns the
-// outcomes that there are, failures included, and waits for the others. What has its outcome does not run again, for as long as the node remembers the job.
+// Durable makes the calls of a Call, Go or MapSlice survive a restart of the process. They form one job with the given
+// name, which is written to disk before any of them starts. The node must have a Config.DataDir.
 //
-// Files are the same arguments if their names and contents are. The node keeps them, and those of results, for as long as it remembers the job.
+// Repeating the call with the same function, name and arguments attaches to the existing job, even in a later process
+// with the same data directory. It returns the recorded outcomes, including failures, and waits for the rest. A call
+// that has an outcome does not run again for as long as the node remembers the job.
 //
-// The end of the context, or of the process, leaves the job running; Job.Cancel ends it. A result may have 1 MiB, encoded.
-func Durable(name string) CallOption { return func(o *callOptions) { o.durable = name } }
+// Two [File] arguments count as the same if their names and contents are equal. The node retains the Files in arguments
+// and results for as long as it remembers the job.
+//
+// Cancelling the context or stopping the process does not cancel the job; use Job.Cancel for that. An encoded result
+// may take up to 1 MiB.
+func Durable(name string) CallOption { return func(o *callOptions) { o.durableName = name } }
 
-// durably returns the job of durable calls: a new one, or the one that there is.
-func (d *definition[A, R]) durably(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
+// durableJob returns the existing job for these durable calls, or submits a new one.
+func (d *definition[A, R]) durableJob(ctx context.Context, n *Node, in []A, o *callOptions) (*Job, *codecs[A, R], error) {
 	switch {
 	case o.timeout > 0:
 		return nil, nil, errors.New("Timeout cannot be combined with Durable: cancel the context to stop waiting, or cancel the job to stop the calls")
 	case n.self.dir == "":
 		return nil, nil, errors.New("Durable calls need a node with a Config.DataDir")
 	}
-	o.Title = o.durable
+	o.Title = o.durableName
 	t, by, err := d.terms(n, o)
 	if err != nil {
-		return nil, nil, n.draining(err)
+		return nil, nil, n.translateEnded(err)
 	}
 	t.Kind, t.Durable = task.KindFunc, true
-	s := home.Submission{Title: o.durable, Terms: t, Header: []byte(t.Name)}
+	s := home.Submission{Title: o.durableName, Terms: t, Header: []byte(t.Name)}
 	for i, a := range in {
 		b, err := by.args.Append((&envelope{}).append(nil), a)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: cannot encode argument %d of the Durable calls: %w", d.shown(), i, err)
+			return nil, nil, fmt.Errorf("%s: cannot encode argument %d of the Durable calls: %w", d.fullName(), i, err)
 		}
 		s.Bodies = append(s.Bodies, b)
 	}
-	if j, err := d.submitted(n, by, &s); j != nil || err != nil {
+	if j, err := d.findDurableJob(n, by, &s); j != nil || err != nil {
 		return j, by, err
 	}
-	if err := d.keepArguments(ctx, n, by, &s); err != nil {
+	if err := d.retainArgumentFiles(ctx, n, by, &s); err != nil {
 		return nil, nil, err
 	}
-	n.work.naming.Lock()
-	defer n.work.naming.Unlock()
-	if j, err := d.submitted(n, by, &s); j != nil || err != nil { // meanwhile
+	n.work.durableMu.Lock()
+	defer n.work.durableMu.Unlock()
+	if j, err := d.findDurableJob(n, by, &s); j != nil || err != nil { // another caller may have submitted it meanwhile
 		return j, by, err
 	}
 	j, err := n.work.table.Submit(ctx, s)
-	return j, by, n.draining(err)
+	return j, by, n.translateEnded(err)
 }
 
-// submitted returns the job of durable calls with the name of s; nil: there is none.
-func (d *definition[A, R]) submitted(n *Node, by *codecs[A, R], s *home.Submission) (*Job, error) {
+// findDurableJob returns the durable job with the title of s, or nil. It fails if that job has different calls.
+func (d *definition[A, R]) findDurableJob(n *Node, by *codecs[A, R], s *home.Submission) (*Job, error) {
 	for _, j := range n.work.table.Jobs() {
 		if j.Title != s.Title || j.Kind != task.KindFunc || !j.Durable() {
 			continue
@@ -71,35 +76,35 @@ func (d *definition[A, R]) submitted(n *Node, by *codecs[A, R], s *home.Submissi
 	return nil, nil
 }
 
-// durableCall is a single one.
+// durableCall implements Go with the Durable option.
 func (d *definition[A, R]) durableCall(ctx context.Context, n *Node, a A, o *callOptions) *Future[R] {
-	j, by, err := d.durably(ctx, n, []A{a}, o)
+	j, by, err := d.durableJob(ctx, n, []A{a}, o)
 	if err != nil {
-		return failed[R](err)
+		return failedFuture[R](err)
 	}
 	f := new(Future[R])
-	n.work.watch(func() {
+	n.work.goTracked(func() {
 		defer f.settle()
-		if f.err = n.draining(endOf(ctx, j)); f.err == nil {
+		if f.err = n.translateEnded(waitForJob(ctx, j)); f.err == nil {
 			f.value, f.err = d.outcomeOf(n, j, by, 0)
 		}
 	})
 	return f
 }
 
-// endOf waits for a job; its tasks may have failed.
-func endOf(ctx context.Context, j *Job) error {
+// waitForJob waits for a job to finish. Failed tasks do not count as an error.
+func waitForJob(ctx context.Context, j *Job) error {
 	err := j.Wait(ctx)
 	switch {
 	case errors.As(err, new(*JobError)):
 		return nil
 	case ctx.Err() != nil && errors.Is(err, context.Cause(ctx)):
-		return whyOver(ctx)
+		return contextError(ctx)
 	}
 	return err
 }
 
-// outcomeOf is what a call of a job has returned.
+// outcomeOf returns the result or the error of the job's call with index i.
 func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (v R, err error) {
 	o, err := j.Outcome(i)
 	switch {
@@ -108,22 +113,22 @@ func (d *definition[A, R]) outcomeOf(n *Node, j *Job, by *codecs[A, R], i int) (
 	case o.State == task.Cancelled:
 		return v, ErrCancelled
 	case o.State != task.Done:
-		return v, d.why(home.Failed(d.wire, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason), o.Result)
+		return v, d.withDecodedErrors(withNodeName(n, home.Failed(d.wireName, core.PeerID(o.Host), o.Attempt, call.Failure(o.Exit), o.Reason)), o.Result)
 	case o.ResultDropped:
-		return v, fmt.Errorf("%s: the result is no longer stored, or it exceeds the limit of %d bytes for a Durable call", d.shown(), home.MaxDurable)
+		return v, fmt.Errorf("%s: the result is no longer stored, or it exceeds the limit of %d bytes for a Durable call", d.fullName(), home.MaxDurable)
 	}
-	return d.decoded(n, by, o.Result)
+	return d.decodeResult(n, by, o.Result)
 }
 
-// durableSlice is MapSlice for durable calls.
+// durableSlice implements MapSlice with the Durable option.
 func (d *definition[A, R]) durableSlice(ctx context.Context, n *Node, in []A, o *callOptions) ([]R, error) {
-	j, by, err := d.durably(ctx, n, in, o)
+	j, by, err := d.durableJob(ctx, n, in, o)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]R, len(in))
-	if err := endOf(ctx, j); err != nil {
-		return out, n.draining(err)
+	if err := waitForJob(ctx, j); err != nil {
+		return out, n.translateEnded(err)
 	}
 	for i := range in {
 		if out[i], err = d.outcomeOf(n, j, by, i); err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file has the node's part in jobs that survive it: package home keeps them in the journal.
+// This file restores durable jobs after a restart. Package home stores them in the journal.
 
 // A jobProof proves a job's directory to peers until the job ends.
 type jobProof struct {
@@ -29,13 +29,14 @@ type jobProof struct {
 	proof *steal.Proof
 }
 
-// restore opens the journal, and returns the jobs that earlier starts of the node have left there. Without a data directory there is none.
+// restore opens the journal and returns the jobs that earlier processes have stored in it. A node without a data
+// directory has no journal.
 func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err error) {
 	if n.self.dir == "" {
 		return nil, nil
 	}
 	former := formerProcess(n.self.dir)
-	if n.self.older { // it did not write the list
+	if n.self.afterOlderRelease { // an earlier release did not update the list of accepted jobs
 		_ = os.Remove(filepath.Join(n.self.dir, datadir.AcceptedFile))
 	}
 	jobs, err := w.table.Restore(home.Journal{
@@ -56,7 +57,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	if err != nil {
 		return nil, err
 	}
-	n.files.keepAgain(jobs)
+	n.files.restoreJobFiles(jobs)
 	w.files.Restore(jobs)
 	open := 0
 	for _, j := range jobs {
@@ -73,7 +74,7 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	}
 	if open > 0 {
 		n.log.Info("resuming jobs from before the restart", "jobs", open)
-		ctx, cancel := context.WithTimeout(context.Background(), formerPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), formerCommandsTimeout)
 		defer cancel()
 		if proc.AwaitCommands(ctx, former) != nil {
 			n.log.Warn("commands from before this node's restart are still running, so they may run twice", "process", former)
@@ -82,30 +83,30 @@ func (w *work) restore(n *Node, self core.PeerID) (restored []core.Restored, err
 	return restored, nil
 }
 
-// fullJournal returns why the journal cannot be written; empty: it can be. w is nil before the node is ready.
-func (w *work) fullJournal() string {
+// journalProblem returns the reason why the journal cannot be written, or "". w is nil before the node is ready.
+func (w *work) journalProblem() string {
 	if w == nil {
 		return ""
 	}
 	return w.table.Full()
 }
 
-// lost returns the jobs that this node has accepted, and of which its disk has nothing any more.
-func (a api) lost() (all []control.Job) {
+// lostJobs returns the jobs that this node has accepted, but whose records have disappeared from its disk.
+func (a api) lostJobs() (all []control.Job) {
 	for _, j := range a.node.work.table.Lost() {
-		at := apiview.ByClock(j.Lost)
+		at := apiview.ToCurrentClock(j.Lost)
 		all = append(all, control.Job{
 			ID:   core.JobID{Home: core.PeerID(a.node.ID()), Seq: j.Seq}.String(),
-			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: apiview.ByClock(j.Submitted), Ended: &at, Durable: true,
+			Name: j.Title, Runs: j.Runs, State: control.JobLost, Tasks: j.Tasks, Submitted: apiview.ToCurrentClock(j.Submitted), Ended: &at, Durable: true,
 		})
 	}
 	return all
 }
 
-// lostJobs says that there are some; empty: there are none.
-func (n *Node) lostJobs() string {
+// lostJobsProblem describes the lost jobs, or returns "" if there are none.
+func (n *Node) lostJobsProblem() string {
 	const most = 5
-	all := api{n}.lost()
+	all := api{n}.lostJobs()
 	if len(all) == 0 {
 		return ""
 	}
@@ -118,10 +119,11 @@ func (n *Node) lostJobs() string {
 		len(all), filepath.Join(n.self.dir, datadir.JournalDir), strings.Join(names, ", "), todo)
 }
 
-// formerPatience is how long a node waits for the commands of a process that was killed. They have two seconds to end before they are killed, too.
-const formerPatience = 5 * time.Second
+// formerCommandsTimeout is how long a node waits for the commands of its killed predecessor to exit. Those commands get
+// two seconds before they are killed too.
+const formerCommandsTimeout = 5 * time.Second
 
-// formerProcess returns the number of the process that had the journal last; 0: none is known.
+// formerProcess returns the ID of the process that last locked the journal, or 0 if it is unknown.
 func formerProcess(dir string) int {
 	text, _ := os.ReadFile(filepath.Join(dir, datadir.JournalDir, "lock"))
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
@@ -137,7 +139,8 @@ func describeCommands(s *home.Submission) {
 	}
 }
 
-// proveAgain makes a new proof of a job's directory, if it needs one: the old one may be gone with the process that made it.
+// proveAgain creates a new proof of a job's directory if the job needs one, because the old proof may have been removed
+// when its process exited.
 func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	if at.Dir == nil {
 		return nil
@@ -145,7 +148,7 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	header, err := command.DecodeHeader(j.Header())
 	var proof *steal.Proof
 	if err == nil {
-		proof, err = n.prove(header.By, at.Dir.Path)
+		proof, err = n.proveDir(header.By, at.Dir.Path)
 	}
 	if err != nil {
 		n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "job", j.ID, "dir", at.Dir.Path, "err", err)
@@ -156,9 +159,9 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	return proof
 }
 
-// watchProofs removes the proofs of restored jobs when these end.
+// watchProofs removes the proof of each restored job when the job ends.
 func (w *work) watchProofs() {
 	for _, p := range w.proofs {
-		w.watch(func() { <-p.job.Done(); p.proof.Remove() })
+		w.goTracked(func() { <-p.job.Done(); p.proof.Remove() })
 	}
 }

@@ -16,31 +16,31 @@ import (
 	"github.com/filchsched/filch/node/internal/datadir"
 )
 
-// Settings are the settings of a node by their names ("listen", "data-dir"), from one or
-// several sources, each with where it was said, so that what is wrong can be
-// told with its place. The zero Settings say nothing. Not for concurrent use.
-type Settings struct{ said map[string]said }
+// Settings holds a node's settings by name, such as "listen" or "data-dir", as read from flags, the environment or a
+// file. Each setting records its source, so that an error can point to it. The zero value is empty and ready to use.
+// Settings is not safe for concurrent use.
+type Settings struct{ values map[string]settingValue }
 
-// said is what one source said of one setting.
-type said struct {
+// A settingValue holds the values that one source gives for a setting.
+type settingValue struct {
 	values []string
-	where  string // "--listen", "FILCH_LISTEN", "/etc/filch.toml: listen"
+	origin string // for example "--listen", "FILCH_LISTEN" or "/etc/filch.toml: listen"
 }
 
-// A setting is one of what the command line, the environment and the file can say. All
-// share one name: listen is --listen, FILCH_LISTEN and a key of the file.
+// A setting describes one configuration item. Its name is used by all sources: listen is the flag --listen, the
+// variable FILCH_LISTEN and a key in the file.
 type setting struct {
-	name string
-	many bool // several values are allowed
-	// divide cuts the value of an environment variable into several; nil: it is one.
-	divide func(rune) bool
-	set    func(*Config, []string) error
+	name       string
+	repeatable bool // several values are allowed
+	// isSeparator splits an environment variable into several values. If it is nil, the variable is one value.
+	isSeparator func(rune) bool
+	set         func(*Config, []string) error
 }
 
-func commas(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' }
+func isCommaOrSpace(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '\n' }
 
-// settings is the one table of all settings. It is a function so that nothing is made
-// when a program that has no node starts.
+// settings returns the table of all settings. It is a function rather than a variable, so that a program without a node
+// does not pay for it at startup.
 func settings() []setting {
 	text := func(to func(*Config) *string) func(*Config, []string) error {
 		return func(c *Config, v []string) error { *to(c) = v[0]; return nil }
@@ -51,14 +51,14 @@ func settings() []setting {
 		{name: "socket", set: text(func(c *Config) *string { return &c.Socket })},
 		{name: "control-listen", set: text(func(c *Config) *string { return &c.ControlListen })},
 		{name: "control-token", set: text(func(c *Config) *string { return &c.ControlToken })},
-		{name: "join", many: true, divide: commas, set: func(c *Config, v []string) error { c.Join = v; return nil }},
+		{name: "join", repeatable: true, isSeparator: isCommaOrSpace, set: func(c *Config, v []string) error { c.Join = v; return nil }},
 		{name: "join-file", set: func(c *Config, v []string) error {
 			return errors.New("only the filch program supports this setting; a Go program that embeds a node must use \"join\" instead")
 		}},
-		{name: "listen", many: true, divide: commas, set: setListen},
-		{name: "label", many: true, divide: func(r rune) bool { return r == ',' }, set: setLabels},
-		{name: "accept", many: true, divide: commas, set: func(c *Config, v []string) error { c.Accept = v; return nil }},
-		{name: "group", many: true, divide: commas, set: func(c *Config, v []string) error { c.Groups = v; return c.readGroups() }},
+		{name: "listen", repeatable: true, isSeparator: isCommaOrSpace, set: setListen},
+		{name: "label", repeatable: true, isSeparator: func(r rune) bool { return r == ',' }, set: setLabels},
+		{name: "accept", repeatable: true, isSeparator: isCommaOrSpace, set: func(c *Config, v []string) error { c.Accept = v; return nil }},
+		{name: "group", repeatable: true, isSeparator: isCommaOrSpace, set: func(c *Config, v []string) error { c.Groups = v; return c.parseGroups() }},
 		{name: "run-as", set: text(func(c *Config) *string { return &c.RunAs })},
 		{name: "workers", set: func(c *Config, v []string) (err error) {
 			if c.Workers, err = strconv.Atoi(v[0]); err != nil || c.Workers < 0 {
@@ -66,16 +66,16 @@ func settings() []setting {
 			}
 			return nil
 		}},
-		{name: "has", many: true, divide: func(r rune) bool { return r != ',' && commas(r) }, set: func(c *Config, v []string) error { c.Has = v; return c.readHas() }},
+		{name: "has", repeatable: true, isSeparator: func(r rune) bool { return r != ',' && isCommaOrSpace(r) }, set: func(c *Config, v []string) error { c.Has = v; return c.parseHas() }},
 		{name: "peers-nice", set: func(c *Config, v []string) (err error) {
 			if c.PeersNice, err = strconv.Atoi(v[0]); err != nil || c.PeersNice < fair.NiceMin || c.PeersNice > fair.NiceMax {
 				return fmt.Errorf("%q is not a nice value from %d to %d", clip(v[0]), fair.NiceMin, fair.NiceMax)
 			}
 			return nil
 		}},
-		{name: "share", many: true, divide: func(r rune) bool { return r == ';' || r == ' ' }, set: func(c *Config, v []string) error {
+		{name: "share", repeatable: true, isSeparator: func(r rune) bool { return r == ';' || r == ' ' }, set: func(c *Config, v []string) error {
 			c.Shares = v
-			return c.readShares()
+			return c.parseShares()
 		}},
 		{name: "drain-timeout", set: func(c *Config, v []string) (err error) {
 			if c.DrainTimeout, err = time.ParseDuration(v[0]); err != nil || c.DrainTimeout < 0 {
@@ -95,26 +95,26 @@ func settings() []setting {
 			}
 			return nil
 		}},
-		{name: "carry", set: func(_ *Config, v []string) error { // for runs: nodes check it only
-			_, err := boolean(v[0])
+		{name: "carry", set: func(_ *Config, v []string) error { // used by runs; a node only validates it
+			_, err := parseBool(v[0])
 			return err
 		}},
 		{name: "solo", set: func(c *Config, v []string) error {
-			solo, err := boolean(v[0])
+			solo, err := parseBool(v[0])
 			if solo {
 				c.Listen, c.MDNS = nil, false
 			}
 			return err
 		}},
 		{name: "no-mdns", set: func(c *Config, v []string) error {
-			no, err := boolean(v[0])
+			no, err := parseBool(v[0])
 			c.MDNS = c.MDNS && !no
 			return err
 		}},
 	}
 }
 
-// parseDays is time.ParseDuration with days before the rest, as in 7d or 1d12h.
+// parseDays is like time.ParseDuration, but also accepts a leading number of days, as in 7d or 1d12h.
 func parseDays(s string) (time.Duration, error) {
 	days, rest, ok := strings.Cut(s, "d")
 	if !ok {
@@ -161,7 +161,7 @@ func setLabels(c *Config, v []string) error {
 	return nil
 }
 
-func boolean(s string) (bool, error) {
+func parseBool(s string) (bool, error) {
 	b, err := strconv.ParseBool(s)
 	if err != nil {
 		return false, fmt.Errorf("%q is not true or false", clip(s))
@@ -169,8 +169,8 @@ func boolean(s string) (bool, error) {
 	return b, nil
 }
 
-// find returns the setting of that name.
-func find(name string) (setting, bool) {
+// findSetting returns the setting with the given name.
+func findSetting(name string) (setting, bool) {
 	all := settings()
 	i := slices.IndexFunc(all, func(s setting) bool { return s.name == name })
 	if i < 0 {
@@ -179,36 +179,36 @@ func find(name string) (setting, bool) {
 	return all[i], true
 }
 
-// Say records what a source says of a setting, in place of what was said before. It
-// panics if there is no such setting.
+// Say sets the values of a setting, and replaces any earlier ones. where names their source for error messages, as in
+// "--listen". Say panics if there is no setting with that name.
 func (s *Settings) Say(name, where string, values ...string) {
-	if _, ok := find(name); !ok {
+	if _, ok := findSetting(name); !ok {
 		panic("node: there is no setting " + name)
 	}
-	if s.said == nil {
-		s.said = make(map[string]said)
+	if s.values == nil {
+		s.values = make(map[string]settingValue)
 	}
-	s.said[name] = said{values, where}
+	s.values[name] = settingValue{values, where}
 }
 
-// Said returns what is said of a setting, and where; ok is false if nothing is.
+// Said returns the values of a setting and their source. ok is false if the setting has not been set.
 func (s *Settings) Said(name string) (values []string, where string, ok bool) {
-	v, ok := s.said[name]
-	return v.values, v.where, ok
+	v, ok := s.values[name]
+	return v.values, v.origin, ok
 }
 
-// Over lays what s says over what under says.
+// Over returns the settings of s and under together. If both have a setting, s takes precedence.
 func (s Settings) Over(under Settings) Settings {
-	all := maps.Clone(under.said)
+	all := maps.Clone(under.values)
 	if all == nil {
-		all = make(map[string]said)
+		all = make(map[string]settingValue)
 	}
-	maps.Copy(all, s.said)
+	maps.Copy(all, s.values)
 	return Settings{all}
 }
 
-// EnvironmentSettings reads the FILCH_ variables: FILCH_DATA_DIR is the setting data-dir.
-// A variable that is empty says nothing. lookup is os.LookupEnv or a stand-in.
+// EnvironmentSettings reads settings from the environment variables that begin with FILCH_. For example, FILCH_DATA_DIR
+// sets data-dir. Empty variables are ignored. lookup is usually os.LookupEnv.
 func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
 	var s Settings
 	for _, to := range settings() {
@@ -218,22 +218,23 @@ func EnvironmentSettings(lookup func(string) (string, bool)) Settings {
 			continue
 		}
 		values := []string{strings.TrimSpace(v)}
-		if to.divide != nil {
-			values = strings.FieldsFunc(v, to.divide)
+		if to.isSeparator != nil {
+			values = strings.FieldsFunc(v, to.isSeparator)
 		}
 		s.Say(to.name, variable, values...)
 	}
 	return s
 }
 
-// maxSettingsFile bounds a configuration file, in bytes.
+// maxSettingsFile limits the size of a configuration file, in bytes.
 const maxSettingsFile = 1 << 20
 
-// settingsFormat is what a configuration file may say to be: format = 1. A setting more is no other format.
+// settingsFormat is the version that a configuration file may declare with "format = 1". Adding a setting does not
+// change it.
 const settingsFormat = 1
 
-// FileSettings reads a configuration file: TOML with the settings' names as keys, and
-// "labels" as a table beside "label". An unknown key is an error.
+// FileSettings reads settings from a TOML file with the names of the settings as keys. Labels may be given either in
+// the list "label" or in the table "labels". An unknown key is an error.
 func FileSettings(path string) (Settings, error) {
 	text, err := datadir.ReadFile(path, maxSettingsFile)
 	if err != nil {
@@ -253,14 +254,14 @@ func FileSettings(path string) (Settings, error) {
 	delete(doc, "format")
 	var s Settings
 	for _, key := range slices.Sorted(maps.Keys(doc)) {
-		if err := s.sayFromFile(path, key, doc[key]); err != nil {
+		if err := s.setFromFile(path, key, doc[key]); err != nil {
 			return Settings{}, err
 		}
 	}
 	return s, nil
 }
 
-func (s *Settings) sayFromFile(path, key string, v any) error {
+func (s *Settings) setFromFile(path, key string, v any) error {
 	where := path + ": " + key
 	if key == "labels" {
 		if _, _, both := s.Said("label"); both {
@@ -281,16 +282,16 @@ func (s *Settings) sayFromFile(path, key string, v any) error {
 		s.Say("label", where, pairs...)
 		return nil
 	}
-	to, ok := find(key)
+	to, ok := findSetting(key)
 	if !ok || key == "join-file" && v == nil {
-		return fmt.Errorf("%s: unknown setting; the settings are %s", where, strings.Join(names(), ", "))
+		return fmt.Errorf("%s: unknown setting; the settings are %s", where, strings.Join(settingNames(), ", "))
 	}
 	if one, ok := scalar(v); ok {
 		s.Say(key, where, one)
 		return nil
 	}
 	list, ok := v.([]any)
-	if !ok || !to.many {
+	if !ok || !to.repeatable {
 		return fmt.Errorf("%s: expected a single value", where)
 	}
 	values := make([]string, len(list))
@@ -303,7 +304,7 @@ func (s *Settings) sayFromFile(path, key string, v any) error {
 	return nil
 }
 
-// scalar returns a plain value of TOML as text.
+// scalar converts a TOML string, integer or boolean to text.
 func scalar(v any) (string, bool) {
 	switch v := v.(type) {
 	case string:
@@ -316,15 +317,16 @@ func scalar(v any) (string, bool) {
 	return "", false
 }
 
-func names() (all []string) {
+func settingNames() (all []string) {
 	for _, s := range settings() {
 		all = append(all, s.name)
 	}
 	return append(all, "labels")
 }
 
-// Apply sets in c what s contains, in the order of the table, so that solo comes after listen. An error names the place
-// of the wrong setting. Apply skips join-file: the caller reads that file before and sets join instead.
+// Apply stores the settings in c. It applies them in a fixed order, in which solo comes after listen. An error names
+// the source of the invalid setting. Apply ignores join-file: the caller must read that file first and set join
+// instead.
 func (s Settings) Apply(c *Config) error {
 	if on, where, _ := s.Said("solo"); len(on) == 1 && on[0] == "true" {
 		for _, other := range []string{"join", "join-file", "listen"} {
@@ -334,15 +336,15 @@ func (s Settings) Apply(c *Config) error {
 		}
 	}
 	for _, to := range settings() {
-		v, ok := s.said[to.name]
+		v, ok := s.values[to.name]
 		if !ok || to.name == "join-file" {
 			continue
 		}
-		if len(v.values) == 0 && !to.many {
+		if len(v.values) == 0 && !to.repeatable {
 			continue
 		}
 		if err := to.set(c, v.values); err != nil {
-			return fmt.Errorf("%s: %w", v.where, err)
+			return fmt.Errorf("%s: %w", v.origin, err)
 		}
 	}
 	return nil

@@ -42,70 +42,71 @@ import (
 	"github.com/filchsched/filch/topology"
 )
 
-// work is a node's part in running tasks: the jobs submitted to it, the driver that
-// steals, and who executes what.
+// work holds the parts of a node that schedule and run tasks: the table of its jobs, the driver of the stealing
+// protocol, and the executors.
 type work struct {
-	driver   *steal.Driver
-	table    *home.Table
-	exec     *recorder.Tally
-	runs     runlist.List
-	load     *load
-	recorder *recorder.Recorder
-	slack    slack
-	decider  *decider
-	files    *jobfiles.Files
-	cordoned atomic.Bool
-	count    func() int    // cores that are for tasks now
-	changed  chan struct{} // has a value when a member has changed since failStranded looked
+	driver         *steal.Driver
+	table          *home.Table
+	exec           *recorder.Tally
+	runs           runlist.List
+	load           *loadReporter
+	recorder       *recorder.Recorder
+	slack          slackReporter
+	decider        *decider
+	files          *jobfiles.Files
+	cordoned       atomic.Bool
+	coreCount      func() int    // returns the current number of cores for tasks
+	membersChanged chan struct{} // signals to failStranded that a member has changed
 
 	engine     *exec.Engine       // nil without functions
 	calls      *function.Executor // nil without functions
 	commands   *crews.Executor
-	watchers   sync.WaitGroup // for jobs to end
+	goroutines sync.WaitGroup // the goroutines started by goTracked
 	transfers  *transfer.Transfers
 	failover   *failover.Replicas
 	explainer  *explain.Explainer
 	liveOutput *liveoutput.Reader
-	journal    *journal.Log   // of jobs that survive the node; nil without a data directory
-	proofs     []jobProof     // of jobs that the journal had
-	naming     sync.Mutex     // held while Durable calls look for the job of their name, or make it
-	retrying   sync.Mutex     // held while tasks to retry are chosen and submitted
-	copies     *copies.Copies // of jobs with copies; nil without a data directory, and without a network
+	journal    *journal.Log   // stores durable jobs; nil without a data directory
+	proofs     []jobProof     // the directory proofs of restored jobs
+	durableMu  sync.Mutex     // held while Durable calls look up or create their job
+	retryMu    sync.Mutex     // held while tasks to retry are chosen and submitted
+	replicas   *copies.Copies // the replicas of jobs; nil without a data directory or a network
 
-	patience time.Duration // Config.DrainTimeout
-	until    time.Time     // when functions are left to themselves; zero: patience from close on
+	drainTimeout  time.Duration // Config.DrainTimeout
+	closeDeadline time.Time     // when to stop waiting for functions; if zero, drainTimeout after close is called
 }
 
-// watch runs f, which ends when a job does, or the table.
-func (w *work) watch(f func()) { w.watchers.Go(f) }
+// goTracked runs f on a goroutine that close waits for. f must return once its job has ended or the table has stopped.
+func (w *work) goTracked(f func()) { w.goroutines.Go(f) }
 
-// tell passes events to the driver. Parts that are made before the driver use it.
+// tell passes events to the driver. Parts that are created before the driver use it.
 func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
 
-// ask runs f on the scheduler's state. Parts that are made before the driver use it.
+// ask runs f on the scheduler's state. Parts that are created before the driver use it.
 func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
 
-func (w *work) cores() int { return w.count() }
+func (w *work) cores() int { return w.coreCount() }
 
-// stir notifies the goroutines that look at the node: something was submitted, began or ended.
-func (w *work) stir() {
+// notifyActivity wakes the goroutines that sample the node's state, after a task was submitted, started or finished.
+func (w *work) notifyActivity() {
 	w.load.Stir()
 	w.recorder.Stir()
 }
 
-// newWork composes it. The network is there already; nothing runs yet.
+// newWork creates and connects the parts of work, but does not start them. n.network must already be set up.
 func (n *Node) newWork() (*work, error) {
-	w := &work{load: newLoad(), count: n.cores, patience: n.config.DrainTimeout, changed: make(chan struct{}, 1)}
+	w := &work{load: newLoadReporter(), coreCount: n.cores, drainTimeout: n.config.DrainTimeout, membersChanged: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
-	w.table = home.New(w.stir)
+	w.table = home.New(w.notifyActivity)
 	w.table.Remember = n.config.Remember
-	w.table.Wanted = func() { n.exporter.want(w.exec.BusyCores() > 0) }
+	w.table.NameOf = func(p core.PeerID) string { return memberName(n, p) }
+	w.table.Wanted = func() { n.exporter.notifyDemand(w.exec.BusyCores() > 0) }
 	w.slack.init(n.cores)
 	w.decider = newDecider(n)
 	w.transfers = w.newTransfers(n)
 	n.files.connect(n, w.transfers, w.table)
 	w.commands = &crews.Executor{Log: n.log, Name: n.config.Name, Sandboxes: w.transfers.NewSandboxes(), Has: n.config.supplies, Users: n.config.users, Names: n.namesOf}
-	if n.config.confines() {
+	if n.config.isSandboxed() {
 		w.commands.Confinement = &command.Confinement{Memory: n.memory / int64(max(1, n.cores()))}
 		w.commands.Sandboxes.Plain = true
 	}
@@ -116,16 +117,16 @@ func (n *Node) newWork() (*work, error) {
 	w.files = jobfiles.New(jobfiles.Config{
 		ID: string(self), Name: n.config.Name, Dir: n.self.dir, Limit: n.config.Snapshots, Log: n.log,
 		Table: w.table, Sandboxes: w.commands.Sandboxes, Network: streams, Homes: api{n},
-		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.watch,
+		Members: n.Members, NameOf: n.nameOf, Tell: w.tell, Go: w.goTracked,
 	})
-	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.PassToOrigin
+	w.table.Stage, w.commands.PassOn = w.files, w.files.Remote.ForwardToOrigin
 	if n.self.dir != "" {
 		w.commands.Peaks = peaks.At(filepath.Join(n.self.dir, peaks.FileName))
 	}
 	kinds := map[task.Kind]steal.Executor{task.KindProc: w.commands}
 	if n.knowsFunctions() {
 		var err error
-		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.change}); err != nil {
+		if w.engine, err = exec.New(exec.Config{Workers: n.cores(), Log: n.log, Idle: w.slack.setIdle}); err != nil {
 			return nil, fmt.Errorf("tasks: %w", err)
 		}
 		w.engine.WeighTenant(function.Tenant, n.config.peersWeight())
@@ -134,11 +135,11 @@ func (n *Node) newWork() (*work, error) {
 		w.calls.Own = func(p core.Piece) function.Local { return w.table.Local(p.Job) }
 		kinds[task.KindFunc] = w.calls
 	}
-	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: byKind(kinds)}, w.stir)
+	w.exec = recorder.NewTally(self, home.Owners{Table: w.table, Executor: executorsByKind(kinds)}, w.notifyActivity)
 	w.exec.NodeCores, w.exec.Runs, w.exec.OwnJob = n.cores, &w.runs, w.table.Job
 	w.slack.exec.Store(w.exec)
 	w.recorder = w.newRecorder(n)
-	if err := w.openCopies(n, self); err != nil {
+	if err := w.openReplicas(n, self); err != nil {
 		w.close()
 		return nil, fmt.Errorf("job replicas: %w", err)
 	}
@@ -151,8 +152,8 @@ func (n *Node) newWork() (*work, error) {
 	config := n.coreConfig(self)
 	config.Restored = restored
 	w.driver, err = steal.New(steal.Config{
-		Core: config, Network: streams, Executor: w.exec, Home: learner{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.speaks,
-		Spare: spareRoom, Backlog: func(on bool) { w.tellBacklog(n, on) },
+		Core: config, Network: streams, Executor: w.exec, Home: learner{w.table, w.decider}, Clock: proc.Clock, Logger: n.log, Speaks: n.protocolVersions,
+		Spare: freeTempBytes, Backlog: func(on bool) { w.reportBacklog(n, on) },
 	})
 	if err != nil {
 		w.close()
@@ -163,12 +164,12 @@ func (n *Node) newWork() (*work, error) {
 	w.table.Begin(w.driver)
 	w.recorder.Restore()
 	if datadir.IsCordoned(n.self.dir) {
-		w.cordon(true)
+		w.setCordon(true)
 	}
 	return w, nil
 }
 
-// coreConfig is what the state machine is told of this node.
+// coreConfig returns the scheduler's configuration for this node.
 func (n *Node) coreConfig(self core.PeerID) core.Config {
 	c := core.Config{
 		ID: self, Incarnation: n.self.incarnation, Key: n.self.taskKey, Seed: seed(),
@@ -180,25 +181,25 @@ func (n *Node) coreConfig(self core.PeerID) core.Config {
 	return c
 }
 
-// seed is for choices that need not be secret, and shall not be those of others.
+// seed returns a random seed, so that nodes make different scheduling choices. It need not be secret.
 func seed() uint64 {
 	var b [8]byte
 	rand.Read(b[:]) // never fails
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// begin runs the parts.
+// begin starts the background parts with the given function.
 func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
 	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
-		w.watch(command.SweepScratch) // a killed node may have left much, and no command may come
+		w.goTracked(command.SweepScratch) // a killed node may have left many files, and a command that would clean up may never come
 	}
 	begin("files of jobs", w.files.Run)
-	if w.copies != nil {
-		begin("copies of jobs", w.copies.Run)
+	if w.replicas != nil {
+		begin("copies of jobs", w.replicas.Run)
 		w.failover.Resume()
 	}
 	begin("cores", func(ctx context.Context) error { return n.followCores(ctx, topology.WorkersNow) })
@@ -219,26 +220,26 @@ func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 		begin("questions of members", n.serveMembers)
 		begin("files for members", w.transfers.Serve)
 		begin("files in results", n.files.serveResults)
-		begin("results that stay", n.serveHeld)
+		begin("results that stay", n.serveRetained)
 		begin("load", func(ctx context.Context) error {
 			return w.load.run(ctx, n.loadNow, func(l gossipcore.Load) { n.network.cluster.SetLoad(l) })
 		})
 	}
 }
 
-// drain hands back what has not started, and waits until nothing runs here and nothing is owed to
-// others, nor at peers for a run of this machine, or ctx is done. Nothing is taken any more.
+// drain stops accepting work and hands back the tasks that have not started. It then waits until ctx is done, or until
+// this node runs no tasks, holds no tasks of other nodes, and peers hold no tasks of this machine's runs.
 func (w *work) drain(ctx context.Context) error {
-	w.until = time.Now().Add(w.patience)
+	w.closeDeadline = time.Now().Add(w.drainTimeout)
 	w.table.Refuse()
 	if err := w.driver.Tell(core.Drain{}); err != nil {
-		return nil // it has ended
+		return nil // the driver has stopped
 	}
 	others := ""
 	if again.Until(ctx, time.Millisecond, 50*time.Millisecond, func() (bool, error) {
 		var held uint64
 		if w.driver.Ask(ctx, func(c *core.Core) { held = c.Held() + w.runs.TasksAway(c) }) != nil {
-			return ctx.Err() == nil, ctx.Err() // held may be written yet; without an end of ctx the driver has ended
+			return ctx.Err() == nil, ctx.Err() // the driver may still write to held; unless ctx is done, it has stopped
 		}
 		others = fmt.Sprintf(", and %d tasks of other nodes were unfinished", held)
 		return held == 0 && w.exec.BusyCores() == 0, nil
@@ -248,8 +249,8 @@ func (w *work) drain(ctx context.Context) error {
 	return nil
 }
 
-// unfinished counts the jobs of this node that have not ended.
-func (w *work) unfinished() (jobs int) {
+// unfinishedJobs returns the number of this node's jobs that have not ended.
+func (w *work) unfinishedJobs() (jobs int) {
 	for _, j := range w.table.Jobs() {
 		if j.Ended().IsZero() {
 			jobs++
@@ -258,23 +259,23 @@ func (w *work) unfinished() (jobs int) {
 	return jobs
 }
 
-// close ends what executes, after the driver has ended: no command outlives the node.
+// close stops the executors, so that no command outlives the node. The driver must have stopped.
 func (w *work) close() {
-	w.watchers.Wait()
+	w.goroutines.Wait()
 	w.closeFunctions()
 	w.commands.Close()
 	w.transfers.Wait()
 	w.recorder.Close()
 	if w.journal != nil {
-		_ = w.journal.Close() // what counts is synced
+		_ = w.journal.Close() // all important records have been synced
 	}
 }
 
-// returnTime is what functions have at least to return in after their contexts have ended.
-const returnTime = 500 * time.Millisecond
+// cancelGracePeriod is the time that functions get to return after their context was cancelled.
+const cancelGracePeriod = 500 * time.Millisecond
 
-// closeFunctions cancels the functions that run and waits for them until the node has to have ended. One that goes on
-// cannot be stopped: it is named, and left to itself.
+// closeFunctions cancels the running functions and waits for them until the shutdown deadline. Go cannot stop a
+// function that ignores its context, so such a function is logged and abandoned.
 func (w *work) closeFunctions() {
 	if w.calls != nil {
 		w.calls.Close()
@@ -282,10 +283,10 @@ func (w *work) closeFunctions() {
 	if w.engine == nil {
 		return
 	}
-	if w.until.IsZero() {
-		w.until = time.Now().Add(w.patience)
+	if w.closeDeadline.IsZero() {
+		w.closeDeadline = time.Now().Add(w.drainTimeout)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.until), returnTime))
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Until(w.closeDeadline), cancelGracePeriod))
 	defer cancel()
 	if w.engine.CloseWithin(ctx) != nil {
 		w.commands.Log.Warn("functions are still running after the node shut down: make them return when their context is cancelled",
@@ -299,20 +300,21 @@ func (a api) Session(ctx context.Context, conn net.Conn) error { return a.node.S
 // Files implements control.Backend.
 func (a api) Files(ctx context.Context, conn net.Conn) error { return a.node.Files(ctx, conn) }
 
-// Files serves a connection of a run that has files for peers: it waits for one peer, and passes on what both say. The connection is closed when Files returns.
+// Files serves a connection from a "filch run" process that offers files to peers. It waits for one peer and relays the
+// data between the two. Files closes conn before it returns.
 func (n *Node) Files(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
 	return n.whenReady(ctx, func() error { return n.work.transfers.HandOver(ctx, conn) })
 }
 
-// Session serves the connection of a "filch run" that has its job's home at this node, until it ends or ctx is done. It is closed when Session
-// returns.
+// Session serves a connection from a "filch run" process that uses this node as its job's home node, until the run ends
+// or ctx is done. Session closes conn before it returns.
 func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 	if !n.isReady() {
 		conn.Close()
 		return errNotReady
 	}
-	desk := session.Desk{Table: n.work.table, Came: n.runCame, Away: n.work.away, Past: n.pastJob, Leaving: n.asked, Check: n.checkRun}
+	desk := session.Desk{Table: n.work.table, Came: n.registerRun, Away: n.work.remoteTasks, Past: n.pastJob, Leaving: n.stopping, Check: n.checkRun}
 	return desk.Serve(ctx, conn)
 }
 
@@ -320,30 +322,30 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 func (n *Node) checkRun(t *core.Terms, header []byte) error {
 	h, err := command.DecodeHeader(header)
 	t.Carries = err == nil && h.Carry != nil
-	return n.holdPools(t, 0)
+	return n.checkClusterResources(t, 0)
 }
 
-// pastJob returns the name of a job of an earlier process of this node.
+// pastJob returns the ID of this node's job with the given number, and reports whether an earlier process started it.
 func (n *Node) pastJob(number uint64) (core.JobID, bool) {
 	start := number >> 32
 	return core.JobID{Home: core.PeerID(n.self.identity.ID().String()), Seq: number}, start > 0 && start < n.self.incarnation
 }
 
-// away returns how many tasks of a job peers have.
-func (w *work) away(ctx context.Context, id core.JobID) (tasks uint64, err error) {
+// remoteTasks returns the number of a job's tasks that peers hold.
+func (w *work) remoteTasks(ctx context.Context, id core.JobID) (tasks uint64, err error) {
 	err = w.driver.Ask(ctx, func(c *core.Core) { tasks = c.Away(id) })
 	return tasks, err
 }
 
-// Guest refuses the connection of a "filch run" of the first release, which then runs its commands by itself.
+// Guest refuses a connection from a "filch run" of the first release, which then runs its commands by itself.
 //
-// Deprecated: use Session.
+// Deprecated: Use [Node.Session].
 func (n *Node) Guest(_ context.Context, conn net.Conn) error {
 	conn.Close()
 	return errors.New(`this node does not support "filch run" from the first release of filch: upgrade the filch program that you ran`)
 }
 
-// cores is how many cores are for tasks now.
+// cores returns the current number of cores for tasks.
 func (n *Node) cores() int {
 	if c := n.resized.Load(); c > 0 {
 		return int(c)
@@ -351,7 +353,7 @@ func (n *Node) cores() int {
 	return n.workers
 }
 
-// Resize changes how many cores are for tasks, from 1 on. What runs is not stopped.
+// Resize sets the number of cores for tasks, which must be at least 1. It does not stop tasks that are running.
 func (n *Node) Resize(workers int) error {
 	if workers < 1 || workers > maxWorkers {
 		return fmt.Errorf("workers: %d is not between 1 and %d", workers, maxWorkers)

@@ -33,7 +33,7 @@ func (r *Reach) Begin() bool {
 // gone back to the driver, and the run's End must not include them.
 func (r *Reach) End(p core.Piece) core.Piece {
 	if r != nil {
-		s := r.state.Add(p.Len() << 32) // as if all had begun: nothing can be taken back any more
+		s := r.state.Add(p.Len() << 32) // count all tasks as started, so that shorten takes none back
 		p.Hi = p.Lo + s&(1<<32-1)
 	}
 	return p
@@ -53,8 +53,8 @@ func (r *Reach) shorten() (left uint64) {
 	}
 }
 
-// reachOf creates and registers a Reach for a run of several function calls. It returns nil for other runs.
-func (l *loop) reachOf(r *core.Run) *Reach {
+// registerReach creates and registers a Reach for a run of several function calls. It returns nil for other runs.
+func (l *loop) registerReach(r *core.Run) *Reach {
 	if r.Terms.Kind != task.KindFunc || r.Piece.Len() == 1 {
 		return nil
 	}
@@ -63,12 +63,12 @@ func (l *loop) reachOf(r *core.Run) *Reach {
 	return reach
 }
 
-// curtail carries out core.Curtail. It runs between two steps, so that the run and the core's record of it change
+// shortenRun carries out core.Curtail. It runs between two steps, so that the run and the core's record of it change
 // together.
-func (l *loop) curtail(p core.Piece) {
+func (l *loop) shortenRun(p core.Piece) {
 	r := l.reaches[p]
 	if r == nil {
-		return // it has ended
+		return // the run has ended
 	}
 	if left := r.shorten(); left > 0 {
 		delete(l.reaches, p)

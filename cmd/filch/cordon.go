@@ -11,9 +11,9 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newCordonCmd is `filch cordon`.
+// newCordonCmd returns the command "filch cordon".
 func newCordonCmd() *cobra.Command {
-	return cordonCmd(&cobra.Command{
+	return configureCordonCmd(&cobra.Command{
 		Use:   "cordon [node]",
 		Short: "Stop a node from starting new tasks",
 		Long: `Stop a node from starting new tasks, including the tasks of its own jobs and runs. NODE defaults to
@@ -27,9 +27,9 @@ To also wait for the running tasks to finish, use "filch drain".`,
 	}, true, "%s is cordoned and starts no new tasks: undo this with \"filch uncordon\"")
 }
 
-// newUncordonCmd is `filch uncordon`.
+// newUncordonCmd returns the command "filch uncordon".
 func newUncordonCmd() *cobra.Command {
-	return cordonCmd(&cobra.Command{
+	return configureCordonCmd(&cobra.Command{
 		Use:   "uncordon [node]",
 		Short: "Let a cordoned node start tasks again",
 		Long: `Let a node start tasks again after "filch cordon" or "filch drain". NODE defaults to this
@@ -37,7 +37,9 @@ machine's node.`,
 	}, false, "%s can start tasks again")
 }
 
-func cordonCmd(c *cobra.Command, on bool, says string) *cobra.Command {
+// configureCordonCmd makes c cordon a node if on is set, and uncordon it otherwise. successFormat is the message to
+// print afterwards, with %s for the node's name.
+func configureCordonCmd(c *cobra.Command, on bool, successFormat string) *cobra.Command {
 	var local cli.LocalNode
 	c.Args, c.ValidArgsFunction = cli.Arguments(0, 1, "one node"), local.CompleteNodes(1)
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -45,11 +47,11 @@ func cordonCmd(c *cobra.Command, on bool, says string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		is, err := client.Cordon(cli.ContextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
+		status, err := client.Cordon(cli.ContextOf(c), strings.Join(args, ""), control.Cordoning{On: &on}, 0)
 		if err != nil {
 			return err
 		}
-		_, err = fmt.Fprintf(c.OutOrStdout(), says+"\n", render.Sanitize(is.Node))
+		_, err = fmt.Fprintf(c.OutOrStdout(), successFormat+"\n", render.Sanitize(status.Node))
 		return err
 	}
 	local.Register(c)

@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// newExplainCmd is `filch explain`.
+// newExplainCmd returns the command "filch explain".
 func newExplainCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -50,15 +50,16 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				return err
 			}
 			e, err := client.Explain(ctx, args[0])
-			if err != nil { // no run has that name: a job may, as "filch logs" knows it
-				job, unclear := pickOne(ctx, client, args[0])
-				refusal := new(control.Error) // of a node that shows others no jobs
+			if err != nil {
+				// No run has that name, so try it as a job selector, as "filch logs" would.
+				job, resolveErr := resolveOneJob(ctx, client, args[0])
+				refusal := new(control.Error) // a node may refuse to show its jobs to other users
 				switch s := parseSelector(args[0]); {
-				case unclear != nil && (cli.IsNodeAway(unclear) || errors.As(unclear, &refusal) && refusal.Reason == control.ReasonForbidden || s.slash && s.job() == ""):
-					return unclear
-				case unclear == nil && !job.slash:
-					e, err = explainOnly(ctx, client, job)
-				case unclear == nil && job.tasks != "":
+				case resolveErr != nil && (cli.IsNodeUnavailable(resolveErr) || errors.As(resolveErr, &refusal) && refusal.Reason == control.ReasonForbidden || s.hasTaskSuffix && s.singleJobRef() == ""):
+					return resolveErr
+				case resolveErr == nil && !job.hasTaskSuffix:
+					e, err = explainSingleTask(ctx, client, job)
+				case resolveErr == nil && job.tasks != "":
 					e, err = client.Explain(ctx, job.id+"/"+job.tasks)
 				}
 			}
@@ -66,7 +67,8 @@ If several jobs or runs have the same name, filch uses the newest.`,
 				return err
 			}
 			return output.Write(c.OutOrStdout(), e, func() string {
-				members, _ := client.Members(ctx) // without them jobs keep their whole IDs
+				// If this request fails, jobs are shown with their full IDs.
+				members, _ := client.Members(ctx)
 				return render.ExplanationText(e, members)
 			})
 		},
@@ -76,8 +78,8 @@ If several jobs or runs have the same name, filch uses the newest.`,
 	return c
 }
 
-// explainOnly explains the only task of a job.
-func explainOnly(ctx context.Context, client *control.Client, job picked) (e control.Explanation, err error) {
+// explainSingleTask returns the explanation of a job's only task. It fails unless the job has exactly one task.
+func explainSingleTask(ctx context.Context, client *control.Client, job selectedJob) (e control.Explanation, err error) {
 	d, err := client.Job(ctx, job.id, 0, 0)
 	if err != nil {
 		return e, err
@@ -88,7 +90,7 @@ func explainOnly(ctx context.Context, client *control.Client, job picked) (e con
 	return client.Explain(ctx, d.ID+"/0")
 }
 
-// newStealsCmd is `filch steals`.
+// newStealsCmd returns the command "filch steals".
 func newStealsCmd() *cobra.Command {
 	var (
 		local  cli.LocalNode
@@ -116,7 +118,7 @@ node. The nearest nodes are listed first.
 			if err != nil {
 				return err
 			}
-			return output.Write(c.OutOrStdout(), s, func() string { return render.StdoutPage(false).StealTable(s) })
+			return output.Write(c.OutOrStdout(), s, func() string { return render.StdoutTerminal(false).StealTable(s) })
 		},
 	}
 	local.Register(c)

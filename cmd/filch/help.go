@@ -9,14 +9,14 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// A listing is a part of a command's help: verbs or flags below a heading.
-type listing struct {
+// A helpSection is a list of verbs or flags under one heading in a command's help.
+type helpSection struct {
 	title string
-	names []string // the most used first
+	names []string // the most frequently used come first
 }
 
-// verbListings are the verbs as "filch help" shows them.
-var verbListings = []listing{
+// rootVerbSections groups the verbs for "filch help".
+var rootVerbSections = []helpSection{
 	{"Run commands", []string{"run", "exec", "submit", "jobs", "logs"}},
 	{"Set up a cluster", []string{"add", "nodes", "up", "admit", "join-string", "upgrade", "remove", "doctor"}},
 	{"Manage background jobs", []string{"attach", "wait", "cancel", "retry", "take", "fetch"}},
@@ -25,8 +25,8 @@ var verbListings = []listing{
 	{"Other commands", []string{"help", "version", "completion", "secret", "expel", "decide", "trace", "topology", "testbed"}},
 }
 
-// runListings are the flags of run as its help shows them.
-var runListings = []listing{
+// runFlagSections groups the flags for "filch help run".
+var runFlagSections = []helpSection{
 	{"Common flags", []string{"jobs", "keep-order", "tag", "null", "dry-run", "detach", "bar", "timeout", "retries"}},
 	{"Inputs", []string{"arg-file", "colsep", "header", "csv", "delimiter", "eof", "trim", "raw", "no-run-if-empty", "link", "shuf", "filter", "arg-sep"}},
 	{"Several inputs per command", []string{"max-args", "max-replace-args", "max-lines", "fill", "fill-words", "xargs", "max-chars"}},
@@ -44,24 +44,25 @@ var runListings = []listing{
 	}},
 }
 
-// arrange divides names among parts. Names that no part has come last, below heading; parts without any are left out.
-func arrange(parts []listing, heading string, names []string) (arranged []listing) {
+// groupIntoSections distributes names among the sections in parts and omits empty sections. Names that belong to no
+// section go into a final section with the given heading.
+func groupIntoSections(parts []helpSection, heading string, names []string) (arranged []helpSection) {
 	rest := slices.Clone(names)
 	for _, part := range parts {
 		have := slices.DeleteFunc(slices.Clone(part.names), func(name string) bool { return !slices.Contains(names, name) })
 		rest = slices.DeleteFunc(rest, func(name string) bool { return slices.Contains(have, name) })
 		if len(have) > 0 {
-			arranged = append(arranged, listing{part.title, have})
+			arranged = append(arranged, helpSection{part.title, have})
 		}
 	}
 	if len(rest) > 0 {
-		arranged = append(arranged, listing{heading, rest})
+		arranged = append(arranged, helpSection{heading, rest})
 	}
 	return arranged
 }
 
-// verbs lists the commands below c that help shows, by heading.
-func verbs(c *cobra.Command) []listing {
+// verbSections returns the visible subcommands of c, grouped for its help.
+func verbSections(c *cobra.Command) []helpSection {
 	var names []string
 	for _, sub := range c.Commands() {
 		if sub.IsAvailableCommand() || sub.Name() == "help" {
@@ -69,13 +70,13 @@ func verbs(c *cobra.Command) []listing {
 		}
 	}
 	if c.HasParent() {
-		return arrange(nil, "Commands", names)
+		return groupIntoSections(nil, "Commands", names)
 	}
-	return arrange(verbListings, "Other commands", names)
+	return groupIntoSections(rootVerbSections, "Other commands", names)
 }
 
-// flags lists the flags of c that help shows, by heading.
-func flags(c *cobra.Command) []listing {
+// flagSections returns the visible flags of c, grouped for its help.
+func flagSections(c *cobra.Command) []helpSection {
 	var names []string
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden && f.Deprecated == "" {
@@ -83,12 +84,12 @@ func flags(c *cobra.Command) []listing {
 		}
 	})
 	if c.CommandPath() == "filch run" {
-		return arrange(runListings, "Other flags", names)
+		return groupIntoSections(runFlagSections, "Other flags", names)
 	}
-	return arrange(nil, "Flags", names)
+	return groupIntoSections(nil, "Flags", names)
 }
 
-// newHelpCmd is the verb help: it shows a command's help, or writes all of it as manual pages.
+// newHelpCmd returns the command "filch help", which shows the help of a command or writes all help as man pages.
 func newHelpCmd() *cobra.Command {
 	var man string
 	c := &cobra.Command{
@@ -113,12 +114,12 @@ With --man, write the help for all commands as man pages, named filch.1, filch-r
 	c.Flags().StringVar(&man, "man", "",
 		"write man pages for all commands to the directory `DIR`, creating it if necessary")
 	if err := c.MarkFlagDirname("man"); err != nil {
-		panic(err) // a bug: there is no such flag
+		panic(err) // fails only if the flag is not defined, which is a bug
 	}
 	return c
 }
 
-// completeVerbs completes the commands below those that are given.
+// completeVerbs returns the shell completions for "filch help": the subcommands of the command that args names.
 func completeVerbs(c *cobra.Command, args []string, word string) (found []string, _ cobra.ShellCompDirective) {
 	if of, _, err := c.Root().Find(args); err == nil {
 		for _, sub := range of.Commands() {

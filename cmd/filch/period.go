@@ -11,7 +11,7 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A pastTime is the value of a flag that names a moment before now. The zero value: the flag is not given.
+// A pastTime is the value of a flag that names a time in the past. The zero value means that the flag is not set.
 type pastTime struct{ time.Time }
 
 // String implements pflag.Value.
@@ -24,15 +24,16 @@ func (t *pastTime) String() string {
 
 // Set implements pflag.Value.
 func (t *pastTime) Set(text string) (err error) {
-	t.Time, err = parsePast(text, time.Now())
+	t.Time, err = parsePastTime(text, time.Now())
 	return err
 }
 
 // Type implements pflag.Value.
 func (*pastTime) Type() string { return "time" }
 
-// parsePast reads how long ago (90m), the last time that the clock showed a time (03:15), or a date with or without a time, in the zone of now.
-func parsePast(text string, now time.Time) (time.Time, error) {
+// parsePastTime parses a duration before now (90m), a time of day (03:15), or a date with an optional time. A time of
+// day means its most recent occurrence. Times without a zone are in the time zone of now.
+func parsePastTime(text string, now time.Time) (time.Time, error) {
 	if ago, err := parallel.ParseDuration(text); err == nil {
 		return now.Add(-ago).Round(0), nil
 	}
@@ -58,13 +59,13 @@ func parsePast(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, errors.New(`give a duration before now, such as 90m or 24h, or a time such as 03:15 or "2026-12-24 03:15"`)
 }
 
-// A period is the flags that choose a part of the last day.
-type period struct{ at, since, until pastTime }
+// periodFlags holds the flags --at, --since and --until, which select a period of the last day.
+type periodFlags struct{ at, since, until pastTime }
 
-// aroundAt is how far --at reaches to either side: "an hour ago" is not meant to the second.
-const aroundAt = 5 * time.Minute
+// atFlagMargin is how far the period of --at extends in each direction, since "an hour ago" is only approximate.
+const atFlagMargin = 5 * time.Minute
 
-func (p *period) register(c *cobra.Command) {
+func (p *periodFlags) register(c *cobra.Command) {
 	c.Flags().Var(&p.at, "at",
 		"include only the ten minutes around `TIME`, such as 1h (ago), 03:15 or \"2026-12-24 03:15\"")
 	c.Flags().Var(&p.since, "since",
@@ -76,10 +77,10 @@ func (p *period) register(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{"at": nil, "since": nil, "until": nil})
 }
 
-// bounds returns the first and the last moment; zero: no bound.
-func (p *period) bounds() (from, to time.Time, err error) {
+// bounds returns the start and end of the selected period. A zero time means that there is no bound on that side.
+func (p *periodFlags) bounds() (from, to time.Time, err error) {
 	if !p.at.IsZero() {
-		return p.at.Add(-aroundAt), p.at.Add(aroundAt), nil
+		return p.at.Add(-atFlagMargin), p.at.Add(atFlagMargin), nil
 	}
 	if !p.until.IsZero() && p.until.Before(p.since.Time) {
 		return from, to, fmt.Errorf("--until %v is before --since %v: swap them", &p.until, &p.since)

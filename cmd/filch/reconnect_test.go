@@ -47,7 +47,7 @@ func TestAVerbWaitsForAJobThatItsNodeLooksFor(t *testing.T) {
 		}
 	})
 	said := new(tail)
-	link, err := linkJob(t.Context(), node, "cancel", picked{id: "n/1.1", name: "1.1"}, said)
+	link, err := newJobClient(t.Context(), node, "cancel", selectedJob{id: "n/1.1", name: "1.1"}, said)
 	if err != nil || link.job.Tasks != 3 {
 		t.Fatalf("%+v, %v", link.job, err)
 	}
@@ -67,7 +67,7 @@ func TestAnAnswerThatDoesNotComeIsExplained(t *testing.T) {
 		conn.Close()
 	})
 	_, err := node.Members(t.Context())
-	if err == nil || !cli.IsNodeAway(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
+	if err == nil || !cli.IsNodeUnavailable(err) || !strings.HasSuffix(err.Error(), `control.sock shut down before it answered: run "filch doctor" to see whether it has restarted`) {
 		t.Errorf("it ended: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 0)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/filchsched/filch/node/carry/internal/replace"
+	"github.com/filchsched/filch/node/store"
 )
 
 // A stagedFile is a result file that is stored under a temporary name until all results of its command have arrived.
@@ -53,6 +54,8 @@ type delivery struct {
 	settled      bool  // the changes can no longer be undone
 	deletes      bool  // the command's deletions are applied; see appliesDeletions
 	numTempNames int   // how many temporary names have been used
+
+	sentLinks map[store.Inode][]string // the names that peers get of each hard-linked file; see hasUnsentLinks
 
 	files                           []stagedFile
 	deleted, dirs, attributeChanges []fileChange

@@ -380,7 +380,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 		taken++
 		var r reply
 		if m.State != task.Done {
-			r.err = commitError(c.name, &m)
+			r.err = c.table.failure(c.name, &m)
 		}
 		if m.Values != nil { // for a failure, the value encodes the wrapped errors
 			r.value = m.Values[i-m.Piece.Lo]

@@ -71,6 +71,8 @@ type Table struct {
 	// Wanted, if not nil, is called when offers of peers are waiting for work. It must be set before Begin and must not
 	// block.
 	Wanted func()
+	// NameOf, if not nil, returns a node's name for error messages, or "". It is set before Begin and must not block.
+	NameOf func(core.PeerID) string
 	keeper atomic.Pointer[Keeper] // set by KeepBy
 }
 
@@ -218,6 +220,9 @@ func (t *Table) Told(e core.Effect) {
 		id = e.Job
 	case core.JobDone:
 		id = e.Job
+	case core.Retried:
+		t.retried(&e.Failure)
+		return
 	case core.Wanted:
 		if t.Wanted != nil {
 			t.Wanted()

@@ -1,5 +1,11 @@
 package core
 
+import (
+	"slices"
+
+	"github.com/filchsched/filch/exec/task"
+)
+
 // This file handles grantors that have been silent for a long time or have left the cluster. Their tasks are stopped,
 // except for tasks of durable jobs that have already started. The outcomes of these tasks are kept for the grantor's
 // return.
@@ -79,13 +85,19 @@ func (c *Core) abandonGrantor(u *uplink) {
 	u.lastAckAt = c.now
 }
 
-// handlePeerLeft handles a peer that has left the cluster permanently, and stops the tasks held from it.
+// handlePeerLeft handles a peer that has left the cluster permanently, and stops the tasks held from it. If the peer
+// holds only calls of functions, its lease ends at once. That is safe even if the news is stale, because a function may
+// run twice at the same time. A command must wait for the end of the lease.
 func (c *Core) handlePeerLeft(p PeerID) {
 	if u := c.uplinks[p]; u != nil {
 		c.abandonGrantor(u)
 	}
 	if d := c.downlinks[p]; d != nil {
 		d.offers, d.disconnected = nil, true
+		notCalls := func(id JobID) bool { return c.jobs[id] == nil || c.jobs[id].terms.Kind != task.KindFunc }
+		if !d.holdsNothing() && !slices.ContainsFunc(d.jobIDs, notCalls) {
+			c.expireHolder(d)
+		}
 	}
 	c.thief.forgetPeer(p)
 	c.recheckPlacement()

@@ -327,6 +327,8 @@ type (
 
 		MayRerun bool // the owner may discard the outcome with Rerun
 	}
+	// Retried reports a failure of a function that is not the task's outcome, because the task will be tried again.
+	Retried struct{ Failure Commit }
 	// Retain tells the driver to keep the output of a failed attempt, because that failure may later be committed as
 	// the task's outcome. If Over is set, the output is no longer needed.
 	Retain struct {
@@ -389,6 +391,7 @@ func (Curtail) effect()        {}
 func (Leash) effect()          {}
 func (Submitted) effect()      {}
 func (Commit) effect()         {}
+func (Retried) effect()        {}
 func (Retain) effect()         {}
 func (Noted) effect()          {}
 func (Mark) effect()           {}

@@ -18,14 +18,14 @@
 //     since. As the announcement ages, the estimate moves towards the peer's usual queue and its variance grows
 //     (peer.go). A stale announcement never excludes a peer.
 //   - to and back are each half a round trip plus the time to transfer the input or the result, as measured by earlier
-//     transfers (Way and Pace in way.go).
+//     transfers (Way and Pace in transfer.go).
 //   - cold is the extra time that the first run on a peer takes.
 //
 // # The decision
 //
 // Candidates are compared by the 90th percentile of the total rather than by the mean, which penalizes uncertain
 // estimates (COSMOS, MobiHoc 2014). A task stays on the node where its function last ran, initially the local node. It
-// moves only if the gain is large enough and the other node is probably faster; see settle.go for the thresholds. Peers
+// moves only if the gain is large enough and the other node is probably faster; see move.go for the thresholds. Peers
 // with few samples are tried within a budget (explore.go).
 //
 // # Adapting to change
@@ -33,6 +33,13 @@
 // The environment is assumed to be piecewise stationary. Samples lose weight with time and with each newer sample. Two
 // consecutive outliers in the same direction reset an estimate, and the variance of an estimate grows with its age.
 // testbed/decide shows how fast the environment may drift.
+//
+// # Failures
+//
+// A node that hangs sends no samples, and a failure detector needs seconds or never notices. The model therefore
+// follows each call from Begin to End, and raises the estimate of a node as soon as a call to it is overdue
+// (overdue.go). A node that was given up is probed at growing intervals (probe.go). A Race also protects the overdue
+// call itself, by starting it on another node within a budget (race.go).
 //
 // # Performance
 //
@@ -51,6 +58,11 @@
 //     meaningful, whereas a log-normal needs three. Also, sketches cannot be summed like durations.
 //   - One speed per peer (icecream#458). A machine that is fast at one function may be slow at another, so the
 //     announced speed is only the initial estimate.
+//   - Treating a timeout as an ordinary sample. It is only a lower bound, it arrives too late for the calls that were
+//     sent meanwhile, and it would distort the estimate long after the node has recovered.
+//   - Using the hedging of steal/core for a Race. That gives a second attempt only to a peer that is asking for work,
+//     never to the home node, and only after seconds. A Race consists of ordinary calls, so it needs no change to the
+//     lease protocol.
 //   - Thompson sampling and UCB. Both explore forever, at a rate that no user chose. A time budget is easier to
 //     understand.
 //

@@ -5,7 +5,7 @@ var followFaults = []fault{
 	{
 		name: "a wait ends with the node",
 		file: "cmd/filch/reconnect.go",
-		old:  `case !cli.IsNodeAway(err) || ctx.Err() != nil:`,
+		old:  `case !cli.IsNodeUnavailable(err) || ctx.Err() != nil:`,
 		new:  `case true:`,
 		test: runTest("TestWaitGoesOnAfterARestartOfTheNode"),
 		says: "the wait ended with the node",
@@ -13,14 +13,14 @@ var followFaults = []fault{
 	{
 		name: "a wait for a node that does not come back has no end",
 		file: "cmd/filch/reconnect.go",
-		old:  `context.WithTimeout(ctx, l.within)`,
+		old:  `context.WithTimeout(ctx, l.restartTimeout)`,
 		new:  `context.WithCancel(ctx)`,
 		test: runTest("TestAJobThatIsLostIsNotWaitedFor"),
 		says: "without its node: ",
 	},
 	{
 		name: "attach ends well whatever the tasks did",
-		file: "cmd/filch/follow.go",
+		file: "cmd/filch/taskoutput.go",
 		old:  `if t.State != control.TaskDone {`,
 		new:  `if t.State == control.TaskCancelled {`,
 		test: runTest("TestOutputsOfAJobAreShown"),
@@ -69,8 +69,8 @@ var followFaults = []fault{
 	{
 		name: "a detached run drops a flag silently",
 		file: "cmd/filch/internal/run/submit.go",
-		old:  `if o.given(f.flag) {`,
-		new:  `if o.given(f.flag) && f.flag != "halt" {`,
+		old:  `if o.isSet(f.flag) {`,
+		new:  `if o.isSet(f.flag) && f.flag != "halt" {`,
 		test: runTest("TestADetachedRun"),
 		says: "--halt: exit 0",
 	},

@@ -29,7 +29,7 @@ var nodeFaults = []fault{
 	},
 	{
 		name: "a job from elsewhere runs in another directory of that name",
-		file: "steal/prove.go",
+		file: "steal/proof.go",
 		old:  `err == nil && !bytes.Equal(content, d.Nonce[:])`,
 		new:  `err == nil && !bytes.Equal(content, content)`,
 		test: check{folder: "node", run: "TestAJobFromElsewhereNeedsItsDirectory"},
@@ -78,24 +78,24 @@ var nodeFaults = []fault{
 	{
 		name: "a secret that others read is used",
 		file: "node/internal/datadir/datadir.go",
-		old:  `return text, true, private(path, 0o077)`,
-		new:  `return text, true, private(path, 0o004)`,
+		old:  `return text, true, checkPrivate(path, 0o077)`,
+		new:  `return text, true, checkPrivate(path, 0o004)`,
 		test: nodeDir,
 		says: "a secret that others read: ",
 	},
 	{
 		name: "the file goes over the flags",
 		file: "node/settings.go",
-		old: `	all := maps.Clone(under.said)
+		old: `	all := maps.Clone(under.values)
 	if all == nil {
-		all = make(map[string]said)
+		all = make(map[string]settingValue)
 	}
-	maps.Copy(all, s.said)`,
-		new: `	all := maps.Clone(s.said)
+	maps.Copy(all, s.values)`,
+		new: `	all := maps.Clone(s.values)
 	if all == nil {
-		all = make(map[string]said)
+		all = make(map[string]settingValue)
 	}
-	maps.Copy(all, under.said)`,
+	maps.Copy(all, under.values)`,
 		test: nodeSettings,
 		says: "Name:file",
 	},
@@ -158,8 +158,8 @@ var nodeFaults = []fault{
 	{
 		name: "the service manager is not told that the node stops",
 		file: "cmd/filch/up.go",
-		old:  `	service.stopping()`,
-		new:  `	_ = service.stopping`,
+		old:  `	service.notifyStopping()`,
+		new:  `	_ = service.notifyStopping`,
 		test: upService,
 		says: "waiting for STOPPING=1",
 	},
@@ -174,8 +174,8 @@ var nodeFaults = []fault{
 	{
 		name: "a second signal waits as the first one does",
 		file: "cmd/filch/internal/cli/exit.go",
-		old:  `os.Exit(exitOfSignal(s))`,
-		new:  `_ = exitOfSignal(s)`,
+		old:  `os.Exit(signalExitCode(s))`,
+		new:  `_ = signalExitCode(s)`,
 		test: upSignals,
 		says: "exit 0, want 130",
 	},

@@ -18,43 +18,44 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Executor runs commands. Runners are made when they are needed: a node that never runs a command opens no
-// file and has no supervisor for them.
+// An Executor runs the commands of a node. It creates runners on demand, so a node that never runs a command opens no
+// files and starts no supervisor for them.
 //
-// Each job that has commands here now has a crew of its own, so that what its commands leave in the background ends with the
-// last of them: an orphan tells no more than which supervisor it is below. A crew without work takes the next job; of those only
-// maxIdleCrews stay, because each has a supervisor, a process of its own.
+// Each job with running commands has its own crew, so that the job's background processes can be killed when its last
+// command ends. This needs a supervisor per job, because an orphaned process can be traced only to its supervisor. An
+// idle crew is reused for the next job. At most maxIdleCrews are retained, because each supervisor is a process.
 type Executor struct {
 	Log         *slog.Logger
-	Name        string // of this node
+	Name        string // the node's name
 	Sandboxes   *carry.Sandboxes
-	Has         []task.Supply // of this node
+	Has         []task.Supply // the node's named resources, such as GPUs
 	Users       *command.Users
-	Confinement *command.Confinement // of commands of others; nil: none
+	Confinement *command.Confinement // restricts commands from other nodes; nil for no restrictions
 	Names       func([]core.PeerID) []string
 	PassOn      command.PassOn
 	Peaks       *peaks.Peaks // nil without a data directory
 
-	retiring sync.WaitGroup // crews that are not in crews any more and end their supervisors
+	retiring sync.WaitGroup // counts the crews that were removed from crews and are still stopping
 
-	mu      sync.Mutex
-	closed  bool                     // guarded by mu, like what follows
-	crews   []*crew                  // one for each job that is here, and idle ones
-	leashes map[uint64]time.Duration // of the driver; those that are over are forgotten
-	told    bool                     // the log has what the kernel does not enforce
+	mu            sync.Mutex
+	closed        bool                     // guarded by mu, like the fields below
+	crews         []*crew                  // one for each job with running commands, and the idle crews
+	leashes       map[uint64]time.Duration // deadlines by key, as set by Leash, which also removes expired entries
+	limitsChecked bool                     // whether the kernel's support for limits was checked and logged
 }
 
-// maxIdleCrews is how many crews wait for the next job.
+// maxIdleCrews is how many idle crews are retained for later jobs.
 const maxIdleCrews = 4
 
-// A crew runs the commands of one job. The fields below to are guarded by commands.mu.
+// A crew is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu guards job,
+// activePieces and cleaning.
 type crew struct {
-	runner *proc.Runner
-	to     *command.Executor
+	runner   *proc.Runner
+	executor *command.Executor
 
-	job      core.JobID
-	runs     int  // pieces that have not ended
-	cleaning bool // it ends what the job left behind, and takes nothing
+	job          core.JobID
+	activePieces int  // pieces that have started and not ended
+	cleaning     bool // the crew is killing the job's leftover processes, and accepts no work
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -64,72 +65,74 @@ func (c *Executor) Wants(core.JobID) bool { return true }
 
 // Start implements steal.Executor.
 func (c *Executor) Start(r steal.Run, end func(steal.End)) {
-	w, err := c.enter(r)
+	w, err := c.acquireCrew(r)
 	if err != nil {
 		end(steal.End{Finished: core.Finished{Piece: r.Piece, State: task.Failed, Smell: true, Reason: err.Error()}})
 		return
 	}
-	w.to.Start(r, func(e steal.End) {
-		retire := c.leave(w)
+	w.executor.Start(r, func(e steal.End) {
+		retire := c.releaseCrew(w)
 		end(e)
 		retire()
 	})
 }
 
-// enter returns the crew of a job for one more run.
-func (c *Executor) enter(r steal.Run) (*crew, error) {
+// acquireCrew returns the crew for the job of r, and counts one more active piece. It reuses an idle crew or creates a
+// new one if the job has none.
+func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return nil, home.ErrEnded
 	}
-	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs > 0 && !w.cleaning && w.job == r.Piece.Job })
+	i := slices.IndexFunc(c.crews, func(w *crew) bool { return w.activePieces > 0 && !w.cleaning && w.job == r.Piece.Job })
 	if i < 0 {
-		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.runs == 0 })
+		i = slices.IndexFunc(c.crews, func(w *crew) bool { return w.activePieces == 0 })
 	}
 	if i < 0 {
 		runner, err := proc.New(proc.Config{ForOthers: true, Notice: func(why string) { c.Log.Warn(why) }})
 		if err != nil {
 			return nil, err
 		}
-		w := &crew{runner: runner, to: command.NewExecutor(runner, c.Log)}
-		w.to.Host, w.to.Boxes, w.to.Has, w.to.Users, w.to.Peaks, w.to.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
-		w.to.Confined, w.to.PassOn = c.Confinement, c.PassOn
+		w := &crew{runner: runner, executor: command.NewExecutor(runner, c.Log)}
+		w.executor.Host, w.executor.Boxes, w.executor.Has, w.executor.Users, w.executor.Peaks, w.executor.Names = c.Name, c.Sandboxes, c.Has, c.Users, c.Peaks, c.Names
+		w.executor.Confined, w.executor.PassOn = c.Confinement, c.PassOn
 		i = len(c.crews)
 		c.crews = append(c.crews, w)
 	}
 	w := c.crews[i]
 	w.job = r.Piece.Job
-	w.runs++
+	w.activePieces++
 	if until, ok := c.leashes[r.Leash]; ok {
-		w.to.Leash(r.Leash, until)
+		w.executor.Leash(r.Leash, until)
 	}
 	return w, nil
 }
 
-// leave is called when a run has ended. After the last one of its job nothing that the job started here is left. The caller
-// calls retire when it has reported the end of the run: that ends the crew if there are enough idle ones.
-func (c *Executor) leave(w *crew) (retire func()) {
+// releaseCrew records that a piece has ended. After the job's last piece, it kills all processes that the job left
+// running. The caller must call retire after it has reported the end of the piece. retire stops the crew if there are
+// more than maxIdleCrews idle crews.
+func (c *Executor) releaseCrew(w *crew) (retire func()) {
 	c.mu.Lock()
-	w.cleaning = w.runs == 1
+	w.cleaning = w.activePieces == 1
 	if !w.cleaning {
-		w.runs--
+		w.activePieces--
 		c.mu.Unlock()
 		return func() {}
 	}
-	tell := !c.told
-	c.told = true
+	firstCheck := !c.limitsChecked
+	c.limitsChecked = true
 	c.mu.Unlock()
 	w.runner.EndStrays()
-	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); tell && (memory != nil || cores != nil) {
+	if memory, cores := w.runner.NoCgroup(proc.Command{Memory: 1, MilliCores: 1}); firstCheck && (memory != nil || cores != nil) {
 		c.Log.Info("the kernel cannot enforce memory or CPU limits on commands", "memory", memory, "cores", cores)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w.runs, w.cleaning = 0, false
+	w.activePieces, w.cleaning = 0, false
 	idle := 0
 	for _, other := range c.crews {
-		if other.runs == 0 {
+		if other.activePieces == 0 {
 			idle++
 		}
 	}
@@ -151,11 +154,11 @@ func (c *Executor) Order(p core.Piece, o steal.Order) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
-		w.to.Order(p, o)
+		w.executor.Order(p, o)
 	}
 }
 
-// Leash implements steal.Executor. What is leashed before the first command counts, too.
+// Leash implements steal.Executor. The deadline also applies to crews that are created later.
 func (c *Executor) Leash(key uint64, until time.Duration) {
 	if key == 0 {
 		return
@@ -169,36 +172,36 @@ func (c *Executor) Leash(key uint64, until time.Duration) {
 	}
 	c.leashes[key] = until
 	for _, w := range c.crews {
-		w.to.Leash(key, until)
+		w.executor.Leash(key, until)
 	}
 }
 
-// Begun returns the command of a task; nil: it does not run here.
+// Begun returns the command of a task, or nil if it has not started on this node or has ended.
 func (c *Executor) Begun(job core.JobID, index uint64) (b *command.Begun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
-		if b = w.to.Begun(job, index); b != nil {
+		if b = w.executor.Begun(job, index); b != nil {
 			break
 		}
 	}
 	return b
 }
 
-// Waiting returns how many commands of a job wait here for what other programs of this machine have, and for what one
-// of them does.
+// Waiting returns how many commands of a job are waiting for resources that other programs on this machine use, and the
+// reason for one of them.
 func (c *Executor) Waiting(job core.JobID) (n int, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, w := range c.crews {
-		if k, its := w.to.Waiting(job); k > 0 {
+		if k, its := w.executor.Waiting(job); k > 0 {
 			n, why = n+k, its
 		}
 	}
 	return n, why
 }
 
-// Close ends what runs and what it left behind, and returns when it has ended.
+// Close kills all running commands and their leftover processes, and waits for them to exit.
 func (c *Executor) Close() (err error) {
 	c.mu.Lock()
 	c.closed = true
@@ -207,7 +210,7 @@ func (c *Executor) Close() (err error) {
 	var all sync.WaitGroup
 	errs := make([]error, len(crews))
 	for i, w := range crews {
-		all.Go(func() { errs[i] = errors.Join(w.to.Close(), w.runner.Close()) })
+		all.Go(func() { errs[i] = errors.Join(w.executor.Close(), w.runner.Close()) })
 	}
 	all.Wait()
 	c.retiring.Wait()

@@ -2,5 +2,5 @@ package datadir
 
 import "io/fs"
 
-// owner is not looked at here: Windows keeps permissions elsewhere.
-func owner(fs.FileInfo) (uid uint32, mine bool) { return 0, true }
+// fileOwner accepts every file, because Windows uses access control lists, which filch does not check.
+func fileOwner(fs.FileInfo) (uid uint32, trusted bool) { return 0, true }

@@ -19,7 +19,7 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// A State is what a node reads from its data directory when it starts.
+// A State holds the values that a node reads from its data directory when it starts.
 type State struct {
 	Identity    identity.Identity
 	Keyring     *identity.Keyring
@@ -30,27 +30,27 @@ type State struct {
 	AfterOlderRelease bool // the previous process in this directory was of an earlier release
 }
 
-// Load reads the state of the node, creates what is missing, and counts one more start. The secret comes first: a join
-// string for another cluster is refused before anything is made or counted.
+// Load reads the state of the node, creates any missing files, and increments the incarnation. It checks the secret
+// first, so that a join string for another cluster is refused before anything is created or counted.
 func (d *Dir) Load(invited *identity.Secret) (s State, err error) {
-	if s.Fresh, err = d.lacks(fileSecret); err != nil {
+	if s.Fresh, err = d.isMissing(fileSecret); err != nil {
 		return s, err
 	}
-	if s.Keyring, err = d.keyring(invited); err != nil {
+	if s.Keyring, err = d.loadKeyring(invited); err != nil {
 		return s, err
 	}
-	if s.Identity, err = d.identity(); err != nil {
+	if s.Identity, err = d.loadIdentity(); err != nil {
 		return s, err
 	}
-	if s.TaskKey, err = d.taskKey(); err != nil {
+	if s.TaskKey, err = d.loadTaskKey(); err != nil {
 		return s, err
 	}
 	s.Incarnation, s.AfterOlderRelease, err = d.nextIncarnation()
 	return s, err
 }
 
-// lacks reports whether there is no such file.
-func (d *Dir) lacks(name string) (bool, error) {
+// isMissing reports whether the named file does not exist.
+func (d *Dir) isMissing(name string) (bool, error) {
 	_, err := os.Lstat(d.File(name))
 	if errors.Is(err, os.ErrNotExist) {
 		return true, nil
@@ -58,9 +58,9 @@ func (d *Dir) lacks(name string) (bool, error) {
 	return false, err
 }
 
-// identity returns the node's identity; a new one in a directory without.
-func (d *Dir) identity() (identity.Identity, error) {
-	text, ok, err := d.read(fileIdentity)
+// loadIdentity returns the node's identity, and creates one if the directory has none.
+func (d *Dir) loadIdentity() (identity.Identity, error) {
+	text, ok, err := d.readPrivate(fileIdentity)
 	if err != nil {
 		return identity.Identity{}, fmt.Errorf("identity: %w", err)
 	}
@@ -72,7 +72,7 @@ func (d *Dir) identity() (identity.Identity, error) {
 		}
 		return id, nil
 	}
-	if d.isNew() { // the count is there first: a node that lacks it jumps ahead
+	if d.isNew() { // write the count first, because an identity without a count makes the incarnation jump ahead
 		if err := d.write(fileIncarnation, []byte("0\n")); err != nil {
 			return identity.Identity{}, err
 		}
@@ -81,31 +81,31 @@ func (d *Dir) identity() (identity.Identity, error) {
 	return id, d.write(fileIdentity, id.Marshal())
 }
 
-// isNew reports whether no node has started here.
+// isNew reports whether no node has ever started in this directory.
 func (d *Dir) isNew() bool {
 	return !slices.ContainsFunc([]string{fileIdentity, fileIncarnation, fileStarts, JournalDir}, func(name string) bool {
-		lacks, err := d.lacks(name)
+		lacks, err := d.isMissing(name)
 		return !lacks || err != nil
 	})
 }
 
-// nextIncarnation counts one more start, and returns when that is on the disk. What this number fences must never see
-// it twice, and jobs have it in their names. So there are two files with it, of which the higher number counts, and
-// without either the node jumps to a number that no count reaches.
+// nextIncarnation increments the incarnation and syncs it to disk. An incarnation must never be reused, because it
+// fences off old attempts and is part of job IDs. So it is stored in two files, and the higher number wins. If neither
+// file has a valid number, the node uses the Unix time, which no real count reaches.
 //
-// older reports that the last process here was of a release that does not write the second file.
+// older reports whether the previous process was of a release that does not write the second file.
 func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	last, known := uint64(0), false
 	for _, name := range []string{fileIncarnation, fileStarts} {
-		text, ok, err := d.read(name)
+		text, ok, err := d.readPrivate(name)
 		if err != nil {
 			return 0, false, fmt.Errorf("cannot record in the data directory that the node has started: %w", err)
 		}
-		said, err := firstLine(d.File(name), text)
+		line, err := firstLine(d.File(name), text)
 		if err != nil {
 			return 0, false, err
 		}
-		if n, bad := strconv.ParseUint(said, 10, 32); ok && bad == nil {
+		if n, bad := strconv.ParseUint(line, 10, 32); ok && bad == nil {
 			older = known && n < last
 			last, known = max(last, n), true
 		}
@@ -117,16 +117,15 @@ func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	return next, older, err
 }
 
-// RaiseIncarnation counts one more start than the given number, and returns when that is on
-// the disk.
+// RaiseIncarnation sets the incarnation to above+1, syncs it to disk, and returns it.
 func (d *Dir) RaiseIncarnation(above uint64) (uint64, error) {
 	text := []byte(strconv.FormatUint(above+1, 10) + "\n")
 	return above + 1, errors.Join(d.write(fileStarts, text), d.write(fileIncarnation, text))
 }
 
-// ControlToken returns the bearer token for the control API on TCP, made when first asked for.
+// ControlToken returns the bearer token for the control API over TCP. It creates the token on first use.
 func (d *Dir) ControlToken() (string, error) {
-	text, ok, err := d.read(fileToken)
+	text, ok, err := d.readPrivate(fileToken)
 	if err != nil {
 		return "", fmt.Errorf("control token: %w", err)
 	}
@@ -141,10 +140,10 @@ func (d *Dir) ControlToken() (string, error) {
 	return t, d.write(fileToken, []byte(t+"\n"))
 }
 
-// taskKey returns the key under which this node's grants are signed, made when first asked
-// for. Outcomes of what an earlier start granted are believed by it.
-func (d *Dir) taskKey() (key [32]byte, err error) {
-	text, ok, err := d.read(fileTaskKey)
+// loadTaskKey returns the key that signs this node's grants, and creates it on first use. The key lets the node verify
+// outcomes of tasks that it granted before a restart.
+func (d *Dir) loadTaskKey() (key [32]byte, err error) {
+	text, ok, err := d.readPrivate(fileTaskKey)
 	if err != nil {
 		return key, fmt.Errorf("task key: %w", err)
 	}
@@ -152,11 +151,11 @@ func (d *Dir) taskKey() (key [32]byte, err error) {
 		rand.Read(key[:]) // never fails
 		return key, d.write(fileTaskKey, []byte(hex.EncodeToString(key[:])+"\n"))
 	}
-	said, err := firstLine(d.File(fileTaskKey), text)
+	line, err := firstLine(d.File(fileTaskKey), text)
 	if err != nil {
 		return key, err
 	}
-	raw, err := hex.DecodeString(said)
+	raw, err := hex.DecodeString(line)
 	if err != nil || len(raw) != len(key) {
 		return key, fmt.Errorf("%s does not contain a %d-byte hexadecimal key: delete the file to generate a new key", d.File(fileTaskKey), len(key))
 	}
@@ -164,16 +163,17 @@ func (d *Dir) taskKey() (key [32]byte, err error) {
 	return key, nil
 }
 
-// lives numbers the lives of nodes that have an identity and no disk: a peer that comes back has to have a higher number
-// than before. Seconds fit into the 32 bits that a number has, until 2106.
-var lives lifeCount
+// clockIncarnations generates incarnations for nodes that have an identity but no stored count. A node that restarts
+// needs a higher incarnation than before, so the Unix time in seconds is used. It fits into the 32 bits of an
+// incarnation until 2106.
+var clockIncarnations clockCounter
 
-type lifeCount struct {
+type clockCounter struct {
 	mu   sync.Mutex
 	last uint64
 }
 
-func (l *lifeCount) next(now time.Time) uint64 {
+func (l *clockCounter) next(now time.Time) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.last = max(l.last+1, uint64(now.Unix()))
@@ -181,19 +181,19 @@ func (l *lifeCount) next(now time.Time) uint64 {
 }
 
 // IncarnationFromClock returns an incarnation for a node that has no count of its earlier starts.
-func IncarnationFromClock() uint64 { return lives.next(time.Now()) }
+func IncarnationFromClock() uint64 { return clockIncarnations.next(time.Now()) }
 
 // ResetIdentityCommand returns the shell command that gives the node in dir a new identity at its next start.
 func ResetIdentityCommand(dir string) string {
 	remove := []string{"rm"}
 	for _, file := range []string{fileIdentity, fileIncarnation, fileTaskKey} {
-		remove = append(remove, shellWord(filepath.Join(dir, file)))
+		remove = append(remove, shellQuote(filepath.Join(dir, file)))
 	}
 	return strings.Join(remove, " ")
 }
 
-// shellWord quotes a path for a shell, where it needs that.
-func shellWord(path string) string {
+// shellQuote quotes a path for a POSIX shell if it contains special characters.
+func shellQuote(path string) string {
 	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]#~!{}") {
 		return path
 	}
@@ -216,7 +216,7 @@ func SaveCordon(dir string, on bool) (err error) {
 	}
 	path := filepath.Join(dir, fileCordoned)
 	if on {
-		err = withRoom(dir, func() error { return durable.Replace(path, strings.NewReader("")) })
+		err = retryOnFullDisk(dir, func() error { return durable.Replace(path, strings.NewReader("")) })
 	} else if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}

@@ -24,30 +24,31 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// This file keeps what commands have made in snapshots, and gives it out to the machines that have submitted them.
+// This file stores the results of jobs that run from a snapshot, and serves them to the submitting machine.
 
-// resultName is the file of a result: its number, its task, 1 if the command has succeeded, and its ID.
-func resultName(number uint64, u *unplaced) string {
+// resultFileName returns the file name NUMBER-TASK-DONE-ID for a result. DONE is 1 if the command succeeded.
+func resultFileName(number uint64, u *unplacedResult) string {
 	done := 0
-	if u.done {
+	if u.succeeded {
 		done = 1
 	}
-	sum := sha256.Sum256(append(u.of.Key[:], u.name...)) // the key stays when the job gets another home, and with it another name
-	return fmt.Sprintf("%016d-%s-%d-%d", number, u.name, done, binary.LittleEndian.Uint64(sum[:]))
+	sum := sha256.Sum256(append(u.carry.Key[:], u.taskName...)) // unlike the job's ID, the key survives a takeover
+	return fmt.Sprintf("%016d-%s-%d-%d", number, u.taskName, done, binary.LittleEndian.Uint64(sum[:]))
 }
 
-func readResultName(name string) (r control.Result, ok bool) {
+func parseResultFileName(name string) (r control.Result, ok bool) {
 	var done int
 	n, _ := fmt.Sscanf(name, "%d-%d-%d-%d", &r.Number, &r.Task, &done, &r.ID)
 	r.Done = done == 1
-	return r, n >= 3 // it may have no ID
+	return r, n >= 3 // the ID is optional
 }
 
-// keep has a result wait that was laid over its snapshot. The caller holds placing of the snapshot.
-func (s *snapshots) keep(u *unplaced) error {
+// storeResult moves a result that was applied to its snapshot into the queue of results to be fetched. The caller must
+// hold the snapshot's placeLock.
+func (s *snapshotStore) storeResult(u *unplacedResult) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.by[u.of.Away.Snapshot]
+	k := s.byID[u.carry.Away.Snapshot]
 	if k == nil { // the job was cancelled
 		return os.Remove(u.file)
 	}
@@ -55,21 +56,22 @@ func (s *snapshots) keep(u *unplaced) error {
 	if err != nil {
 		return err
 	}
-	dir, name := filepath.Join(s.dir, u.of.Away.Snapshot, dirKept), resultName(k.next, u)
+	dir, name := filepath.Join(s.dir, u.carry.Away.Snapshot, dirSnapshotResults), resultFileName(k.nextResult, u)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	if err := os.Rename(u.file, filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	k.next++
-	k.results = append(k.results, name)
-	k.size += 2 * info.Size() // once more in the snapshot
+	k.nextResult++
+	k.resultFiles = append(k.resultFiles, name)
+	k.size += 2 * info.Size() // the data is in both the result file and the snapshot
 	return nil
 }
 
-// complete has a result need no files of its folder, which may be others when it is fetched.
-func complete(folder *carry.Folder, file string) error {
+// makeSelfContained rewrites a result file so that it includes any contents that it refers to in folder. Those contents
+// may have changed by the time the result is fetched.
+func makeSelfContained(folder *carry.Folder, file string) error {
 	r, err := os.Open(file)
 	if err != nil {
 		return err
@@ -91,105 +93,113 @@ func complete(folder *carry.Folder, file string) error {
 	return err
 }
 
-// results returns how many results wait in a snapshot, how many a cancel has deleted, and whether the snapshot is still here.
-func (s *snapshots) results(id string) (waiting, deleted int, here bool) {
+// resultCounts returns how many results of a snapshot await fetching, how many a cancellation has deleted, and whether
+// the snapshot still exists.
+func (s *snapshotStore) resultCounts(id string) (waiting, deleted int, exists bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k := s.by[id]; k != nil {
-		waiting, here = len(k.results), true
+	if k := s.byID[id]; k != nil {
+		waiting, exists = len(k.resultFiles), true
 	}
-	return waiting, s.deleted[id], here
+	return waiting, s.deletedResults[id], exists
 }
 
-// BeginCancel notes that a job is being cancelled. Its records no longer wait for members to take its files.
+// BeginCancel records that a job is being cancelled. From then on, its log records no longer wait for its files to be
+// replicated.
 func (f *Files) BeginCancel(j *home.Job) {
 	s, c := f.snapshots, apiview.CarriedBy(j)
 	if c == nil || c.Away == nil {
 		return
 	}
-	s.change(c.Away.Snapshot, func(k *kept) {
-		if k.givenUp == nil {
-			k.givenUp = make(map[*home.Job]bool)
+	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
+		if k.cancelled == nil {
+			k.cancelled = make(map[*home.Job]bool)
 		}
-		k.givenUp[j] = true
+		k.cancelled[j] = true
 	})
 	if feed := s.feedOf(c.Away.Snapshot); feed != nil {
 		feed.Close()
 	}
 }
 
-// FinishCancel deletes what waits in the snapshot of a job, when all jobs that have it were cancelled and nothing of them runs any more.
+// FinishCancel deletes the unfetched results in a job's snapshot, provided that all jobs that share the snapshot were
+// cancelled and have ended.
 func (f *Files) FinishCancel(j *home.Job) {
 	s, c := f.snapshots, apiview.CarriedBy(j)
 	if c == nil || c.Away == nil {
 		return
 	}
-	s.change(c.Away.Snapshot, func(k *kept) {
-		if len(k.results) > 0 && !k.runs() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.givenUp[j] && j.Counts().Cancelled == 0 }) {
+	s.update(c.Away.Snapshot, func(k *storedSnapshot) {
+		if len(k.resultFiles) > 0 && !k.hasUnfinishedJob() && !slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return !k.cancelled[j] && j.Counts().Cancelled == 0 }) {
 			id, dir := c.Away.Snapshot, filepath.Join(filepath.Dir(s.dir), dirDeleted)
-			s.deleted[id], k.results = len(k.results), nil
+			s.deletedResults[id], k.resultFiles = len(k.resultFiles), nil
 			if os.MkdirAll(dir, 0o700) == nil {
-				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deleted[id])), nil, 0o600) // else only this process says so
+				// If this write fails, the count is merely lost on restart.
+				_ = os.WriteFile(filepath.Join(dir, fmt.Sprint(id, "-", s.deletedResults[id])), nil, 0o600)
 			}
 		}
 	})
 }
 
-// dirDeleted is in the data directory. It has an empty file SNAPSHOT-COUNT for each entry of snapshots.deleted.
+// dirDeleted is a subdirectory of the data directory. It has an empty file named SNAPSHOT-COUNT for each entry of
+// snapshotStore.deletedResults.
 const dirDeleted = "deleted"
 
-// resumeDeleted reads these, of the snapshots that a job remembers.
-func (s *snapshots) resumeDeleted(remembered func(id string) bool) {
+// restoreDeletedCounts loads s.deletedResults from dirDeleted, and removes the files of snapshots for which remembered
+// returns false.
+func (s *snapshotStore) restoreDeletedCounts(remembered func(id string) bool) {
 	dir := filepath.Join(filepath.Dir(s.dir), dirDeleted)
 	found, _ := os.ReadDir(dir)
 	for _, d := range found {
 		id, count, _ := strings.Cut(d.Name(), "-")
 		if n, err := strconv.Atoi(count); err == nil && remembered(id) {
-			s.deleted[id] = n
+			s.deletedResults[id] = n
 		} else {
-			_ = os.Remove(filepath.Join(dir, d.Name())) // it takes no room
+			_ = os.Remove(filepath.Join(dir, d.Name())) // a leftover empty file does no harm
 		}
 	}
 }
 
-// snapshotOf returns the snapshot of a job if the sender has submitted that.
-func snapshotOf(j *home.Job, to control.Sender) (id string, err error) {
+// authorizedSnapshot returns the ID of a job's snapshot. It returns an error if the job has none, or if sender did not
+// submit the job.
+func authorizedSnapshot(j *home.Job, sender control.Sender) (id string, err error) {
 	h, err := command.DecodeHeader(j.Header())
 	if err != nil || h.Carry == nil || h.Carry.Away == nil {
 		return "", &control.Error{Status: http.StatusConflict, Message: "job " + j.ID.String() + " does not use files from another machine", Reason: control.ReasonRefused}
 	}
-	if h.Carry.Away.Node != to.Node || h.By != to.User {
+	if h.Carry.Away.Node != sender.Node || h.By != sender.User {
 		return "", &control.Error{Status: http.StatusForbidden, Message: "job " + j.ID.String() + " was submitted by another user or from another machine", Reason: control.ReasonForbidden, Hint: "its results can be fetched only on " + h.Carry.Away.Name}
 	}
 	return h.Carry.Away.Snapshot, nil
 }
 
-// SendResults passes the results that wait in the snapshot of a job to send, the oldest first. Only the submitter gets them.
+// SendResults calls send for each unfetched result of a job, oldest first. It returns an error unless to is the job's
+// submitter.
 func (f *Files) SendResults(ctx context.Context, j *home.Job, to control.Sender, send func(control.Result, io.Reader) error) error {
-	id, err := snapshotOf(j, to)
+	id, err := authorizedSnapshot(j, to)
 	if err != nil {
 		return err
 	}
 	s := f.snapshots
 	s.mu.Lock()
 	var all []string
-	if k := s.by[id]; k != nil {
-		all = slices.Clone(k.results)
+	if k := s.byID[id]; k != nil {
+		all = slices.Clone(k.resultFiles)
 	}
 	s.mu.Unlock()
 	for _, name := range all {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := s.sendOne(id, name, send); err != nil {
+		if err := s.sendResult(id, name, send); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *snapshots) sendOne(id, name string, send func(control.Result, io.Reader) error) error {
-	f, err := os.Open(filepath.Join(s.dir, id, dirKept, name))
+func (s *snapshotStore) sendResult(id, name string, send func(control.Result, io.Reader) error) error {
+	f, err := os.Open(filepath.Join(s.dir, id, dirSnapshotResults, name))
 	if err != nil {
 		return err
 	}
@@ -198,22 +208,22 @@ func (s *snapshots) sendOne(id, name string, send func(control.Result, io.Reader
 	if err != nil {
 		return err
 	}
-	r, _ := readResultName(name)
+	r, _ := parseResultFileName(name)
 	r.Bytes = info.Size()
 	return send(r, f)
 }
 
 // DeleteResults deletes the results of a job up to the given number, because its submitter has fetched them.
 func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error {
-	id, err := snapshotOf(j, by)
+	id, err := authorizedSnapshot(j, by)
 	if err != nil {
 		return err
 	}
 	s := f.snapshots
-	s.change(id, func(k *kept) {
-		for len(k.results) > 0 {
-			file := filepath.Join(s.dir, id, dirKept, k.results[0])
-			if r, _ := readResultName(k.results[0]); r.Number > upTo {
+	s.update(id, func(k *storedSnapshot) {
+		for len(k.resultFiles) > 0 {
+			file := filepath.Join(s.dir, id, dirSnapshotResults, k.resultFiles[0])
+			if r, _ := parseResultFileName(k.resultFiles[0]); r.Number > upTo {
 				break
 			}
 			if info, bad := os.Stat(file); bad == nil {
@@ -222,9 +232,9 @@ func (f *Files) DeleteResults(j *home.Job, by control.Sender, upTo uint64) error
 			if err = os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				break
 			}
-			k.results, err = k.results[1:], nil
+			k.resultFiles, err = k.resultFiles[1:], nil
 		}
 	})
-	s.steer()
+	s.waitsChanged()
 	return err
 }

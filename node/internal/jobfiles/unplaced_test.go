@@ -17,20 +17,21 @@ import (
 	"github.com/filchsched/filch/node/home"
 )
 
-// TestResultsArePlacedWhenThereIsRoom: while the node runs on, in order, and without trying all the time.
+// TestResultsArePlacedWhenThereIsRoom checks that unplaced results are retried while the node runs, and placed once
+// their directory exists.
 func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 	dir, kept := filepath.Join(t.TempDir(), "project"), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		f := New(Config{Log: slog.New(slog.DiscardHandler), Table: home.New(nil)})
 		ctx, end := context.WithCancel(t.Context())
 		over := make(chan struct{})
-		go func() { f.placeLater(ctx); close(over) }()
+		go func() { f.retryLoop(ctx); close(over) }()
 		for _, text := range []string{"one", "two"} {
 			file := filepath.Join(kept, text)
 			if err := os.WriteFile(file, newResult(text, text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			f.wait(unplaced{file: file, job: new(home.Job), of: &command.Carry{Root: dir}, done: true, name: "1"}, fs.ErrNotExist)
+			f.queueRetry(unplacedResult{file: file, job: new(home.Job), carry: &command.Carry{Root: dir}, succeeded: true, taskName: "1"}, fs.ErrNotExist)
 		}
 		time.Sleep(time.Hour)
 		if p := f.problem(); !strings.Contains(p, "2 commands") || !strings.Contains(p, dir) {
@@ -39,7 +40,7 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(placeAgainMax + time.Second)
+		time.Sleep(maxPlaceRetryDelay + time.Second)
 		for _, text := range []string{"one", "two"} {
 			if got, err := os.ReadFile(filepath.Join(dir, text)); string(got) != text {
 				t.Errorf("%s: %q, %v", text, got, err)
@@ -53,11 +54,11 @@ func TestResultsArePlacedWhenThereIsRoom(t *testing.T) {
 	})
 }
 
-// newResult is the result of a command that has made a file.
+// newResult returns the encoded result of a command that has created a file.
 func newResult(name, text string) []byte {
 	b := append([]byte{byte(view.Created), byte(len(name))}, name...)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, 0o644), uint64(len(text)))
 	b = append(binary.AppendVarint(b, time.Now().UnixNano()), 0)
-	b = append(b, make([]byte, 1+5+5)...) // it is no copy, and nothing was there
+	b = append(b, make([]byte, 1+5+5)...) // the file is not a copy, and replaces no earlier file
 	return append(append(b, text...), 0)
 }

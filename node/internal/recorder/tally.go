@@ -20,55 +20,55 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Tally is the steal.Executor of a node: it counts what goes through it to the one that executes, runs
-// that execute their own tasks included.
+// A Tally is the outermost steal.Executor of a node. It counts all work and passes it on to the embedded Executor. That
+// includes the tasks that a run executes itself.
 type Tally struct {
 	steal.Executor
-	self core.PeerID
-	stir func() // something began or ended; must not block
+	self     core.PeerID
+	onChange func() // called when a piece starts or ends; must not block
 
-	cores     atomic.Int64               // that runs hold
-	calls     atomic.Int64               // the part of cores that functions hold
-	NodeCores func() int                 // cores of the node; set before the first Start
-	Runs      *runlist.List              // of this machine; set before the first Start
-	OwnJob    func(core.JobID) *home.Job // of this home, or nil; likewise
-	epoch     time.Time                  // from which recent counts
+	busyCores     atomic.Int64               // the cores that running pieces use, as a task.Amount
+	functionCores atomic.Int64               // the part of busyCores that Go functions use
+	NodeCores     func() int                 // returns the node's cores; set before the first Start
+	Runs          *runlist.List              // the node's runs; set before the first Start
+	OwnJob        func(core.JobID) *home.Job // returns a job of this node, or nil; set before the first Start
+	epoch         time.Time                  // the zero of the times in recent
 
-	mu     sync.Mutex
-	woken  chan struct{}       // see NextStart; nil: nothing waits; guarded by mu
-	recent history.Log         // guarded by mu
-	past   past                // guarded by mu
-	tasks  map[task.Kind]int64 // that run; guarded by mu
-	ended  map[EndKey]uint64   // guarded by mu
-	taken  map[Source]*Stolen  // guarded by mu; at most maxTaken, and othersTaken
-	took   uint64              // ends of tasks of other homes; guarded by mu
+	mu            sync.Mutex
+	nextStart     chan struct{}       // see NextStart; nil if nothing is waiting; guarded by mu
+	recent        history.Log         // guarded by mu
+	ledger        ledger              // guarded by mu
+	runningByKind map[task.Kind]int64 // the number of running tasks; guarded by mu
+	endCounts     map[EndKey]uint64   // guarded by mu
+	stolen        map[Source]*Stolen  // at most maxSources entries and overflowSource; guarded by mu
+	stolenSeq     uint64              // counts the updates of stolen; guarded by mu
 }
 
-// An EndKey is a kind of task and the state in which it ended here, for tasks of any home.
+// An EndKey groups the tasks that ended on this node by their kind and final state, whichever node is their home.
 type EndKey struct {
 	Kind  task.Kind
 	State task.State
 }
 
-// A Source names the home of tasks that ran here, and the node that granted them: the home itself, or an earlier
-// holder.
+// A Source identifies where stolen tasks came from. Home is their home node. From is the grantor, which is either the
+// home node or an intermediate holder.
 type Source struct{ Home, From core.PeerID }
 
-// Stolen is what was run here for another home.
+// Stolen sums up the tasks that this node has run for one Source.
 type Stolen struct {
 	Tasks, Failed uint64
 	Ran           time.Duration
-	last          uint64     // when, counted in ends
-	of            core.JobID // the last one
-	Job, Runs     string     // what people call it, and what it runs
-	Direct        bool       // it came from its home, or from the node of the run that is
+	lastSeq       uint64     // Tally.stolenSeq at the last update, which orders entries for eviction
+	lastJob       core.JobID // the job of the most recent task
+	Job, Runs     string     // that job's name, and the command or function that it runs
+	Direct        bool       // the grantor was the home itself, or the node of the run that is the home
 }
 
-// maxTaken bounds the homes that are told apart: each run of a command line is one of its own. What was run for
-// those that gave no work for longest is kept as one sum, under othersTaken.
-const maxTaken = 256
+// maxSources limits how many sources are counted separately. A limit is needed because each filch run can be a home of
+// its own. The least recently used sources are merged into overflowSource.
+const maxSources = 256
 
-var othersTaken = Source{}
+var overflowSource = Source{}
 
 var _ steal.Executor = (*Tally)(nil)
 
@@ -76,80 +76,81 @@ var _ steal.Executor = (*Tally)(nil)
 // piece begins or ends.
 func NewTally(self core.PeerID, to steal.Executor, stir func()) *Tally {
 	return &Tally{
-		Executor: to, self: self, stir: stir, NodeCores: func() int { return 1 }, Runs: new(runlist.List), OwnJob: func(core.JobID) *home.Job { return nil }, epoch: time.Now(),
-		tasks: make(map[task.Kind]int64), ended: make(map[EndKey]uint64), taken: make(map[Source]*Stolen),
+		Executor: to, self: self, onChange: stir, NodeCores: func() int { return 1 }, Runs: new(runlist.List), OwnJob: func(core.JobID) *home.Job { return nil }, epoch: time.Now(),
+		runningByKind: make(map[task.Kind]int64), endCounts: make(map[EndKey]uint64), stolen: make(map[Source]*Stolen),
 	}
 }
 
-// NextStart returns a channel that is closed when a run next takes the first core. Call it before busy, so that no start is missed.
+// NextStart returns a channel that is closed when the node next goes from idle to busy. Call it before BusyCores, so
+// that no start is missed.
 func (x *Tally) NextStart() <-chan struct{} {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.woken == nil {
-		x.woken = make(chan struct{})
+	if x.nextStart == nil {
+		x.nextStart = make(chan struct{})
 	}
-	return x.woken
+	return x.nextStart
 }
 
 // Start implements steal.Executor.
 func (x *Tally) Start(r steal.Run, end func(steal.End)) {
 	kind, cores, n := r.Terms.Kind, int64(r.Terms.Needs.CoresOrOne()), int64(r.Piece.Len())
-	first := x.cores.Add(cores) == cores
+	first := x.busyCores.Add(cores) == cores
 	if kind == task.KindFunc {
-		x.calls.Add(cores)
+		x.functionCores.Add(cores)
 	}
 	x.mu.Lock()
-	if first && x.woken != nil {
-		close(x.woken)
-		x.woken = nil
+	if first && x.nextStart != nil {
+		close(x.nextStart)
+		x.nextStart = nil
 	}
-	x.tasks[kind] += n
-	running := x.begins(&r)
+	x.runningByKind[kind] += n
+	running := x.recordStart(&r)
 	x.mu.Unlock()
-	x.stir()
+	x.onChange()
 	x.Executor.Start(r, func(e steal.End) {
-		x.cores.Add(-cores)
+		x.busyCores.Add(-cores)
 		if kind == task.KindFunc {
-			x.calls.Add(-cores)
+			x.functionCores.Add(-cores)
 		}
-		x.count(&r, &e, running)
+		x.countEnd(&r, &e, running)
 		end(e)
-		x.stir()
+		x.onChange()
 	})
 }
 
-// count takes in the end of a run, which may be of fewer tasks than were started.
-func (x *Tally) count(r *steal.Run, e *steal.End, running *history.Running) {
+// countEnd records the end of a piece. e may cover fewer tasks than r started.
+func (x *Tally) countEnd(r *steal.Run, e *steal.End, running *history.Running) {
 	kind := r.Terms.Kind
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.ends(running, e)
-	x.tasks[kind] -= int64(r.Piece.Len())
+	x.recordEnd(running, e)
+	x.runningByKind[kind] -= int64(r.Piece.Len())
 	n, failed := e.Piece.Len(), uint64(len(e.Exceptions))
 	if e.State == task.Failed {
 		failed = n
 	}
 	if e.State == task.Cancelled {
-		x.ended[EndKey{kind, task.Cancelled}] += n
+		x.endCounts[EndKey{kind, task.Cancelled}] += n
 		return
 	}
-	x.ended[EndKey{kind, task.Failed}] += failed
-	x.ended[EndKey{kind, task.Done}] += n - failed
+	x.endCounts[EndKey{kind, task.Failed}] += failed
+	x.endCounts[EndKey{kind, task.Done}] += n - failed
 	if home := e.Piece.Job.Home; home != x.self {
-		t := x.takenFrom(Source{home, r.From})
+		t := x.touchSource(Source{home, r.From})
 		t.Tasks += n
 		t.Failed += failed
 		t.Ran += e.Ran
 		t.Direct = r.Depth <= 1 || session.IsRun(home) && r.Depth == 2
-		if t.Runs = r.Terms.Name; t.of != e.Piece.Job {
-			t.of, t.Job = e.Piece.Job, jobOf(r)
+		if t.Runs = r.Terms.Name; t.lastJob != e.Piece.Job {
+			t.lastJob, t.Job = e.Piece.Job, jobName(r)
 		}
 	}
 }
 
-// jobOf is what people call the job of a run; "" if it is not told. It takes the header apart, so it is
-// asked once a job, or little more.
-func jobOf(r *steal.Run) string {
+// jobName returns the name of the job of r, or "" if its header has none. Decoding the header is costly, so the caller
+// does this only when the job changes.
+func jobName(r *steal.Run) string {
 	if r.Terms.Kind != task.KindProc {
 		return ""
 	}
@@ -160,80 +161,82 @@ func jobOf(r *steal.Run) string {
 	return h.Job
 }
 
-// takenFrom is the count of a key. x.mu is held.
-func (x *Tally) takenFrom(k Source) *Stolen {
-	t := x.taken[k]
+// touchSource returns the entry for a source, creating it if necessary, and marks it as recently used. The caller must
+// hold x.mu.
+func (x *Tally) touchSource(k Source) *Stolen {
+	t := x.stolen[k]
 	if t == nil {
-		if len(x.taken) >= maxTaken {
-			x.sumUpOldest()
+		if len(x.stolen) >= maxSources {
+			x.evictOldestSource()
 		}
 		t = new(Stolen)
-		x.taken[k] = t
+		x.stolen[k] = t
 	}
-	x.took++
-	t.last = x.took
+	x.stolenSeq++
+	t.lastSeq = x.stolenSeq
 	return t
 }
 
-// sumUpOldest adds the home that gave no work for longest to othersTaken. x.mu is held.
-func (x *Tally) sumUpOldest() {
-	oldest := othersTaken
-	for k, t := range x.taken {
-		if k != othersTaken && (oldest == othersTaken || t.last < x.taken[oldest].last) {
+// evictOldestSource merges the least recently used source into overflowSource. The caller must hold x.mu.
+func (x *Tally) evictOldestSource() {
+	oldest := overflowSource
+	for k, t := range x.stolen {
+		if k != overflowSource && (oldest == overflowSource || t.lastSeq < x.stolen[oldest].lastSeq) {
 			oldest = k
 		}
 	}
-	sum, t := x.taken[othersTaken], x.taken[oldest]
+	sum, t := x.stolen[overflowSource], x.stolen[oldest]
 	if sum == nil {
 		sum = new(Stolen)
-		x.taken[othersTaken] = sum
+		x.stolen[overflowSource] = sum
 	}
 	sum.Tasks += t.Tasks
 	sum.Failed += t.Failed
 	sum.Ran += t.Ran
-	delete(x.taken, oldest)
+	delete(x.stolen, oldest)
 }
 
-// BusyCores is how many cores runs hold. A part of one counts as one.
-func (x *Tally) BusyCores() int { return task.Amount(x.cores.Load()).Ceil() }
+// BusyCores returns the number of cores that running tasks use, rounded up.
+func (x *Tally) BusyCores() int { return task.Amount(x.busyCores.Load()).Ceil() }
 
-// Stolen is what was run here for others.
+// Stolen returns the totals of the tasks that this node has run for other homes.
 func (x *Tally) Stolen() map[Source]Stolen {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	all := make(map[Source]Stolen, len(x.taken))
-	for k, t := range x.taken {
+	all := make(map[Source]Stolen, len(x.stolen))
+	for k, t := range x.stolen {
 		all[k] = *t
 	}
 	return all
 }
 
-// Counts are how many tasks run and how many ended in what, whosever they are.
+// Counts returns the number of running tasks by kind, and of ended tasks by kind and state. It includes the tasks of
+// all home nodes.
 func (x *Tally) Counts() (running map[task.Kind]int64, ended map[EndKey]uint64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	running, ended = make(map[task.Kind]int64), make(map[EndKey]uint64)
-	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // there before their first task
+	for _, k := range []task.Kind{task.KindFunc, task.KindProc} { // report zeros before the first task
 		running[k] = 0
 		for _, s := range []task.State{task.Done, task.Failed, task.Cancelled} {
 			ended[EndKey{k, s}] = 0
 		}
 	}
-	maps.Copy(running, x.tasks)
-	maps.Copy(ended, x.ended)
+	maps.Copy(running, x.runningByKind)
+	maps.Copy(ended, x.endCounts)
 	return running, ended
 }
 
-// FunctionCores is how many cores functions hold. A part of one counts as one.
-func (x *Tally) FunctionCores() int { return task.Amount(x.calls.Load()).Ceil() }
+// FunctionCores returns the number of cores that running Go functions use, rounded up.
+func (x *Tally) FunctionCores() int { return task.Amount(x.functionCores.Load()).Ceil() }
 
-// maxAttempts is how many finished attempts one answer has. With their columns they take about 8 KiB.
+// maxAttempts is how many finished attempts Recent returns. In an API answer they take about 8 KiB.
 const maxAttempts = 256
 
-// begins records the start of a piece. x.mu is held.
-func (x *Tally) begins(r *steal.Run) *history.Running {
-	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // the name that a run gives its terms
-	about := func() history.Job { return x.about(r, runs) }
+// recordStart adds a starting piece to the recent history. The caller must hold x.mu.
+func (x *Tally) recordStart(r *steal.Run) *history.Running {
+	runs := strings.TrimPrefix(r.Terms.Name, "exec ") // a run adds this prefix to the name in its terms
+	about := func() history.Job { return x.describeJob(r, runs) }
 	running := x.recent.Begin(time.Since(x.epoch), r.Piece.Job, about, r.Piece.Span, r.Terms.Needs.CoresOrOne().Ceil(), x.NodeCores())
 	needs := &r.Terms.Needs
 	running.Cores, running.GPUs, running.Named = float64(needs.CoresOrOne())/float64(task.One), float64(needs.Of(task.GPU).Ceil()), len(needs.Named) > 0
@@ -243,14 +246,14 @@ func (x *Tally) begins(r *steal.Run) *history.Running {
 	return running
 }
 
-// about describes the job of a run to the history. Of a private one that is the name.
-func (x *Tally) about(r *steal.Run, runs string) history.Job {
+// describeJob returns the history's description of the job of r. It omits the user and tenant of a private job.
+func (x *Tally) describeJob(r *steal.Run, runs string) history.Job {
 	j := history.Job{Runs: runs}
 	if r.Terms.Kind == task.KindProc && r.Header != nil {
 		if h, err := command.DecodeHeader(r.Header); err == nil {
 			j.Name, j.User = h.Job, command.NameOf(h.By)
 		}
-	} else if run, ok := x.Runs.ByJob(r.Piece.Job); ok { // it executes its own tasks
+	} else if run, ok := x.Runs.ByJob(r.Piece.Job); ok { // a run executes its own tasks, so they have no header
 		j.Name, j.User = run.Name, run.User
 	} else if own := x.OwnJob(r.Piece.Job); own != nil {
 		j.Name = own.Title
@@ -261,8 +264,8 @@ func (x *Tally) about(r *steal.Run, runs string) history.Job {
 	return j
 }
 
-// ends records the end of a piece. x.mu is held.
-func (x *Tally) ends(running *history.Running, e *steal.End) {
+// recordEnd adds the end of a piece to the ledger and the recent history. The caller must hold x.mu.
+func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 	state, exit := e.State, int(e.Exit)
 	for _, one := range e.Exceptions {
 		if one.State == task.Failed {
@@ -270,11 +273,12 @@ func (x *Tally) ends(running *history.Running, e *steal.End) {
 		}
 	}
 	at := time.Now()
-	x.past.ended(running, e, at.Sub(x.epoch), since1970(at))
+	x.ledger.recordEnd(running, e, at.Sub(x.epoch), sinceUnixEpoch(at))
 	x.recent.End(running, at.Sub(x.epoch), e.Piece.Span, state, exit)
 }
 
-// Recent returns what runs, the oldest first, and what ran, with the time at which that held.
+// Recent returns the running pieces, oldest first, and the recently ended attempts. now is the current time on the
+// clock that their times use.
 func (x *Tally) Recent() (now time.Duration, running []history.Running, ended []history.Attempt) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

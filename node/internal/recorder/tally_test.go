@@ -10,22 +10,23 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// TestHomesTakenAreBounded: each run of a command line is a home of its own, and a node outlives many; sums stay right.
+// TestHomesTakenAreBounded checks that the number of sources is limited and that the totals stay correct. Each run can
+// be a home of its own, and a node outlives many runs.
 func TestHomesTakenAreBounded(t *testing.T) {
 	x := NewTally("self", nil, func() {})
 	end := func(home core.PeerID) {
 		r := &steal.Run{Run: core.Run{Terms: core.Terms{Kind: task.KindProc}, From: "peer"}}
-		x.count(r, &steal.End{Finished: core.Finished{
+		x.countEnd(r, &steal.End{Finished: core.Finished{
 			Piece: core.Piece{Job: core.JobID{Home: home, Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}, State: task.Done, Ran: time.Second,
-		}}, x.begins(r))
+		}}, x.recordStart(r))
 	}
-	const runs = 5 * maxTaken
+	const runs = 5 * maxSources
 	for k := range runs {
 		end("always")
 		end(core.PeerID(fmt.Sprint("run-", k)))
 	}
 	all := x.Stolen()
-	if len(all) > maxTaken+1 {
+	if len(all) > maxSources+1 {
 		t.Errorf("%d homes are told apart", len(all))
 	}
 	tasks, ran := uint64(0), time.Duration(0)
@@ -41,14 +42,15 @@ func TestHomesTakenAreBounded(t *testing.T) {
 	}
 }
 
-// BenchmarkRecordingAPiece is what the history of a day, the accounts and the speed add to the end of each piece.
+// BenchmarkRecordingAPiece measures the cost of recording the end of a piece in the history, the accounts and the
+// timer.
 func BenchmarkRecordingAPiece(b *testing.B) {
 	x := NewTally("self", nil, func() {})
 	piece := core.Piece{Job: core.JobID{Home: "home", Seq: 1}, Span: core.Span{Lo: 0, Hi: 1}}
-	running := x.begins(&steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: task.KindFunc, As: "lab"}}})
-	end, wall := steal.End{Finished: core.Finished{Piece: piece, State: task.Done, Ran: time.Microsecond}}, since1970(time.Now())
+	running := x.recordStart(&steal.Run{Run: core.Run{Piece: piece, Terms: core.Terms{Kind: task.KindFunc, As: "lab"}}})
+	end, wall := steal.End{Finished: core.Finished{Piece: piece, State: task.Done, Ran: time.Microsecond}}, sinceUnixEpoch(time.Now())
 	for b.Loop() {
 		running.Start += 5 * time.Microsecond
-		x.past.ended(running, &end, running.Start+time.Microsecond, wall+running.Start)
+		x.ledger.recordEnd(running, &end, running.Start+time.Microsecond, wall+running.Start)
 	}
 }

@@ -17,24 +17,27 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// secretProtocol carries an exchange: letters with their length in four bytes before, and a byte at the end.
+// secretProtocol carries one exchange of secrets per stream. The nodes send three messages of type identity.Letter,
+// each with a four-byte length prefix. The answering node then sends one byte as an acknowledgement.
 const secretProtocol protocol.ID = "/filch/secret/1"
 
 const (
-	maxLetter  = 48 << 20         // bytes; base64 makes a keyring longer
-	letterTime = 10 * time.Second // for a whole exchange
-	// The pause between two exchanges because of messages that do not open. It doubles while they find nothing: strangers can send such messages, too.
-	strangePause, maxStrangePause = time.Second, 2 * time.Minute
-	// enoughKnow is how many members in a row have to have the secret already before a node stops to pass it on. That misses a member with a probability of
-	// about one in a thousand, and the messages that it cannot open make it ask.
-	enoughKnow = 8
+	maxLetterBytes  = 48 << 20 // allows for a keyring that is encoded in base64
+	exchangeTimeout = 10 * time.Second
+	// These delays bound the backoff between exchanges that undecryptable messages trigger. The delay doubles while the
+	// exchanges find no difference, because nodes outside the cluster can send such messages too.
+	minUndecryptableDelay, maxUndecryptableDelay = time.Second, 2 * time.Minute
+	// maxUpToDateStreak is how many members in a row must already have the secret before a node stops spreading it.
+	// This misses a member with a probability of about one in a thousand. That member then receives messages that it
+	// cannot decrypt, and asks for the secret.
+	maxUpToDateStreak = 8
 )
 
-// A rekeys is a wire whose connections are admitted with the cluster's secrets.
-type rekeys interface{ Rekey(identity.Keys) }
+// A rekeyer is a network that authenticates connections with the cluster's secrets, and so needs the new keys.
+type rekeyer interface{ Rekey(identity.Keys) }
 
-// A speaks is a wire that can ask whether a peer knows a protocol: one of an earlier release may not.
-type speaks interface {
+// A protocolProber is a network that can check whether a peer supports a protocol. Earlier releases may not.
+type protocolProber interface {
 	Speaks(context.Context, peer.ID, protocol.ID) (bool, error)
 }
 
@@ -55,51 +58,53 @@ type Cluster interface {
 	Rekey(identity.Keys) error
 }
 
-// Rotator has the node's keyring while it runs.
+// A Rotator holds the keyring of a running node, and keeps it in sync with the other members.
 type Rotator struct {
 	node    Config
 	cluster Cluster
 
-	mu   sync.Mutex
-	turn identity.Turnover // guarded by mu
+	mu       sync.Mutex
+	turnover identity.Turnover // guarded by mu
 
-	changed chan struct{} // has a value when the keys may have changed
-	news    chan struct{} // has a value when members may lack the secret
-	strange chan peer.ID  // senders of messages that did not open; "" if unknown
+	keysChanged   chan struct{} // wakes Run when the keys may have changed
+	newSecret     chan struct{} // wakes Distribute when members may lack the current secret
+	undecryptable chan peer.ID  // senders of messages that could not be decrypted; "" if unknown
 }
 
 // New returns a Rotator. The caller calls SetCluster before the cluster or the Rotator runs.
 func New(c Config) *Rotator {
 	return &Rotator{
-		node: c, turn: identity.NewTurnover(c.Keyring, time.Now()),
-		changed: make(chan struct{}, 1), news: make(chan struct{}, 1), strange: make(chan peer.ID, 1),
+		node: c, turnover: identity.NewTurnover(c.Keyring, time.Now()),
+		keysChanged: make(chan struct{}, 1), newSecret: make(chan struct{}, 1), undecryptable: make(chan peer.ID, 1),
 	}
 }
 
-// SetCluster completes the Rotator. The cluster is not part of Config, because it is created with Meet and Doubt as callbacks.
+// SetCluster completes the Rotator. The cluster is not part of Config, because it is created with Meet and Doubt as
+// callbacks.
 func (r *Rotator) SetCluster(c Cluster) { r.cluster = c }
 
-// Keyring returns the cluster's present secrets.
+// Keyring returns the cluster's current secrets.
 func (r *Rotator) Keyring() *identity.Keyring {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.turn.Ring()
+	return r.turnover.Ring()
 }
 
-// Doubt is called for each message that does not open.
+// Doubt reports a message that could not be decrypted, so that Distribute exchanges secrets with its sender. It does
+// not block.
 func (r *Rotator) Doubt(from peer.ID) {
 	select {
-	case r.strange <- from:
+	case r.undecryptable <- from:
 	default:
 	}
 }
 
-// Run applies the keys, and changes them when it is time.
+// Run answers exchanges, and updates the keys of the network and the cluster whenever they change, until ctx is done.
 func (r *Rotator) Run(ctx context.Context) error {
-	r.node.Network.HandleStreams(secretProtocol, r.serve)
+	r.node.Network.HandleStreams(secretProtocol, r.handleStream)
 	defer r.node.Network.HandleStreams(secretProtocol, nil)
 	for {
-		next, err := r.apply()
+		next, err := r.applyKeys()
 		if err != nil {
 			return err
 		}
@@ -109,28 +114,30 @@ func (r *Rotator) Run(ctx context.Context) error {
 		}
 		select {
 		case <-timer:
-		case <-r.changed:
+		case <-r.keysChanged:
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// apply gives the present keys to the host and to the cluster. It returns the time until they change.
-func (r *Rotator) apply() (next time.Duration, err error) {
+// applyKeys passes the current keys to the network and the cluster. It returns the time until they next change, or 0 if
+// no change is scheduled.
+func (r *Rotator) applyKeys() (next time.Duration, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	keys, next := r.turn.Keys(time.Now())
-	if w, ok := r.node.Network.(rekeys); ok {
+	keys, next := r.turnover.Keys(time.Now())
+	if w, ok := r.node.Network.(rekeyer); ok {
 		w.Rekey(keys)
 	}
 	return next, r.cluster.Rekey(keys)
 }
 
-// take replaces the keyring by what change makes of it, and returns whether the cluster's secret is another one now. It is on the disk then, and in use.
-func (r *Rotator) take(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
+// updateKeyring replaces the keyring with the result of change, saves it, and applies its keys. It reports whether the
+// cluster's current secret has changed. For settled, see identity.Turnover.Take.
+func (r *Rotator) updateKeyring(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
 	r.mu.Lock()
-	before := r.turn.Ring()
+	before := r.turnover.Ring()
 	ring, err := change(before)
 	if err == nil && ring != before && r.node.Save != nil {
 		err = r.node.Save(ring)
@@ -139,15 +146,15 @@ func (r *Rotator) take(settled bool, change func(*identity.Keyring) (*identity.K
 		r.mu.Unlock()
 		return false, err
 	}
-	r.turn.Take(ring, settled, time.Now())
+	r.turnover.Take(ring, settled, time.Now())
 	r.mu.Unlock()
 	another := ring.Cluster() != before.Cluster()
 	if another {
 		r.node.Log.Info("the cluster has a new secret", "cluster", ring.Cluster().ID())
-		wake(r.news)
+		wake(r.newSecret)
 	}
-	wake(r.changed)
-	_, err = r.apply()
+	wake(r.keysChanged)
+	_, err = r.applyKeys()
 	return another, err
 }
 
@@ -158,22 +165,23 @@ func wake(c chan struct{}) {
 	}
 }
 
-// Distribute passes a new secret on, and asks for one that this node may have missed.
+// Distribute spreads each new secret to other members, and asks for a missed secret when messages cannot be decrypted.
+// It runs until ctx is done.
 func (r *Rotator) Distribute(ctx context.Context) error {
-	pause := strangePause
+	pause := minUndecryptableDelay
 	for {
 		select {
-		case <-r.news:
-			r.passOn(ctx)
-		case from := <-r.strange:
-			if pause = min(2*pause, maxStrangePause); r.askAbout(ctx, from) {
-				pause = strangePause
+		case <-r.newSecret:
+			r.spreadSecret(ctx)
+		case from := <-r.undecryptable:
+			if pause = min(2*pause, maxUndecryptableDelay); r.exchangeWithSender(ctx, from) {
+				pause = minUndecryptableDelay
 			}
 			select {
 			case <-time.After(pause):
-			case <-r.news:
-				wake(r.news)
-				pause = strangePause
+			case <-r.newSecret:
+				wake(r.newSecret)
+				pause = minUndecryptableDelay
 			case <-ctx.Done():
 			}
 		case <-ctx.Done():
@@ -182,13 +190,14 @@ func (r *Rotator) Distribute(ctx context.Context) error {
 	}
 }
 
-// passOn exchanges secrets with random members until enough of them in a row have had the present one.
-func (r *Rotator) passOn(ctx context.Context) {
-	members := r.present()
+// spreadSecret exchanges secrets with random members until maxUpToDateStreak of them in a row already had the current
+// secret.
+func (r *Rotator) spreadSecret(ctx context.Context) {
+	members := r.presentPeers()
 	rand.Shuffle(len(members), func(i, k int) { members[i], members[k] = members[k], members[i] })
 	know := 0
 	for _, id := range members {
-		if ctx.Err() != nil || know == enoughKnow {
+		if ctx.Err() != nil || know == maxUpToDateStreak {
 			return
 		}
 		switch lacked, err := r.exchange(ctx, id); {
@@ -202,8 +211,8 @@ func (r *Rotator) passOn(ctx context.Context) {
 	}
 }
 
-// present returns the other members that are there.
-func (r *Rotator) present() (all []peer.ID) {
+// presentPeers returns the other members that have neither left nor failed.
+func (r *Rotator) presentPeers() (all []peer.ID) {
 	for _, m := range r.cluster.Members() {
 		if !m.Self && m.State.Present() {
 			all = append(all, m.ID)
@@ -212,11 +221,11 @@ func (r *Rotator) present() (all []peer.ID) {
 	return all
 }
 
-// askAbout exchanges secrets with the sender of a message that did not open, or with any member if the sender is unknown. It returns
-// whether they differed.
-func (r *Rotator) askAbout(ctx context.Context, from peer.ID) bool {
+// exchangeWithSender exchanges secrets with the sender of an undecryptable message, or with a random member if the
+// sender is unknown. It reports whether their secrets differed.
+func (r *Rotator) exchangeWithSender(ctx context.Context, from peer.ID) bool {
 	if from == "" {
-		members := r.present()
+		members := r.presentPeers()
 		if len(members) == 0 {
 			return false
 		}
@@ -225,7 +234,8 @@ func (r *Rotator) askAbout(ctx context.Context, from peer.ID) bool {
 	return r.Meet(ctx, from)
 }
 
-// Meet exchanges secrets with a member, if it can: one of an earlier release cannot. It returns whether they differed.
+// Meet exchanges secrets with a member, and reports whether they differed. It only logs a failure, because earlier
+// releases do not support the exchange.
 func (r *Rotator) Meet(ctx context.Context, id peer.ID) bool {
 	differed, err := r.exchange(ctx, id)
 	if err != nil {
@@ -234,15 +244,15 @@ func (r *Rotator) Meet(ctx context.Context, id peer.ID) bool {
 	return differed
 }
 
-// exchange brings this node's and a member's secrets to the same state. It returns whether they differed.
+// exchange synchronizes this node's keyring with that of a member. It reports whether they differed.
 func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, letterTime)
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	s, err := r.node.Network.OpenStream(ctx, id, secretProtocol)
 	if err != nil {
 		return false, err
 	}
-	defer s.Reset() // without effect after Close
+	defer s.Reset() // has no effect after Close
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
 	if err := writeLetter(s, r.Keyring().Ask(r.node.Self, time.Now())); err != nil {
 		return false, err
@@ -262,14 +272,14 @@ func (r *Rotator) exchange(ctx context.Context, id peer.ID) (differed bool, err 
 	if _, err := io.ReadFull(s, done[:]); err != nil {
 		return false, fmt.Errorf("the other node did not accept the cluster's new secret: %w", err)
 	}
-	s.Close() // the member has all
+	s.Close() // the member has acknowledged everything, so an error does not matter
 	return got.Keyring != nil || reply.Keyring != nil, nil
 }
 
-// serve answers an exchange.
-func (r *Rotator) serve(s gossip.Stream) {
-	s.SetDeadline(time.Now().Add(letterTime))
-	if err := r.answer(s); err != nil {
+// handleStream answers an exchange that another member has started, and closes the stream.
+func (r *Rotator) handleStream(s gossip.Stream) {
+	s.SetDeadline(time.Now().Add(exchangeTimeout))
+	if err := r.answerExchange(s); err != nil {
 		r.node.Log.Debug("cannot answer a node that compares cluster secrets", "member", s.Peer(), "err", err)
 		s.Reset()
 		return
@@ -277,7 +287,7 @@ func (r *Rotator) serve(s gossip.Stream) {
 	s.Close()
 }
 
-func (r *Rotator) answer(s gossip.Stream) error {
+func (r *Rotator) answerExchange(s gossip.Stream) error {
 	ask, err := readLetter(s)
 	if err != nil {
 		return err
@@ -296,24 +306,24 @@ func (r *Rotator) answer(s gossip.Stream) error {
 	return err
 }
 
-// reply answers a letter.
+// reply returns the answer to a letter from a member.
 func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l := r.turn.Ring().Reply(r.node.Self, to, got, time.Now())
-	l.Settled = r.turn.Settled()
+	l := r.turnover.Ring().Reply(r.node.Self, to, got, time.Now())
+	l.Settled = r.turnover.Settled()
 	return l
 }
 
-// receive takes the secrets in a letter.
+// receive merges the secrets in a letter into the keyring, and reports whether the current secret has changed.
 func (r *Rotator) receive(from peer.ID, got identity.Letter) (bool, error) {
-	return r.take(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
+	return r.updateKeyring(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }
 
 func writeLetter(w io.Writer, l identity.Letter) error { return steal.WriteFrame(w, l.Marshal()) }
 
 func readLetter(r io.Reader) (l identity.Letter, err error) {
-	b, err := steal.ReadFrame(r, maxLetter)
+	b, err := steal.ReadFrame(r, maxLetterBytes)
 	if err != nil {
 		return l, err
 	}

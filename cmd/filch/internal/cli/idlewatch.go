@@ -10,32 +10,34 @@ import (
 )
 
 const (
-	// IdleCheckDelay is how long commands wait before the run asks what keeps idle nodes from them. Most runs end sooner.
+	// IdleCheckDelay is how long an IdleNodeWatcher waits before it first asks why idle nodes do not take the waiting tasks.
+	// Most runs finish sooner.
 	IdleCheckDelay = 2 * time.Second
-	// maxLookForIdle is the longest pause between two questions; each pause is twice the one before.
-	maxLookForIdle = time.Minute
+	// maxIdleCheckInterval caps the interval between checks, which doubles after each check.
+	maxIdleCheckInterval = time.Minute
 )
 
-// An IdleWatch asks a node why idle nodes do not take the waiting tasks, and what the first task waits for. It reports
+// An IdleNodeWatcher asks a node why idle nodes do not take the waiting tasks, and what the first task waits for. It reports
 // each reason once.
-type IdleWatch struct {
+type IdleNodeWatcher struct {
 	Node interface {
 		Explain(ctx context.Context, task string) (control.Explanation, error)
 	}
-	Task func() (name string, ok bool) // one that waits, if any does: the one that would start last
+	// Task returns the name of the waiting task that would start last. ok is false if no task is waiting.
+	Task func() (name string, ok bool)
 	Say  func(text string)
 }
 
 // A NoEligibleNodeError reports that no node of the cluster can run the waiting tasks.
-type NoEligibleNodeError struct{ why string }
+type NoEligibleNodeError struct{ reason string }
 
-func (e *NoEligibleNodeError) Error() string { return e.why }
+func (e *NoEligibleNodeError) Error() string { return e.reason }
 
 // Watch polls the node until ctx is done, and then returns nil. It returns a *NoEligibleNodeError as soon as no node
 // can run the tasks.
-func (w *IdleWatch) Watch(ctx context.Context) error {
-	said, toldWait := map[string]bool{}, false
-	for pause := IdleCheckDelay; ; pause = min(2*pause, maxLookForIdle) {
+func (w *IdleNodeWatcher) Watch(ctx context.Context) error {
+	reported, reportedWait := map[string]bool{}, false
+	for pause := IdleCheckDelay; ; pause = min(2*pause, maxIdleCheckInterval) {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -47,18 +49,18 @@ func (w *IdleWatch) Watch(ctx context.Context) error {
 		}
 		e, err := w.Node.Explain(ctx, task)
 		if err != nil || ctx.Err() != nil {
-			continue // a notice may be left out
+			continue // the notices are optional, so just try again later
 		}
 		if e.Hopeless != "" {
 			return &NoEligibleNodeError{e.Hopeless}
 		}
-		if e.NotBegun != "" && !toldWait {
-			toldWait = true
+		if e.NotBegun != "" && !reportedWait {
+			reportedWait = true
 			w.Say("nothing has started yet: " + render.Sanitize(e.NotBegun))
 		}
 		for _, u := range e.Unable {
-			if !said[u.Hint] {
-				said[u.Hint] = true
+			if !reported[u.Hint] {
+				reported[u.Hint] = true
 				w.Say(u.String())
 			}
 		}

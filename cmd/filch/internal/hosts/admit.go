@@ -24,17 +24,23 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// admitPort is where "filch admit" hears requests unless it is told otherwise.
+// admitPort is the default port on which "filch admit" listens for requests to join.
 const admitPort = node.DefaultPort + 1
 
-// admitService is the name under which it is found on the local network.
-const admitService = "_filch-admit._tcp"
+// admitMDNSService is the mDNS service name under which "filch admit" announces itself on the local network.
+const admitMDNSService = "_filch-admit._tcp"
 
 const (
-	maxRequests = 8               // that wait at the same time; a member closes further ones
-	requestFor  = 2 * time.Minute // after which one is forgotten
-	maxWrong    = 3               // lines that are no request's words; each gives an attacker a guess
-	maxGuesses  = 20              // requests that get words; an attacker between two machines could ask until both have the same
+	// maxPendingRequests limits concurrent connections. Further connections are closed immediately.
+	maxPendingRequests = 8
+	// joinRequestTimeout is the time after which a request to join expires.
+	joinRequestTimeout = 2 * time.Minute
+	// maxWrongEntries limits how often the user may type words that match no request, because each entry gives an
+	// attacker a guess.
+	maxWrongEntries = 3
+	// maxTotalRequests limits how many requests get verification words. Otherwise a man in the middle could keep
+	// sending requests until both machines show the same words.
+	maxTotalRequests = 20
 )
 
 // NewAdmitCmd returns the command "filch admit".
@@ -60,7 +66,7 @@ filch accepts requests only while this command is running. A request expires aft
 			if err != nil {
 				return err
 			}
-			ctx, stop := cli.UntilSignal(cli.ContextOf(c))
+			ctx, stop := cli.SignalContext(cli.ContextOf(c))
 			defer stop()
 			return admit(ctx, client, listen, !quiet, c.InOrStdin(), c.OutOrStdout())
 		},
@@ -74,28 +80,29 @@ filch accepts requests only while this command is running. A request expires aft
 	return c
 }
 
-// A desk is where requests wait for their words. Its methods are safe for concurrent use.
-type desk struct {
-	out  io.Writer
-	me   admission.Party
-	join string
+// An admitServer accepts requests to join and keeps them pending until the user types their three verification words.
+// Its methods are safe for concurrent use.
+type admitServer struct {
+	out        io.Writer
+	self       admission.Party
+	joinString string
 
-	mu      sync.Mutex
-	waiting []*request
-	busy    int // connections
-	guesses int // requests that got words
-	ended   chan string
-	crowded chan struct{} // closed when there were too many
+	mu              sync.Mutex
+	pending         []*joinRequest
+	openConns       int
+	wordsIssued     int // the number of requests that have reached the stage of verification words
+	joined          chan string
+	tooManyRequests chan struct{} // closed when wordsIssued exceeds maxTotalRequests
 }
 
-// A request is a machine that has words.
-type request struct {
+// A joinRequest is the server's side of the exchange with one machine that asks to join.
+type joinRequest struct {
 	*admission.Member
-	lines *lines
-	from  string
+	conn       *lineConn
+	remoteAddr string
 }
 
-// admit hears requests until one machine has joined.
+// admit implements "filch admit". It accepts requests until one machine has joined or ctx is done.
 func admit(ctx context.Context, client *control.Client, listen string, mdns bool, in io.Reader, out io.Writer) error {
 	about, err := client.Node(ctx)
 	if err != nil {
@@ -106,15 +113,15 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 		return err
 	}
 	me := admission.Party{Name: about.Name, Cluster: join.Cluster, Release: ownRelease().String()}
-	d := &desk{out: out, join: join.JoinString, me: me, ended: make(chan string, maxRequests), crowded: make(chan struct{})}
+	d := &admitServer{out: out, joinString: join.JoinString, self: me, joined: make(chan string, maxPendingRequests), tooManyRequests: make(chan struct{})}
 	at := []string{listen}
 	if listen == "" {
 		if at, err = node.PrivateListen(admitPort); err != nil {
 			return err
 		}
 	}
-	var hearing sync.WaitGroup
-	defer hearing.Wait()
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var first net.Addr
@@ -124,13 +131,13 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 			return fmt.Errorf("%w: choose another port with --listen", err)
 		}
 		context.AfterFunc(ctx, func() { l.Close() })
-		hearing.Go(func() { d.hear(ctx, l, &hearing) })
+		handlers.Go(func() { d.acceptLoop(ctx, l, &handlers) })
 		if first == nil {
 			first = l.Addr()
 		}
 	}
 	if mdns {
-		s, err := zeroconf.Register(about.Name, admitService, "local.", first.(*net.TCPAddr).Port, nil, nil)
+		s, err := zeroconf.Register(about.Name, admitMDNSService, "local.", first.(*net.TCPAddr).Port, nil, nil)
 		if err == nil {
 			defer s.Shutdown()
 		}
@@ -138,10 +145,11 @@ func admit(ctx context.Context, client *control.Client, listen string, mdns bool
 	fmt.Fprintf(out, "waiting for a request to join: on the new machine, run \"filch up --ask\" (or \"filch up --ask %s\" if it does not find this machine)\n", first)
 	typed := make(chan string)
 	go readLines(ctx, in, typed)
-	return d.serve(ctx, typed)
+	return d.promptLoop(ctx, typed)
 }
 
-// readLines passes on what the user types; the channel is closed at the end. A read cannot be interrupted, so it may stay until the process ends.
+// readLines sends the lines of in to typed, and closes the channel when it returns. A read cannot be interrupted, so
+// readLines may block until the process exits.
 func readLines(ctx context.Context, in io.Reader, typed chan<- string) {
 	defer close(typed)
 	for s := bufio.NewScanner(in); s.Scan(); {
@@ -153,25 +161,26 @@ func readLines(ctx context.Context, in io.Reader, typed chan<- string) {
 	}
 }
 
-// serve takes the words that the user types.
-func (d *desk) serve(ctx context.Context, typed <-chan string) error {
+// promptLoop checks the words that the user types against the pending requests. It returns when a machine has joined, a
+// limit is exceeded, the input ends or ctx is done.
+func (d *admitServer) promptLoop(ctx context.Context, typed <-chan string) error {
 	for wrong := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case name := <-d.ended:
+		case name := <-d.joined:
 			fmt.Fprintf(d.out, "%s has joined\n", render.Sanitize(name))
 			return nil
-		case <-d.crowded:
-			return fmt.Errorf("admit: received more than %d requests to join: another machine may be trying to impersonate yours; stop the machine that sends the extra requests, or use another network", maxGuesses)
+		case <-d.tooManyRequests:
+			return fmt.Errorf("admit: received more than %d requests to join: another machine may be trying to impersonate yours; stop the machine that sends the extra requests, or use another network", maxTotalRequests)
 		case line, ok := <-typed:
 			if !ok {
 				return errors.New("admit: the input ended before you typed the three words that the new machine shows")
 			}
-			if strings.TrimSpace(line) == "" || d.accept(line) { // an empty line is no guess
+			if strings.TrimSpace(line) == "" || d.matchWords(line) { // an empty line does not count as a wrong entry
 				continue
 			}
-			if wrong++; wrong == maxWrong {
+			if wrong++; wrong == maxWrongEntries {
 				return errors.New("admit: giving up, because the words that you typed repeatedly match no request to join: someone may be intercepting the connection")
 			}
 			fmt.Fprintln(d.out, "these words match no request to join: type the three words exactly as the new machine shows them")
@@ -179,119 +188,123 @@ func (d *desk) serve(ctx context.Context, typed <-chan string) error {
 	}
 }
 
-// accept finds the request that has the words.
-func (d *desk) accept(line string) bool {
+// matchWords reports whether line contains the verification words of a pending request. If so, it tells that machine
+// that the words were accepted.
+func (d *admitServer) matchWords(line string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, r := range d.waiting {
-		if says := r.Accept(line); says != nil {
+	for _, r := range d.pending {
+		if reply := r.Accept(line); reply != nil {
 			fmt.Fprintf(d.out, "the words match those of %s; now confirm on that machine that it should join\n", render.Sanitize(r.Other().Name))
-			_ = r.lines.send(says) // a connection that has ended is noticed where it is read
+			_ = r.conn.send(reply) // handleConn notices a closed connection when it reads
 			return true
 		}
 	}
 	return false
 }
 
-// hear takes connections until the listener is closed.
-func (d *desk) hear(ctx context.Context, l net.Listener, hearing *sync.WaitGroup) {
+// acceptLoop accepts connections until l is closed, and handles each in a goroutine that it adds to handlers.
+func (d *admitServer) acceptLoop(ctx context.Context, l net.Listener, handlers *sync.WaitGroup) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
 			return
 		}
 		d.mu.Lock()
-		full := d.busy == maxRequests
+		full := d.openConns == maxPendingRequests
 		if !full {
-			d.busy++
+			d.openConns++
 		}
 		d.mu.Unlock()
 		if full {
 			c.Close()
 			continue
 		}
-		hearing.Go(func() {
+		handlers.Go(func() {
 			defer c.Close()
 			defer context.AfterFunc(ctx, func() { c.Close() })()
-			d.handle(c)
+			d.handleConn(c)
 			d.mu.Lock()
-			d.busy--
+			d.openConns--
 			d.mu.Unlock()
 		})
 	}
 }
 
-// handle leads one request from its first message to the join string.
-func (d *desk) handle(c net.Conn) {
-	_ = c.SetDeadline(time.Now().Add(requestFor))
+// handleConn runs the admission protocol on one connection, from the first message to sending the join string.
+func (d *admitServer) handleConn(c net.Conn) {
+	_ = c.SetDeadline(time.Now().Add(joinRequestTimeout))
 	var seed [admission.SeedSize]byte
 	rand.Read(seed[:])
-	r := &request{admission.NewMember(seed, d.me), newLines(c), c.RemoteAddr().String()}
-	if r.lines.answer(r.Step) != nil || !d.mayGuess() || r.lines.answer(r.Step) != nil {
+	r := &joinRequest{admission.NewMember(seed, d.self), newLineConn(c), c.RemoteAddr().String()}
+	if r.conn.receiveAndReply(r.Step) != nil || !d.allowRequest() || r.conn.receiveAndReply(r.Step) != nil {
 		return
 	}
-	d.enter(r)
-	defer d.forget(r)
-	confirmed, err := r.lines.receive()
+	d.addRequest(r)
+	defer d.removeRequest(r)
+	confirmed, err := r.conn.receive()
 	if err != nil {
 		fmt.Fprintf(d.out, "%s has withdrawn its request to join\n", render.Sanitize(r.Other().Name))
 		return
 	}
 	d.mu.Lock()
-	last, err := r.Invite(confirmed, d.join)
+	last, err := r.Invite(confirmed, d.joinString)
 	d.mu.Unlock()
-	if err == nil && r.lines.send(last) == nil {
-		d.ended <- r.Other().Name
+	if err == nil && r.conn.send(last) == nil {
+		d.joined <- r.Other().Name
 	}
 }
 
-// mayGuess counts a request that is about to get words.
-func (d *desk) mayGuess() bool {
+// allowRequest counts a request that is about to get verification words, and reports whether it is within
+// maxTotalRequests.
+func (d *admitServer) allowRequest() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.guesses++
-	if d.guesses == maxGuesses+1 {
-		close(d.crowded)
+	d.wordsIssued++
+	if d.wordsIssued == maxTotalRequests+1 {
+		close(d.tooManyRequests)
 	}
-	return d.guesses <= maxGuesses
+	return d.wordsIssued <= maxTotalRequests
 }
 
-// enter shows a request to the user.
-func (d *desk) enter(r *request) {
+// addRequest adds r to the pending requests and prompts the user for its words.
+func (d *admitServer) addRequest(r *joinRequest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.waiting = append(d.waiting, r)
-	host, _, _ := net.SplitHostPort(r.from)
-	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", render.Clip(render.Sanitize(r.Other().Name)), host, someCores(r.Other().Cores))
+	d.pending = append(d.pending, r)
+	host, _, _ := net.SplitHostPort(r.remoteAddr)
+	fmt.Fprintf(d.out, "%s (%s, %s) asks to join. It will be able to run commands on every node that has --accept exec.\nType the three words that it shows: ", render.Clip(render.Sanitize(r.Other().Name)), host, formatCores(r.Other().Cores))
 }
 
-func (d *desk) forget(r *request) {
+func (d *admitServer) removeRequest(r *joinRequest) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for i, other := range d.waiting {
+	for i, other := range d.pending {
 		if other == r {
-			d.waiting = append(d.waiting[:i:i], d.waiting[i+1:]...)
+			d.pending = append(d.pending[:i:i], d.pending[i+1:]...)
 			return
 		}
 	}
 }
 
-// lines is a connection with a message on each line.
-type lines struct {
-	c net.Conn
-	r *bufio.Reader
+// A lineConn exchanges newline-terminated messages over a connection.
+type lineConn struct {
+	conn   net.Conn
+	reader *bufio.Reader
 }
 
-func newLines(c net.Conn) *lines { return &lines{c, bufio.NewReaderSize(c, admission.MaxMessage+1)} }
+func newLineConn(c net.Conn) *lineConn {
+	return &lineConn{c, bufio.NewReaderSize(c, admission.MaxMessage+1)}
+}
 
-func (l *lines) send(message []byte) error {
-	_, err := l.c.Write(append(message, '\n'))
+func (l *lineConn) send(message []byte) error {
+	_, err := l.conn.Write(append(message, '\n'))
 	return err
 }
 
-// receive returns the next message, which is good until the next call.
-func (l *lines) receive() ([]byte, error) {
-	b, err := l.r.ReadSlice('\n')
+// receive returns the next message. The returned slice is valid only until the next call.
+func (l *lineConn) receive() ([]byte, error) {
+	b, err := l.reader.ReadSlice('\n')
 	switch {
 	case errors.Is(err, bufio.ErrBufferFull):
 		return nil, errors.New("the other machine sent a message that is too long")
@@ -303,15 +316,15 @@ func (l *lines) receive() ([]byte, error) {
 	return b[:len(b)-1], nil
 }
 
-// answer has a side take in a message, and sends what it answers.
-func (l *lines) answer(step func([]byte) ([]byte, error)) error {
+// receiveAndReply passes the next message to step, and sends the reply if step returns one.
+func (l *lineConn) receiveAndReply(step func([]byte) ([]byte, error)) error {
 	message, err := l.receive()
 	if err != nil {
 		return err
 	}
-	says, err := step(message)
-	if err != nil || says == nil {
+	reply, err := step(message)
+	if err != nil || reply == nil {
 		return err
 	}
-	return l.send(says)
+	return l.send(reply)
 }

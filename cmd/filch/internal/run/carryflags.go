@@ -18,18 +18,19 @@ import (
 	"github.com/filchsched/filch/node/carry"
 )
 
-// carryOptions are the flags that say which files travel with commands: --carry, --send and --fetch, and those of GNU parallel. What these name is a path, perhaps with
-// replacement strings, and nothing else travels with them.
+// carryOptions are the flags that select the files that are transferred with commands: --carry, --send, --fetch,
+// --show, and GNU parallel's transfer flags. GNU parallel's flags take paths, which may contain replacement strings,
+// and transfer only those paths.
 type carryOptions struct {
 	carry       bool
 	send, fetch []string
 	show        []string
-	caller      int // the process that has asked for the command; 0: this one
+	callerPID   int // the process that requested the command; 0 means this process
 
 	explicit explicitFlags
 
-	transfer                          bool
-	transferred, returned, based, trc []string
+	transfer                                                   bool
+	transferFiles, returnFiles, baseFiles, transferReturnFiles []string
 }
 
 func (o *carryOptions) register(f *pflag.FlagSet) {
@@ -50,39 +51,40 @@ func (o *carryOptions) register(f *pflag.FlagSet) {
 			"including secrets; implies --carry; may be repeated")
 }
 
-// transferFlags are those with which GNU parallel is told which files a command on another machine needs and makes.
+// transferFlags lists GNU parallel's flags that name the input and output files of a remote command.
 var transferFlags = []string{"transferfile", "transfer", "return", "basefile", "trc", "cleanup"}
 
 func (o *carryOptions) registerTransfer(f *pflag.FlagSet) {
 	for name, to := range map[string]*[]string{
-		"transferfile": &o.transferred, "return": &o.returned, "basefile": &o.based, "trc": &o.trc,
+		"transferfile": &o.transferFiles, "return": &o.returnFiles, "basefile": &o.baseFiles, "trc": &o.transferReturnFiles,
 	} {
 		f.StringArrayVar(to, name, nil, "")
 	}
 	f.BoolVar(&o.transfer, "transfer", false, "")
-	f.Bool("cleanup", false, "") // always
+	f.Bool("cleanup", false, "") // accepted for compatibility; filch always removes transferred files
 	for _, name := range transferFlags {
 		f.Lookup(name).Hidden = true
 	}
 }
 
-// carries reports whether files travel: each of the flags asks for that.
-func (o *carryOptions) carries() bool {
-	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferred)+len(o.returned)+len(o.based)+len(o.trc) > 0
+// carriesFiles reports whether the run transfers files. Each flag of carryOptions implies --carry.
+func (o *carryOptions) carriesFiles() bool {
+	return o.carry || o.transfer || len(o.send)+len(o.fetch)+len(o.show)+len(o.transferFiles)+len(o.returnFiles)+len(o.baseFiles)+len(o.transferReturnFiles) > 0
 }
 
-// byDefault has files travel if the settings say so and the flags nothing. It is false, with a notice, for a directory that cannot be carried.
-func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
-	if o.carries() || o.explicit.has("carry") {
-		return o.carries()
+// applyCarryDefault turns on --carry if the configuration or the environment asks for it and no flag has decided the
+// matter. It reports whether files are carried. If dir cannot be carried, it prints a notice and returns false.
+func (o *carryOptions) applyCarryDefault(dir string, notices io.Writer) bool {
+	if o.carriesFiles() || o.explicit.has("carry") {
+		return o.carriesFiles()
 	}
 	settings, err := cli.ReadConfigFile("", os.Getenv)
 	settings = node.EnvironmentSettings(os.LookupEnv).Over(settings)
-	said, where, _ := settings.Said("carry")
-	if len(said) == 1 && err == nil {
-		o.carry, err = strconv.ParseBool(said[0])
+	values, where, _ := settings.Said("carry")
+	if len(values) == 1 && err == nil {
+		o.carry, err = strconv.ParseBool(values[0])
 		if err != nil {
-			err = fmt.Errorf("%s: %q is not true or false", where, said[0])
+			err = fmt.Errorf("%s: %q is not true or false", where, values[0])
 		}
 	}
 	if err == nil && o.carry {
@@ -92,21 +94,24 @@ func (o *carryOptions) byDefault(dir string, notices io.Writer) bool {
 			return true
 		}
 	}
-	if o.carry = false; err != nil && !errors.Is(err, fs.ErrPermission) { // the file may be for the node alone
+	// A permission error gets no notice, because the configuration file may be readable only by the node.
+	if o.carry = false; err != nil && !errors.Is(err, fs.ErrPermission) {
 		fmt.Fprintf(notices, "filch: continuing without --carry: %v\n", err)
 	}
 	return false
 }
 
-// A travel is what the flags name: patterns for all commands, and names that each command has for itself.
-type travel struct {
-	choice      carry.Choice
-	send, fetch []*parallel.Template
+// A fileSelection lists the files that the flags select for transfer: patterns that apply to all commands, and
+// templates that yield different paths for each command.
+type fileSelection struct {
+	choice                        carry.Choice
+	sendTemplates, fetchTemplates []*parallel.Template
 }
 
-// travel reads the flags. literal: there are no replacement strings.
-func (o *carryOptions) travel(literal bool) *travel {
-	t := new(travel)
+// selection returns the files that the flags select. If literal is true, replacement strings in their values are not
+// expanded.
+func (o *carryOptions) selection(literal bool) *fileSelection {
+	t := new(fileSelection)
 	add := func(to *[]string, each *[]*parallel.Template, names []string, pattern func(string) string) {
 		for _, name := range names {
 			if one, found := parallel.ParseName(name); found && !literal {
@@ -117,40 +122,40 @@ func (o *carryOptions) travel(literal bool) *travel {
 			}
 		}
 	}
-	sent, back := slices.Concat(o.transferred, o.based), slices.Concat(o.returned, o.trc)
-	if o.transfer || len(o.trc) > 0 && len(o.transferred) == 0 {
+	sent, back := slices.Concat(o.transferFiles, o.baseFiles), slices.Concat(o.returnFiles, o.transferReturnFiles)
+	if o.transfer || len(o.transferReturnFiles) > 0 && len(o.transferFiles) == 0 {
 		sent = append(sent, "{}")
 	}
 	if len(sent)+len(back) > 0 {
 		t.choice.Send, t.choice.Fetch = []string{carry.Nothing}, []string{carry.Nothing}
 	}
 	same := func(pattern string) string { return pattern }
-	add(&t.choice.Send, &t.send, sent, carry.Path)
-	add(&t.choice.Fetch, &t.fetch, back, carry.Path)
-	add(&t.choice.Send, &t.send, o.send, same)
-	add(&t.choice.Fetch, &t.fetch, o.fetch, same)
+	add(&t.choice.Send, &t.sendTemplates, sent, carry.Path)
+	add(&t.choice.Fetch, &t.fetchTemplates, back, carry.Path)
+	add(&t.choice.Send, &t.sendTemplates, o.send, same)
+	add(&t.choice.Fetch, &t.fetchTemplates, o.fetch, same)
 	return t
 }
 
-// isChosen reports whether the flags name files.
-func (t *travel) isChosen() bool {
+// namesFiles reports whether the flags select specific files.
+func (t *fileSelection) namesFiles() bool {
 	return t.choice.More || len(t.choice.Send)+len(t.choice.Fetch) > 0
 }
 
-// of returns the names for the command of a row.
-func (t *travel) of(row parallel.Row) (send, fetch []string) {
-	for _, one := range t.send {
+// rowPaths returns the paths to send and to fetch for the command of row.
+func (t *fileSelection) rowPaths(row parallel.Row) (send, fetch []string) {
+	for _, one := range t.sendTemplates {
 		send = append(send, carry.Path(one.Line(row)))
 	}
-	for _, one := range t.fetch {
+	for _, one := range t.fetchTemplates {
 		fetch = append(fetch, carry.Path(one.Line(row)))
 	}
 	return send, fetch
 }
 
-// name adds the names of a row to the choice for a job that is submitted.
-func (t *travel) name(row parallel.Row, c *carry.Choice) error {
-	send, fetch := t.of(row)
+// addRowPaths adds the paths of row to c, the file selection of a submitted job. The paths must be valid UTF-8.
+func (t *fileSelection) addRowPaths(row parallel.Row, c *carry.Choice) error {
+	send, fetch := t.rowPaths(row)
 	for _, name := range slices.Concat(send, fetch) {
 		if !utf8.ValidString(name) {
 			return fmt.Errorf("the file name %q is not valid UTF-8, so it cannot be stored in a job: select the file with a wildcard such as * instead of {}", name)

@@ -20,23 +20,23 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// jobOptions are the flags that say what commands ask for, and where they work. run, submit, decide and job files have
-// the same ones.
+// jobOptions are the flags that describe which resources commands need and where they run. "filch run", "filch submit",
+// "filch decide" and job files share them.
 type jobOptions struct {
-	demands control.Demands // but for what cores, mem and retries say
+	demands control.Demands // does not include cores, mem and retries below
 	files   carryOptions
 	node    cli.LocalNode
 
 	cores, mem             string // short forms of --need
-	retries, gang          int
+	retries, gangSize      int
 	home, timeout, workdir string
-	at                     string
+	startAt                string
 	env                    []string
 	anywhere, private      bool
 }
 
-// registerBounds adds the flags that say which nodes could run a command.
-func (o *jobOptions) registerBounds(f *pflag.FlagSet) {
+// registerPlacement adds the flags that determine which nodes can run a command.
+func (o *jobOptions) registerPlacement(f *pflag.FlagSet) {
 	o.cores = "1"
 	f.Var((*cli.NonEmptyString)(&o.cores), "cores",
 		"reserve `N` cores for each command; with a fraction such as 0.25, several commands share a core")
@@ -51,7 +51,8 @@ func (o *jobOptions) registerBounds(f *pflag.FlagSet) {
 		"do not use `NODE`, given by name or ID; KEY=VALUE excludes all nodes with that label; may be repeated")
 }
 
-// register adds all flags. detached begins the help of those for commands that are left with a node.
+// register adds all job flags to f. detached is a prefix for the help text of the flags that apply only to background
+// jobs.
 func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.Var((*cli.NonEmptyString)(&o.home), "home",
 		detached+"store the job on `NODE`, given by name or ID, so that the job can continue while this machine is "+
@@ -60,7 +61,7 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 	f.IntVar(&o.demands.Nice, "nice", 0,
 		"run the commands with the nice value `N`, from -20 (highest priority) to 19 (lowest); a lower value also "+
 			"gives the job a larger share of the cores than other jobs of the same node")
-	o.registerBounds(f)
+	o.registerPlacement(f)
 	f.Var((*cli.NonEmptyString)(&o.demands.As), "as",
 		"run the commands on behalf of `TENANT`, a person, group or project such as lab/vision, so that they "+
 			"count towards that tenant's fair share (see \"filch up --share\")")
@@ -77,10 +78,10 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"groups, as far as free cores allow")
 	f.Var((*cli.NonEmptyString)(&o.demands.Rate), "rate",
 		"limit how often commands start in the whole cluster, to a `RATE` such as 5/s, 100/m or 10/h")
-	f.IntVar(&o.gang, "gang", 0,
+	f.IntVar(&o.gangSize, "gang", 0,
 		detached+"start the commands in groups of `N` that begin together or not at all; each command learns "+
 			"about its group from the environment variables FILCH_GANG_RANK, FILCH_GANG_SIZE and FILCH_GANG_HOSTS")
-	f.Var((*cli.NonEmptyString)(&o.at), "at",
+	f.Var((*cli.NonEmptyString)(&o.startAt), "at",
 		detached+"delay the start of the job until `TIME`, such as 18:30, \"2026-12-24 18:30\" or +2h30m")
 	f.BoolVar(&o.anywhere, "anywhere", false,
 		"run each command on any node, in an empty temporary directory, without your files and with only the "+
@@ -95,8 +96,8 @@ func (o *jobOptions) register(f *pflag.FlagSet, detached string) {
 			"name and task counts visible; nodes that run a command still see it")
 }
 
-// complete registers what a shell proposes for the flags that c has of these.
-func (o *jobOptions) complete(c *cobra.Command) {
+// registerCompletions registers shell completions for the job flags that c has.
+func (o *jobOptions) registerCompletions(c *cobra.Command) {
 	cli.CompleteWords(c, map[string][]string{
 		"cores": nil, "mem": {autoMemory, "500M", "1G", "2G", "4G"}, "need": {"gpu=1"}, "require": nil, "as": nil,
 		"yield": {"beside", "freeze", "requeue"}, "prefer": nil, "spread": {"rack", "zone"}, "rate": nil, "gang": nil,
@@ -107,8 +108,9 @@ func (o *jobOptions) complete(c *cobra.Command) {
 	}
 }
 
-// asked returns what the flags ask for, and the same as terms, in which no node is named yet.
-func (o *jobOptions) asked() (d control.Demands, t core.Terms, err error) {
+// parseDemands returns the job's requirements, both as demands for the control API and as terms for the scheduler. Node
+// names are not yet resolved in the terms.
+func (o *jobOptions) parseDemands() (d control.Demands, t core.Terms, err error) {
 	d, d.Needs = o.demands, nil
 	if o.cores != "" {
 		d.Needs = append(d.Needs, task.Cores+"="+o.cores)
@@ -121,16 +123,17 @@ func (o *jobOptions) asked() (d control.Demands, t core.Terms, err error) {
 		return d, t, fmt.Errorf("--%w", err)
 	}
 	if d.Need(&t.Needs); t.Yield == task.YieldBeside {
-		d.Yield = "" // as earlier releases know it
+		d.Yield = "" // earlier releases know the default only as an empty string
 	}
 	return d, t, nil
 }
 
-// autoMemory is the value of --mem for what commands of the same program have used before.
+// autoMemory is the value of --mem that estimates the memory from earlier commands of the same program.
 const autoMemory = "auto"
 
-// measured returns the measurements of this user's node and runs; nil without --mem auto.
-func (o *jobOptions) measured() *peaks.Peaks {
+// memoryPeaks returns the peak memory use that this user's node and runs have recorded. It returns nil without --mem
+// auto, or if there is no data directory.
+func (o *jobOptions) memoryPeaks() *peaks.Peaks {
 	dir := cmp.Or(o.node.DataDir, os.Getenv("FILCH_DATA_DIR"))
 	if dir == "" {
 		dir, _ = control.DefaultDataDir(os.Getenv)
@@ -141,9 +144,9 @@ func (o *jobOptions) measured() *peaks.Peaks {
 	return peaks.At(filepath.Join(dir, peaks.FileName))
 }
 
-// declared returns the variables that --env names, those without a value with ours, and the names of which there is
-// none.
-func (o *jobOptions) declared() (env, missing []string) {
+// resolveEnv returns the variables of --env as NAME=VALUE. A name without a value takes its value from this process's
+// environment, and is returned in missing if it is not set there.
+func (o *jobOptions) resolveEnv() (env, missing []string) {
 	for _, kv := range o.env {
 		if value, ok := os.LookupEnv(kv); strings.Contains(kv, "=") {
 			env = append(env, kv)
@@ -156,13 +159,13 @@ func (o *jobOptions) declared() (env, missing []string) {
 	return env, missing
 }
 
-// starts adds to a submission when its commands start.
-func (o *jobOptions) starts(s *control.Submission, now time.Time) error {
-	if s.Gang = o.gang; o.gang < 0 {
-		return fmt.Errorf("--gang: %d must not be negative", o.gang)
+// applyStartFlags copies --gang and --at, which control when commands start, into s.
+func (o *jobOptions) applyStartFlags(s *control.Submission, now time.Time) error {
+	if s.Gang = o.gangSize; o.gangSize < 0 {
+		return fmt.Errorf("--gang: %d must not be negative", o.gangSize)
 	}
-	if o.at != "" {
-		at, err := parseAt(o.at, now)
+	if o.startAt != "" {
+		at, err := parseAt(o.startAt, now)
 		if err != nil {
 			return fmt.Errorf("--at: %w", err)
 		}
@@ -171,8 +174,8 @@ func (o *jobOptions) starts(s *control.Submission, now time.Time) error {
 	return nil
 }
 
-// parseAt reads a moment: a time of day, which is the next one after now, a date with a time, or a duration from now.
-// Times are those of now's location.
+// parseAt parses the value of --at: a time of day, which means its next occurrence, a date with a time, or "+" and a
+// duration from now. Times are interpreted in the location of now.
 func parseAt(text string, now time.Time) (at time.Time, err error) {
 	if after, ok := strings.CutPrefix(text, "+"); ok {
 		d, err := parallel.ParseDuration(after)
@@ -198,11 +201,11 @@ func parseAt(text string, now time.Time) (at time.Time, err error) {
 		return at, fmt.Errorf("%.64q is not a valid time: use a form such as 18:30, \"2026-12-24 18:30\" or +2h30m", text)
 	case at.Before(now):
 		return at, fmt.Errorf("%s is in the past", at.Format("2006-01-02 15:04:05"))
-	case at.Sub(now) > farthestStart:
+	case at.Sub(now) > maxStartDelay:
 		return at, fmt.Errorf("%s is more than ten years ahead", at.Format("2006-01-02 15:04:05"))
 	}
 	return at, nil
 }
 
-// farthestStart bounds --at: a later time is a mistake.
-const farthestStart = 10 * 365 * 24 * time.Hour
+// maxStartDelay limits how far ahead --at may be. A later time is assumed to be a mistake.
+const maxStartDelay = 10 * 365 * 24 * time.Hour

@@ -8,42 +8,44 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A located run tells its home which files its rows read, and which peers have them, so that rows go where their files are. A nil one does not.
-type located struct {
+// A fileLocator tells the run's home which files each row reads and which peers have cached them, so that the home can
+// send rows to the peers that have their files.
+type fileLocator struct {
 	*carry.Locator
-	home atomic.Pointer[session.Job] // that has the rows
+	nodeJob atomic.Pointer[session.Job] // the job that currently receives the rows
 }
 
-func newLocated(f *carry.Folder) *located {
-	l := new(located)
+func newFileLocator(f *carry.Folder) *fileLocator {
+	l := new(fileLocator)
 	l.Locator = f.Locate(func(all []core.Files) {
-		if home := l.home.Load(); home != nil {
-			_ = home.Reads(all) // a home that has ended is followed by another one, which gets all rows anew
+		if home := l.nodeJob.Load(); home != nil {
+			_ = home.Reads(all) // if this home has stopped, its successor gets all rows again
 		}
 	})
 	return l
 }
 
-// locate tells the home about a row that it is about to get. The caller has feeding.
-func (p *post) locate(index uint64) {
-	if p.client.run.spread == nil || p.client.run.spread.carried == nil || p.link == nil {
+// announceRowFiles registers the files of a row just before the row is added to the session's job. The caller must hold
+// feedMu.
+func (h *homeSession) announceRowFiles(index uint64) {
+	if h.client.run.distributor == nil || h.client.run.distributor.carry == nil || h.nodeJob == nil {
 		return
 	}
-	p.client.mu.Lock()
-	u := p.client.open[index]
-	p.client.mu.Unlock()
+	h.client.mu.Lock()
+	u := h.client.unfinished[index]
+	h.client.mu.Unlock()
 	if u != nil {
-		l := p.client.run.spread.carried.located
-		if l.home.Swap(p.link) != p.link {
+		l := h.client.run.distributor.carry.locator
+		if l.nodeJob.Swap(h.nodeJob) != h.nodeJob {
 			l.Again()
 		}
 		l.Add(index, u.Columns)
 	}
 }
 
-// unlocate forgets a row that has its outcome.
-func (s *spread) unlocate(index uint64) {
-	if s != nil && s.carried != nil {
-		s.carried.located.Ended(index)
+// forgetRowFiles removes a finished row from the fileLocator. It is safe to call on nil.
+func (d *distributor) forgetRowFiles(index uint64) {
+	if d != nil && d.carry != nil {
+		d.carry.locator.Ended(index)
 	}
 }

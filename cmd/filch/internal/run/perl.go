@@ -16,26 +16,27 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// A perl is the system's Perl, which evaluates the expressions of a run: {= … =} and those of --rpl. One process does so for all rows. It is
-// safe for concurrent use.
-type perl struct {
-	codes []parallel.Expression
-	exits bool // an expression that ends the process ends the run with its exit code, as in GNU parallel
+// A perlProcess is a Perl interpreter that evaluates the expressions of a run: {= … =}, --rpl and --filter. One process
+// serves all rows. It is safe for concurrent use.
+type perlProcess struct {
+	expressions []parallel.Expression
+	// propagatesExit makes the run end with Perl's exit code if an expression ends the interpreter, as in GNU parallel.
+	propagatesExit bool
 
-	mu  sync.Mutex // held during a question
-	cmd *exec.Cmd
-	in  *bufio.Writer
-	out *bufio.Reader
-	end io.Closer // its standard input
+	mu       sync.Mutex // held from a request until its reply
+	cmd      *exec.Cmd
+	requests *bufio.Writer
+	replies  *bufio.Reader
+	stdin    io.Closer // closing it makes Perl exit
 }
 
-// perlScript reads rows and answers with the values of the expressions that are its arguments.
+// perlScript is the Perl program that reads rows and replies with the values of the expressions in its arguments.
 //
 //go:embed perl.pl
 var perlScript string
 
-// startPerl starts the process, which compiles the expressions.
-func startPerl(codes []parallel.Expression) (*perl, error) {
+// startPerl starts the interpreter and waits until it has compiled the expressions.
+func startPerl(codes []parallel.Expression) (*perlProcess, error) {
 	program, err := exec.LookPath("perl")
 	if err != nil {
 		return nil, errors.New("{= … =} and --rpl require Perl, which is not installed: install perl, or use the shell, for example $(printf %s {} | sed …)")
@@ -44,7 +45,7 @@ func startPerl(codes []parallel.Expression) (*perl, error) {
 	for _, c := range codes {
 		args = append(args, c.Code)
 	}
-	p := &perl{codes: codes, cmd: exec.Command(program, args...)}
+	p := &perlProcess{expressions: codes, cmd: exec.Command(program, args...)}
 	p.cmd.Stderr = os.Stderr
 	in, err := p.cmd.StdinPipe()
 	if err != nil {
@@ -54,132 +55,133 @@ func startPerl(codes []parallel.Expression) (*perl, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.in, p.out, p.end = bufio.NewWriter(in), bufio.NewReader(out), in
+	p.requests, p.replies, p.stdin = bufio.NewWriter(in), bufio.NewReader(out), in
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("cannot start %s: %w", program, err)
 	}
-	if _, err := p.number(); err != nil { // it is ready
+	if _, err := p.readInt(); err != nil { // Perl prints a number when it is ready
 		p.close()
 		return nil, errors.New("a Perl expression ({= … =}, --rpl or --filter) does not compile: see the error above")
 	}
 	return p, nil
 }
 
-// close ends the process.
-func (p *perl) close() error {
-	p.end.Close()
-	p.cmd.Wait() // how it ends has no meaning
+// close closes the interpreter's input and waits for it to exit.
+func (p *perlProcess) close() error {
+	p.stdin.Close()
+	p.cmd.Wait() // the exit status does not matter here
 	return nil
 }
 
-// evaluate computes the expressions for a row.
-func (p *perl) evaluate(row *parallel.Row) error {
+// evaluate computes the values of the expressions for row and stores them in row.
+func (p *perlProcess) evaluate(row *parallel.Row) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.ask(row)
+	return p.evaluateLocked(row)
 }
 
-// filter does the same, and skips the row unless all filters hold, which may use the values as @arg.
-func (p *perl) filter(row *parallel.Row, filters []*parallel.Template) error {
+// filter is like evaluate, but also marks row as skipped unless all filters are true. Filters can refer to the inputs
+// as @arg.
+func (p *perlProcess) filter(row *parallel.Row, filters []*parallel.Template) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	err := p.ask(row)
+	err := p.evaluateLocked(row)
 	for _, f := range filters {
 		if err == nil && !row.Skipped {
 			var holds bool
-			holds, err = p.holds(f.Line(*row))
+			holds, err = p.isTrue(f.Line(*row))
 			row.Skipped = !holds
 		}
 	}
 	return err
 }
 
-// ask is evaluate for a caller that has mu.
-func (p *perl) ask(row *parallel.Row) error {
-	fmt.Fprintf(p.in, "%d\n%d\n%d\n%d\n", row.Seq, row.Slot, row.Total, len(row.Columns))
+// evaluateLocked is like evaluate, but the caller must hold mu.
+func (p *perlProcess) evaluateLocked(row *parallel.Row) error {
+	fmt.Fprintf(p.requests, "%d\n%d\n%d\n%d\n", row.Seq, row.Slot, row.Total, len(row.Columns))
 	for _, c := range row.Columns {
-		fmt.Fprintf(p.in, "%d\n%s", len(c), c)
+		fmt.Fprintf(p.requests, "%d\n%s", len(c), c)
 	}
-	for _, c := range p.codes {
-		fmt.Fprintln(p.in, c.Column)
+	for _, c := range p.expressions {
+		fmt.Fprintln(p.requests, c.Column)
 	}
-	if err := p.in.Flush(); err != nil {
-		return p.failed(err)
+	if err := p.requests.Flush(); err != nil {
+		return p.exitError(err)
 	}
-	skipped, err := p.number()
+	skipped, err := p.readInt()
 	if err != nil {
-		return p.failed(err)
+		return p.exitError(err)
 	}
-	row.Skipped, row.Computed = skipped != 0, make([][]parallel.Value, len(p.codes))
-	for i := range p.codes {
-		n, err := p.number()
+	row.Skipped, row.Computed = skipped != 0, make([][]parallel.Value, len(p.expressions))
+	for i := range p.expressions {
+		n, err := p.readInt()
 		for ; n > 0 && err == nil; n-- {
 			var v parallel.Value
-			if v, err = p.value(); err == nil {
+			if v, err = p.readValue(); err == nil {
 				row.Computed[i] = append(row.Computed[i], v)
 			}
 		}
 		if err != nil {
-			return p.failed(err)
+			return p.exitError(err)
 		}
 	}
 	return nil
 }
 
-// holds reports whether an expression is true of the row that was asked about last. The caller has mu.
-func (p *perl) holds(code string) (bool, error) {
-	fmt.Fprintf(p.in, "true\n%d\n%s", len(code), code)
-	if err := p.in.Flush(); err != nil {
-		return false, p.failed(err)
+// isTrue reports whether the Perl code is true for the most recently evaluated row. The caller must hold mu.
+func (p *perlProcess) isTrue(code string) (bool, error) {
+	fmt.Fprintf(p.requests, "true\n%d\n%s", len(code), code)
+	if err := p.requests.Flush(); err != nil {
+		return false, p.exitError(err)
 	}
-	n, err := p.number()
+	n, err := p.readInt()
 	if err != nil {
-		return false, p.failed(err)
+		return false, p.exitError(err)
 	}
 	return n != 0, nil
 }
 
-// failed returns what an expression that has ended its process means for the run.
-func (p *perl) failed(err error) error {
-	if p.exits {
+// exitError returns the error that ends the run after an expression has made the interpreter exit.
+func (p *perlProcess) exitError(err error) error {
+	if p.propagatesExit {
 		p.close()
 		return cli.ExitCode(p.cmd.ProcessState.ExitCode() & parallel.ExitError)
 	}
 	return fmt.Errorf("the Perl interpreter exited while evaluating an expression: %w", err)
 }
 
-// number reads one from a line.
-func (p *perl) number() (int, error) {
-	line, err := p.out.ReadString('\n')
+// readInt reads a line that contains an integer from the interpreter.
+func (p *perlProcess) readInt() (int, error) {
+	line, err := p.replies.ReadString('\n')
 	if err != nil {
 		return 0, err
 	}
 	return strconv.Atoi(strings.TrimSuffix(line, "\n"))
 }
 
-func (p *perl) value() (v parallel.Value, err error) {
-	bare, err := p.number()
+func (p *perlProcess) readValue() (v parallel.Value, err error) {
+	bare, err := p.readInt()
 	if err != nil {
 		return v, err
 	}
-	n, err := p.number()
+	n, err := p.readInt()
 	if err != nil {
 		return v, err
 	}
 	text := make([]byte, n)
-	_, err = io.ReadFull(p.out, text)
+	_, err = io.ReadFull(p.replies, text)
 	return parallel.Value{Text: string(text), Bare: bare != 0}, err
 }
 
-// evaluated is a feed of rows with the values of expressions, and with what --filter says of them.
-type evaluated struct {
+// A perlFeed adds the values of the Perl expressions to each row, and marks the rows that --filter rejects.
+type perlFeed struct {
 	parallel.Feed
-	perl    *perl
+	perl    *perlProcess
 	filters []*parallel.Template
 }
 
 // Next implements parallel.Feed.
-func (e *evaluated) Next() (parallel.Row, error) {
+func (e *perlFeed) Next() (parallel.Row, error) {
 	row, err := e.Feed.Next()
 	if err == nil {
 		err = e.perl.filter(&row, e.filters)
@@ -188,4 +190,4 @@ func (e *evaluated) Next() (parallel.Row, error) {
 }
 
 // Close implements parallel.Feed.
-func (e *evaluated) Close() error { return errors.Join(e.perl.close(), e.Feed.Close()) }
+func (e *perlFeed) Close() error { return errors.Join(e.perl.close(), e.Feed.Close()) }

@@ -23,10 +23,12 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// semaphoreOptions are the flags of run that have one command wait for its turn among others of the same name.
+// semaphoreOptions are the flags of "filch run" that make a single command wait for a slot in a named counting
+// semaphore.
 //
-// A semaphore is a directory with a file for each slot that is taken. The filch that runs the command keeps this file open and locked, so a slot is free as soon as
-// that process has ended, whatever ended it. A command in the background has a filch of its own, which inherits the open file.
+// A semaphore is a directory with one file for each occupied slot. The filch process that runs the command keeps this
+// file open and locked, so the slot is free as soon as that process exits, for whatever reason. A background command
+// gets its own filch process, which inherits the open file.
 type semaphoreOptions struct {
 	enabled    bool
 	semName    string
@@ -35,7 +37,7 @@ type semaphoreOptions struct {
 	background bool
 	waitForAll bool
 
-	heldShell []string // of a command in the background: the shell that its caller has chosen
+	inheritedShell []string // in a background process, the shell that the parent process chose
 }
 
 func (o *semaphoreOptions) register(f *pflag.FlagSet) {
@@ -55,17 +57,19 @@ func (o *semaphoreOptions) register(f *pflag.FlagSet) {
 	f.Lookup("bg").Hidden = true
 }
 
-// asksSemaphore reports whether the command line is one of a semaphore.
-func (o *runOptions) asksSemaphore() bool {
-	return o.semaphore.enabled || o.semaphore.foreground || o.semaphore.background || o.given("semaphore-name") || o.given("semaphore-timeout") || o.semaphore.waitForAll && !o.speaks().lenient
+// usesSemaphore reports whether the flags select semaphore mode.
+func (o *runOptions) usesSemaphore() bool {
+	return o.semaphore.enabled || o.semaphore.foreground || o.semaphore.background || o.isSet("semaphore-name") || o.isSet("semaphore-timeout") || o.semaphore.waitForAll && !o.activeDialect().gnuQuirks
 }
 
-// heldFile is the open file of the slot in a process that has firstinit.HeldSlot in its environment.
-const heldFile = 3
+// inheritedSlotFD is the file descriptor of the slot file in a background process, which recognises its role by
+// firstinit.HeldSlot in its environment.
+const inheritedSlotFD = 3
 
-// semaphored runs the command when there is a slot for it.
-func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
-	if !o.speaks().lenient && len(sources) > 0 {
+// runWithSemaphore waits for a free slot and then runs the command, in the background unless --fg is set. With --wait,
+// it only waits until all slots are free.
+func (o *runOptions) runWithSemaphore(ctx context.Context, plan *runPlan, command []string, sources []parallel.Source, std streams) error {
+	if !o.activeDialect().gnuQuirks && len(sources) > 0 {
 		return errors.New("--semaphore runs a single command and takes no inputs: remove the ::: arguments, or run all commands with one \"filch run -j N\"")
 	}
 	s, err := o.openSemaphore()
@@ -74,16 +78,16 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 	}
 	if shellLines, ok := os.LookupEnv(firstinit.HeldSlot); ok {
 		os.Unsetenv(firstinit.HeldSlot)
-		held := &slot{s, inherit(heldFile)}
-		defer held.free()
-		plan.options.semaphore.heldShell = strings.Split(shellLines, "\n")
+		held := &semaphoreSlot{s, inheritedFile(inheritedSlotFD)}
+		defer held.release()
+		plan.options.semaphore.inheritedShell = strings.Split(shellLines, "\n")
 		return plan.runInSlot(ctx, command, std)
 	}
 	if o.semaphore.waitForAll {
 		return s.waitForAll(ctx)
 	}
 	if len(command) == 0 {
-		if o.speaks().lenient {
+		if o.activeDialect().gnuQuirks {
 			return nil
 		}
 		return errors.New("--semaphore requires a command")
@@ -91,25 +95,25 @@ func (o *runOptions) semaphored(ctx context.Context, plan *runPlan, command []st
 	if o.dryRun || o.host.shellQuote > 0 {
 		return plan.runInSlot(ctx, command, std)
 	}
-	held, err := o.takeSlot(ctx, s, std)
+	held, err := o.acquireSlot(ctx, s, std)
 	if err != nil {
 		return err
 	}
-	defer held.free()
+	defer held.release()
 	if o.semaphore.foreground {
 		return plan.runInSlot(ctx, command, std)
 	}
-	return held.leave(plan, std)
+	return held.runInBackground(plan, std)
 }
 
-// openSemaphore returns the semaphore of the flags.
+// openSemaphore returns the semaphore that --semaphore-name selects, or by default that of the login session.
 func (o *runOptions) openSemaphore() (*semaphore, error) {
 	home := parallelHome()
 	if !filepath.IsAbs(home) {
 		return nil, fmt.Errorf("cannot store semaphores in %s, which is not an absolute path: set HOME or PARALLEL_HOME", home)
 	}
 	name := "id-" + url.PathEscape(o.semaphore.semName)
-	if !o.given("semaphore-name") {
+	if !o.isSet("semaphore-name") {
 		name = "session-" + strconv.Itoa(loginSession())
 	}
 	if len(name) > maxSemaphoreName {
@@ -118,11 +122,12 @@ func (o *runOptions) openSemaphore() (*semaphore, error) {
 	return &semaphore{dir: filepath.Join(home, "semaphores", "filch-"+name)}, nil
 }
 
-// maxSemaphoreName keeps the name of a directory below 255 bytes.
+// maxSemaphoreName limits the length of a semaphore's escaped name, so that its directory name stays below 255 bytes.
 const maxSemaphoreName = 240
 
-// takeSlot waits for a slot, as long as --semaphore-timeout says.
-func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*slot, error) {
+// acquireSlot waits for a free slot. When --semaphore-timeout expires, it takes an extra slot or, if the timeout is
+// negative, gives up.
+func (o *runOptions) acquireSlot(ctx context.Context, s *semaphore, std streams) (*semaphoreSlot, error) {
 	jobs := 1
 	if o.setsJobs() {
 		var err error
@@ -130,86 +135,87 @@ func (o *runOptions) takeSlot(ctx context.Context, s *semaphore, std streams) (*
 			return nil, err
 		}
 	}
-	text, gives := strings.CutPrefix(o.semaphore.semTimeout, "-")
-	patience := time.Duration(0)
+	text, givesUp := strings.CutPrefix(o.semaphore.semTimeout, "-")
+	timeout := time.Duration(0)
 	if text != "" {
 		var err error
-		if patience, err = parallel.ParseDuration(text); err != nil {
+		if timeout, err = parallel.ParseDuration(text); err != nil {
 			return nil, fmt.Errorf("--semaphore-timeout: %w", err)
 		}
 	}
 	waiting := ctx
-	if patience > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeout(ctx, patience)
+		waiting, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	held, err := s.take(waiting, jobs)
+	held, err := s.acquire(waiting, jobs)
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
 		return held, err
-	case gives:
-		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.speaks().program, patience)
+	case givesUp:
+		fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: not running the command\n", o.activeDialect().programName, timeout)
 		return nil, cli.ExitCode(1)
 	}
-	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.speaks().program, patience)
-	return s.take(ctx, anySlot)
+	fmt.Fprintf(std.err, "%s: no semaphore slot became free within %v: running the command anyway\n", o.activeDialect().programName, timeout)
+	return s.acquire(ctx, unlimitedSlots)
 }
 
-// runInSlot runs the command here, and returns its exit code.
+// runInSlot runs the command on this machine. A non-zero exit code of the command is returned as an error.
 func (p *runPlan) runInSlot(ctx context.Context, command []string, std streams) error {
 	p.options.job.demands.Local, p.options.input.pack.maxArgs, p.options.jobs = true, 0, "1"
-	p.options.pipe.enabled = false // the command has our standard input in any case
+	p.options.pipe.enabled = false // the command reads the run's standard input anyway
 	p.options.terminal.openTTY = p.options.terminal.openTTY || render.IsTerminal(std.in)
-	if !p.options.given("halt") {
+	if !p.options.isSet("halt") {
 		p.halt = parallel.HaltRule{Now: true, Why: parallel.OnFail, Count: 1}
 	}
-	if p.options.speaks().lenient && !p.options.input.quote && !strings.Contains(strings.Join(command, " "), "{") {
-		command = append(command, "") // as -v and --joblog of GNU parallel show it
+	if p.options.activeDialect().gnuQuirks && !p.options.input.quote && !strings.Contains(strings.Join(command, " "), "{") {
+		command = append(command, "") // GNU parallel shows this empty word with -v and in --joblog
 	}
 	return p.start(ctx, command, []parallel.Source{{Values: []string{""}}}, std)
 }
 
-// Choose returns the shell of the commands.
+// chooseShell returns the shell that runs the commands.
 func (p *runPlan) chooseShell() (*shell.Shell, error) {
-	if p.options.semaphore.heldShell == nil {
+	if p.options.semaphore.inheritedShell == nil {
 		return shell.Choose(p.dir)
 	}
-	sh := shell.New(p.options.semaphore.heldShell, os.Getenv)
+	sh := shell.New(p.options.semaphore.inheritedShell, os.Getenv)
 	sh.Dir = p.dir
 	return sh, nil
 }
 
-// A semaphore is a directory that has a locked file for each slot that is taken.
+// A semaphore is a directory that contains one locked file for each occupied slot.
 type semaphore struct{ dir string }
 
-// A slot is the right to run a command. Its file is locked as long as the process that runs the command has it open.
-type slot struct {
-	of   *semaphore
-	file *os.File
+// A semaphoreSlot is the right to run one command. Its file stays locked as long as the process that runs the command
+// has it open.
+type semaphoreSlot struct {
+	semaphore *semaphore
+	file      *os.File
 }
 
-// anySlot takes a slot however many are taken.
-const anySlot = 1 << 30
+// unlimitedSlots is the limit to pass to acquire in order to take a slot regardless of how many are occupied.
+const unlimitedSlots = 1 << 30
 
-// Between two looks at a semaphore without a free slot.
+// A process that waits for a semaphore polls it at intervals that grow from the minimum to the maximum.
 const (
-	firstLook = 5 * time.Millisecond
-	laterLook = 50 * time.Millisecond
+	minSlotPollInterval = 5 * time.Millisecond
+	maxSlotPollInterval = 50 * time.Millisecond
 )
 
-// take waits until fewer than most slots are taken, and takes one.
-func (s *semaphore) take(ctx context.Context, most int) (held *slot, err error) {
-	err = again.Until(ctx, firstLook, laterLook, func() (bool, error) {
-		err := s.alone(ctx, func(taken int, free string) (err error) {
-			if taken >= most {
+// acquire waits until fewer than limit slots are occupied, and takes one.
+func (s *semaphore) acquire(ctx context.Context, limit int) (held *semaphoreSlot, err error) {
+	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
+		err := s.withDirLock(ctx, func(taken int, free string) (err error) {
+			if taken >= limit {
 				return nil
 			}
 			f, err := os.OpenFile(free, os.O_RDWR|os.O_CREATE, 0o600)
 			if err == nil {
 				err = control.TryLock(f)
 			}
-			held = &slot{s, f}
+			held = &semaphoreSlot{s, f}
 			return err
 		})
 		return held != nil, err
@@ -217,10 +223,10 @@ func (s *semaphore) take(ctx context.Context, most int) (held *slot, err error) 
 	return held, err
 }
 
-// waitForAll waits until no slot is taken.
+// waitForAll waits until no slot is occupied.
 func (s *semaphore) waitForAll(ctx context.Context) error {
-	return again.Until(ctx, firstLook, laterLook, func() (done bool, err error) {
-		err = s.alone(ctx, func(taken int, _ string) error {
+	return again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (done bool, err error) {
+		err = s.withDirLock(ctx, func(taken int, _ string) error {
 			done = taken == 0
 			return nil
 		})
@@ -228,22 +234,22 @@ func (s *semaphore) waitForAll(ctx context.Context) error {
 	})
 }
 
-// alone calls f while no other process looks at the semaphore, with the number of slots that are taken and the name of one that is not. It removes the files that no process
-// holds, and the directory if none is left.
-func (s *semaphore) alone(ctx context.Context, f func(taken int, free string) error) error {
-	gate, err := s.enter(ctx)
+// withDirLock locks the semaphore against other processes and calls f with the number of occupied slots and the path of
+// a free slot. It removes the slot files that no process has locked, and the directory if no slot file remains.
+func (s *semaphore) withDirLock(ctx context.Context, f func(taken int, free string) error) error {
+	lock, err := s.lockDir(ctx)
 	if err != nil {
 		return err
 	}
-	defer gate.Close()
-	defer control.Unlock(gate)
+	defer lock.Close()
+	defer control.Unlock(lock)
 	files, err := os.ReadDir(s.dir)
 	if err != nil {
 		return err
 	}
 	taken := make(map[string]bool)
 	for _, file := range files {
-		if path := filepath.Join(s.dir, file.Name()); file.Name() != gateName && !s.sweep(path) {
+		if path := filepath.Join(s.dir, file.Name()); file.Name() != dirLockName && !s.removeIfUnlocked(path) {
 			taken[path] = true
 		}
 	}
@@ -255,22 +261,23 @@ func (s *semaphore) alone(ctx context.Context, f func(taken int, free string) er
 		return err
 	}
 	if files, err := os.ReadDir(s.dir); err == nil && len(files) == 1 {
-		os.Remove(gate.Name())
+		os.Remove(lock.Name())
 		os.Remove(s.dir)
 	}
 	return nil
 }
 
-// gateName is the file in a semaphore's directory that is locked while a process looks at the others.
-const gateName = "gate"
+// dirLockName is the file in a semaphore's directory that a process locks while it examines the slot files.
+const dirLockName = "gate"
 
-// enter locks the gate. The directory may vanish until that is done.
-func (s *semaphore) enter(ctx context.Context) (gate *os.File, err error) {
-	err = again.Until(ctx, firstLook, laterLook, func() (bool, error) {
+// lockDir creates and locks the file dirLockName. It retries if another process removes the directory before the lock
+// is taken.
+func (s *semaphore) lockDir(ctx context.Context) (lock *os.File, err error) {
+	err = again.Until(ctx, minSlotPollInterval, maxSlotPollInterval, func() (bool, error) {
 		if err := os.MkdirAll(s.dir, 0o700); err != nil {
 			return false, err
 		}
-		f, err := os.OpenFile(filepath.Join(s.dir, gateName), os.O_RDWR|os.O_CREATE, 0o600)
+		f, err := os.OpenFile(filepath.Join(s.dir, dirLockName), os.O_RDWR|os.O_CREATE, 0o600)
 		if errors.Is(err, os.ErrNotExist) {
 			return false, nil
 		}
@@ -280,7 +287,7 @@ func (s *semaphore) enter(ctx context.Context) (gate *os.File, err error) {
 		if err = control.TryLock(f); err == nil {
 			own, _ := f.Stat()
 			if there, e := os.Stat(f.Name()); e == nil && os.SameFile(own, there) {
-				gate = f
+				lock = f
 				return true, nil
 			}
 		}
@@ -290,11 +297,12 @@ func (s *semaphore) enter(ctx context.Context) (gate *os.File, err error) {
 		}
 		return false, err
 	})
-	return gate, err
+	return lock, err
 }
 
-// sweep removes the file of a slot unless a process holds it. The caller has the gate.
-func (s *semaphore) sweep(path string) (free bool) {
+// removeIfUnlocked removes a slot file unless a process has it locked, and reports whether the slot is free. The caller
+// must hold the directory lock.
+func (s *semaphore) removeIfUnlocked(path string) (free bool) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return errors.Is(err, os.ErrNotExist)
@@ -306,17 +314,18 @@ func (s *semaphore) sweep(path string) (free bool) {
 	return os.Remove(path) == nil
 }
 
-// free gives the slot back.
-func (h *slot) free() {
-	_ = control.Unlock(h.file) // a process that is being forked has the file open, too
-	h.file.Close()
+// release frees the slot.
+func (s *semaphoreSlot) release() {
+	_ = control.Unlock(s.file) // closing is not enough, because a child that is being forked shares the file
+	s.file.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = h.of.alone(ctx, func(int, string) error { return nil }) // removes what is not needed; the next command does, if this fails
+	// Remove the unused files. If this fails, the next user of the semaphore removes them.
+	_ = s.semaphore.withDirLock(ctx, func(int, string) error { return nil })
 }
 
-// leave starts this command line again in the background, with the slot, which it keeps.
-func (h *slot) leave(plan *runPlan, std streams) error {
+// runInBackground starts filch again in the background with the same command line, and hands the slot to that process.
+func (s *semaphoreSlot) runInBackground(plan *runPlan, std streams) error {
 	sh, err := shell.Choose(plan.dir)
 	if err != nil {
 		return err
@@ -332,38 +341,38 @@ func (h *slot) leave(plan *runPlan, std streams) error {
 	c := exec.Command(program, os.Args[1:]...)
 	c.Args[0] = os.Args[0]
 	c.Env = append(os.Environ(), firstinit.HeldSlot+"="+strings.Join(shellArgv, "\n"))
-	if plan.before != "" {
-		c.Env = append(c.Env, definitionsName+"="+plan.before)
+	if plan.shellDefinitions != "" {
+		c.Env = append(c.Env, definitionsVariable+"="+plan.shellDefinitions)
 	}
 	c.Stdout, c.Stderr = std.out, std.err
-	if !render.IsTerminal(std.in) { // from which a command in the background cannot read
+	if !render.IsTerminal(std.in) { // a background command cannot read from a terminal
 		c.Stdin = std.in
 	}
-	c.ExtraFiles = []*os.File{h.file}
+	c.ExtraFiles = []*os.File{s.file}
 	if err := c.Start(); err != nil {
 		return fmt.Errorf("--semaphore: cannot start the command in the background: %w; use --fg to run it in the foreground", err)
 	}
-	h.file.Close() // the lock is the other process's now
+	s.file.Close() // the lock now belongs to the child process
 	return nil
 }
 
-// A withInput feed has the command read our standard input.
-type withInput struct {
+// A stdinFeed connects the run's standard input to the command of each row.
+type stdinFeed struct {
 	parallel.Feed
-	in ownInput
+	stdin stdinOpener
 }
 
-func (f *withInput) Next() (parallel.Row, error) {
+func (f *stdinFeed) Next() (parallel.Row, error) {
 	row, err := f.Feed.Next()
-	row.Stdin = f.in
+	row.Stdin = f.stdin
 	return row, err
 }
 
-// ownInput is our standard input as that of a command.
-type ownInput struct{ open func() (*os.File, error) }
+// A stdinOpener opens the run's standard input for use by a command.
+type stdinOpener struct{ open func() (*os.File, error) }
 
-func (i ownInput) Open() (*os.File, error) { return i.open() }
+func (i stdinOpener) Open() (*os.File, error) { return i.open() }
 
-func (i ownInput) Close() error { return nil }
+func (i stdinOpener) Close() error { return nil }
 
-func (i ownInput) Len() int64 { return 0 }
+func (i stdinOpener) Len() int64 { return 0 }

@@ -15,31 +15,33 @@ import (
 	"github.com/filchsched/filch/node/control"
 )
 
-// suggestHome names the nearest node that stays on, where this one may not, and that has room for the job; "": there is none, or no need. room is asked about one after the other, and
-// may add a remark.
-func suggestHome(members []control.Member, room func(*control.Member) (remark string, ok bool)) string {
-	var stay []*control.Member
+// suggestHome returns a hint that recommends a node for --home if this machine has a battery and may go to sleep. It
+// picks the nearest node that has no battery and has space for the job, and returns "" if there is none or no hint is
+// needed. hasSpace is called for each candidate in turn; it reports whether the node has space, and may add a remark to
+// the hint.
+func suggestHome(members []control.Member, hasSpace func(*control.Member) (remark string, ok bool)) string {
+	var candidates []*control.Member
 	sleeps := false
 	for k := range members {
 		switch m := &members[k]; {
 		case m.Self:
 			sleeps = m.Labels[cli.LabelBattery] != ""
 		case m.State == control.StateAlive && m.Labels[cli.LabelBattery] == "" && slices.Contains(m.Kinds, node.KindExec):
-			stay = append(stay, m)
+			candidates = append(candidates, m)
 		}
 	}
 	if !sleeps {
 		return ""
 	}
-	away := func(m *control.Member) float64 {
+	distance := func(m *control.Member) float64 {
 		if m.RTTSeconds == nil {
 			return math.MaxFloat64
 		}
 		return *m.RTTSeconds
 	}
-	slices.SortStableFunc(stay, func(a, b *control.Member) int { return cmp.Compare(away(a), away(b)) })
-	for _, m := range stay[:min(len(stay), maxSuggested)] {
-		if remark, ok := room(m); ok {
+	slices.SortStableFunc(candidates, func(a, b *control.Member) int { return cmp.Compare(distance(a), distance(b)) })
+	for _, m := range candidates[:min(len(candidates), maxHomeCandidates)] {
+		if remark, ok := hasSpace(m); ok {
 			return fmt.Sprintf("filch: this machine has a battery, and the job will pause while it sleeps: use --home %s to store the job on a node that stays on%s\n", cmp.Or(m.Name, m.ID), remark)
 		}
 	}
@@ -47,17 +49,18 @@ func suggestHome(members []control.Member, room func(*control.Member) (remark st
 }
 
 const (
-	// maxSuggested is how many nodes are asked whether they have room, and roomPatience how long each may take.
-	maxSuggested = 4
-	roomPatience = time.Second
+	// maxHomeCandidates limits how many nodes are asked for their free space, and spaceQueryTimeout limits the time for
+	// each node.
+	maxHomeCandidates = 4
+	spaceQueryTimeout = time.Second
 )
 
-// hasRoom reports whether a node has room for the files of a job.
-func hasRoom(ctx context.Context, client *control.Client, m *control.Member, s *control.Submission) (remark string, ok bool) {
+// hasSpaceForJob reports whether member m has enough disk space for the files of s. remark states both sizes.
+func hasSpaceForJob(ctx context.Context, client *control.Client, m *control.Member, s *control.Submission) (remark string, ok bool) {
 	if !s.Carry {
 		return "", true
 	}
-	ctx, cancel := context.WithTimeout(ctx, roomPatience)
+	ctx, cancel := context.WithTimeout(ctx, spaceQueryTimeout)
 	defer cancel()
 	room, err := client.Room(ctx, m.ID)
 	if err != nil || room == 0 {
@@ -75,5 +78,5 @@ func hasRoom(ctx context.Context, client *control.Client, m *control.Member, s *
 		}
 		return nil
 	})
-	return fmt.Sprintf(", along with its files (they take %s, and that node has room for %s)", megabytes(size), megabytes(room)), size <= room && ctx.Err() == nil
+	return fmt.Sprintf(", along with its files (they take %s, and that node has room for %s)", formatSize(size), formatSize(room)), size <= room && ctx.Err() == nil
 }

@@ -23,37 +23,38 @@ import (
 
 // A Shell runs the command lines that need one, as "SHELL -c LINE". It is safe for concurrent use.
 type Shell struct {
-	Argv   []string // its program, and what comes before -c; nil is sh, as package proc finds it
-	Name   string   // by which another machine finds the program
+	Argv   []string // the program and the arguments before -c; nil means the sh of package proc
+	Name   string   // the name under which other machines find the program
 	Syntax parallel.Syntax
-	omit   omission
-	Dir    string // where commands run; "" is here
+	bypass bypassPolicy
+	Dir    string // the commands' working directory; "" means the current one
 
-	mu    sync.Mutex      // guards known
-	known map[string]bool // by the first word of a plain line: whether the shell only starts a program
+	mu          sync.Mutex      // guards bypassCache
+	bypassCache map[string]bool // results of canBypass, by the first word of the command line
 }
 
-// An omission says whether a plain line, which is a program and its arguments, may be executed without its shell.
-type omission uint8
+// A bypassPolicy determines whether a plain command line, which is just a program and its arguments, may be executed
+// without starting the shell.
+type bypassPolicy uint8
 
 const (
-	omitAlways omission = iota // the shell does nothing else
-	omitAsked                  // it reads startup files, which may define anything: ask it (startsProgram)
-	omitNever                  // what the shell does is not known
+	bypassAlways     bypassPolicy = iota // the shell would only start the program
+	bypassAfterProbe                     // startup files may redefine the program; see probeIsProgram
+	bypassNever                          // the shell's behaviour is unknown
 )
 
 // Choose returns the shell that GNU parallel would use, so that a command means the same as where it was typed. That
 // is the shell in $PARALLEL_SHELL, or else the nearest shell among the ancestors of this process, or else $SHELL, or
 // else sh. Commands run in dir, or in the current directory if dir is empty.
 func Choose(dir string) (*Shell, error) {
-	s, err := chooseShellFrom(os.Getenv, callers())
+	s, err := chooseShellFrom(os.Getenv, ancestors())
 	if s != nil {
 		s.Dir = dir
 	}
 	return s, err
 }
 
-func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*Shell, error) {
+func chooseShellFrom(getenv func(string) string, callers iter.Seq[ancestor]) (*Shell, error) {
 	if own := getenv("PARALLEL_SHELL"); own != "" {
 		path := findProgram(own)
 		if path == "" {
@@ -66,19 +67,19 @@ func chooseShellFrom(getenv func(string) string, callers iter.Seq[caller]) (*She
 		if words == nil {
 			continue
 		}
-		if path := c.shell(words[0], login); path != "" {
+		if path := c.shellPath(words[0], login); path != "" {
 			return New(append([]string{path}, words[1:]...), getenv), nil
 		}
 		break
 	}
-	// The shell of an account without logins is a program that refuses them.
+	// An account that cannot log in has a program such as nologin as its shell.
 	if path := findProgram(getenv("SHELL")); path != "" && !strings.HasSuffix(path, "/nologin") && !strings.HasSuffix(path, "/false") {
 		return New([]string{path}, getenv), nil
 	}
 	return New([]string{"sh"}, getenv), nil
 }
 
-// findProgram returns the path of a program; "" if there is none.
+// findProgram returns the path of the named program, or "" if it is not found.
 func findProgram(name string) string {
 	path, err := exec.LookPath(name)
 	if err != nil && path == "" {
@@ -90,25 +91,25 @@ func findProgram(name string) string {
 // New returns the Shell that argv starts. argv holds the program and the arguments that precede -c.
 func New(argv []string, getenv func(string) string) *Shell {
 	path, name := argv[0], filepath.Base(argv[0])
-	s := &Shell{Argv: argv, Name: path, Syntax: parallel.SyntaxOf(name), omit: omitNever, known: make(map[string]bool)}
+	s := &Shell{Argv: argv, Name: path, Syntax: parallel.SyntaxOf(name), bypass: bypassNever, bypassCache: make(map[string]bool)}
 	if sameFile(findProgram(name), path) {
 		s.Name = name
 	}
 	switch name {
 	case "sh":
-		s.omit = omitAlways
+		s.bypass = bypassAlways
 		if s.Name == name {
 			s.Argv = nil
 		}
 	case "ash", "busybox", "dash", "ksh", "ksh93", "lksh", "mksh", "pdksh", "posh", "static-sh", "yash":
-		s.omit = omitAlways
+		s.bypass = bypassAlways
 	case "bash":
-		s.omit = omitAlways
+		s.bypass = bypassAlways
 		if getenv("BASH_ENV") != "" {
-			s.omit = omitAsked
+			s.bypass = bypassAfterProbe
 		}
 	case "zsh", "fish", "csh", "bsd-csh", "tcsh":
-		s.omit = omitAsked
+		s.bypass = bypassAfterProbe
 	}
 	return s
 }
@@ -125,24 +126,25 @@ func (s *Shell) Command(words []string, line string) proc.Command {
 	switch {
 	case s.Argv == nil:
 		return proc.Words(words, line)
-	case s.omits(words, line):
+	case s.canBypass(words, line):
 		return proc.Command{Argv: words}
 	}
-	return proc.Command{Argv: s.script(s.Argv[0], line)}
+	return proc.Command{Argv: s.shellArgv(s.Argv[0], line)}
 }
 
-// travelling is the same for another machine, which finds the shell by its name, or has to say that it has none: words
-// to execute, and a line for sh, which each machine has. With both, the line is what the words are made of, and sh gets
-// it where it has other ideas of them.
-func (s *Shell) travelling(words []string, line string) (argv []string, script string) {
+// portableCommand is like Command, but for another machine, which looks up the shell by its name and reports an error
+// if it is missing. It returns the arguments to execute, a script for sh, which every machine has, or both. If both are
+// set, argv is the result of splitting script, and the other machine falls back to script if its sh would treat those
+// words differently.
+func (s *Shell) portableCommand(words []string, line string) (argv []string, script string) {
 	switch {
 	case s.Argv == nil:
 		c := proc.Words(words, line)
 		return c.Argv, cmp.Or(c.Shell, line)
-	case s.omits(words, line):
+	case s.canBypass(words, line):
 		return words, ""
 	}
-	return s.script(s.Name, line), ""
+	return s.shellArgv(s.Name, line), ""
 }
 
 // RemoteCommand returns the arguments, or else the script, with which another machine runs line. The command gets the
@@ -150,11 +152,11 @@ func (s *Shell) travelling(words []string, line string) (argv []string, script s
 func (s *Shell) RemoteCommand(variables, words []string, line string) (argv []string, script string) {
 	switch {
 	case len(variables) == 0:
-		return s.travelling(words, line)
+		return s.portableCommand(words, line)
 	case s.Syntax == parallel.Bourne:
-		return s.travelling(nil, "export "+strings.Join(variables, " ")+"; "+line)
+		return s.portableCommand(nil, "export "+strings.Join(variables, " ")+"; "+line)
 	}
-	argv, _ = s.travelling(nil, line) // there is no script: this is not sh
+	argv, _ = s.portableCommand(nil, line) // the script result is empty, because this shell is not sh
 	return append(append([]string{"env"}, variables...), argv...), ""
 }
 
@@ -173,30 +175,32 @@ func (s *Shell) WithDefinitions(definitions, line string) string {
 	return definitions + "\n" + line
 }
 
-// script are the words that have the shell run line. A blank keeps a line that begins with "-"
-// or "+" from being taken for options.
-func (s *Shell) script(program, line string) []string {
+// shellArgv returns the arguments that make the shell at program run line. If line begins with "-" or "+", a space is
+// prepended so that the shell does not parse it as options.
+func (s *Shell) shellArgv(program, line string) []string {
 	if strings.HasPrefix(line, "-") || strings.HasPrefix(line, "+") {
 		line = " " + line
 	}
 	return append(append([]string{program}, s.Argv[1:]...), "-c", line)
 }
 
-// maxKnown bounds what is remembered of first words. Only lines that are commands themselves have many.
-const maxKnown = 4096
+// maxBypassCache limits the size of Shell.bypassCache. Only runs that read whole command lines as inputs have that many
+// different first words.
+const maxBypassCache = 4096
 
-// omits reports whether the shell does nothing with line but start the program words[0] with these words.
-func (s *Shell) omits(words []string, line string) bool {
-	if s.omit == omitNever || proc.Words(words, line).Argv == nil {
+// canBypass reports whether the shell would do nothing with line except start the program words[0] with the arguments
+// in words.
+func (s *Shell) canBypass(words []string, line string) bool {
+	if s.bypass == bypassNever || proc.Words(words, line).Argv == nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	omits, ok := s.known[words[0]]
+	omits, ok := s.bypassCache[words[0]]
 	if !ok {
-		omits = !proc.NeedsShell(words[0], s.Dir) && (s.omit == omitAlways || s.startsProgram(words[0]))
-		if len(s.known) < maxKnown {
-			s.known[words[0]] = omits
+		omits = !proc.NeedsShell(words[0], s.Dir) && (s.bypass == bypassAlways || s.probeIsProgram(words[0]))
+		if len(s.bypassCache) < maxBypassCache {
+			s.bypassCache[words[0]] = omits
 		}
 	}
 	return omits
@@ -208,7 +212,7 @@ func WordsOf(t *parallel.Template, row parallel.Row, line string) []string {
 	if !t.Verbatim() {
 		return t.Words(row)
 	}
-	c, _ := proc.Parse(line) // a NUL in there is found when the command is started
+	c, _ := proc.Parse(line) // a NUL byte in line is reported when the command starts
 	return c.Argv
 }
 
@@ -240,17 +244,18 @@ func WarnOfSplitting(out io.Writer, command []string) {
 }
 
 const (
-	// maxAsked is how many different words a shell is asked about. Commands with further ones run in the shell.
-	maxAsked = 8
-	// askWithin is how long an answer may take. Startup files that take longer than that hold up every command.
-	askWithin = 10 * time.Second
+	// maxProbes limits how many different programs probeIsProgram asks the shell about. Commands with further programs
+	// run in the shell.
+	maxProbes = 8
+	// probeTimeout limits the duration of a probe. Startup files that take this long delay every command anyway.
+	probeTimeout = 10 * time.Second
 )
 
-// startsProgram asks the shell whether a line that begins with word starts the program of that name, in the
-// environment that is ours. The startup files of the shell may define a function or an alias of that name, or change variables. One
-// question costs as much as running one command in the shell. The caller has s.mu.
-func (s *Shell) startsProgram(word string) bool {
-	if len(s.known) >= maxAsked {
+// probeIsProgram starts the shell to find out whether a line that begins with word would run the program of that name
+// with an unchanged environment. The shell's startup files may define a function or an alias of that name, or change
+// variables. A probe costs as much as running one command in the shell. The caller must hold s.mu.
+func (s *Shell) probeIsProgram(word string) bool {
+	if len(s.bypassCache) >= maxProbes {
 		return false
 	}
 	question := "type -t -- "
@@ -261,18 +266,20 @@ func (s *Shell) startsProgram(word string) bool {
 		question = "whence -w -- "
 	}
 	line := question + string(s.Syntax.AppendQuoted(nil, word)) + "; /usr/bin/env"
-	ctx, cancel := context.WithTimeout(context.Background(), askWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, s.Argv[0], s.script(s.Argv[0], line)[1:]...).Output()
+	out, err := exec.CommandContext(ctx, s.Argv[0], s.shellArgv(s.Argv[0], line)[1:]...).Output()
 	if err != nil {
 		return false
 	}
 	answer, environ, _ := strings.Cut(string(out), "\n")
-	return isProgram(answer, word) && sameEnvironment(strings.Split(strings.TrimSuffix(environ, "\n"), "\n"), os.Environ())
+	return answerMeansProgram(answer, word) && sameEnvironment(strings.Split(strings.TrimSuffix(environ, "\n"), "\n"), os.Environ())
 }
 
-// isProgram reads the answer of bash and fish, of zsh, or of csh. A built-in command that does what the program does is one.
-func isProgram(answer, word string) bool {
+// answerMeansProgram reports whether answer, the output of "type -t" (bash, fish), "whence -w" (zsh) or "which" (csh),
+// identifies word as a program. The built-in commands echo, true and false count, because they behave like the
+// programs.
+func answerMeansProgram(answer, word string) bool {
 	switch strings.TrimPrefix(answer, word+": ") {
 	case "file", "command", "hashed":
 		return true
@@ -282,16 +289,17 @@ func isProgram(answer, word string) bool {
 	return strings.HasPrefix(answer, "/")
 }
 
-// shellsOwn are variables that shells set by themselves.
-var shellsOwn = strings.Fields("_ SHLVL PWD OLDPWD LOGNAME USER HOST GROUP HOSTTYPE MACHTYPE OSTYPE VENDOR NLSPATH")
+// shellSetVariables lists the environment variables that shells set by themselves.
+var shellSetVariables = strings.Fields("_ SHLVL PWD OLDPWD LOGNAME USER HOST GROUP HOSTTYPE MACHTYPE OSTYPE VENDOR NLSPATH")
 
-// sameEnvironment compares what env prints with our environment, apart from what shells set by themselves.
+// sameEnvironment reports whether printed, the output lines of env(1), matches the environment own, ignoring
+// shellSetVariables.
 func sameEnvironment(printed, own []string) bool {
 	ours := strings.Split(strings.Join(own, "\n"), "\n")
 	lines := func(all []string) []string {
 		all = slices.DeleteFunc(slices.Clone(all), func(kv string) bool {
 			name, _, _ := strings.Cut(kv, "=")
-			return slices.Contains(shellsOwn, name)
+			return slices.Contains(shellSetVariables, name)
 		})
 		slices.Sort(all)
 		return all
@@ -302,7 +310,7 @@ func sameEnvironment(printed, own []string) bool {
 // SubmittedCommand returns a command for a background job that does what the shell does with line, on any node. The
 // result also carries the line in the syntax of sh, for display and for nodes that do not use the arguments.
 func (s *Shell) SubmittedCommand(words []string, line string) control.Command {
-	argv, script := s.travelling(words, line)
+	argv, script := s.portableCommand(words, line)
 	if script == "" {
 		var quoted []byte
 		for i, w := range argv {

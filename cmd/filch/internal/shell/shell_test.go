@@ -14,7 +14,8 @@ import (
 	"github.com/filchsched/filch/cmd/filch/parallel"
 )
 
-// The shell is that of $PARALLEL_SHELL, else the nearest above filch, else that of $SHELL, else sh.
+// TestTheShellIsTheOneThatParallelTakes checks the order of preference: $PARALLEL_SHELL, the nearest shell among the
+// ancestors, $SHELL, and finally sh.
 func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 	bin := t.TempDir()
 	for _, name := range []string{"sh", "bash", "zsh", "fish", "busybox", "nologin"} {
@@ -27,21 +28,21 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 	for _, c := range []struct {
 		about   string
 		environ map[string]string
-		callers []caller
-		want    []string // nil: sh
+		callers []ancestor
+		want    []string // nil means sh
 	}{
-		{"a script", nil, []caller{{args: []string{"/bin/bash", "./script"}}, {args: []string{"-zsh"}}}, []string{at("bash")}},
-		{"what lies between", nil, []caller{{args: []string{"xargs"}}, {args: []string{"timeout", "9"}}, {args: []string{"sudo"}}, {args: []string{"make"}}, {args: []string{"/usr/bin/fish"}}}, []string{at("fish")}},
-		{"names that only look alike", nil, []caller{{args: []string{"sshd: a@pts/1"}}, {args: []string{"crash"}}, {args: []string{"x.sh"}}, {args: []string{"-bash"}}}, []string{at("bash")}},
-		{"a login", nil, []caller{{args: []string{"-sh"}, program: at("zsh")}}, []string{at("zsh")}},
-		{"busybox", nil, []caller{{args: []string{"busybox", "sh"}}}, []string{at("busybox"), "sh"}},
-		{"PARALLEL_SHELL", map[string]string{"PARALLEL_SHELL": "zsh", "SHELL": "bash"}, []caller{{args: []string{"bash"}}}, []string{at("zsh")}},
-		{"cron", map[string]string{"SHELL": at("bash")}, []caller{{args: []string{"/usr/sbin/CRON"}}}, []string{at("bash")}},
-		{"no SHELL", nil, []caller{{args: []string{"/usr/sbin/CRON"}}}, nil},
+		{"a script", nil, []ancestor{{args: []string{"/bin/bash", "./script"}}, {args: []string{"-zsh"}}}, []string{at("bash")}},
+		{"what lies between", nil, []ancestor{{args: []string{"xargs"}}, {args: []string{"timeout", "9"}}, {args: []string{"sudo"}}, {args: []string{"make"}}, {args: []string{"/usr/bin/fish"}}}, []string{at("fish")}},
+		{"names that only look alike", nil, []ancestor{{args: []string{"sshd: a@pts/1"}}, {args: []string{"crash"}}, {args: []string{"x.sh"}}, {args: []string{"-bash"}}}, []string{at("bash")}},
+		{"a login", nil, []ancestor{{args: []string{"-sh"}, program: at("zsh")}}, []string{at("zsh")}},
+		{"busybox", nil, []ancestor{{args: []string{"busybox", "sh"}}}, []string{at("busybox"), "sh"}},
+		{"PARALLEL_SHELL", map[string]string{"PARALLEL_SHELL": "zsh", "SHELL": "bash"}, []ancestor{{args: []string{"bash"}}}, []string{at("zsh")}},
+		{"cron", map[string]string{"SHELL": at("bash")}, []ancestor{{args: []string{"/usr/sbin/CRON"}}}, []string{at("bash")}},
+		{"no SHELL", nil, []ancestor{{args: []string{"/usr/sbin/CRON"}}}, nil},
 		{"an account without a login", map[string]string{"SHELL": at("nologin")}, nil, nil},
-		{"a shell that is gone", map[string]string{"SHELL": "fish"}, []caller{{args: []string{"ksh"}}}, []string{at("fish")}},
-		{"sh", nil, []caller{{args: []string{"/bin/sh"}}, {args: []string{"bash"}}}, nil},
-		{"an exported function", map[string]string{"BASH_FUNC_f%%": "() { :; }"}, []caller{{args: []string{"sh"}}}, nil},
+		{"a shell that is gone", map[string]string{"SHELL": "fish"}, []ancestor{{args: []string{"ksh"}}}, []string{at("fish")}},
+		{"sh", nil, []ancestor{{args: []string{"/bin/sh"}}, {args: []string{"bash"}}}, nil},
+		{"an exported function", map[string]string{"BASH_FUNC_f%%": "() { :; }"}, []ancestor{{args: []string{"sh"}}}, nil},
 	} {
 		got, err := chooseShellFrom(func(name string) string { return c.environ[name] }, slices.Values(c.callers))
 		if err != nil || !reflect.DeepEqual(got.Argv, c.want) {
@@ -49,18 +50,18 @@ func TestTheShellIsTheOneThatParallelTakes(t *testing.T) {
 		}
 	}
 	missing := func(string) string { return "no-such-shell" }
-	if _, err := chooseShellFrom(missing, slices.Values([]caller(nil))); err == nil || !strings.Contains(err.Error(), "PARALLEL_SHELL=no-such-shell: ") {
+	if _, err := chooseShellFrom(missing, slices.Values([]ancestor(nil))); err == nil || !strings.Contains(err.Error(), "PARALLEL_SHELL=no-such-shell: ") {
 		t.Errorf("a shell that is not there: %v", err)
 	}
 }
 
-// The processes above the test are found, with either means.
+// TestCallers checks that both ancestors and ancestorsFromPS find the ancestors of the test process.
 func TestCallers(t *testing.T) {
 	own, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for about, all := range map[string]func(func(caller) bool){"ps": callersByPS(os.Getpid()), "system": callers()} {
+	for about, all := range map[string]func(func(ancestor) bool){"ps": ancestorsFromPS(os.Getpid()), "system": ancestors()} {
 		n := 0
 		for c := range all {
 			if n++; about == "ps" && n == 1 && !strings.Contains(c.args[0], filepath.Base(own)) {
@@ -73,11 +74,12 @@ func TestCallers(t *testing.T) {
 	}
 }
 
-// A shell that reads startup files is left out only where it would start the program, in the same environment.
+// TestAShellWithStartupFilesIsAsked checks that a shell that reads startup files is bypassed only if it would start the
+// program with an unchanged environment.
 func TestAShellWithStartupFilesIsAsked(t *testing.T) {
 	for _, c := range []struct {
 		shell, file, text string
-		omits, runs       string // words that it only starts a program for, and others
+		omits, runs       string // programs that bypass the shell, and words that need it
 	}{
 		{"bash", "env", "f() { :; }", "gzip echo", "f"},
 		{"bash", "env", "export NEW=1", "", "gzip"},
@@ -110,7 +112,8 @@ func TestAShellWithStartupFilesIsAsked(t *testing.T) {
 	}
 }
 
-// To another machine goes the name of the shell, as a program with arguments, which each release understands.
+// TestTheShellTravelsByItsName checks that a command for another machine names the shell as a program with arguments, a
+// form that every release understands.
 func TestTheShellTravelsByItsName(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -128,14 +131,14 @@ func TestTheShellTravelsByItsName(t *testing.T) {
 		{bash, nil, "-a &> b", []string{"bash", "-c", " -a &> b"}, "", "the other machine must not take sh"},
 		{bash, []string{"gzip", "a b"}, "gzip 'a b'", []string{"gzip", "a b"}, "", "nor for a program"},
 	} {
-		argv, script := New([]string{c.shell}, os.Getenv).travelling(c.words, c.line)
+		argv, script := New([]string{c.shell}, os.Getenv).portableCommand(c.words, c.line)
 		if !reflect.DeepEqual(argv, c.argv) || script != c.script {
 			t.Errorf("%s: got %q and %q, want %q and %q: %s", c.shell, argv, script, c.argv, c.script, c.why)
 		}
 	}
 }
 
-// What tells a command of a peer about its row reaches it in each shell.
+// TestVariablesTravel checks that the variables that describe a row reach a remote command in every shell.
 func TestVariablesTravel(t *testing.T) {
 	for _, name := range []string{"sh", "bash", "tcsh", "fish"} {
 		path, err := exec.LookPath(name)
@@ -152,7 +155,7 @@ func TestVariablesTravel(t *testing.T) {
 	}
 }
 
-// A machine without the shell refuses the command, and the error says what is missing, and where.
+// TestAMachineWithoutTheShellIsTold checks that IsMissing recognises the error of a machine that lacks the shell.
 func TestAMachineWithoutTheShellIsTold(t *testing.T) {
 	sh := New([]string{"/opt/x/zsh"}, os.Getenv)
 	for reason, want := range map[string]bool{`"/opt/x/zsh": no such file: check the path`: true, `"gzip": command not found`: false, "": false} {

@@ -1,0 +1,233 @@
+package run
+
+import (
+	"bufio"
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/machine"
+)
+
+// A carryServer serves the files of a run with --carry to peers, and receives the files that their commands write. A
+// run without --carry has a nil *carryServer.
+type carryServer struct {
+	folder           *carry.Folder
+	locator          *fileLocator
+	folderID, runKey carry.Key // identify the directory and this run to peers
+	selection        *fileSelection
+	printedNotices   map[string]bool // used by isNewNotice
+	// machine decides which files of this machine remote commands may see. If it is nil, they see only the carried
+	// directory.
+	machine         *machine.Machine
+	revokeArgAccess func() // revokes access to the paths on the command line
+
+	returnStats      returnStats  // counts the commands that other nodes sent back
+	pendingTransfers atomic.Int32 // interrupted commands with files still in transit
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	serving sync.WaitGroup
+}
+
+func newCarryServer(dir string, t *fileSelection) (*carryServer, error) {
+	f, err := carry.Open(dir, t.choice)
+	if err != nil {
+		return nil, err
+	}
+	c := &carryServer{folder: f, locator: newFileLocator(f), selection: t, printedNotices: make(map[string]bool), revokeArgAccess: func() {}}
+	f.WhenReturned(c.returnStats.add)
+	rand.Read(c.runKey[:]) // crypto/rand.Read never fails
+	c.folderID = folderIDOf(f.Root() + "/./" + f.Dir())
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c, nil
+}
+
+// enableView lets remote commands see this machine's file system through a view, unless the flags select specific files
+// or env turns views off. caller is the ID of the process that requested the command, args is the command line, show
+// lists the paths of --show, and env is the command's local environment. It returns the environment for nodes that
+// support views, or nil if the run uses no view.
+func (c *carryServer) enableView(caller int, args, show, env []string) ([]string, error) {
+	if !carry.Views(env) || c.selection.namesFiles() {
+		return nil, nil
+	}
+	m, err := cachedMachine(filepath.Join(c.folder.Root(), c.folder.Dir()), buildRoot(caller), show)
+	if err != nil {
+		return nil, err
+	}
+	c.folder.See(m, true)
+	c.revokeArgAccess = m.Name(args)
+	c.machine, c.folderID = m, folderIDOf("machine of "+m.Project())
+	return slices.DeleteFunc(env, func(kv string) bool {
+		name, _, _ := strings.Cut(kv, "=")
+		return name == "" || name == "PWD"
+	}), nil
+}
+
+// machineCache holds the views of this machine that the process serves, one for each combination of directory, build
+// root and --show. Entries are never removed, so that the commands of a build need not each scan for changes again.
+var machineCache struct {
+	mu sync.Mutex
+	by map[string]*machine.Machine
+}
+
+// cachedMachine returns the view of this machine for commands in dir, and opens it on first use. buildDir is the root
+// of the enclosing build, or "".
+func cachedMachine(dir, buildDir string, show []string) (*machine.Machine, error) {
+	machineCache.mu.Lock()
+	defer machineCache.mu.Unlock()
+	key := strings.Join(append([]string{dir, buildDir}, show...), "\x00")
+	if m := machineCache.by[key]; m != nil {
+		return m, nil
+	}
+	m, err := machine.Open(machine.Project{Dir: dir, Above: buildDir, Show: show})
+	if err != nil {
+		return nil, err
+	}
+	if machineCache.by == nil {
+		machineCache.by = make(map[string]*machine.Machine)
+	}
+	machineCache.by[key] = m
+	return m, nil
+}
+
+// folderIDOf returns the ID under which peers cache the files of dir, so that the next run in dir can reuse them. The
+// ID is derived from a secret in the user's cache directory, so other users cannot guess it. If the secret cannot be
+// stored, each run gets a new ID.
+func folderIDOf(dir string) (name carry.Key) {
+	secret := make([]byte, 32)
+	rand.Read(secret)
+	if cache, err := os.UserCacheDir(); err == nil {
+		file := filepath.Join(cache, "filch", "folders")
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err == nil {
+			if f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+				_, err = f.Write(secret)
+				if errors.Join(err, f.Close()) != nil {
+					os.Remove(file)
+				}
+			} else if kept, err := os.ReadFile(file); err == nil && len(kept) == len(secret) {
+				secret = kept
+			}
+		}
+	}
+	sum := hmac.New(sha256.New, secret)
+	sum.Write([]byte(dir))
+	copy(name[:], sum.Sum(nil))
+	return name
+}
+
+// shareRowFiles gives peers access to the files that row names, until drop is called. template is the command template.
+// It does nothing if c is nil.
+func (c *carryServer) shareRowFiles(row parallel.Row, template *parallel.Template) (drop func(), err error) {
+	switch {
+	case c != nil && c.machine != nil:
+		return c.machine.Name([]string{template.Line(row)}), nil
+	case c == nil || !c.selection.choice.More:
+		return func() {}, nil
+	}
+	return c.folder.Add(c.selection.rowPaths(row))
+}
+
+// shareRowFiles gives peers access to the files that row names, until drop is called. It does nothing if the run does
+// not carry files.
+func (x *execution) shareRowFiles(row parallel.Row) (drop func(), err error) {
+	if x.distributor == nil {
+		return func() {}, nil
+	}
+	return x.distributor.carry.shareRowFiles(row, x.inputs.template)
+}
+
+// A fileRelay is a node that forwards the file requests of peers to the run. *control.Client implements it.
+type fileRelay interface {
+	Files(context.Context) (net.Conn, error)
+}
+
+// serve answers the file requests of peers in the background until close is called. One connection to the node is
+// always waiting for the next peer.
+func (c *carryServer) serve(relay fileRelay) {
+	if c != nil {
+		c.serving.Go(func() { c.acceptLoop(relay) })
+	}
+}
+
+// acceptLoop connects to the node, retrying after failures, until it has served one peer or the server is closed.
+func (c *carryServer) acceptLoop(relay fileRelay) {
+	for {
+		if conn, err := relay.Files(c.ctx); err == nil && c.servePeer(relay, conn) {
+			return
+		}
+		select {
+		case <-time.After(filesRetryDelay):
+		case <-c.ctx.Done():
+			return
+		}
+	}
+}
+
+// filesRetryDelay is how long acceptLoop waits before it reconnects to the node, which may be restarting.
+const filesRetryDelay = 200 * time.Millisecond
+
+// servePeer waits for a peer on conn, opens a new connection for the next peer, and serves the first peer's requests.
+// It returns false if conn failed before a peer arrived.
+func (c *carryServer) servePeer(relay fileRelay, conn net.Conn) bool {
+	defer conn.Close()
+	defer context.AfterFunc(c.ctx, func() { conn.Close() })()
+	if _, err := conn.Write(c.runKey[:]); err != nil {
+		return false
+	}
+	r := bufio.NewReader(conn)
+	if _, err := r.Peek(1); err != nil {
+		return false
+	}
+	c.serve(relay)
+	_ = c.folder.Serve(struct {
+		io.Reader
+		io.Writer
+	}{r, conn})
+	return true
+}
+
+func (c *carryServer) close() {
+	if c != nil {
+		c.cancel()
+		c.serving.Wait()
+		c.folder.Close()
+		c.revokeArgAccess()
+	}
+}
+
+// isNewNotice records a notice and reports whether this is its first occurrence, so that it is printed only once. Only
+// the goroutine that runs commitLoop may call it.
+func (c *carryServer) isNewNotice(notice string) bool {
+	is := !c.printedNotices[notice]
+	c.printedNotices[notice] = true
+	return is
+}
+
+// failureHint prepares for display the reason that a peer gave for a failed command. It removes advice to share a
+// private path, and returns "" if the reason suggests the same flag as that of an earlier command.
+func (c *carryServer) failureHint(reason string) string {
+	if c != nil && c.machine != nil {
+		reason = carry.WithoutAdvice(reason, func(path string) bool { return filepath.IsAbs(path) && c.machine.IsPrivate(path) })
+	}
+	if c != nil {
+		reason = carry.Printable(reason) // nodes of earlier releases do not escape file names
+	}
+	if _, flag, ok := strings.Cut(reason, carry.Named); c != nil && ok && !c.isNewNotice(flag) {
+		return ""
+	}
+	return reason
+}

@@ -1,0 +1,400 @@
+package run
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/filchsched/filch/cmd/filch/internal/render"
+	"github.com/filchsched/filch/cmd/filch/parallel"
+	"github.com/filchsched/filch/exec/proc"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node"
+	"github.com/filchsched/filch/node/carry"
+	"github.com/filchsched/filch/node/command"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/steal"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// A distributor holds the state that a run needs in order to execute commands on peers too: the job's terms, the header
+// that all commands share, and the proof with which a peer shows that it shares the run's directory. It also writes the
+// outcomes that come back. The run's node handles the communication with the peers (see client.go).
+type distributor struct {
+	run           *execution
+	cluster       *localCluster
+	terms         core.Terms
+	encodedHeader []byte
+	dirProof      *steal.Proof
+	carry         *carryServer // serves the run's files to peers; nil without --carry
+
+	canRunLocally bool                   // this machine is eligible to run the commands
+	unfitReason   atomic.Pointer[string] // why no node can run the commands; nil if a node can
+	extraCores    int                    // cores that --jobs asks for beyond those of the node
+	outcomes      outcomeQueue
+	committer     sync.WaitGroup // the goroutine that runs commitLoop
+	watchers      sync.WaitGroup
+	nodeNames     nodeNames
+
+	conflictNotice sync.Once // used by noteConflict
+}
+
+// newDistributor prepares a run to use the cluster of this machine's node, or a cluster that it joins with a temporary
+// node. It returns nil if there is no such cluster, or if the command line works only on this machine.
+func newDistributor(ctx context.Context, x *execution, runner *proc.Runner) (*distributor, error) {
+	o := &x.options.job
+	if o.demands.Local {
+		return nil, nil
+	}
+	localFlag, wantsPeers := x.plan.localOnlyFlag(x.inputs.template), o.selectsNodes(x.options.isSet) || o.anywhere || o.hasJoinFlag()
+	if localFlag != "" && wantsPeers {
+		return nil, fmt.Errorf("%s works only for commands on this machine: omit it, or omit the flags that send commands to other nodes", localFlag)
+	}
+	d := &distributor{run: x}
+	var err error
+	d.cluster, err = d.findOrJoinCluster(ctx, localFlag)
+	if errors.Is(err, errNodeUnresponsive) && !wantsPeers {
+		if !x.options.quiet {
+			fmt.Fprintf(x.streams.err, "filch: commands run on this machine only, and may compete for cores with the node's own tasks: %v\n", err)
+		}
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if d.cluster != nil && d.cluster.node.Has == nil && x.plan.terms.Every > 0 {
+		return nil, errors.New("this machine's node runs an earlier release, which does not support --rate: restart the node with this release, or omit --rate")
+	}
+	if d.cluster != nil && d.cluster.node.Has == nil && !x.plan.needs.Whole() {
+		return nil, errors.New("this machine's node runs an earlier release, which supports only whole cores and memory as resources: restart the node with this release, or omit --need")
+	}
+	if d.cluster != nil {
+		if err := d.checkClusterResources(); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case d.cluster == nil && wantsPeers && d.run.foreignNodes != nil:
+		return nil, d.run.foreignNodes
+	case d.cluster == nil && wantsPeers:
+		return nil, errNoNode
+	case d.cluster == nil:
+		return nil, nil
+	case localFlag != "":
+		if peersRunCommands(d.cluster.members) && !x.options.quiet {
+			fmt.Fprintf(x.streams.err, "filch: because of %s, commands run on this machine only\n", localFlag)
+		}
+		// A node with too little memory would never start a command, so it is not used as the home.
+		if nodeMemory := d.cluster.node.MemoryBytes; nodeMemory == 0 || x.plan.needs.Memory <= nodeMemory {
+			x.node = d.cluster.client
+		}
+		return nil, nil
+	}
+	if !o.anywhere && d.cluster.node.Cluster != "" && peersRunCommands(d.cluster.members) {
+		notices := io.Writer(x.streams.err)
+		if x.options.quiet {
+			notices = io.Discard
+		}
+		o.files.applyCarryDefault(d.directory(), notices)
+	}
+	if d.terms, err = d.makeTerms(); err == nil {
+		err = d.makeHeader(runner)
+	}
+	if err == nil {
+		d.extraCores = d.countExtraCores()
+		err = d.checkEligibleNodes()
+	}
+	if err != nil {
+		d.close()
+		return nil, err
+	}
+	d.avoidConflicts()
+	x.node = d.cluster.client
+	d.nodeNames.init(d.cluster)
+	d.outcomes.init()
+	return d, nil
+}
+
+// findOrJoinCluster returns the cluster of this machine's node. Without such a node, it joins the cluster that the
+// flags or the environment name, or returns nil if they name none. localFlag is the result of localOnlyFlag; if it is
+// not empty, the run joins no cluster.
+func (d *distributor) findOrJoinCluster(ctx context.Context, localFlag string) (*localCluster, error) {
+	o := &d.run.options.job
+	environment := node.EnvironmentSettings(os.LookupEnv)
+	var request joinRequest
+	if localFlag == "" && o.node.SocketPath() == "" {
+		var err error
+		if request, err = o.parseJoinRequest(&environment); err != nil {
+			return nil, err
+		}
+	}
+	cluster, absent, err := o.findCluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if absent != nil && len(absent.Others) > 0 && localFlag == "" {
+		d.run.foreignNodes = absent
+	}
+	if cluster != nil {
+		if err := request.checkLocalNode(cluster.node); err != nil {
+			return nil, err
+		}
+	}
+	if !d.run.options.quiet {
+		request.printWarnings(d.run.streams.err, cluster)
+	}
+	if cluster != nil || len(request.joinStrings) == 0 {
+		return cluster, nil
+	}
+	own, err := request.startTempNode(ctx, d.run.capacity(d.run.maxJobs).Cores.Ceil(), &environment)
+	if err != nil {
+		return nil, err
+	}
+	if cluster, err = newLocalCluster(ctx, own); err != nil {
+		own.close()
+		return nil, err
+	}
+	cluster.tempNode = own
+	return cluster, nil
+}
+
+// peersRunCommands reports whether any other member accepts commands from its peers.
+func peersRunCommands(members []control.Member) bool {
+	return slices.ContainsFunc(members, func(m control.Member) bool {
+		return !m.Self && m.State != control.StateLeft && (slices.Contains(m.Kinds, node.KindExec) || render.OnlyWebAssembly(m.Kinds))
+	})
+}
+
+// countExtraCores returns how many more cores --jobs asks for than the node has. Users oversubscribe the cores in this
+// way for commands that mostly wait.
+func (d *distributor) countExtraCores() int {
+	w := &d.terms.Where
+	self := core.PeerID(d.cluster.node.ID)
+	if !d.run.plan.setsJobs || d.excludesNode(self) || w.MaxRunning > 0 {
+		return 0
+	}
+	return max(0, d.run.capacity(d.run.maxJobs).Cores.Ceil()-d.cluster.node.Workers)
+}
+
+// excludesNode reports whether --on or --avoid rules out the node with the ID self.
+func (d *distributor) excludesNode(self core.PeerID) bool {
+	w := &d.terms.Where
+	return len(w.On) > 0 && !slices.Contains(w.On, self) || slices.Contains(w.Avoid, self)
+}
+
+// makeTerms returns the terms of the run's job, which determine where and how its commands may run. If peers have to
+// share the run's directory, it also creates dirProof.
+func (d *distributor) makeTerms() (core.Terms, error) {
+	o := &d.run.options.job
+	t, err := o.resolveTerms(d.cluster.node, d.cluster.members)
+	if err != nil {
+		return t, err
+	}
+	t.Name, t.Kind, t.Needs, t.Yield = "exec "+d.run.publicProgramName(), task.KindProc, d.run.plan.needs, d.run.yieldPolicy()
+	t.Keep, t.Retries, t.CrashLimit = o.cutOffAction == cutOffKeep, uint8(d.run.options.job.retries-1), uint8(o.crashLimit)
+	t.Carries = o.files.carriesFiles()
+	if !o.anywhere {
+		d.requireProgram(&t)
+	}
+	if o.anywhere || o.files.carriesFiles() || t.Where.Local {
+		return t, nil
+	}
+	if d.cluster.node.Cluster == "" { // a standalone node has no peers, so no proof is needed
+		t.Where.Local = true
+		return t, nil
+	}
+	if d.dirProof, err = steal.NewProof(d.directory()); err != nil {
+		t.Where.Local = true
+		if !d.run.options.quiet {
+			fmt.Fprintf(d.run.streams.err, "filch: commands run on this machine only, because filch cannot check whether other nodes share this directory: %v (use --carry to send them the files)\n", err)
+		}
+		return t, nil
+	}
+	t.Where.Dir = &d.dirProof.Dir
+	return t, nil
+}
+
+// requireProgram restricts t to the nodes that can execute the commands' program. It applies to WebAssembly programs
+// and to carried commands.
+func (d *distributor) requireProgram(t *core.Terms) {
+	runs, why := fit.Program(d.directory(), strings.Join(d.run.commandWords, " ")), ""
+	switch isWasm := slices.Contains(runs, task.WebAssembly); {
+	case isWasm && (d.run.inputs.template.Program() == "" || strings.Contains(d.run.inputs.template.Program(), "=")):
+		// The command needs a shell, for example because it begins with a variable assignment.
+		why = "a shell cannot start a WebAssembly program directly: put \"filch exec\" before the program in the command"
+	case isWasm && !d.cluster.node.WebAssembly:
+		t.Where.Local = true
+		why = "commands run on this machine only: its node runs an earlier release, which does not support WebAssembly: restart the node with this release"
+	case t.Carries && fit.WebAssemblyOutside(d.directory(), strings.Join(d.run.commandWords, " ")):
+		why = "the WebAssembly program is outside this directory, so it is treated like a native program of this machine: to run it on all nodes, start filch in a directory that contains it"
+	case isWasm || t.Carries:
+		t.Where.Require = append(t.Where.Require, runs...)
+	}
+	if why != "" && !d.run.options.quiet {
+		fmt.Fprintf(d.run.streams.err, "filch: %s\n", why)
+	}
+}
+
+// programName returns the name under which run time and memory estimates are stored. It is the base name of the
+// command's first word, even if a shell runs the command.
+func (x *execution) programName() string {
+	name := "sh"
+	if p := x.inputs.template.Program(); p != "" {
+		name = p
+	} else if words := strings.Fields(strings.Join(x.commandWords, " ")); len(words) > 0 {
+		name = words[0]
+	}
+	return task.Clip(filepath.Base(name), maxProgramName)
+}
+
+// publicProgramName returns the program name that nodes see, which is a placeholder with --private.
+func (x *execution) publicProgramName() string {
+	if x.options.job.private {
+		return control.Private
+	}
+	return x.programName()
+}
+
+// maxProgramName limits the length of a program name in bytes. It is well below the nodes' limit for a job's name.
+const maxProgramName = 128
+
+// directory returns the absolute path of the commands' working directory.
+func (d *distributor) directory() string {
+	dir, err := filepath.Abs(d.run.plan.dir)
+	if err != nil {
+		return d.run.plan.dir
+	}
+	return dir
+}
+
+// makeHeader encodes the settings that all commands share, such as the environment and the directory. With --carry, it
+// also creates the carryServer.
+func (d *distributor) makeHeader(runner *proc.Runner) (err error) {
+	h := &command.Header{
+		Umask: readUmask(), Cores: d.run.plan.needs.Cores.Ceil(), Memory: d.run.plan.needs.MostMemory(),
+		Job: d.run.options.jobName, Nice: currentNice(), By: command.Submitter(), Grow: d.run.plan.memoryRetries,
+	}
+	declared, missing := d.run.options.job.resolveEnv()
+	if len(missing) > 0 && !d.run.options.quiet {
+		fmt.Fprintf(d.run.streams.err, "filch: --env %s: there is no such variable in the environment\n", strings.Join(missing, ", "))
+	}
+	switch {
+	case d.run.options.job.files.carriesFiles():
+		if d.carry, err = newCarryServer(d.directory(), d.run.options.job.files.selection(d.run.options.literal)); err != nil {
+			return fmt.Errorf("--carry: %w", err)
+		}
+		d.carry.folder.WhenInUse(func(c *carry.ConflictError) { d.noteConflict(c.Error(), 0) })
+		d.carry.folder.Give(d.carry.ctx, d.run.options.stdin)
+		if render.IsTerminal(d.run.streams.err) {
+			p := downloadTracker{notify: func(line string) { d.run.notice("%s", line) }}
+			d.carry.folder.WhenSent(func(node string, bytes int, from time.Time) { p.recordChunk(node, bytes, from, time.Now()) })
+		}
+		var env []string
+		// A WebAssembly program needs only the carried files, and no view of this machine.
+		if !slices.Contains(d.terms.Where.Require, task.WebAssembly) {
+			env, err = d.carry.enableView(cmp.Or(d.run.options.job.files.callerPID, os.Getpid()), d.run.commandWords, d.run.options.job.files.show, append(os.Environ(), declared...))
+		}
+		if err != nil {
+			return fmt.Errorf("--carry: %w", err)
+		}
+		h.Dir, h.Env, h.Carry = command.NoDir, append(command.Travelling(os.Environ()), declared...), &command.Carry{
+			Folder: d.carry.folderID, Key: d.carry.runKey, Root: d.carry.folder.Root(), Dir: d.carry.folder.Dir(),
+			Env: env, Input: d.run.options.stdin != nil, Short: d.run.options.stdin.IsShort(), Checks: true,
+		}
+		if d.run.liveOutput != nil {
+			d.carry.folder.Show(d.run.liveOutput.show)
+			h.Carry.Shows, h.Carry.Joined = d.run.liveOutput.thresholds, d.run.liveOutput.sameFile
+		}
+	case d.run.options.job.anywhere:
+		h.Anywhere, h.Env = true, declared
+	default:
+		h.Dir = d.directory()
+		for _, kv := range os.Environ() {
+			if name, _, _ := strings.Cut(kv, "="); name != "" && name != "PWD" {
+				h.Env = append(h.Env, kv)
+			}
+		}
+		h.Env = append(h.Env, "PWD="+h.Dir)
+	}
+	if h.Anywhere {
+		d.run.runCommand = func(ctx context.Context, c proc.Command) proc.Result { return h.Run(ctx, runner, c) }
+	}
+	d.encodedHeader, err = h.Append(nil)
+	return err
+}
+
+// close removes the directory proof, stops serving files, and leaves a cluster that the run has joined. It is safe to
+// call on nil.
+func (d *distributor) close() {
+	if d == nil {
+		return
+	}
+	d.dirProof.Remove()
+	d.carry.close()
+	d.cluster.tempNode.close()
+}
+
+// needsPeers reports whether the job's terms prevent the run from executing all commands in this process without a
+// node. It is safe to call on nil.
+func (d *distributor) needsPeers() bool {
+	return d != nil && (!d.canRunLocally || len(d.terms.Where.On) > 0 || d.excludesNode(core.PeerID(d.cluster.node.ID)))
+}
+
+// start starts the goroutines that write remote outcomes, serve files, and explain why commands are waiting. The caller
+// must call end when every row has its outcome.
+func (d *distributor) start(c *client) (end func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	d.committer.Go(func() { d.commitLoop(c) })
+	d.acceptInterrupted(c)
+	d.carry.serve(d.cluster.client)
+	d.watchers.Go(func() { d.watchEligibility(ctx, c) })
+	return func() {
+		cancel()
+		d.watchers.Wait()
+		d.flushOutcomes()
+		if d.canRunLocally {
+			for _, line := range d.carry.returnNotices() {
+				d.run.notice("%s", line)
+			}
+		}
+	}
+}
+
+// flushOutcomes writes the outcomes that have arrived, and makes the distributor discard later ones. It is safe to call
+// on nil.
+func (d *distributor) flushOutcomes() {
+	if d != nil {
+		d.outcomes.close()
+		d.committer.Wait()
+	}
+}
+
+// commitIfUnrunnable records the outcome of a row that a Perl expression skips, or for which no command can be built,
+// so that such a row never reaches a peer. failed reports whether it has done so.
+func (x *execution) commitIfUnrunnable(row parallel.Row) (failed bool, err error) {
+	f := finishedTask{row: row, attempts: 1, skipped: x.inputs.template.Skips(row)}
+	if x.distributor == nil && !f.skipped {
+		return false, nil // without peers, an invalid row fails when its turn comes
+	}
+	f.commandLine = x.inputs.template.Line(row)
+	if _, why := x.buildCommand(row, f.commandLine); f.skipped {
+		f.result = notStartedResult(nil)
+	} else if why != nil {
+		f.result = notStartedResult(why)
+	} else {
+		return false, nil
+	}
+	x.status.taskStarted()
+	x.status.taskEnded(true, true)
+	return true, x.commit(f)
+}

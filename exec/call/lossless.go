@@ -1,0 +1,146 @@
+package call
+
+import (
+	"math/big"
+	"reflect"
+
+	"github.com/vmihailenco/tagparser/v2"
+)
+
+// ExactMark is the suffix of a function's name when it is called in the exact form. A node that supports only the first
+// form has no such names, so it never receives such a call. It still takes part, under the unmarked name, in the calls
+// that it can decode.
+const ExactMark = "@exact"
+
+// Unchanged reports whether MsgPack preserves all values of the given types. If not, they need Exact.
+func Unchanged(types ...reflect.Type) bool {
+	for _, t := range types {
+		if !firstFormPreserves(t, make(map[reflect.Type]bool)) {
+			return false
+		}
+	}
+	return true
+}
+
+// Readable reports whether MsgPack preserves most of each value of the given types. It does not if a struct has a
+// marshaling method promoted from an embedded field, because that method encodes only the one field.
+func Readable(types ...reflect.Type) bool {
+	for _, t := range types {
+		if containsType(t, make(map[reflect.Type]bool), func(t reflect.Type) bool { return t.Kind() == reflect.Struct && hasPromotedMarshaler(t) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// Careful returns a codec that writes the first form, but only for values that the first form preserves. It checks each
+// value against a round trip through exact, and fails with ErrStays if they differ.
+func Careful[T any](first, exact Codec[T]) Codec[T] { return losslessCodec[T]{first, exact} }
+
+type losslessCodec[T any] struct{ first, exact Codec[T] }
+
+func (c losslessCodec[T]) Append(b []byte, v T) ([]byte, error) {
+	kept, err := c.exact.Append(nil, v)
+	if err != nil {
+		return b, err
+	}
+	want, err := c.exact.Decode(kept) // v without details that neither form keeps, such as a monotonic time
+	if err != nil {
+		return b, err
+	}
+	out, err := c.first.Append(b, v)
+	if err == nil {
+		var got T
+		if got, err = c.first.Decode(out[len(b):]); err == nil && reflect.DeepEqual(got, want) {
+			return out, nil
+		}
+	}
+	return b, unsendableError("the receiving node runs the first release of filch, which cannot decode the value unchanged: upgrade that node")
+}
+
+func (c losslessCodec[T]) Decode(b []byte) (T, error) { return c.first.Decode(b) }
+
+// containsType reports whether match returns true for t or any type that it contains.
+func containsType(t reflect.Type, seen map[reflect.Type]bool, match func(reflect.Type) bool) bool {
+	if t == timeType || seen[t] {
+		return false
+	}
+	seen[t] = true
+	if match(t) {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		return containsType(t.Elem(), seen, match)
+	case reflect.Map:
+		return containsType(t.Key(), seen, match) || containsType(t.Elem(), seen, match)
+	case reflect.Struct:
+		for i := range t.NumField() {
+			if f := t.Field(i); isEncodedField(&f) && containsType(f.Type, seen, match) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return true
+	}
+	seen[t] = true
+	if t == timeType {
+		return false // loses its zone
+	}
+	if t == reflect.TypeFor[big.Int]() {
+		return true // its text form is lossless
+	}
+	if write, _, err := firstFormMarshaler(t); write != nil && err == nil {
+		return !hasPromotedMarshaler(t) && (msgpackMarshaler(t) != nil || isOpaqueStruct(t) && bytesMarshaler(t) != nil && !implements(t, gobMethods.marshalerType))
+	}
+	switch t.Kind() {
+	case reflect.Interface:
+		return false // loses its dynamic type
+	case reflect.Pointer:
+		switch t.Elem().Kind() {
+		case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
+			return false // a pointer to a nil comes back as a nil
+		}
+		return firstFormPreserves(t.Elem(), seen)
+	case reflect.Slice, reflect.Array:
+		return firstFormPreserves(t.Elem(), seen)
+	case reflect.Map:
+		return firstFormPreserves(t.Key(), seen) && firstFormPreserves(t.Elem(), seen)
+	case reflect.Struct:
+		all, _ := t.FieldByName("_msgpack") // its options apply to the other fields
+		omits := len(all.Index) == 1 && omitsEmpty(&all)
+		for i := range t.NumField() {
+			if f := t.Field(i); isEncodedField(&f) && !firstFormPreservesField(&f, omits, seen) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func omitsEmpty(f *reflect.StructField) bool {
+	return tagparser.Parse(f.Tag.Get("msgpack")).HasOption("omitempty")
+}
+
+func firstFormPreservesField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
+	switch {
+	case !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct && hasExportedFields(f.Type)):
+		return false // the field is omitted
+	case f.Anonymous && f.Type.Kind() == reflect.Pointer:
+		return false // if all its fields are nil, it comes back as a nil
+	}
+	if omits || omitsEmpty(f) {
+		switch f.Type.Kind() { // other kinds have empty values that differ from the zero value
+		case reflect.Bool, reflect.String, reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64,
+			reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64, reflect.Pointer:
+		default:
+			return false
+		}
+	}
+	return firstFormPreserves(f.Type, seen)
+}

@@ -1,0 +1,122 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/filchsched/filch/exec/call"
+	"github.com/filchsched/filch/exec/task"
+	"github.com/filchsched/filch/node/control"
+	"github.com/filchsched/filch/node/fit"
+	"github.com/filchsched/filch/node/home"
+	"github.com/filchsched/filch/steal/core"
+)
+
+// checkCapable returns an error if no known member could run a call with these terms. A member that has not announced
+// its functions yet is assumed to have the function.
+func (n *Node) checkCapable(t *core.Terms) error {
+	if !n.Joined() {
+		return nil // a capable member may still appear
+	}
+	t.Kind = task.KindFunc
+	members := n.Members()
+	knows := n.membersWith(t.Name)
+	err := fit.CheckKnowing(t, members, knows).Err()
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("%w: %w", ErrNoCapableNode, err)
+	for k := range members {
+		m := &members[k]
+		able := fit.Check(t, members[k:k+1]).Err() == nil // apart from having the function
+		if yes, known := knows(m); able && known && !yes && !m.Self {
+			return fmt.Errorf("%w: %w", home.Failed(t.Name, core.PeerID(m.ID), 0, call.Unknown, home.ErrUnknownFunction.Error()), err)
+		}
+	}
+	return err
+}
+
+// membersWith returns a predicate that reports whether a member has the function, and whether that is known at all. It
+// is known for members that announce the same functions as this node, and for members that have listed theirs in offers.
+func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) {
+	hash := core.FunctionHash(wire)
+	told := make(map[string]bool)
+	if n.network == nil {
+		return func(m *control.Member) (bool, bool) { return m.Self, true }
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), gatherTimeout)
+	defer cancel()
+	if err := n.work.driver.Ask(ctx, func(c *core.Core) {
+		for p, functions := range c.Known() {
+			told[string(p)] = slices.Contains(functions, hash)
+		}
+	}); err != nil {
+		return func(*control.Member) (bool, bool) { return false, false }
+	}
+	digest, first, same := n.functionDigest(), n.legacyFormDigest(), make(map[string]bool)
+	for _, m := range n.network.cluster.Members() {
+		if m.Record == nil {
+			continue
+		}
+		if same[m.ID.String()] = m.Record.Functions == digest; digest != first && m.Record.Functions == first {
+			told[m.ID.String()] = !strings.HasSuffix(wire, call.ExactMark) && n.functions.Lookup(wire) != nil
+		}
+	}
+	return func(m *control.Member) (yes, known bool) {
+		if m.Self {
+			return n.functions.Lookup(wire) != nil, true
+		}
+		if same[m.ID] {
+			return n.functions.Lookup(wire) != nil, true
+		}
+		yes, known = told[m.ID]
+		return yes, known
+	}
+}
+
+// failStranded fails calls that only departed nodes could run. It returns when ctx is done.
+func (n *Node) failStranded(ctx context.Context) error {
+	// The ticker covers calls in their grace period, and calls that started just as their node was found to be gone.
+	again := time.NewTicker(home.StrandedAfter / 10)
+	defer again.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-again.C:
+		case <-n.work.membersChanged:
+		}
+		n.work.table.FailStranded(time.Now(), func(t core.Terms) error { return n.checkCapable(&t) })
+	}
+}
+
+// memberChanged wakes failStranded.
+func (w *work) memberChanged() {
+	select {
+	case w.membersChanged <- struct{}{}:
+	default:
+	}
+}
+
+// mayRunHere reports whether this node may run a call with these terms.
+func (n *Node) mayRunHere(t *core.Terms) bool {
+	for _, m := range n.Members() {
+		if m.Self {
+			return fit.Check(t, []control.Member{m}).Err() == nil
+		}
+	}
+	return false
+}
+
+// warnLocalOnly logs, once per function, that some of its calls cannot leave this node.
+func (n *Node) warnLocalOnly(function string, why error) {
+	if _, told := n.callCache.LoadOrStore(localOnlyKey(function), true); !told {
+		n.log.Warn("some calls of a function run only on this node, because their arguments or results cannot be sent to other nodes", "function", function, "err", why)
+	}
+}
+
+// A localOnlyKey in Node.callCache records that warnLocalOnly has logged a function.
+type localOnlyKey string

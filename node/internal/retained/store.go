@@ -1,0 +1,182 @@
+package retained
+
+import (
+	"container/list"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// resultTTL is how long a result is kept after its last use, or after its home node last confirmed that it is
+	// wanted.
+	resultTTL = 10 * time.Minute
+	// usedResultTTL replaces resultTTL for a result of an earlier release, once it has been used. The call that used it
+	// may be retried meanwhile. It is also the time after which a home node is first asked about a result.
+	usedResultTTL = 10 * time.Second
+	// confirmInterval is the interval at which a home node is asked again.
+	confirmInterval = time.Minute
+)
+
+// A Result is the result of a call, as its keeper stores it. It must not be changed after Put.
+type Result struct {
+	Value   any
+	Encode  func() ([]byte, error) // encodes Value as a result of its function
+	Size    int64                  // bytes of that encoding
+	Home    string                 // the caller's node
+	Claimed bool                   // the home node records claims; false for an earlier release
+}
+
+type storedResult struct {
+	Result
+	key           Key
+	lastUsed      time.Time     // when the result was last stored, used or confirmed
+	nextConfirmAt time.Time     // when its home node is asked whether it is still wanted
+	evictableElem *list.Element // its place in resultStore.evictable; nil if it has not been used
+	handedOver    bool          // its home node has taken it over
+}
+
+// A resultStore holds the results that this node keeps for other nodes.
+type resultStore struct {
+	mu          sync.Mutex // guards the fields below and those of the entries, except for Result and key
+	byKey       map[Key]*storedResult
+	evictable   list.List // of *storedResult: the results that may be evicted, least recently used first
+	totalBytes  int64
+	unusedBytes int64 // bytes of the results that are not in evictable
+	closed      bool
+}
+
+// Put stores a result. It returns false if the node is shutting down or has no room, in which case the caller must send
+// the result to its home node.
+func (x Exchange) Put(key Key, r Result) bool { return x.store.put(key, r, x.Host.Limit()) }
+
+// Take returns a stored result for use by a call, or nil. From then on the result may be evicted.
+func (x Exchange) Take(key Key) *Result { return x.store.take(key) }
+
+// Drop deletes a stored result, if it exists.
+func (x Exchange) Drop(key Key) {
+	x.store.mu.Lock()
+	defer x.store.mu.Unlock()
+	x.store.dropLocked(key)
+}
+
+func (s *resultStore) put(key Key, r Result, limit int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropLocked(key) // under an earlier release, all attempts at a call share their key
+	if s.closed || s.unusedBytes+r.Size > limit {
+		return false
+	}
+	for s.totalBytes+r.Size > limit {
+		s.dropLocked(s.evictable.Front().Value.(*storedResult).key)
+	}
+	if s.byKey == nil {
+		s.byKey = make(map[Key]*storedResult)
+	}
+	now := time.Now()
+	s.byKey[key] = &storedResult{Result: r, key: key, lastUsed: now, nextConfirmAt: now.Add(usedResultTTL)}
+	s.totalBytes += r.Size
+	s.unusedBytes += r.Size
+	return true
+}
+
+// dropLocked deletes a result, if it exists. The caller must hold s.mu.
+func (s *resultStore) dropLocked(key Key) {
+	e := s.byKey[key]
+	if e == nil {
+		return
+	}
+	delete(s.byKey, key)
+	s.totalBytes -= e.Size
+	if e.evictableElem != nil {
+		s.evictable.Remove(e.evictableElem)
+	} else {
+		s.unusedBytes -= e.Size
+	}
+}
+
+func (s *resultStore) take(key Key) *Result {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.byKey[key]
+	if e == nil {
+		return nil
+	}
+	e.lastUsed = time.Now()
+	if e.evictableElem == nil {
+		e.evictableElem = s.evictable.PushBack(e)
+		s.unusedBytes -= e.Size
+	}
+	s.evictable.MoveToBack(e.evictableElem)
+	return &e.Result
+}
+
+func (s *resultStore) has(key Key) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byKey[key] != nil
+}
+
+// dropExpired drops the results that have expired or whose home node is gone. It returns the keys that are due to be
+// confirmed, by home node.
+func (s *resultStore) dropExpired(now time.Time, present func(home string) bool) map[string][]Key {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	due := make(map[string][]Key)
+	for key, e := range s.byKey {
+		switch idle := now.Sub(e.lastUsed); {
+		case idle > resultTTL, !e.Claimed && e.evictableElem != nil && idle > usedResultTTL, !present(e.Home):
+			s.dropLocked(key)
+		case e.Claimed && !now.Before(e.nextConfirmAt):
+			e.nextConfirmAt = now.Add(confirmInterval)
+			due[e.Home] = append(due[e.Home], key)
+		}
+	}
+	return due
+}
+
+// applyConfirmations applies a home node's answers about the leading keys: it renews the wanted results and drops the
+// others.
+func (s *resultStore) applyConfirmations(now time.Time, keys []Key, wanted []bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, yes := range wanted {
+		if e := s.byKey[keys[i]]; e != nil && yes {
+			e.lastUsed = now
+		} else {
+			s.dropLocked(keys[i])
+		}
+	}
+}
+
+// closeForHandover makes put fail, and returns the keys of the results that have yet to be handed over, by home node.
+// The most recently used results come first, because there may not be enough time for all.
+func (s *resultStore) closeForHandover() map[string][]Key {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	var all []*storedResult
+	for _, e := range s.byKey {
+		if e.Claimed && !e.handedOver {
+			all = append(all, e)
+		}
+	}
+	slices.SortFunc(all, func(a, b *storedResult) int { return b.lastUsed.Compare(a.lastUsed) })
+	keys := make(map[string][]Key)
+	for _, e := range all {
+		keys[e.Home] = append(keys[e.Home], e.key)
+	}
+	return keys
+}
+
+// markHandedOver records which of the leading keys their home node has taken. The results stay for calls that are under
+// way.
+func (s *resultStore) markHandedOver(keys []Key, taken []bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, yes := range taken {
+		if e := s.byKey[keys[i]]; e != nil && yes {
+			e.handedOver = true
+		}
+	}
+}

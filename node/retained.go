@@ -1,0 +1,187 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/filchsched/filch/exec/call"
+	"github.com/filchsched/filch/node/internal/retained"
+	"github.com/filchsched/filch/steal"
+)
+
+// This file is the executing node's side of After. It collects an argument from the nodes that retain its parts, and
+// retains a large result. Package retained stores and transfers the results.
+
+// A retainedKey is the key of a retained result, or the ticket that allows a call's result to be retained.
+type retainedKey = retained.Key
+
+// A retainedRef is the location of a retained result.
+type retainedRef struct {
+	node string // peer ID
+	key  retainedKey
+}
+
+const (
+	minRetainedSize       = 64 << 10 // a result with a shorter encoding is sent to the caller's node at once
+	retainedMemoryDivisor = 8        // retained results may take the memory for tasks divided by this number
+)
+
+// retainedResults is a node's state for After. The zero value is ready.
+type retainedResults struct {
+	retained.State
+	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see workAtRisk
+
+	releases atomic.Pointer[releaseCheck]
+}
+
+func exchangeOf(n *Node) retained.Exchange {
+	return retained.Exchange{State: &n.retained.State, Host: retainedHost{n}}
+}
+
+// serveRetained runs the node's exchange of retained results until ctx is done.
+func (n *Node) serveRetained(ctx context.Context) error {
+	exchangeOf(n).Run(ctx)
+	return nil
+}
+
+// retainedHost implements retained.Host.
+type retainedHost struct{ node *Node }
+
+func (h retainedHost) Network() steal.Network { return peerStreams{h.node.network.wire} }
+func (h retainedHost) Limit() int64           { return h.node.memory / retainedMemoryDivisor }
+
+func (h retainedHost) EncodeArgument(function string, v any) ([]byte, error) {
+	return defined.encodeArgument(function, v)
+}
+
+func (h retainedHost) Present(member string) bool {
+	id, err := peer.Decode(member)
+	if err != nil || h.node.network == nil {
+		return false
+	}
+	m, known := h.node.network.cluster.Member(id)
+	return known && m.State.Present()
+}
+
+// digestBuffers holds buffers for encodings that are needed only for their digest.
+var digestBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// encodeAnswer returns the response to a call from the given home node: the encoded result, or a receipt if this node
+// retains the result.
+func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
+	if e.resultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
+		b, err := by.result.Append(nil, v)
+		if err != nil {
+			return nil, call.Errorf(call.BadResult, "%w", err)
+		}
+		return b, nil
+	}
+	buf := digestBuffers.Get().(*[]byte)
+	defer digestBuffers.Put(buf)
+	b, err := d.canonical.Append((*buf)[:0], v)
+	if err != nil {
+		return nil, call.Errorf(call.BadResult, "%w", err)
+	}
+	if !d.customResult { // a custom codec may return memory that belongs to v
+		*buf = b
+	}
+	if len(b) < minRetainedSize {
+		return slices.Clone(b), nil
+	}
+	key, answer := e.resultKey, slices.Clone(e.resultKey[:])
+	if e.claims {
+		rand.Read(key[:]) // never fails
+		answer = retained.Receipt{Key: key, Digest: retained.DigestOf(b)}.Encode(e.resultKey)
+	}
+	encode := func() ([]byte, error) { return d.result.Append(nil, v) }
+	if exchangeOf(n).Put(key, retained.Result{Value: v, Encode: encode, Size: int64(len(b)), Home: home, Claimed: e.claims}) {
+		return answer, nil
+	}
+	return slices.Clone(b), nil
+}
+
+// loadArgument returns the argument of a call from another node. shared lists the retained results on this node with
+// which the argument shares memory.
+func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs[A, R], e *envelope, args []byte) (a A, shared []retainedKey, err error) {
+	x := exchangeOf(n)
+	switch e.argRef.node {
+	case "":
+	case string(n.peerID()): // not n.ID, which is empty until the node is ready
+		r := x.Take(e.argRef.key)
+		if r == nil {
+			return a, nil, errGone
+		}
+		if a, ok := r.Value.(A); ok {
+			return a, []retainedKey{e.argRef.key}, nil
+		}
+		args, err = r.Encode()
+	default:
+		Blocking(ctx, func() { args, err = fetchInput(ctx, x, e.argRef, d.wireName) })
+	}
+	if err == nil {
+		a, err = by.args.Decode(args)
+	}
+	if err == nil && e.holes != "" {
+		shared, err = fillHoles(ctx, n, reflect.ValueOf(&a).Elem(), e.holes)
+	}
+	if err != nil && err != error(errGone) {
+		err = call.Errorf(call.BadArgument, "%w", err)
+	}
+	return a, shared, err
+}
+
+// fillHoles completes an argument with results from this node and from other nodes. It returns the keys of the former.
+func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded string) (shared []retainedKey, err error) {
+	holes, err := decodeHoles(encoded)
+	if err != nil {
+		return nil, err
+	}
+	x, parts := exchangeOf(n), make([]any, len(holes))
+	var remote []int
+	for i, h := range holes {
+		if h.at.node != string(n.peerID()) {
+			remote = append(remote, i)
+			continue
+		}
+		r := x.Take(h.at.key)
+		if r == nil {
+			return nil, errGone
+		}
+		parts[i], shared = r.Value, append(shared, h.at.key)
+	}
+	if len(remote) > 0 {
+		Blocking(ctx, func() {
+			err = transferAll(ctx, len(remote), func(ctx context.Context, k int) error {
+				h := &holes[remote[k]]
+				b, err := fetchInput(ctx, x, h.at, "")
+				if err == nil {
+					parts[remote[k]], err = defined.decodeResult(h.function, b)
+				}
+				return err
+			})
+		})
+	}
+	for i := 0; i < len(holes) && err == nil; i++ {
+		err = holes[i].fill(argument, parts[i])
+	}
+	return shared, err
+}
+
+// fetchInput fetches an input of a call from another node. Its error is errGone, unless the input cannot be encoded.
+func fetchInput(ctx context.Context, x retained.Exchange, at retainedRef, function string) ([]byte, error) {
+	b, err := x.Fetch(ctx, at.node, at.key, function)
+	if err != nil && !errors.As(err, new(*retained.Refusal)) {
+		return nil, errGone
+	}
+	return b, err
+}
+
+// errGone ends a call with an input that is no longer where it was. The caller's node makes a new call.
+var errGone = &call.Error{Kind: call.Permanent, Err: call.ErrGone}

@@ -1,0 +1,193 @@
+package cost
+
+import (
+	"cmp"
+	"container/list"
+	"slices"
+	"time"
+)
+
+// This file learns from calls that have not been answered. A node that hangs sends no run times, so its track keeps the
+// good times of the past. But a call that has been outstanding for some time, or was given up after some time, shows
+// that calls on its node take at least that long. These lower bounds are kept apart from the track, so that they can be
+// dropped as soon as the node answers again.
+//
+// One slow call says little about a node if a later call to the same node has been answered. Such an overtaken call
+// counts only when more than a tenth of the calls go unanswered, because that affects the 90th percentile.
+
+const (
+	overdueP90Factor   = 1.5                   // a call is overdue after at least this multiple of its 90th percentile
+	overdueSlack       = 10 * time.Millisecond // added for scheduling delays, which would make every short call overdue
+	unansweredFactor   = 2                     // a call that has gone unanswered for some time is expected to take twice as long
+	unansweredStdDev   = 0.3                   // standard deviation of that expectation, as a fraction of it
+	missRateWindow     = 20.0                  // calls over which the share of unanswered calls is averaged
+	maxMissRate        = 0.1                   // share of unanswered calls above which overtaken calls count too
+	maxFlightsExamined = 4                     // oldest flights that an estimate examines, which bounds its cost
+)
+
+// totalWithoutOverdue returns the total time without Overdue. Calls are judged by this time, because a node must not
+// earn a longer timeout by being late.
+func (e *Estimate) totalWithoutOverdue() Dist {
+	return e.Queue.Add(e.Transfer).Add(e.Cold).Add(e.Run).Add(e.Back)
+}
+
+// overdueTimeout returns the time after which a call with this estimate is overdue. That is at least the 99.5th
+// percentile.
+func (e *Estimate) overdueTimeout() time.Duration {
+	total := e.totalWithoutOverdue()
+	p90 := total.p90()
+	return toDuration(p90*max(overdueP90Factor, p90/max(float64(total.P50()), 1)) + float64(overdueSlack))
+}
+
+// A Flight is a call that has been sent to a node. Model.Begin creates it, and Model.End ends it.
+type Flight struct {
+	Expected Estimate
+	Began    time.Duration
+
+	overdueTimeout time.Duration
+	ended          bool
+	generation     uint32 // generation of the node's slot
+	fn             *functionStats
+	health         *peerHealth   // nil if the node is no longer a member
+	element        *list.Element // in peerHealth.pendingFlights
+}
+
+// An Ending says how a Flight ended.
+type Ending uint8
+
+// The ways in which a Flight can end.
+const (
+	Answered  Ending = iota // the node returned a result
+	TimedOut                // the call's deadline passed
+	Abandoned               // the call failed, was cancelled, or ran on another node
+)
+
+// A peerHealth records how reliably one node answers the calls of one function.
+type peerHealth struct {
+	slot       int32  // index in Model.peers
+	generation uint32 // generation of the slot
+
+	callsInFlight       int           // flights that have not ended
+	pendingFlights      list.List     // flights that have neither ended nor been overtaken, oldest first
+	newestAnsweredStart time.Duration // when the most recently sent of the answered calls began
+	lastEndAt           time.Duration // when the last flight ended
+	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
+	missRate            float64       // discounted share of the calls that went unanswered
+	probes              probeSchedule
+}
+
+// Begin records that a call of the named function was sent to the node that e describes. The call counts towards the
+// node's queue, and against the node when it is overdue, until it is passed to End.
+func (m *Model) Begin(now time.Duration, name string, e *Estimate) *Flight {
+	fl := &Flight{Expected: *e, Began: now, overdueTimeout: e.overdueTimeout(), fn: m.ensureFunction(name)}
+	p := m.findPeer(e.Peer)
+	if p == nil {
+		return fl
+	}
+	h := fl.fn.ensureHealth(p)
+	p.callsInFlight++
+	h.callsInFlight++
+	h.probes.postpone(now, fl.fn)
+	fl.generation, fl.health, fl.element = p.generation, h, h.pendingFlights.PushBack(fl)
+	return fl
+}
+
+// End records how a flight ended. Calls after the first have no effect.
+func (m *Model) End(now time.Duration, fl *Flight, how Ending) {
+	h, again := fl.health, fl.ended
+	if fl.ended = true; again || h == nil {
+		return
+	}
+	h.callsInFlight--
+	h.pendingFlights.Remove(fl.element)
+	h.lastEndAt = now
+	if p := &m.peers[h.slot]; p.generation == fl.generation {
+		p.callsInFlight--
+		h.observeEnd(now, p, fl, how)
+	}
+}
+
+// observeEnd learns from the end of a call on p.
+func (h *peerHealth) observeEnd(now time.Duration, p *peerStats, fl *Flight, how Ending) {
+	took := now - fl.Began
+	h.probes.postpone(now, fl.fn)
+	switch {
+	case how == Answered:
+		h.observeAnswer(now, p, fl)
+	case took > fl.overdueTimeout, how == TimedOut && took > fl.Expected.totalWithoutOverdue().P50():
+		h.missRate += (1 - h.missRate) / missRateWindow
+		if overtaken := fl.Began < h.newestAnsweredStart; !overtaken || h.missRate > maxMissRate {
+			h.longestUnanswered = max(h.longestUnanswered, took)
+		}
+	}
+}
+
+// observeAnswer learns from a call that p has answered.
+func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) {
+	h.newestAnsweredStart = max(h.newestAnsweredStart, fl.Began)
+	for e := h.pendingFlights.Front(); e != nil && e.Value.(*Flight).Began < h.newestAnsweredStart; e = h.pendingFlights.Front() {
+		h.pendingFlights.Remove(e)
+	}
+	took := now - fl.Began
+	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.rivalP90 && !h.probes.wasRepeated
+	if took > fl.overdueTimeout {
+		h.longestUnanswered = min(h.longestUnanswered, took/unansweredFactor) // the node is slow, but now it is known how slow
+		return
+	}
+	if fl.Expected.isProbe {
+		h.observeProbeAnswer(fl.fn.findTrack(p), took <= fl.Expected.Total.P90())
+	}
+	h.probes.resetBackoffIfStable(now)
+	if h.missRate -= h.missRate / missRateWindow; h.missRate <= maxMissRate {
+		h.longestUnanswered = 0
+	}
+}
+
+// overdueCalls returns the number of overdue calls among the oldest flights, and the longest time for which a call is
+// known to have gone unanswered.
+func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Duration) {
+	bound = h.longestUnanswered
+	for e, k := h.pendingFlights.Front(), 0; e != nil && k < maxFlightsExamined; e, k = e.Next(), k+1 {
+		if fl := e.Value.(*Flight); now-fl.Began > fl.overdueTimeout {
+			calls, bound = calls+1, max(bound, now-fl.Began)
+		}
+	}
+	return calls, bound
+}
+
+// raiseEstimate raises an estimate for p to what the unanswered calls imply.
+func (h *peerHealth) raiseEstimate(now time.Duration, p *peerStats, e *costParts) {
+	// If the flights explain most of the queue, the queue is known better than any announcement shows it.
+	cores := float64(max(1, p.Cores))
+	if wait := (float64(h.callsInFlight) - cores + 0.5) * e.run.Mean / cores; wait > (1-announcedQueueError)*e.queue.Mean {
+		e.queue = uncertainDist(max(wait, e.queue.Mean), announcedQueueError)
+	}
+	if _, bound := h.overdueCalls(now); bound > 0 {
+		e.overdue = uncertainDist(max(0, unansweredFactor*float64(bound)-e.total().Mean), unansweredStdDev)
+	}
+}
+
+func (f *functionStats) healthIndex(slot int32) (int, bool) {
+	return slices.BinarySearchFunc(f.peerHealths, slot, func(h *peerHealth, s int32) int { return cmp.Compare(h.slot, s) })
+}
+
+// findHealth returns the function's health record for p, or nil.
+func (f *functionStats) findHealth(p *peerStats) *peerHealth {
+	if k, ok := f.healthIndex(p.slot); ok && f.peerHealths[k].generation == p.generation {
+		return f.peerHealths[k]
+	}
+	return nil
+}
+
+// ensureHealth returns the function's health record for p, and creates it if needed.
+func (f *functionStats) ensureHealth(p *peerStats) *peerHealth {
+	if h := f.findHealth(p); h != nil {
+		return h
+	}
+	full := len(f.peerHealths) >= maxTracks
+	f.peerHealths = slices.DeleteFunc(f.peerHealths, func(h *peerHealth) bool { return h.slot == p.slot || full && h.callsInFlight == 0 })
+	h := &peerHealth{slot: p.slot, generation: p.generation, lastEndAt: -1}
+	k, _ := f.healthIndex(p.slot)
+	f.peerHealths = slices.Insert(f.peerHealths, k, h)
+	return h
+}

@@ -1,0 +1,163 @@
+package cost
+
+import (
+	"math"
+	"time"
+)
+
+// This file decides when to probe a node that was given up. A node that has stopped answering or has become slow gets
+// no more calls, so no sample would ever show that it has recovered. It is therefore sent a single call at growing
+// intervals, provided that it would be the best choice if it were as fast as it used to be. If the probe is answered in
+// that time, the node gets its former estimate back at once.
+//
+// The intervals do not shrink when a probe succeeds, but only after the node has been reliable for a while. A node that
+// flaps is thus used less and less often.
+//
+// A probe is a duplicate of another call if the caller allows that (see Race). Otherwise a caller has to wait for the
+// probe and may lose its call, so these probes are also limited to a small and shrinking share of the choices.
+
+const (
+	firstProbeInterval        = time.Second      // interval before the first probe; it doubles with each backoff level
+	maxProbeInterval          = 8 * time.Second  // longest interval, which bounds how long a recovery goes unnoticed
+	maxUnsampledProbeInterval = 24 * time.Second // longest interval for a node that has never answered and may simply be slow
+	choicesBeforeProbe        = 8                // choices before the first probe that is not a duplicate; it doubles with each backoff level
+	choicesBeforeSlowProbe    = 128              // minimum of that number for a node that does answer, where less is to be gained
+	maxBackoffLevel           = 5
+	backoffResetDelay         = time.Minute // time after the last probe at which an answer resets the backoff level
+	maxProbeCandidates        = 8           // nodes that one choice examines, which bounds its cost
+	slowdownThreshold         = 0.4         // logarithm of the factor (1.5) by which a node must have slowed down to be probed
+	formerRunTimeWeight       = 3.0         // samples that a node's former run time is worth
+)
+
+// A probeSchedule is the schedule of the probes of one function on one node.
+type probeSchedule struct {
+	backoffLevel          int
+	lastProbeAt           time.Duration // when the last probe was sent
+	lastActivityAt        time.Duration // when a call to the node last began or ended
+	choicesAtLastActivity uint64        // functionStats.choiceCount at that time
+
+	rivalP90     time.Duration // 90th percentile of the node that was chosen instead at the last probe
+	shouldRepeat bool          // the last probe beat that time, so the next probe follows after the shortest interval
+	wasRepeated  bool          // the last probe was such a repetition, which is not repeated again
+}
+
+// recordProbe records that a probe is sent.
+func (s *probeSchedule) recordProbe(now time.Duration, f *functionStats, chosen *Estimate) {
+	s.backoffLevel, s.lastProbeAt, s.rivalP90 = min(s.backoffLevel+1, maxBackoffLevel), now, chosen.Total.P90()
+	s.shouldRepeat, s.wasRepeated = false, s.shouldRepeat
+	s.postpone(now, f)
+}
+
+// postpone restarts the interval until the next probe.
+func (s *probeSchedule) postpone(now time.Duration, f *functionStats) {
+	s.lastActivityAt, s.choicesAtLastActivity = now, f.choiceCount
+}
+
+// resetBackoffIfStable resets the backoff level if the node has needed no probe for a while.
+func (s *probeSchedule) resetBackoffIfStable(now time.Duration) {
+	if now-s.lastProbeAt > backoffResetDelay {
+		s.backoffLevel = 0
+	}
+}
+
+// hasSlowedDown reports whether calls on the node take clearly longer than they used to. t may be nil.
+func (t *runTimeTrack) hasSlowedDown() bool {
+	return t != nil && (t.runTimeHasRisen() || t.unexplained.mean > 0)
+}
+
+// runTimeHasRisen reports whether the 90th percentile of the run time has clearly risen. A few slow runs can raise it
+// through the variance alone.
+func (t *runTimeTrack) runTimeHasRisen() bool {
+	return t.logSlowdown+z90*max(0, math.Sqrt(t.variance())-priorStdDev) > slowdownThreshold
+}
+
+// beforeSlowdown returns the track as it was before the node slowed down.
+func (t *runTimeTrack) beforeSlowdown() runTimeTrack {
+	was := *t
+	if t.runTimeHasRisen() {
+		was.meanLogTime, was.logSlowdown, was.samples, was.logVariance, was.outlierStreak = t.meanLogTime-t.logSlowdown, 0, formerRunTimeWeight, 0, 0
+		was.medianTime = math.Exp(was.meanLogTime)
+	}
+	was.unexplained = unexplainedDelay{}
+	return was
+}
+
+// observeProbeAnswer learns from a probe that was answered before it was overdue. t is the node's track, or nil, and
+// fast reports whether the probe took no longer than calls used to take.
+func (h *peerHealth) observeProbeAnswer(t *runTimeTrack, fast bool) {
+	if fast && t != nil {
+		*t = t.beforeSlowdown()
+	}
+	if !t.hasSlowedDown() && h.missRate <= 1/missRateWindow {
+		h.probes.backoffLevel = max(h.probes.backoffLevel-1, 0) // a single straggler is not flapping
+	}
+	h.missRate = 0
+	h.probes.shouldRepeat = h.probes.shouldRepeat && t.hasSlowedDown()
+}
+
+// tryStartProbe returns the former estimate of a node that is due for a probe, and records that the probe is sent.
+// chosen is the node that the call would otherwise go to.
+func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, bool) {
+	f := s.fn
+	for range min(maxProbeCandidates, len(f.peerHealths)) {
+		f.probeCursor = (f.probeCursor + 1) % len(f.peerHealths)
+		h := f.peerHealths[f.probeCursor]
+		p := &s.model.peers[h.slot]
+		if p.generation != h.generation || p.slot == chosen.slot || !s.isProbeDue(h, f.findTrack(p), duplicate) {
+			continue
+		}
+		if e, ok := s.recoveredEstimate(h, p, chosen); ok {
+			h.probes.recordProbe(s.now, f, chosen)
+			f.choicesAtLastProbe = f.choiceCount
+			return e, true
+		}
+	}
+	return Estimate{}, false
+}
+
+// isProbeDue reports whether a node was given up and has not been heard of for long enough. t is its track, or nil.
+func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) bool {
+	overdue, bound := h.overdueCalls(s.now)
+	level := h.probes.backoffLevel
+	if h.probes.shouldRepeat {
+		level = 0
+	}
+	since, choices, need := h.probes.lastActivityAt, h.probes.choicesAtLastActivity, uint64(choicesBeforeProbe)<<level
+	if bound == 0 {
+		if !t.hasSlowedDown() {
+			return false
+		}
+		// Tasks that the node steals measure it as well as a probe does.
+		since, choices, need = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample), max(need, choicesBeforeSlowProbe)
+	}
+	longest := maxProbeInterval
+	if t == nil {
+		longest = maxUnsampledProbeInterval
+	}
+	if s.now-since < min(firstProbeInterval<<level, longest) {
+		return false
+	}
+	// While several callers are still waiting for the node, their calls serve as probes.
+	return duplicate || overdue < 2 && s.fn.choiceCount-max(choices, s.fn.choicesAtLastProbe) >= need
+}
+
+// recoveredEstimate returns the estimate that p would have if it had recovered, and reports whether p may run the task
+// and might then be better than chosen.
+func (s *peerSearch) recoveredEstimate(h *peerHealth, p *peerStats, chosen *Estimate) (Estimate, bool) {
+	t := s.fn.findTrack(p)
+	if s.ask.rejectionReason(p, t) != "" {
+		return Estimate{}, false
+	}
+	if t != nil {
+		former := t.beforeSlowdown()
+		t = &former
+	}
+	parts := s.profile.partsFromSamples(s.now, s.ask, p, t)
+	e := parts.toEstimate(s.now, p, t)
+	e.isProbe, e.score = true, e.Total.p90()+s.ask.energyCost(p, &e)
+	hope := e.Total.optimisticMean()
+	if _, bound := h.overdueCalls(s.now); bound == 0 {
+		hope = e.Total.Mean / (1 - minGainToLeave)
+	}
+	return e, hope+s.ask.energyCost(p, &e) < chosen.Total.Mean+s.ask.energyCost(&s.model.peers[chosen.slot], chosen)
+}

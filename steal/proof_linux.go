@@ -1,0 +1,75 @@
+package steal
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A killed process leaves its proof behind, and a later process that creates a proof in that directory removes it. The
+// owner of a proof holds a lock on the file, so an unlocked file has no owner.
+//
+// On a network file system, locks may be invisible to other machines, so only proofs from the current boot of this
+// machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of bootID, "-" and a
+// random number. Earlier releases neither put the boot into the name nor lock the file, so their proofs are left alone.
+
+// maxSweptEntries limits the directory entries that one sweep reads.
+const maxSweptEntries = 1 << 16
+
+// bootID returns an identifier of the machine's current boot, or "" if it is unknown.
+func bootID() string {
+	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	sum := sha256.Sum256(append([]byte("filch proof "), id...))
+	return hex.EncodeToString(sum[:4])
+}
+
+// lockProof marks the proof as owned, for as long as f is open.
+func lockProof(f *os.File) { _ = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) }
+
+// removeOrphanedProofs removes the proofs of dead owners from dir.
+func removeOrphanedProofs(dir string) {
+	d, err := os.Open(dir)
+	if err != nil {
+		return
+	}
+	defer d.Close()
+	names, _ := d.Readdirnames(maxSweptEntries)
+	thisBoot, local := bootID(), isLocalFileSystem(d)
+	for _, name := range names {
+		rest, ok := strings.CutPrefix(name, proofPrefix)
+		from, _, marked := strings.Cut(rest, "-")
+		if ok && marked && len(from) == len("01234567") && (from == thisBoot || local) {
+			removeProofIfOrphaned(filepath.Join(dir, name))
+		}
+	}
+}
+
+func removeProofIfOrphaned(path string) {
+	// Over NFS, an exclusive lock requires write access.
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	var st unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFREG && st.Size == proofSize && int(st.Uid) == os.Geteuid() &&
+		unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+		_ = os.Remove(path)
+	}
+}
+
+// isLocalFileSystem reports whether d is on a type of file system that only this machine can use.
+func isLocalFileSystem(d *os.File) bool {
+	var st unix.Statfs_t
+	return unix.Fstatfs(int(d.Fd()), &st) == nil && slices.Contains([]int64{
+		unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC,
+	}, int64(st.Type))
+}
