@@ -48,6 +48,12 @@ type Change struct {
 
 	Fresh     bool // the command created this entry, instead of modifying or renaming one of the home node's
 	Retouched bool // the mode may come from chmod(2) or another path, instead of from the creation at this path
+
+	// Requested holds the permissions with which the command created the entry, before the umask was applied. It is 0
+	// if they are unknown.
+	Requested fs.FileMode
+	// MayChooseMode is set if Requested is unknown, and the command has requested unusual permissions for other entries.
+	MayChooseMode bool
 }
 
 // An Op is a kind of change.
@@ -71,6 +77,10 @@ type Lock struct {
 	Record    bool   // it was taken with fcntl(2) instead of flock(2)
 	Exclusive bool
 }
+
+// JournalSuffixes are what SQLite appends to the name of a database to name its journals. A journal is valid only for
+// the contents that the database had when the journal was written.
+var JournalSuffixes = []string{"-wal", "-journal"}
 
 // A Locker is a files.Home that is asked before a command first takes a lock on one of its files. If MayLock returns an
 // error, the command is aborted with that error as its Need.
@@ -124,6 +134,9 @@ type Result struct {
 	// Abandoned lists the paths that a command had created or written when it was aborted. It may be incomplete, and
 	// only Entry and Op are meaningful.
 	Abandoned []Change
+	// Absent lists paths that did not exist and that the command has created and removed again, as it would a lock
+	// file. It may be incomplete.
+	Absent []string
 
 	removeFiles     func()
 	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied up
