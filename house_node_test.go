@@ -10,7 +10,7 @@ import (
 // Package node is the library and the wiring of the daemon. A feature with its own state belongs in a package below
 // node/internal. The limits are 10 % above the sizes that the package had when its features were moved there.
 const (
-	maxNodeMethods   = 134   // was 122
+	maxNodeMethods   = 128   // was 117
 	maxNodeCodeLines = 10600 // was 9,656
 )
 

@@ -101,7 +101,7 @@ func (x *exporter) run(ctx context.Context, n *Node) error {
 				return nil
 			case <-pause.C:
 			}
-			if !x.export(ctx, n) {
+			if !x.exportWanted(ctx, n) {
 				break
 			}
 		}
@@ -138,9 +138,9 @@ func (x *exporter) recordOldest(n *Node) bool {
 	return len(next) > 0
 }
 
-// export exports as many children as peers currently want, choosing those that are still the oldest in their deques. It
+// exportWanted exports as many children as peers currently want, choosing those that are still the oldest in their deques. It
 // returns false if no peer wants work any longer.
-func (x *exporter) export(ctx context.Context, n *Node) bool {
+func (x *exporter) exportWanted(ctx context.Context, n *Node) bool {
 	old := false
 	for _, j := range n.work.calls.Jobs() {
 		j.Oldest(func(place int, number uint64) bool {

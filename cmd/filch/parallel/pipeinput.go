@@ -23,8 +23,8 @@ type pipeInput struct {
 	writeEnds []*os.File // one for each call of Open that started a writer
 }
 
-// minPipeCapacity is the number of bytes that any pipe accepts without a reader.
-const minPipeCapacity = 4 << 10
+// guaranteedPipeBuffer is the number of bytes that any pipe accepts without a reader.
+const guaranteedPipeBuffer = 4 << 10
 
 // Open implements Input.
 func (s *pipeInput) Open() (*os.File, error) {
@@ -33,7 +33,7 @@ func (s *pipeInput) Open() (*os.File, error) {
 		return nil, err
 	}
 	r.Fd() // puts the pipe into blocking mode, which commands expect
-	if s.size <= minPipeCapacity {
+	if s.size <= guaranteedPipeBuffer {
 		return r, errors.Join(s.write(w), w.Close())
 	}
 	s.writeEnds = append(s.writeEnds, w)

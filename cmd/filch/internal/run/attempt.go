@@ -83,7 +83,7 @@ func (c *client) executeRow(u *unfinishedRow) (end core.Finished) {
 	if c.run.gates.pacer.interval > 0 && u.failedAttempts == 0 {
 		c.scheduleNextRow()
 	}
-	f := finishedTask{row: u.Row, attempts: u.failedAttempts + 1, leash: u.leash, usage: u.usage}
+	f := finishedTask{row: u.Row, attempts: u.failedAttempts + 1, leash: u.leash, usage: u.processInfo}
 	if u.Stdin != nil && !u.Part { // with --pipe-part, the command reads directly from the file
 		f.bytesSent = u.Stdin.Len()
 	}

@@ -71,7 +71,7 @@ type unfinishedRow struct {
 	piece          core.Piece         // the home's identifier for the task
 	cancel         context.CancelFunc // ends the local command; nil if no peer can supply the outcome
 	leash          *proc.Leash        // freezes or kills the command; nil if the job does not yield
-	usage          *proc.Used         // the process and devices of the command
+	processInfo    *proc.Used         // the process and devices of the command
 	preemptedBy    *homeSession       // the session that took back the command's resources
 	startFailure   *finishedTask      // set if the local start failed and the home tries other nodes
 	bytesSent      int64              // size of the command as sent to a peer
@@ -274,7 +274,7 @@ func (c *client) addRow(row parallel.Row) error {
 	defer c.feedMu.Unlock()
 	c.mu.Lock()
 	fed := c.inputDone
-	u := &unfinishedRow{Row: row, session: c.currentSession, releaseFiles: drop, usage: new(proc.Used)}
+	u := &unfinishedRow{Row: row, session: c.currentSession, releaseFiles: drop, processInfo: new(proc.Used)}
 	if c.run.gates.pacer.interval > 0 {
 		u.session = nil
 	}

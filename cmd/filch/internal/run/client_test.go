@@ -250,7 +250,7 @@ func TestARowIsDescribedOnlyToPeersThatMayStartIt(t *testing.T) {
 		{"runs, and its home wants another attempt", peer, true, func(steal.End) {}, true, true},
 	} {
 		p := &homeSession{client: &client{run: x, unfinished: make(map[uint64]*unfinishedRow)}}
-		u := &unfinishedRow{Row: row, session: p, isRunning: c.runs, reportEnd: c.end, usage: new(proc.Used)}
+		u := &unfinishedRow{Row: row, session: p, isRunning: c.runs, reportEnd: c.end, processInfo: new(proc.Used)}
 		p.client.unfinished[0] = u
 		bodies, err := p.Bodies(core.Span{Lo: 0, Hi: 1}, c.most)
 		if told := err == nil && len(bodies) == 1; told != c.told || u.sentToPeer != c.away {

@@ -166,7 +166,7 @@ func (h *homeSession) Bodies(s core.Span, maxBytes int) ([][]byte, error) {
 			return nil, err
 		}
 		if !forPeer {
-			body.Process, body.Devices = u.usage.Process(), u.usage.Devices()
+			body.Process, body.Devices = u.processInfo.Process(), u.processInfo.Devices()
 		}
 		b, err := body.Append(nil)
 		if forPeer {
