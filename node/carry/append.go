@@ -10,8 +10,9 @@ import (
 // isAppend reports whether a command has only appended to a file.
 func (c *fileChange) isAppend() bool { return c.Mode&fs.ModeAppend != 0 && c.hasContents() }
 
-// canAppend reports whether a change can be applied by appending, regardless of what other processes have appended
-// meanwhile. The command must have only appended, and the file at home must be regular or missing.
+// canAppend reports whether a command's change to a file can be applied by appending, regardless of what other
+// processes have appended meanwhile. The command must have only appended, and the file at home must be regular or
+// missing.
 func (f *Folder) canAppend(c *fileChange) bool {
 	if !c.isAppend() {
 		return false
@@ -20,7 +21,8 @@ func (f *Folder) canAppend(c *fileChange) bool {
 	return errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode().IsRegular()
 }
 
-// isAlreadyAppended reports whether an earlier, interrupted delivery has already appended a staged file.
+// isAlreadyAppended reports whether an earlier, interrupted attempt to apply the same results has already appended the
+// text in the temporary file s to its destination.
 func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
 	if !s.appends || d.appending == nil {
 		return false
@@ -41,8 +43,8 @@ func (f *Folder) isAlreadyAppended(d *delivery, s *stagedFile) bool {
 	return f.fileMatches(s.tempPath, io.NewSectionReader(file, first, s.Size))
 }
 
-// appendStaged appends a staged file to its destination. The destination is not replaced, because other processes may
-// have it open for appending.
+// appendStaged appends the text that a command has added, which is in the temporary file s, to the file at home. That
+// file is not replaced, because other processes may have it open for appending.
 func (f *Folder) appendStaged(s *stagedFile) error {
 	from, err := f.root.Open(s.tempPath)
 	if err != nil {
@@ -66,8 +68,8 @@ func (f *Folder) appendStaged(s *stagedFile) error {
 	return errors.Join(err, to.Sync(), to.Close())
 }
 
-// undoAppend truncates a file to its earlier size, so that a failed delivery can be retried. It does nothing if another
-// process has appended to the file since.
+// undoAppend truncates a file to its earlier size, so that a failed attempt to apply a command's results can be
+// repeated. It does nothing if another process has appended to the file since.
 func (f *Folder) undoAppend(s *stagedFile) {
 	if s.sizeAfter <= s.sizeBefore {
 		return

@@ -23,7 +23,8 @@ func (f *Folder) Apply(results func() io.Reader, succeeded bool, name string, ma
 	return v.Apply(succeeded, name)
 }
 
-// Apply is the part of Folder.Apply that follows Validate.
+// Apply commits all or none of the validated changes of a command. It is the part of Folder.Apply that follows
+// Validate.
 func (v *Validated) Apply(succeeded bool, name string) (t Taken, err error) {
 	conflict := v.conflict
 	commit := &delivery{succeeded: succeeded, atomic: true, mayGuess: !v.mayRerun, absent: v.absent}

@@ -39,7 +39,7 @@ func (f *Folder) makeParentWritable(d *delivery, at string) {
 	}
 }
 
-// restoreDirModes restores the permissions that makeParentWritable has changed.
+// restoreDirModes restores the permissions of the directories that makeParentWritable has changed.
 func (f *Folder) restoreDirModes(d *delivery) {
 	for path, mode := range d.savedDirModes {
 		_ = f.root.Chmod(path, mode)
@@ -56,7 +56,7 @@ func (s *stagedFile) writtenInPlace() bool {
 	return s.old != nil && s.old.Mode().IsRegular() && s.hasContents() && (!s.Fresh || s.Was.Path == "")
 }
 
-// planPermissions decides which permissions and attributes a staged regular file gets in the directory dir. It records
+// planPermissions decides which permissions and attributes a regular result file gets in the directory dir. It records
 // a conflict if they might differ from the ones that the command would have produced at home.
 func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	s.perm = s.Mode.Perm()
@@ -109,9 +109,10 @@ func (f *Folder) planPermissions(d *delivery, s *stagedFile, dir string) {
 	}
 }
 
-// setPermissions gives a staged file its attributes and permissions. Until then, only its owner may read it.
+// setPermissions gives a result file, which still has a temporary name, its attributes and permissions. Until then,
+// only its owner may read it.
 func (f *Folder) setPermissions(d *delivery, s *stagedFile, file *os.File) error {
-	if s.From != "" && !d.intoSnapshot { // a copy of a renamed file
+	if s.From != "" && !d.intoSnapshot { // the contents come from an existing file that the command has renamed
 		if info, err := d.tx.Lstat(s.Source.Path); err == nil {
 			s.attributes = new(d.tx.Attributes(s.Source.Path, info))
 		}
@@ -136,8 +137,8 @@ func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 		return &fs.PathError{Op: "mkdir", Path: c.Path, Err: syscall.ENOTDIR}
 	}
 	has, mode, made := chmodBits(info.Mode()), chmodBits(c.Mode), d.newDirs[c.Path]
-	// The times of other directories are sent after the changes (see applyTimes). Peers of earlier releases send a
-	// directory's time only if the command has set it back.
+	// The times of directories that existed before are sent after the changes (see applyTimes). Peers of earlier
+	// releases send a directory's time only if the command has set it back.
 	if at := time.Unix(0, c.MTime); made || at.Before(f.since) && c.MTime != c.Was.MTime {
 		if err := f.root.Chtimes(c.Path, time.Time{}, at); err != nil {
 			return err
@@ -147,7 +148,7 @@ func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 	case d.intoSnapshot:
 	case made && !c.Retouched: // the peer may not know that the parent passes on its setgid bit
 		mode |= has & fs.ModeSetgid
-	case !made && c.Was.Mode.IsDir(): // the peer may not have seen all bits, so set only the changed ones
+	case !made && c.Was.Mode.IsDir(): // the peer may not have seen all mode bits, so set only the changed bits
 		changed := mode ^ chmodBits(c.Was.Mode)
 		if changed.Perm() != 0 {
 			changed |= fs.ModePerm
@@ -164,7 +165,7 @@ func (f *Folder) finishDir(d *delivery, c *fileChange) error {
 func (f *Folder) applyAttributes(d *delivery, c *fileChange) error {
 	info, err := d.tx.Lstat(c.Path)
 	if err != nil || !f.isUnchanged(&c.Was) && !matchesEntry(info, &c.Entry) {
-		// The time may already be set through another hard link.
+		// The modification time may already be set through another hard link.
 		if d.atomic && c.Was.Path != "" && !f.isCache(c.Path) {
 			return withPath(c.Path, replace.ErrChanged)
 		}
@@ -213,8 +214,8 @@ func (f *Folder) applyTimes(r *bufio.Reader, d *delivery) {
 	}
 }
 
-// restoreDirTimes resets the modification times of the directories in which a delivery has staged files. Otherwise make
-// could consider them up to date when the command runs again.
+// restoreDirTimes resets the modification times of the directories in which temporary result files were created.
+// Otherwise make could consider them up to date when the command runs again.
 func (f *Folder) restoreDirTimes(d *delivery) {
 	for dir, before := range d.savedDirTimes {
 		_ = f.root.Chtimes(dir, time.Time{}, before)

@@ -37,13 +37,13 @@ func Path(path string) string {
 	return "./" + path
 }
 
-// Secret reports whether a path relative to the folder is excluded unless a pattern names it. The exclusion covers
-// everything below the path.
+// Secret reports whether a path relative to the carried directory is excluded unless a pattern names it. The exclusion
+// covers everything below the path.
 func Secret(path string) bool { return secretIndex(strings.Split(path, "/")) >= 0 }
 
 // secretIndex returns the index of the first path component that makes a path Secret, or -1 if there is none.
 func secretIndex(parts []string) int {
-	git, within := -1, false // the index of the last .git, and whether we are in its modules or worktrees
+	git, within := -1, false // the index of the last .git, and whether the path is in its modules or worktrees
 	for i, p := range parts {
 		p = canonicalName(p)
 		switch {
@@ -107,7 +107,7 @@ func (c *Choice) commonDir(dir string) string {
 	return path.Join(all...)
 }
 
-// Add adds the files of one command to the folder's Choice, until drop is called. Each pattern is a result of Path.
+// Add adds the files of one command to the Folder's Choice, until drop is called. Each pattern is a result of Path.
 func (f *Folder) Add(send, fetch []string) (drop func(), err error) {
 	if err = f.send.add(send); err == nil {
 		err = f.fetch.add(fetch)

@@ -16,7 +16,7 @@ import (
 // be applied faithfully. The caller runs the command at home, or calls Take with the same results.
 type ConflictError struct {
 	Path   string // relative to the directory in which the command runs
-	Reason string // completes a sentence whose subject is the file, such as "was changed by another process"
+	Reason string // completes a sentence about the file, such as "was changed by another process"
 }
 
 func (e *ConflictError) Error() string { return fmt.Sprintf("%q %s", e.Path, e.Reason) }
@@ -31,8 +31,8 @@ var (
 	errLinked       = errors.New("has other hard links, which the change would not reach")
 )
 
-// checkConflicts looks for conflicts before the first file changes, so that other processes rarely see a step that is
-// later undone. Each step checks its own file again.
+// checkConflicts looks for conflicts between a command's results and the files at home before the first file changes,
+// so that other processes rarely see a step that is later undone. Each step checks its own file again.
 func (f *Folder) checkConflicts(d *delivery) error {
 	for i := range d.files {
 		if s := &d.files[i]; !s.onlyForLinks && !f.isCache(s.Path) {
@@ -58,7 +58,8 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	if d.conflict == nil {
 		f.checkMoves(d)
 	}
-	// Validate has checked these names, but it cannot reserve them, and staging the files may have taken long.
+	// Validate has checked that these paths do not exist, but it cannot reserve them, and receiving the result files
+	// may have taken long.
 	for _, name := range d.absent {
 		if _, err := f.root.Lstat(name); err == nil {
 			d.noteConflict(name, errCreated)
@@ -68,7 +69,8 @@ func (f *Folder) checkConflicts(d *delivery) error {
 	return d.conflict
 }
 
-// noteConflict records why a delivery cannot be committed, unless a reason is already recorded. why may be nil.
+// noteConflict records why a command's results cannot be committed, unless a reason is already recorded. why may be
+// nil.
 func (d *delivery) noteConflict(path string, why error) {
 	if d.conflict == nil {
 		d.conflict = withPath(path, why)
@@ -152,7 +154,9 @@ func (f *Folder) checkAttributes(d *delivery, c *fileChange) error {
 // Renamed directories, and files that were both renamed and changed, arrive as a deletion and a new entry, which would
 // lose the attributes, and any hard links that the command has not seen.
 func (f *Folder) checkMoves(d *delivery) {
-	moved := make(map[bool]map[string]bool) // the parents of such new entries, by whether the entries are directories
+	// For each kind of new entry that may be the target of a rename (true for directories, false for files), moved
+	// holds the directories that receive such entries.
+	moved := make(map[bool]map[string]bool)
 	add := func(c *fileChange) {
 		if moved[c.Mode.IsDir()] == nil {
 			moved[c.Mode.IsDir()] = make(map[string]bool)
@@ -200,7 +204,8 @@ func (f *Folder) isCache(at string) bool {
 	return machine.HasCacheName(at)
 }
 
-// abort undoes a delivery that has ended with err, which may be nil, and returns the error for Apply to return.
+// abort undoes an attempt to apply a command's results that has ended with err, which may be nil, and returns the error
+// for Apply to return.
 func (f *Folder) abort(d *delivery, err error) error {
 	if d.settled {
 		return err
@@ -235,8 +240,8 @@ func isConflict(err error) bool {
 		errors.Is(err, errCreated) || errors.Is(err, errAttributes) || errors.Is(err, errPermissions) || errors.Is(err, errLinked) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist)
 }
 
-// isRefusal reports whether a step has failed for a reason that the command might not encounter if it ran at home, or
-// that it would have to handle itself.
+// isRefusal reports whether applying a change has failed for a reason that the command might not encounter if it ran at
+// home, or that it would have to handle itself.
 func isRefusal(err error) bool {
 	return hasChanged(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ELOOP) ||
 		errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.EXDEV)

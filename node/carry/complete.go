@@ -12,7 +12,8 @@ import (
 // command has moved or copied are sent without their contents, but their source may have changed by then. So the
 // contents are filled in from the snapshot.
 
-// NeedsFiles reports whether the results in data refer to contents in the folder, so that they need Complete.
+// NeedsFiles reports whether the results in data refer to the contents of existing files in the carried directory, so
+// that they need Complete.
 func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 	r := bufio.NewReaderSize(data, 64<<10)
 	f.readMachineMarker(r)
@@ -33,8 +34,8 @@ func (f *Folder) NeedsFiles(data io.Reader) (bool, error) {
 // refersToHomeFile reports whether a change has no contents of its own, because a file of the home has them.
 func (c *fileChange) refersToHomeFile() bool { return c.From != "" && c.Mode.IsRegular() }
 
-// Complete copies results from data to to, and fills in the contents of moved and copied files from the folder. It must
-// be called before Take, which may change those files.
+// Complete copies results from data to to, and fills in the contents of moved and copied files from the carried
+// directory. It must be called before Take, which may change those files.
 func (f *Folder) Complete(data io.Reader, to io.Writer) error {
 	r := bufio.NewReaderSize(data, 64<<10)
 	if f.readMachineMarker(r) {
@@ -62,7 +63,8 @@ func (f *Folder) completeResult(c *fileChange, r *bufio.Reader, to io.Writer) er
 	contents := c.contents(r)
 	if c.refersToHomeFile() {
 		file, err := f.openUnchanged(&c.Source)
-		if err != nil && f.isUnchanged(&c.Entry) { // an earlier delivery has already moved the file
+		// An earlier attempt to apply these results may already have moved the file.
+		if err != nil && f.isUnchanged(&c.Entry) {
 			file, err = f.openUnchanged(&c.Entry)
 		}
 		if err != nil {

@@ -15,9 +15,9 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// confine gives a confined command its two directories: the sandbox, and an empty scratch directory that leave empties
-// again. Both directories are reused from one command to the next, because the kernel ties a confined process to them,
-// and that process also runs the next command.
+// confine restricts a command to two directories: the sandbox, and an empty scratch directory that leave empties again.
+// Both directories are reused from one command to the next, because the kernel ties a confined process to them, and
+// that process also runs the next command.
 func (s *copiedSandbox) confine(c *proc.Command) (leave func(), err error) {
 	home := s.dir + "-home"
 	if err = os.Mkdir(home, 0o700); err == nil && s.owner != nil {
@@ -39,20 +39,20 @@ func (s *copiedSandbox) confine(c *proc.Command) (leave func(), err error) {
 	}, nil
 }
 
-// A folder within these limits counts as small. Fetching all of it, and examining each file before and after a command,
-// then takes less time than loading a WebAssembly program for each command.
+// A carried directory within these limits on entries and bytes counts as small. Fetching all of it, and examining each
+// file before and after a command, then takes less time than loading a WebAssembly program for each command.
 const (
 	maxSmallDirEntries = 1000
 	maxSmallDirBytes   = 32 << 20
 )
 
-// runResident runs a WebAssembly program confined to a full copy of a small folder, although this machine can mount
-// files. Each command has its own mounts, so the program can stay loaded only without them. A confined command has no
-// effects other than its results, so it is safe to repeat.
+// runResident runs a WebAssembly program confined to a full copy of a small carried directory, although this machine
+// can mount files. Each command has its own mounts, so the program can stay loaded only without them. A confined
+// command has no effects other than its results, so it is safe to repeat.
 //
 // If ok is false, the caller has to run c with mounts, as it will for later commands of the job. That happens if the
-// folder is not small, if c has failed, possibly because it was confined, or if c has appended to a file, which can be
-// merged only with mounts.
+// carried directory is not small, if c has failed, possibly because it was confined, or if c has appended to a file,
+// which can be merged only with mounts.
 func (s *Sandboxes) runResident(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture, ok bool) {
 	if !at.WebAssembly || c.Within != nil || len(at.Env) > 0 || at.Input || at.Shows != [2]int64{} || proc.Confines() != nil || !s.canMount() {
 		return res, nil, false
@@ -104,7 +104,8 @@ func (l *listing) isSmall() bool {
 	return true
 }
 
-// withConfinedHome returns a copy of env in which HOME and TMPDIR name the scratch directory of a confined command.
+// withConfinedHome returns a copy of env in which HOME and TMPDIR name the scratch directory of a command that is
+// confined to its sandbox.
 func withConfinedHome(env []string) []string {
 	env = slices.Clone(env)
 	for i, kv := range env {

@@ -95,7 +95,7 @@ func equalContents(file *os.File, other io.Reader) bool {
 	}
 }
 
-// matchesStaged reports whether the file at the destination already has the contents of the staged file.
+// matchesStaged reports whether the file at home already has the contents of the result file s that is to replace it.
 func (f *Folder) matchesStaged(s *stagedFile) bool {
 	if s.Mode.Type() == fs.ModeSymlink {
 		link, err := f.root.Readlink(s.Path)

@@ -26,12 +26,12 @@ type sandbox interface {
 	Plant([]view.Entry) error
 	// Fill fetches a file before the command reads it.
 	Fill(ctx context.Context, path string) error
-	// Run executes a command. Its working directory is relative to the folder.
+	// Run executes a command. Its working directory is relative to the carried directory.
 	Run(context.Context, *proc.Runner, proc.Command) view.Result
 	Close() error
 }
 
-// A fetchFunc writes the contents of a planted file to w.
+// A fetchFunc writes the contents of one of a sandbox's files to w.
 type fetchFunc func(ctx context.Context, e view.Entry, w io.Writer) error
 
 // A copiedSandbox is a sandbox in an ordinary directory, into which all files are copied before the command starts. It
@@ -40,15 +40,15 @@ type fetchFunc func(ctx context.Context, e view.Entry, w io.Writer) error
 type copiedSandbox struct {
 	*Folder
 	fetch    fetchFunc
-	ctx      context.Context       // the context for the fetches of the next Plant
-	planted  map[string]view.Entry // the planted entries by path
+	ctx      context.Context       // the context for the file transfers in the next call of Plant
+	planted  map[string]view.Entry // the files that Plant has put into the sandbox, by path
 	owner    *proc.User            // the owner of the files, or nil for this process's user
-	homePath string                // the folder's path at home, or ""
+	homePath string                // the carried directory's path at home, or ""
 	mounted  *mountedSandbox       // mounts the copy at homePath; if nil, only relative paths work
 
-	stamps   map[string]store.Stamp // the stamps of the planted files before the command
+	stamps   map[string]store.Stamp // the states of the sandbox's files before the command, for detecting changes
 	inUse    map[string]bool        // files that were in use at home, so they can change without a new version
-	appended bool                   // the last command was confined, and has opened a file for appending
+	appended bool                   // the last command ran confined to the sandbox, and opened a file for appending
 }
 
 func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSandbox, error) {
@@ -64,7 +64,7 @@ func newCopiedSandbox(dir string, owner *proc.User, fetch fetchFunc) (*copiedSan
 }
 
 // switchToCopy replaces the sandbox of b with a copiedSandbox. why is the reason that is reported if commands then
-// cannot find the folder at its path at home.
+// cannot find the carried directory at its path at home.
 func (s *Sandboxes) switchToCopy(b *pooledSandbox, why error) (err error) {
 	dir := filepath.Join(b.dir, "whole")
 	under, _ := b.sandbox.(*mountedSandbox)
@@ -147,23 +147,23 @@ func (s *copiedSandbox) Plant(all []view.Entry) error {
 	return nil
 }
 
-// isTouched reports whether a command has done anything to a planted file other than read it.
+// isTouched reports whether a command has done anything to a file in the sandbox other than read it.
 func (s *copiedSandbox) isTouched(path string) bool {
 	was, ok := s.stamps[path]
 	return ok && was != store.StampOf(filepath.Join(s.dir, path))
 }
 
-// isRewritten reports whether the contents of a readable file differ from the planted ones, although the size is the
-// same.
+// isRewritten reports whether the contents of a readable file differ from the contents that it had before the command,
+// although the size is the same.
 func (s *copiedSandbox) isRewritten(ctx context.Context, e *view.Entry) bool {
 	return e.Mode&0o400 != 0 && s.isTouched(e.Path) && !s.startsWithOriginal(ctx, &view.Change{Entry: *e, Was: s.planted[e.Path], File: filepath.Join(s.dir, e.Path)})
 }
 
-// maxRelists is how often a new listing is requested because files change while they are fetched.
+// maxRelists is how often the list of the home's files is requested again because files change while they are fetched.
 const maxRelists = 20
 
-// plantLatest is like plant, but retries with a newer listing if files change at home meanwhile, as they do when the
-// results of other commands arrive.
+// plantLatest fills the sandbox with the files in l, like plant, but retries with a newer list if files change at home
+// meanwhile, as they do when the results of other commands arrive.
 func (b *pooledSandbox) plantLatest(ctx context.Context, l *listing) error {
 	err := b.plant(l)
 	for n := 0; err != nil && n < maxRelists; n++ {

@@ -25,9 +25,9 @@ type diskSpace struct {
 	dir      string
 
 	mu            sync.Mutex         // guards the fields below
-	reserved      int64              // in bytes
+	reserved      int64              // the bytes that are reserved for all commands together
 	running       int                // how many commands have a reservation
-	maxResultSize map[folderID]int64 // the size in bytes of the largest results so far, for each folder
+	maxResultSize map[folderID]int64 // the size in bytes of the largest results so far, for each carried directory
 }
 
 // An inputSpace accounts for the disk space that the input files of one sandbox take. space.mu guards its fields.
@@ -35,12 +35,12 @@ type inputSpace struct {
 	space     *diskSpace
 	reserved  int64                 // the bytes that are reserved for files not yet fetched
 	fetched   map[string]view.Entry // the files in the sandbox, as they were when they were fetched
-	dataBytes map[view.Entry]int64  // the sizes of sparse files without their holes; see measureSparseFiles
+	dataBytes map[view.Entry]int64  // the sizes of sparse files without holes; see measureSparseFiles
 }
 
 const (
-	// defaultResultSpace is how many bytes are reserved for a command's results until a command of the same folder has
-	// ended on this node.
+	// defaultResultSpace is how many bytes are reserved for a command's results until a command of the same carried
+	// directory has ended on this node.
 	defaultResultSpace = 16 << 20
 	// resultSpaceMargin is how many bytes are reserved beyond the space that the largest results so far needed.
 	resultSpaceMargin = 1 << 20
@@ -48,7 +48,7 @@ const (
 
 // A noSpaceError means that the disk has too little free space for a command.
 type noSpaceError struct {
-	need, have    int64  // in bytes
+	need, have    int64  // the required and the available space, in bytes
 	disk          string // the disk's name for messages
 	othersRunning bool   // other commands are running, and will free space when they end
 }
@@ -58,7 +58,8 @@ func (s *noSpaceError) Error() string {
 }
 
 // reserve reserves disk space for the given files, unless they are already fetched, and for the results of a command in
-// folder. release cancels the unused part of the reservation. If space is short, the error is a *noSpaceError.
+// the given carried directory. release cancels the unused part of the reservation. If space is short, the error is a
+// *noSpaceError.
 //
 // The size of the results is only a guess. So if tight is set and no other command is running, it is enough that the
 // files fit, and the command gets all the free space.
@@ -124,7 +125,7 @@ func (b *pooledSandbox) measureSparseFiles(ctx context.Context, files map[string
 		there.MTime += b.client.clockOffset
 		is, known := b.client.knownHashes(&there)
 		if !known {
-			// After an error, some hashes are missing.
+			// After an error, some holes are not found, and count as data.
 			_, _ = b.client.askPieceHashes(ctx, &there, "", func(_ []string, i int, h store.Hash) { is.Pieces = append(is.Pieces[:i], h) })
 		}
 		data[e] = e.Size
@@ -245,8 +246,8 @@ func (s *Sandboxes) dropIdle() bool {
 	return true
 }
 
-// initDiskSpace points the space accounting at the directory of the sandboxes. The caller holds mu, and has called
-// ensureDir.
+// initDiskSpace tells s.space which disk to measure, namely the disk that holds the sandboxes. The caller holds mu, and
+// has called ensureDir.
 func (s *Sandboxes) initDiskSpace() {
 	s.space.mu.Lock()
 	defer s.space.mu.Unlock()

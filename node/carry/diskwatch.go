@@ -21,7 +21,7 @@ const (
 	fullDiskBytes = 64 << 10
 	// maxFillRate is the highest rate at which commands are assumed to fill a disk, in bytes per microsecond (4 GB/s).
 	maxFillRate = 4000
-	// minSampleGap and maxSampleGap bound the time between two samples.
+	// minSampleGap and maxSampleGap bound the time between two measurements of the free disk space.
 	minSampleGap, maxSampleGap = time.Millisecond, 250 * time.Millisecond
 	// inodeBytes is how much space a free inode stands for: a disk that has run out of inodes is full, too.
 	inodeBytes = 16 << 10

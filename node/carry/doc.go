@@ -4,7 +4,8 @@
 //
 // The package has two sides:
 //
-//   - A Folder is the home's side. It lists the files, serves their contents, and applies results.
+//   - A Folder is the home's side. It stands for the carried directory, the tree of files that a job's commands work
+//     in. It lists the files, serves their contents, and applies results.
 //   - Sandboxes is the side of the peer that runs the command. It requests files from the home over streams, and
 //     encodes the changes of each command, its results, as one more output of the task.
 //
@@ -14,24 +15,25 @@
 // # Modes
 //
 // In machine mode, which is the usual one, a command sees the home's whole machine (machineview.go and package
-// exec/view). In directory mode, it sees only the folder, among the peer's own files (mountedsandbox.go). Directory
-// mode is used if the home runs an earlier release or has another platform, if the user chooses the files, or if only
-// the peer has the program.
+// exec/view). In directory mode, it sees only the carried directory, among the peer's own files (mountedsandbox.go).
+// Directory mode is used if the home runs an earlier release or has another platform, if the user chooses the files, or
+// if only the peer has the program.
 //
-// A peer that cannot mount files copies the whole folder before the command starts (copiedsandbox.go). A command in
-// directory mode that does something which works only in an ordinary directory is run again in such a copy. WebAssembly
-// programs also get a copy if the folder is small, so that they can stay loaded (confined.go).
+// A peer that cannot mount files copies the whole carried directory before the command starts (copiedsandbox.go). A
+// command in directory mode that does something which works only in an ordinary directory is run again in such a copy.
+// WebAssembly programs also get a copy if the carried directory is small, so that they can stay loaded (confined.go).
 //
 // To plant a listing means to make a sandbox show exactly the files in it.
 //
 // # Which files are sent
 //
-// By default, a folder includes everything below it, except files that usually hold secrets or start programs at home
-// (see Secret). It must not be the root of the file system or a home directory, since no job needs all of that.
+// By default, a carried directory includes everything below it, except files that usually hold secrets or start
+// programs at home (see Secret). It must not be the root of the file system or a home directory, since no job needs all
+// of that.
 //
 // A Choice selects other files (choice.go and selection.go). If some of them are outside the working directory, the
-// folder is rooted higher up, possibly at the root of the file system, and only the chosen files are sent. The sandbox
-// has them, and the working directory, at the same paths as the home.
+// carried directory is rooted higher up, possibly at the root of the file system, and only the chosen files are sent.
+// The sandbox has them, and the working directory, at the same paths as the home.
 //
 // # Caching and transfer
 //
@@ -49,7 +51,7 @@
 // (download.go). In machine mode, a command can read the pieces that have arrived while the rest is in transit.
 //
 // The holes of sparse files are not transferred, and remain holes (holes.go). When a peer updates its listing of the
-// folder, the home sends only the difference (listing.go).
+// carried directory, the home sends only the difference (listing.go).
 //
 // Hard links are preserved in both directions (links.go). In a listing, each link has an ordinary entry. Every link but
 // the first also has an extra entry with modeOmitted that names the first, and that peers of earlier releases drop. In

@@ -16,9 +16,10 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// A download fetches a large file into the store, while commands already read it. It takes pieces from other peers that
-// have them, and the rest from the home. As long as no other peer wants the file, the pieces are fetched in order.
-// Otherwise they are fetched in random order, so that peers that start together have different pieces to exchange.
+// A download fetches a large file into the store, while commands already read it. It takes the file's pieces (blocks of
+// 4 MiB) from other peers that have them, and the rest from the home. As long as no other peer wants the file, the
+// pieces are fetched in order. Otherwise they are fetched in random order, so that peers that start together have
+// different pieces to exchange.
 //
 // It implements files.Arriving. Its methods may be called concurrently.
 type download struct {
@@ -29,18 +30,18 @@ type download struct {
 	runMu  sync.Mutex // guards cancel and done
 	cancel context.CancelFunc
 	done   chan struct{} // closed when run has returned; nil while the download is stopped
-	pin    *store.Pin    // keeps the pieces in the store; owned by run, and by stop after run returns
+	pin    *store.Pin    // keeps the file's pieces in the store; owned by run, and by stop after run returns
 
 	mu          sync.Mutex    // guards the fields below
-	changed     chan struct{} // closed and replaced whenever these fields change
-	file        store.File    // holds the piece hashes that the home has sent
-	numHashes   int           // how many hashes have arrived
-	pinned      bool          // all hashes have arrived, and their pieces are pinned
+	changed     chan struct{} // closed and replaced whenever a field that mu guards changes
+	file        store.File    // holds the hashes of the file's pieces that the home has sent
+	numHashes   int           // how many hashes of the file's pieces have arrived
+	pinned      bool          // all hashes have arrived, and the file's pieces are protected from eviction
 	states      []pieceState
-	numFromHome int   // how many pieces were fetched from the home
-	nextPiece   int   // the piece at which claimPiece starts its search
+	numFromHome int   // how many pieces of the file were fetched from the home
+	nextPiece   int   // the index of the file piece at which claimPiece starts its search
 	isOnlyPeer  bool  // no other peer has requested the file
-	fetchQuota  int   // how many more pieces may be requested from the home, unless isOnlyPeer
+	fetchQuota  int   // how many more file pieces may be requested from the home, unless isOnlyPeer
 	err         error // the error that has ended the download
 }
 
@@ -53,11 +54,11 @@ const (
 )
 
 const (
-	// firstRoundPieces is how many pieces are fetched before the download looks for other peers again, if it found
-	// none. The number doubles with each round, because most peers start at about the same time.
+	// firstRoundPieces is how many pieces of a file are fetched before the download looks for other peers again, if it
+	// found none. The number doubles with each round, because most peers start at about the same time.
 	firstRoundPieces = 3
-	// maxPieceFetches is how many pieces are requested at a time, so that the network stays busy while pieces are
-	// written to disk.
+	// maxPieceFetches is how many pieces of a file are requested at a time, so that the network stays busy while pieces
+	// are written to disk.
 	maxPieceFetches = 3
 )
 
@@ -135,7 +136,7 @@ func (g *download) wait(ctx context.Context, ready func() bool) error {
 	}
 }
 
-// run fetches all pieces into the store.
+// run fetches all pieces of the file into the store.
 func (g *download) run(ctx context.Context) error {
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
@@ -169,7 +170,7 @@ func (g *download) run(ctx context.Context) error {
 				fruitless = 0
 			} else {
 				fruitless++
-				skip = 1 << min(fruitless, 6) // back off from peers that had no useful pieces
+				skip = 1 << min(fruitless, 6) // back off from peers that had no useful parts of the file
 			}
 		}
 		if err == nil && left > 0 {
@@ -190,7 +191,8 @@ func (g *download) run(ctx context.Context) error {
 	}
 }
 
-// setPieceHash records the hash that the home has sent for piece i. others are the peers that have requested the file.
+// setPieceHash records the hash that the home has sent for piece i of the file. others are the peers that have
+// requested the file.
 func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	p := store.Piece{Number: i, Hash: h, Size: min(store.PieceSize, g.entry.Size-int64(i)*store.PieceSize)}
 	if h == store.ZeroPiece() && g.lacksPiece(&p) {
@@ -211,7 +213,7 @@ func (g *download) setPieceHash(others []string, i int, h store.Hash) {
 	})
 }
 
-// lacksPiece reports whether a piece is missing from the store.
+// lacksPiece reports whether a piece of the file is missing from the store.
 func (g *download) lacksPiece(p *store.Piece) bool {
 	return len(g.cache.store.Missing(store.File{Size: p.Size, Pieces: []store.Hash{p.Hash}})) > 0
 }
@@ -231,7 +233,7 @@ func (g *download) pinPieces() (left int, err error) {
 		}
 		for i, state := range g.states {
 			if missing[i] && state == pieceStored {
-				g.states[i] = pieceMissing // the store has evicted it
+				g.states[i] = pieceMissing // the store has evicted this piece of the file
 			} else if !missing[i] && state == pieceMissing {
 				g.states[i] = pieceStored
 			}
@@ -242,7 +244,7 @@ func (g *download) pinPieces() (left int, err error) {
 	return left, nil
 }
 
-// countMissing returns how many pieces are not stored yet. The caller holds mu.
+// countMissing returns how many pieces of the file are not stored yet. The caller holds mu.
 func (g *download) countMissing() (n int) {
 	for _, state := range g.states {
 		if state != pieceStored {
@@ -252,8 +254,8 @@ func (g *download) countMissing() (n int) {
 	return n
 }
 
-// fetchMore allows the given number of further pieces to be fetched from the home, and waits for them. It returns how
-// many pieces are still missing.
+// fetchMore allows the given number of further pieces of the file to be fetched from the home, and waits for them. It
+// returns how many pieces are still missing.
 func (g *download) fetchMore(ctx context.Context, more int) (left int, err error) {
 	g.update(func() {
 		g.fetchQuota = more
@@ -266,7 +268,7 @@ func (g *download) fetchMore(ctx context.Context, more int) (left int, err error
 	return left, err
 }
 
-// fetchPieces fetches one piece after another from the home, until the download fails or ctx ends.
+// fetchPieces fetches one piece of the file after another from the home, until the download fails or ctx ends.
 func (g *download) fetchPieces(ctx context.Context) {
 	buf := make([]byte, min(store.PieceSize, g.entry.Size))
 	for {
@@ -302,11 +304,11 @@ func (g *download) fetchPieces(ctx context.Context) {
 	}
 }
 
-// claimPiece chooses the next piece to fetch from the home, and marks it as in flight. The caller holds mu.
+// claimPiece chooses the next piece of the file to fetch from the home, and marks it as in flight. The caller holds mu.
 func (g *download) claimPiece() (p store.Piece, ok bool) {
 	n, from := g.numHashes, g.nextPiece
 	if !g.pinned {
-		n-- // hold back the last piece, so that it can reuse the stream that delivers the hashes
+		n-- // hold back the file's last piece, so that its request can reuse the stream that delivers the hashes
 	}
 	if n < 1 || !g.isOnlyPeer && g.fetchQuota <= 0 {
 		return p, false

@@ -22,7 +22,7 @@ import (
 // read. A false alarm makes results a little older, but not older than the start of their command.
 
 // These kinds of machineQuery concern files that are in use or edited. queryEdits is used only in directory mode, and
-// the other two in both modes.
+// queryInUse and queryLocks in machine mode too.
 const (
 	queryInUse = iota + 32 // notifies the home that a command has read a file in use, and will run at home
 	queryLocks             // asks which of the given locks are held at home
@@ -85,8 +85,9 @@ func (o *machineClient) noteCachedFiles(f *dirUpdate) {
 	}
 }
 
-// askWithReads is like ask, but adds to the query the cached files that the home process with the ID of does not know
-// about yet. complete is false if a different process has answered, and does not know about all of them.
+// askWithReads is like ask, but adds to the query the cached files that one filch process at home, identified by the
+// argument of, does not know about yet. complete is false if a different process has answered, and does not know about
+// all of them.
 func (o *machineClient) askWithReads(ctx context.Context, of uint64, l machineQuery) (s queryReply, news map[string]tree.Folder, complete bool, err error) {
 	o.mu.Lock()
 	n := len(o.cached)
@@ -137,7 +138,8 @@ func (f *Folder) answerCheck(l *machineQuery) (s queryReply, ok bool) {
 	return s, true
 }
 
-// answerMayChange answers queryMayChange, which a peer sends when a command has ended.
+// answerMayChange answers queryMayChange, with which a peer asks, after a command has ended, which changes are
+// forbidden and which files were edited at home.
 func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err error) {
 	mayChange := shown.ForResult()
 	for _, k := range l.Knows {
@@ -161,7 +163,7 @@ func answerMayChange(shown servedMachine, l *machineQuery) (s queryReply, err er
 	return s, err
 }
 
-// answerEdits answers queryEdits.
+// answerEdits tells a peer in directory mode which of the files that a command has read was edited first at home.
 func (f *Folder) answerEdits(l *machineQuery) (s queryReply) {
 	first := homeEdit{at: time.Now().UnixNano()}
 	for _, k := range l.Knows {
@@ -245,7 +247,8 @@ func dateBefore(changes []view.Change, before, end int64) {
 	}
 }
 
-// backdate dates the results of a command that has just ended before the edit. ahead is the home's clock offset.
+// backdate makes the result files of a command that has just ended older than the edit e. ahead is how far the home's
+// clock is ahead of this node's, in nanoseconds.
 func (e homeEdit) backdate(ran *view.Result, ahead int64) {
 	if e.at != 0 {
 		all := slices.Concat(ran.Changes, ran.Times)

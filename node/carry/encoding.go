@@ -93,7 +93,7 @@ type remoteError struct{ text string }
 
 func (f *remoteError) Error() string { return f.text }
 
-// Is recognizes by their text the errors for a file that is unreadable, changed, in use or withheld.
+// Is recognizes by their text the errors for a file that is unreadable, changed, in use, or not shared with peers.
 func (f *remoteError) Is(target error) bool {
 	switch target {
 	case files.ErrUnreadable:

@@ -21,24 +21,24 @@ import (
 // sandbox fetches its own files. Its methods may be called concurrently.
 type fileCache struct {
 	store  *store.Store // nil if the node has no store
-	near   Near         // nil if pieces cannot be fetched from other peers
-	hashes store.Places // the piece hashes of files, by cacheKey
+	near   Near         // fetches parts of files from other peers; nil if that is not possible
+	hashes store.Places // the hashes of the pieces of each cached file, by cacheKey
 
 	mu       sync.Mutex
-	listings map[folderID]*listing // the latest listing of each folder
+	listings map[folderID]*listing // the latest list of the files in each carried directory
 }
 
 // A Near fetches as many pieces of f as it can into the store, from the peers in others that are not farther away than
 // the home. From then on, it also serves the stored pieces of f to members that know key.
 type Near func(ctx context.Context, home string, key Key, f store.File, others []string)
 
-// A folderID identifies a folder of a home.
+// A folderID identifies a carried directory of a home.
 type folderID struct {
 	home   string
 	folder Key
 }
 
-// maxCachedListings limits the folders for which a node caches the listing.
+// maxCachedListings limits the carried directories for which a node caches the list of files.
 const maxCachedListings = 16
 
 func (s *fileCache) lastListing(id folderID) *listing {
@@ -79,7 +79,7 @@ func (s *fileCache) knownHashes(id folderID, e *view.Entry) (store.File, bool) {
 	return s.hashes.Recall(cacheKey(id, e), e.Size, e.MTime)
 }
 
-// largeCachedFiles returns the large files of a folder that this node has cached.
+// largeCachedFiles returns the large files of a carried directory that this node has cached.
 func (s *fileCache) largeCachedFiles(id folderID) (all []view.Entry) {
 	l := s.lastListing(id)
 	if l == nil {
@@ -104,8 +104,8 @@ func (s *fileCache) rememberHashes(id folderID, e *view.Entry, is store.File) {
 	}
 }
 
-// candidates returns the cached pieces that may be the contents of a file, with the most likely one first. It returns
-// so few that sending their hash prefixes costs less than fetching the file.
+// candidates returns the hashes of cached contents that may equal the file e, with the most likely one first. It
+// returns so few that sending their hash prefixes costs less than fetching the file.
 func (s *fileCache) candidates(id folderID, e *view.Entry) []store.Hash {
 	most := int(min(maxHashPrefixes, e.Size/(2*hashPrefixLen)))
 	if s.store == nil || most == 0 {
@@ -121,7 +121,7 @@ func (s *fileCache) candidates(id folderID, e *view.Entry) []store.Hash {
 	return all[:min(len(all), most)]
 }
 
-// storePiece puts a piece into the store, if there is space, and returns its hash.
+// storePiece puts a piece of a file into the store, if there is space, and returns its hash.
 func (s *fileCache) storePiece(data []byte) store.Hash {
 	if s.store == nil {
 		return store.HashOf(data)
@@ -130,7 +130,7 @@ func (s *fileCache) storePiece(data []byte) store.Hash {
 	return h
 }
 
-// copyPiece writes a cached piece to w. It returns false if the piece is not cached.
+// copyPiece writes a cached piece of a file to w. It returns false if the piece is not cached.
 func (s *fileCache) copyPiece(w io.Writer, h store.Hash, size int64) (bool, error) {
 	if size == store.PieceSize && h == store.ZeroPiece() {
 		return true, writeZeros(w, size)

@@ -49,29 +49,33 @@ type Folder struct {
 	givenDir string // dir as the user gave it, with symbolic links unresolved
 	id       string // a random ID that makes temporary names unique
 
-	send, fetch   *selection   // the files that go to peers, and that come back; nil selects all
+	send, fetch   *selection   // the files that go to peers (send) and come back (fetch); nil selects all
 	since         time.Time    // when the commands began; see mayReplace
-	sweptDirs     sync.Map     // directories that newTempPath has swept
+	sweptDirs     sync.Map     // directories that were already cleared of stale temporary files
 	placedUnsent  sync.Map     // paths that results have written and that are not sent to peers
-	pieceHashes   store.Places // the piece hashes of files that peers have requested
+	pieceHashes   store.Places // the hashes of the pieces of files that peers have requested
 	locator       *Locator
-	machine       servedMachine                  // what peers may see of the machine; nil in directory mode
-	sharesMachine bool                           // other Folders use machine too, so Close leaves it open
-	onSent        func(string, int, time.Time)   // see WhenSent
-	onReturned    func(Return)                   // see WhenReturned
-	onInUse       func(*ConflictError)           // see WhenInUse; may be nil
+	machine       servedMachine // what peers may see of the machine; nil in directory mode
+	sharesMachine bool          // other Folders use machine too, so Close leaves it open
+	// onSent is told about installed programs that are sent to peers; see WhenSent.
+	onSent     func(string, int, time.Time)
+	onReturned func(Return) // is told why a command is sent back; see WhenReturned
+	// onInUse, unless it is nil, is told that a command needs a file that is in use; see WhenInUse.
+	onInUse       func(*ConflictError)
 	machineRoot   *Folder                        // a Folder at the root of machine, to which results are applied
-	isMachineRoot bool                           // this Folder is the machineRoot of another one
+	isMachineRoot bool                           // this Folder is the machineRoot of another Folder
 	input         *input.Source                  // the standard input of commands, or nil
 	inputCtx      context.Context                // ends when input is no longer needed
-	onOutput      func(int, int64, []byte) error // see Show; may be nil
+	onOutput      func(int, int64, []byte) error // receives the output of running commands; see Show; may be nil
 	seeders       seederTable
 	scan          sharedScan
 
-	onInterrupted func(uint64, func() (*proc.Capture, error)) // see WhenInterrupted
+	// onInterrupted is offered the files of interrupted commands; see WhenInterrupted.
+	onInterrupted func(uint64, func() (*proc.Capture, error))
 }
 
-// maxEntries limits the files in a folder. Each costs a few hundred bytes on every peer that runs its commands.
+// maxEntries limits the files in a carried directory. Each costs a few hundred bytes on every peer that runs its
+// commands.
 const maxEntries = 500_000
 
 // Open returns the Folder for commands that are started in dir, with the files that choice selects. The caller closes
@@ -95,7 +99,7 @@ func Open(dir string, choice Choice) (*Folder, error) {
 		top, within, above = dir, "", within
 	} else if choice.More {
 		given = top
-	} else { // unlike the root of the file system, this directory can keep its path on peers
+	} else { // use the common ancestor, which unlike the root of the file system can keep its path on peers
 		above = choice.commonDir(within)
 		top = filepath.Join(top, filepath.FromSlash(above))
 		given, within = top, strings.TrimPrefix(strings.TrimPrefix(within, above), "/")
@@ -127,21 +131,21 @@ func TooMuch(dir string) bool {
 	return dir == home || filepath.Dir(dir) == dir
 }
 
-// Root returns the absolute path of the folder.
+// Root returns the absolute path of the carried directory.
 func (f *Folder) Root() string { return f.givenDir }
 
 // Dir returns the working directory of commands, relative to Root. It is "" if they run in Root itself.
 func (f *Folder) Dir() string { return filepath.FromSlash(f.send.workDir) }
 
-// Since sets the time at which the folder's commands began, for a folder that is reopened. It must be called before the
-// folder is shared with other goroutines.
+// Since sets the time at which the Folder's commands began, for a Folder that is reopened. It must be called
+// before the Folder is shared with other goroutines.
 func (f *Folder) Since(at time.Time) {
 	if f.since = at; f.machineRoot != nil {
 		f.machineRoot.since = at
 	}
 }
 
-// Close releases the folder's resources.
+// Close releases the Folder's resources.
 func (f *Folder) Close() error {
 	f.forgetStaging()
 	if f.machineRoot == nil {
@@ -211,8 +215,9 @@ func (f *Folder) walk() (*listBuilder, error) {
 // fetchRoots reads the directory instead, because every command requests a listing.
 const maxLookupsPerDir = 16
 
-// fetchRoots returns the roots of the selection of results. If a directory has many named results, it returns only one
-// of them and the ones that are directories, since the listing needs only their parent.
+// fetchRoots returns the paths from which a walk finds all files that may be fetched back as results. If the user has
+// named many result files in one directory, it returns only one of these files and any subdirectories, since the list
+// of files needs only their parent.
 func (f *Folder) fetchRoots() (few []string) {
 	groups := f.fetch.groupedRoots()
 	few = slices.Clone(groups.others)
@@ -275,7 +280,8 @@ func (l *listBuilder) add(at string, info fs.FileInfo) {
 	l.seen[box] = info.IsDir() || l.hasManyRoots
 	l.entries = append(l.entries, e)
 	if holes := store.Holes(info); e.Mode.IsRegular() && holes >= store.PieceSize {
-		l.entries = append(l.entries, view.Entry{Path: box, Mode: modeOmitted, Size: holes}) // see measureSparseFiles
+		// This extra entry tells the peer the size of the file's holes; see measureSparseFiles.
+		l.entries = append(l.entries, view.Entry{Path: box, Mode: modeOmitted, Size: holes})
 	}
 	if several {
 		l.namesByInode[inode] = append(l.namesByInode[inode], box)
@@ -323,7 +329,7 @@ func (f *Folder) openUnchanged(e *view.Entry) (*os.File, error) {
 	if path.IsAbs(e.Path) && f.machine != nil {
 		return f.openMachineFile(e)
 	}
-	if f.isMachineRoot { // the source of a copied or renamed result file
+	if f.isMachineRoot { // e is the source of a copied or renamed result file
 		file, err := f.machine.Open("/"+e.Path, nil)
 		if err != nil {
 			return nil, err
@@ -351,7 +357,7 @@ func (f *Folder) openUnchanged(e *view.Entry) (*os.File, error) {
 
 // checkUnchanged returns an error if an open file no longer matches e.
 func (f *Folder) checkUnchanged(file *os.File, e *view.Entry) error {
-	if path.IsAbs(e.Path) { // machine mode
+	if path.IsAbs(e.Path) { // paths are absolute only in machine mode
 		if is, err := parseVersion(e); err != nil || !f.machine.IsStill(file, &is) {
 			return errors.Join(err, fmt.Errorf("%s: %w", e.Path, errChanged))
 		}

@@ -15,8 +15,8 @@ import (
 // This file explains to the user why a command failed in directory mode: it looked for a file that is sent only if the
 // user names it, or it used an absolute path that does not exist on the peer.
 
-// noteOmitted records that an entry of the folder is not in the sandbox, along with the reason and the flag that would
-// send it.
+// noteOmitted records that an entry of the carried directory is not in the sandbox, along with the reason and the flag
+// that would send it.
 func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	name, why := e.Path, "which is not sent to other nodes by default"
 	if e.Mode&fs.ModeSymlink != 0 {
@@ -27,7 +27,7 @@ func (b *pooledSandbox) noteOmitted(e *view.Entry) {
 	}
 	if rest, ok := strings.CutPrefix(name, b.Place.Dir+"/"); ok && b.Place.Dir != "" {
 		name = rest
-	} else if !path.IsAbs(name) { // make it relative to the working directory
+	} else if !path.IsAbs(name) { // make the path relative to the working directory
 		name = path.Join(strings.Repeat("../", len(splitPath(b.Place.Dir))), name)
 	}
 	b.omitted[e.Path] = fmt.Sprintf("%s: %s%s", why, Named, name)
@@ -53,8 +53,8 @@ func (b *pooledSandbox) explainOmitted(r *proc.Result, missed []string) {
 	}
 }
 
-// explainAbsolutePath extends the error of a failed command if its command line contains the folder's absolute path,
-// and the sandbox could not be placed at that path.
+// explainAbsolutePath extends the error of a failed command if its command line contains the carried directory's
+// absolute path, and the sandbox could not be placed at that path.
 func (b *pooledSandbox) explainAbsolutePath(r *proc.Result, argv []string, line string) {
 	var ran *proc.ExitError
 	names := func(arg string) bool { return strings.Contains(arg, b.Path) }

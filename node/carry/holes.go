@@ -112,7 +112,7 @@ func copySparse(w sparseFile, from *os.File, size int64) (int64, error) {
 // A sparseFile is a newly created file in which Skip leaves holes.
 type sparseFile struct{ *os.File }
 
-// Skip implements skipper.
+// Skip implements holeWriter.
 func (s sparseFile) Skip(n int64) error {
 	_, err := s.Seek(n, io.SeekCurrent)
 	return err
@@ -136,7 +136,7 @@ type sparseEncoder struct {
 	pendingHole int64 // the length of the hole that precedes the next data
 }
 
-// Skip implements skipper.
+// Skip implements holeWriter.
 func (p *sparseEncoder) Skip(n int64) error {
 	p.pendingHole += n
 	return nil

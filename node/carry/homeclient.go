@@ -33,17 +33,17 @@ type homeClient struct {
 	idle            []*homeStream
 	inFlight        sync.Map     // by view.Entry, a channel that is closed when fetchBatch is done with the file
 	batched         sync.Map     // by view.Entry, what fetchBatch received: contents, or the Hash of a cached piece
-	unreported      []view.Entry // cached large files that the home does not know about, with its times
+	unreported      []view.Entry // cached large files not yet reported to the home, with times by its clock
 	needsFullReport bool         // the home has not been told which files were cached before its job
 	wantsReport     bool         // the home wants to be told about cached files
-	sendAppends     bool         // see wantsAppends
-	sendSparse      bool         // see wantsSparse
-	sendHardLinks   bool         // see wantsHardLinks
+	sendAppends     bool         // the home accepts only the new text of a file that was appended to
+	sendSparse      bool         // the home accepts result files without their holes
+	sendHardLinks   bool         // the home accepts hard-linked result files with their contents sent once
 	closed          bool
 
-	homeValidates atomic.Bool  // Place.Checks of the latest command
+	homeValidates atomic.Bool  // the home validates the latest command's results (Place.Checks)
 	downloads     sync.Map     // the set of each *download that is not closed
-	recentHashes  store.Places // like fileCache.hashes, for files that are not settled
+	recentHashes  store.Places // the hashes of files so new that they may change without a new mtime
 
 	clockOnce   sync.Once
 	clockOffset int64 // how far the home's clock is ahead of this node's, in nanoseconds
@@ -63,8 +63,8 @@ const (
 	maxClockSkew = time.Second
 )
 
-// switchJob sends future requests to the home of another job in the same folder, because the previous job's home may
-// end at any time.
+// switchJob sends future requests to the home of another job in the same carried directory, because the previous job's
+// home may end at any time.
 func (s *homeClient) switchJob(key Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,10 +230,12 @@ func (t *homeStream) readReplyKind() (byte, error) {
 	return b, err
 }
 
-// maxFullLists is how often list requests the full listing after a difference has failed to produce it.
+// maxFullLists is how often a peer requests the home's full list of files after an incremental update has produced a
+// wrong list.
 const maxFullLists = 4
 
-// list returns the folder's current listing. It requests only the difference from the cached one.
+// list returns the current list of the files in the carried directory. It requests only the difference from the cached
+// list.
 func (s *homeClient) list(ctx context.Context) (l *listing, err error) {
 	has := s.cache.lastListing(s.folder)
 	for whole := 0; ; {
@@ -374,7 +376,8 @@ func (s *homeClient) isSettled(e *view.Entry) bool {
 	return time.Now().UnixNano()+s.clockOffset-e.MTime > int64(store.Settled)
 }
 
-// appendReadRequest appends a requestRead for a byte range of a file. has lists cached pieces that may be the file.
+// appendReadRequest appends a requestRead for a byte range of a file. has holds the hashes of cached contents that may
+// equal the file.
 func appendReadRequest(b []byte, e *view.Entry, from, size int64, has []store.Hash) []byte {
 	b = appendEntry(append(b, requestRead), e)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(from)), uint64(size))
@@ -432,7 +435,7 @@ func (s *homeClient) fetchPiece(ctx context.Context, e *view.Entry, from int64, 
 		if here, err = s.cache.copyPiece(w, h, int64(len(buf))); here || err != nil {
 			return h, err
 		}
-		has = nil // the piece was just evicted
+		has = nil // the matching contents were just evicted from the store
 		err = s.ask(ctx, question, answer)
 	}
 	if err != nil {

@@ -15,14 +15,15 @@ type homeProcess struct {
 	changeCursor
 	watchedDirs  map[string]bool
 	watchedPaths map[string]bool // single names that were looked up in directories that may not be listed
-	numReads     int             // how many elements of machineClient.cached the process knows about
+	numReads     int             // how many of the files in machineClient.cached were reported to the process
 }
 
-// maxHomeProcesses limits the home processes that a peer tracks. With recursive makefiles, each directory has its own.
+// maxHomeProcesses limits the filch processes at home that a peer tracks. With recursive makefiles, each directory has
+// its own.
 const maxHomeProcesses = 32
 
-// process returns the record of the home process with the given ID, which it creates if necessary, and marks it as the
-// most recent one. The caller holds mu.
+// process returns the record of the filch process at home with the given ID, which it creates if necessary, and marks
+// it as the most recent one. The caller holds mu.
 func (o *machineClient) process(of uint64) *homeProcess {
 	i := slices.IndexFunc(o.processes, func(t *homeProcess) bool { return t.Of == of })
 	t := &homeProcess{changeCursor: changeCursor{Of: of}, watchedDirs: make(map[string]bool), watchedPaths: make(map[string]bool)}
@@ -35,9 +36,9 @@ func (o *machineClient) process(of uint64) *homeProcess {
 	return t
 }
 
-// changedQuery returns a queryChanged for the home process with the ID of, which is expected to answer. 0 stands for
-// the most recent process, and by is the ID that was used. The query lists the cached directories that this process
-// does not watch.
+// changedQuery returns a query for changed directories. of is the ID of the filch process at home that is expected to
+// answer, or 0 for the most recent process, and by is the ID that was used. The query lists the cached directories that
+// this process does not watch.
 func (o *machineClient) changedQuery(of uint64) (l machineQuery, by uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

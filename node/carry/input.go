@@ -42,7 +42,7 @@ const (
 	requestInputSeek = 'm'
 )
 
-// Give makes s the standard input of commands on peers, until ctx is done. It must be called before the folder is used.
+// Give makes s the standard input of commands on peers, until ctx is done. It must be called before the Folder is used.
 func (f *Folder) Give(ctx context.Context, s *input.Source) { f.input, f.inputCtx = s, ctx }
 
 func (f *Folder) answerInput(r *bufio.Reader, w *bufio.Writer) error {

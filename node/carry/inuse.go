@@ -90,7 +90,7 @@ func (s *homeClient) fetchInUse(ctx context.Context, e view.Entry, w io.Writer) 
 }
 
 // WhenInUse sets a function that is called when a command has to run at home because it needs a file that is in use.
-// The function may be called concurrently. WhenInUse must be called before the folder is used.
+// The function may be called concurrently. WhenInUse must be called before the Folder is used.
 func (f *Folder) WhenInUse(call func(*ConflictError)) { f.onInUse = call }
 
 // notifyInUse calls the function of WhenInUse, if there is one. The path at is absolute in machine mode.

@@ -24,13 +24,13 @@ type lazySnapshot struct {
 	ctx       context.Context // cancelled by Close
 	cancel    context.CancelFunc
 
-	mu      sync.Mutex // held during a fetch from the origin
-	retryAt time.Time  // the origin is not contacted before this time
+	mu      sync.Mutex // held during a fetch from the machine with the original files
+	retryAt time.Time  // the machine with the original files is not contacted before this time
 }
 
 const (
-	// originTimeout is how long the origin may take to answer the first request. originRetryDelay is how long it is not
-	// contacted after a request has failed.
+	// originTimeout is how long the machine with a snapshot's original files may take to answer the first request.
+	// originRetryDelay is how long it is not contacted after a request has failed.
 	originTimeout, originRetryDelay = 3 * time.Second, 2 * time.Second
 	// originFileTimeout is how long the transfer of one file may take.
 	originFileTimeout = 10 * time.Minute
@@ -68,8 +68,8 @@ func (g *lazySnapshot) Open(at string, e *tree.Entry) (f *os.File, err error) {
 	return f, err
 }
 
-// fetchIfMissing calls look. If that fails because only the origin has the data, it fetches the path at, and the
-// contents of file unless that is "", and calls look again.
+// fetchIfMissing calls look. If that fails because only the machine with the original files has the data, it fetches
+// the path at, and the contents of file unless that is "", and calls look again.
 func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error {
 	err := look()
 	if !errors.Is(err, snapshot.ErrAway) {
@@ -78,7 +78,7 @@ func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if err = look(); !errors.Is(err, snapshot.ErrAway) || time.Now().Before(g.retryAt) {
-		// Another caller may have fetched it meanwhile.
+		// Another caller may have fetched the path meanwhile.
 		return err
 	}
 	if why := g.fetch(at, file); why != nil {
@@ -91,8 +91,8 @@ func (g *lazySnapshot) fetchIfMissing(at, file string, look func() error) error 
 	return look()
 }
 
-// fetch adds the origin's listings of at and its parent to the snapshot, and the contents of file unless that is "".
-// The caller holds mu.
+// fetch adds the original machine's listings of at and its parent to the snapshot, and the contents of file unless that
+// is "". The caller holds mu.
 func (g *lazySnapshot) fetch(at, file string) error {
 	source, done, err := g.sandboxes.openClient(g.origin)
 	if err != nil {
@@ -138,14 +138,15 @@ func (g *lazySnapshot) fetch(at, file string) error {
 	return c.copyFile(within, to, &snapshotFile{file, all[i]}, versionedEntry(file, &all[i]))
 }
 
-// reportMissing asks the origin to add the missing paths to the trail, so that the next snapshot includes them.
+// reportMissing asks the original machine to add the missing paths to its record of the files that a program uses (the
+// trail), so that the next snapshot includes them.
 func (g *lazySnapshot) reportMissing(ctx context.Context, source *homeClient, dir, file string) {
 	news := []pathValue{{Path: strings.TrimSuffix(dir, "/") + "/"}}
 	if file != "" {
 		news = append(news, pathValue{Path: file})
 	}
 	if len(g.Programs) > 0 { // the first program stands for the whole command line
-		// After an error, the next snapshot lacks them too.
+		// After an error, the next snapshot lacks these paths too.
 		_, _, _ = newMachineClient(source, "").ask(ctx, machineQuery{Kind: queryTrail, Path: g.Programs[0], Knows: news})
 	}
 }
@@ -153,7 +154,7 @@ func (g *lazySnapshot) reportMissing(ctx context.Context, source *homeClient, di
 // addDir creates the entries of a directory that the snapshot does not have yet.
 func (g *lazySnapshot) addDir(to *snapshot.Maker, f *snapshotDir) error {
 	if known, err := g.Snapshot.List(f.Path); f.Missing || err == nil && !known.Partial {
-		return nil // the snapshot ignores later changes at the origin
+		return nil // the snapshot ignores later changes on the original machine
 	}
 	if err := to.Folder(f.Path); err != nil {
 		return err

@@ -59,7 +59,8 @@ func (b *pooledSandbox) plantedEntry(path string) (view.Entry, bool) {
 }
 
 // hasUnsentLinks reports whether a file has hard links that a command in directory mode cannot have seen, because they
-// are outside the folder or are not sent. The folder is walked at most once for each delivery.
+// are outside the carried directory or are not sent. The carried directory is walked at most once for the results of
+// each command.
 func (f *Folder) hasUnsentLinks(d *delivery, info fs.FileInfo) bool {
 	inode, several := store.HasNames(info)
 	if !several || f.isMachineRoot || !info.Mode().IsRegular() {
@@ -103,8 +104,8 @@ func markHardLinks(changes []view.Change) {
 	}
 }
 
-// tryLink stages a file as a hard link, either to a file at home that the command has renamed or linked, or to another
-// staged file. It returns false if the contents have to be copied instead.
+// tryLink creates a result file, under its temporary name, as a hard link: either to a file at home that the command
+// has renamed or linked, or to another result file. It returns false if the contents have to be copied instead.
 func (f *Folder) tryLink(d *delivery, s *stagedFile) bool {
 	at := s.firstLink
 	if s.From != "" {
@@ -120,7 +121,7 @@ func (f *Folder) tryLink(d *delivery, s *stagedFile) bool {
 	return f.root.Link(at, s.tempPath) == nil
 }
 
-// linkTarget returns the file at home to which a staged file can be hard-linked, or "" if it has to be a copy.
+// linkTarget returns the file at home to which the result file s can be hard-linked, or "" if it has to be a copy.
 func (f *Folder) linkTarget(d *delivery, s *stagedFile) string {
 	at := s.Source.Path
 	info, err := f.root.Lstat(at)
@@ -138,7 +139,7 @@ func (f *Folder) linkTarget(d *delivery, s *stagedFile) string {
 	return at
 }
 
-// copyStaged copies another staged file to w. It is the fallback for file systems without hard links.
+// copyStaged copies a result file from its temporary name to w. It is the fallback for file systems without hard links.
 func (f *Folder) copyStaged(w sparseFile, hidden string, size int64) (int64, error) {
 	from, err := f.root.Open(hidden)
 	if err != nil {

@@ -13,22 +13,23 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// A listing is the list of a folder's files that a peer has received from the home. It is immutable, so the sandboxes
-// of one folder share it.
+// A listing is the list of a carried directory's files that a peer has received from the home. It is immutable, so the
+// sandboxes of one carried directory share it.
 //
 // The entries are divided into groups by a hash of their paths. To update a listing, the peer sends a short checksum of
-// each group, and the home sends the groups that differ. So a command costs a few hundred bytes in a folder of a
-// thousand files, and some ten thousand bytes in a folder of a hundred thousand files. The home keeps no state about
-// its peers.
+// each group, and the home sends the groups that differ. So a command costs a few hundred bytes in a carried directory
+// of a thousand files, and some ten thousand bytes in a carried directory of a hundred thousand files. The home keeps
+// no state about its peers.
 type listing struct {
 	entries   []view.Entry // sorted by path, with times by the home's clock
 	sum       uint64       // the checksum of all entries
-	groupSums []uint16     // the checksum of each group
+	groupSums []uint16     // the checksum of each group of entries, which are grouped by a hash of their paths
 }
 
 const (
-	// groupsPerSqrt times the square root of the number of entries is the number of groups. With that many, the
-	// checksums take about as many bytes as the contents of the few groups that differ.
+	// groupsPerSqrt times the square root of the number of files is the number of groups into which a list of files is
+	// divided for incremental updates. With that many, the groups' checksums take about as many bytes as the contents
+	// of the few groups that differ.
 	groupsPerSqrt = 10
 	maxGroups     = 1 << 16
 )
@@ -39,7 +40,8 @@ func newListing(entries []view.Entry) *listing {
 	return l
 }
 
-// groupOf returns the group of a path. It uses FNV-1a to spread paths evenly.
+// groupOf returns the index of the group to which a path belongs in a list of files (see listing). It uses FNV-1a to
+// spread paths evenly.
 func groupOf(path string, groups int) int {
 	h := uint32(2166136261)
 	for i := range len(path) {
@@ -48,8 +50,8 @@ func groupOf(path string, groups int) int {
 	return int(h % uint32(groups))
 }
 
-// checksums returns the checksum of all entries, and that of each group. They do not depend on the order of the
-// entries.
+// checksums returns the checksum of all entries, and that of each group of entries (see groupOf). They do not depend on
+// the order of the entries.
 func checksums(entries []view.Entry, groups int) (sum uint64, by []uint16) {
 	by = make([]uint16, groups)
 	var b []byte
@@ -75,7 +77,8 @@ func (l *listing) encodeRequest() []byte {
 	return b
 }
 
-// readGroupSums reads the checksums of a list request, after its first byte.
+// readGroupSums reads the checksums of groups of files (see listing) from a request for the list of files, after its
+// first byte.
 func readGroupSums(r *bufio.Reader) ([]uint16, error) {
 	n, err := binary.ReadUvarint(r)
 	if err == nil && (n < 1 || n > maxGroups) {
@@ -114,8 +117,8 @@ func appendDifference(b []byte, entries []view.Entry, has []uint16) []byte {
 	return append(binary.AppendUvarint(b, n), list...)
 }
 
-// errListMismatch means that applying a difference did not produce the home's list, because a changed group had the
-// same short checksum as before.
+// errListMismatch means that an incremental update did not produce the home's list of files, because a changed group of
+// files had the same short checksum as before.
 var errListMismatch = errors.New("the updated file list differs from the sender's list, so the full list is needed")
 
 // readDifference reads the output of appendDifference, and returns the listing that results from applying it to l. l

@@ -21,10 +21,12 @@ type Locator struct {
 	filesByTask map[uint64][]fileVersion
 	tasksByFile map[fileVersion][]uint64
 	peersByFile map[fileVersion]map[core.PeerID]bool
-	peers       []core.PeerID // in the order of their first report, which keeps lists of peers deterministic
+	// peers lists the peers that have reported cached files, in the order of their first report, which keeps lists of
+	// peers deterministic.
+	peers []core.PeerID
 
 	endedMu sync.Mutex // guards ended, and is only held briefly
-	ended   []uint64   // tasks that removeEnded has yet to remove
+	ended   []uint64   // finished tasks that removeEnded has yet to remove
 }
 
 // A fileVersion identifies a version of a file that a peer may have cached.
@@ -48,7 +50,7 @@ func newLocator(f *Folder) *Locator {
 	return &Locator{folder: f, filesByTask: make(map[uint64][]fileVersion), tasksByFile: make(map[fileVersion][]uint64), peersByFile: make(map[fileVersion]map[core.PeerID]bool)}
 }
 
-// Locate returns the folder's Locator, which calls tell with updates about unfinished tasks. The calls are never
+// Locate returns the Folder's Locator, which calls tell with updates about unfinished tasks. The calls are never
 // concurrent. tell may block, but must not call Add.
 func (f *Folder) Locate(tell func([]core.Files)) *Locator {
 	f.locator.mu.Lock()
@@ -96,7 +98,7 @@ func (l *Locator) Again() {
 	}
 }
 
-// lookUp returns the current version of the file that word names, if that is a large file in the folder.
+// lookUp returns the current version of the file that word names, if that is a large file in the carried directory.
 func (l *Locator) lookUp(word string) (v fileVersion, ok bool) {
 	path := word
 	if filepath.IsAbs(path) {
@@ -117,8 +119,8 @@ func (l *Locator) lookUp(word string) (v fileVersion, ok bool) {
 	return fileVersion{filepath.ToSlash(path), info.Size(), info.ModTime().UnixNano()}, true
 }
 
-// relativePath converts a path that a peer has reported to a path relative to the folder. In machine mode, peers report
-// paths from the root of the file system.
+// relativePath converts a path that a peer has reported to a path relative to the carried directory. In machine mode,
+// peers report paths from the root of the file system.
 func (l *Locator) relativePath(path string) string {
 	if l.folder.machine == nil {
 		return path
@@ -215,7 +217,7 @@ func (l *Locator) recordCached(p core.PeerID, files []view.Entry) {
 	for _, t := range slices.Compact(tasks) {
 		news = append(news, l.taskFiles(t))
 	}
-	// Marks the end of the report, which may reach the scheduler in parts.
+	// This last element marks the end of the peer's report, which may reach the scheduler in parts.
 	news = append(news, core.Files{At: []core.PeerID{p}})
 	if l.notify != nil && len(l.filesByTask) > 0 {
 		l.notify(news)

@@ -27,30 +27,31 @@ import (
 // called concurrently.
 type machineClient struct {
 	client   *homeClient
-	spillDir string // a directory for contents that are not a single piece in the store
+	spillDir string // a local directory for fetched files that are not stored as one piece in the store
 
 	// describe returns the current state of a file, with times by the home's clock.
 	describe func(context.Context, string) (view.Entry, error)
 	// appendOnly is the set of paths that commands have opened only for appending.
 	appendOnly sync.Map
 
-	changedMu      sync.Mutex             // held by Changed
+	changedMu      sync.Mutex             // serializes the calls of Changed
 	pendingChanges map[string]tree.Folder // changes that Changed has received and not yet returned
 
 	mu             sync.Mutex               // guards the fields below
-	listings       map[string]cachedListing // by directory, with times by the home's clock
-	processes      []*homeProcess           // the home processes that have answered, the most recent first
+	listings       map[string]cachedListing // the cached listings by directory, with times by the home's clock
+	processes      []*homeProcess           // the filch processes at home that have answered, the most recent first
 	pendingFetches map[string]*pendingFetch
 
-	cached   []string        // the files with contents on this node, except installed ones; it only grows
+	cached   []string        // the files with contents on this node, except system and program files; it only grows
 	isCached map[string]bool // the elements of cached, as a set
 
-	changedAt    map[string]time.Time // when a command last found that a file had changed; see isFirstChange
-	hasTrail     map[string]bool      // the programs for which the home has sent the trail
-	trailPaths   map[string]bool      // the paths in all trails
-	unreported   []pathValue          // the paths in trailPaths that the home does not know yet
-	numCommands  int                  // how many commands are running
-	prefetcher   *prefetcher          // nil while no command runs
+	changedAt map[string]time.Time // when a command last found that a file had changed; see isFirstChange
+	// hasTrail holds the programs for which the home has sent the paths that they usually access (the trail).
+	hasTrail     map[string]bool
+	trailPaths   map[string]bool // the paths that programs are known to access, from all their trails
+	unreported   []pathValue     // the newly accessed paths in trailPaths, which the home does not know yet
+	numCommands  int             // how many commands are running
+	prefetcher   *prefetcher     // fetches files before commands open them; nil while no command runs
 	stopPrefetch func()
 
 	// offerToKernel passes prefetched contents to the kernel (see view.View.Offer). It is set before the first command.
@@ -147,7 +148,7 @@ func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, erro
 	if err == nil && (len(s.Folders) != 1 || s.Folders[0].Part) {
 		err = errProtocol
 	}
-	if err == nil && s.Folders[0].Missing { // the command saw that it exists, and would take it for empty
+	if err == nil && s.Folders[0].Missing { // the command saw that the directory exists, and would take it for empty
 		err = fmt.Errorf("%s: %w", dir, errChanged)
 	}
 	if err != nil {
@@ -156,8 +157,8 @@ func (o *machineClient) List(ctx context.Context, dir string) (tree.Folder, erro
 	return o.dirToLocalTime(s.Folders[0].Folder), nil
 }
 
-// storeListings caches the directory updates that the home process with the ID of has sent, and returns the listings
-// that have changed.
+// storeListings caches the directory updates that a filch process at home, identified by the argument of, has sent, and
+// returns the listings that have changed.
 func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string]tree.Folder {
 	if len(folders) == 0 {
 		return nil
@@ -176,7 +177,8 @@ func (o *machineClient) storeListings(of uint64, folders []dirUpdate) map[string
 			now.Folder = f.applyTo(&was.Folder)
 		}
 		now.sum = dirChecksum(&now.Folder)
-		unsure := f.Partial && !by.watchedDirs[f.Path] // names that another home process resolved must be looked up again
+		// Names that were looked up through another filch process at home must be looked up again.
+		unsure := f.Partial && !by.watchedDirs[f.Path]
 		if by.watchedDirs[f.Path] = true; f.Missing {
 			delete(o.listings, f.Path)
 			delete(by.watchedDirs, f.Path)
@@ -205,12 +207,12 @@ func (o *machineClient) Look(ctx context.Context, path string) (tree.Entry, erro
 	return s.Entry, err
 }
 
-// Changed implements files.Home. The home process that answers may be a different one than before. In that case,
-// Changed also asks it about the cached directories that it is not watching yet.
+// Changed implements files.Home. The filch process at home that answers may be a different one than before. In that
+// case, Changed also asks it about the cached directories that it is not watching yet.
 func (o *machineClient) Changed(ctx context.Context) (map[string]tree.Folder, error) {
 	o.changedMu.Lock()
 	defer o.changedMu.Unlock()
-	var unseen, expected []string // directories and files that the trail predicts
+	var unseen, expected []string // directories and files that earlier runs of the program have accessed
 	for of := uint64(0); ; {
 		l, by := o.changedQuery(of)
 		for _, dir := range unseen {
@@ -369,7 +371,8 @@ func (o *machineClient) openPiece(f *view.Entry) *os.File {
 	if !ok || len(is.Pieces) != 1 || o.client.cache.store == nil {
 		return nil
 	}
-	piece, _ := o.client.cache.store.OpenPiece(is.Pieces[0]) // an error means that it was just evicted
+	// An error means that the contents were just evicted from the store.
+	piece, _ := o.client.cache.store.OpenPiece(is.Pieces[0])
 	return piece
 }
 
@@ -418,7 +421,7 @@ func (o *machineClient) fetch(ctx context.Context, f *view.Entry, name string, s
 		}
 		if is, ok := o.client.knownHashes(f); ok && len(o.client.cache.store.Missing(is)) == 0 {
 			return nil
-		} // otherwise the store is full
+		} // otherwise the store is full, so fall back to a local file
 	}
 	file, err := os.CreateTemp(o.spillDir, "part")
 	if err != nil {
@@ -453,6 +456,6 @@ func (o *machineClient) cacheLocalTwin(f *view.Entry) {
 		return
 	}
 	defer file.Close()
-	// After an error, the file is fetched.
+	// After an error, the file is fetched from the home.
 	_ = copyPieces(io.Discard, file, 0, f.Size, func(piece []byte) { o.client.cache.storePiece(piece) })
 }

@@ -90,7 +90,7 @@ func answerMachineQuery(m servedMachine, l *machineQuery) (s queryReply, err err
 }
 
 func answerChanged(m servedMachine, l *machineQuery) (s queryReply, err error) {
-	since := uint64(0) // the peer has no cursor from this process yet
+	since := uint64(0) // 0 means that the peer has not yet asked this process for changes
 	if i := slices.IndexFunc(l.Since, func(c changeCursor) bool { return c.Of == m.ID() }); i >= 0 {
 		since = l.Since[i].Now
 	}
@@ -149,15 +149,15 @@ func (f *Folder) openMachineFile(e *view.Entry) (*os.File, error) {
 }
 
 // ViewVariable is the environment variable of a run or job that selects what its commands see on peers. With the value
-// "folder", they see only their folder, and use the peer's programs. Otherwise they see everything on the home's
-// machine that they are allowed to.
+// "folder", they see only the carried directory, and use the peer's programs. Otherwise they see everything on the
+// home's machine that they are allowed to.
 const ViewVariable = "FILCH_VIEW"
 
 // Views reports whether commands with the environment env should see the home's whole machine on peers.
 func Views(env []string) bool { return !slices.Contains(env, ViewVariable+"=folder") }
 
 // See enables machine mode, in which commands on peers see this machine as m presents it. Close closes m, unless shared
-// is set. See must be called before the folder is used, and only for a folder without a Choice.
+// is set. See must be called before the Folder is used, and only for a Folder without a Choice.
 func (f *Folder) See(m *machine.Machine, shared bool) {
 	f.sharesMachine = shared
 	f.setMachine(m, m.Root())

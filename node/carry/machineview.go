@@ -22,7 +22,7 @@ import (
 )
 
 // A machineView is the home's machine, mounted on this node for the commands of one user. Commands with the same home,
-// folder key and user share it.
+// Place.Folder and user share it.
 type machineView struct {
 	place  Place
 	user   *proc.User
@@ -91,8 +91,8 @@ func (s *Sandboxes) acquireView(at Place, u *proc.User) (*machineView, error) {
 	return c, nil
 }
 
-// markViewLost retires a view after the process that holds its mounts was killed. It reports whether the command should
-// retry in a new view, which is false once more than maxLostViews views were lost.
+// markViewLost takes a view out of use after the process that holds its mounts was killed. It reports whether the
+// command should retry in a new view, which is false once more than maxLostViews views were lost.
 func (s *Sandboxes) markViewLost(c *machineView) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,11 +21,11 @@ import (
 )
 
 // A mountedSandbox is a sandbox for directory mode that fetches contents when they are read. A command sees this
-// machine's own files, with the home's folder mounted among them according to the home's listing. It implements
-// files.Home, with the folder as the root.
+// machine's own files, with the carried directory mounted among them according to the home's listing. It implements
+// files.Home, with the carried directory as the root.
 type mountedSandbox struct {
 	dir        string
-	mountPoint string // the path at which commands find the folder
+	mountPoint string // the path at which commands find the carried directory
 	user       *proc.User
 	remote     *machineClient
 	open       func(context.Context, view.Entry) (*os.File, error) // returns a local file with the contents
@@ -35,13 +35,13 @@ type mountedSandbox struct {
 	mountErr  error
 
 	mu          sync.Mutex             // guards the fields below
-	planted     map[string]view.Entry  // the planted entries by path
-	omitted     map[string]string      // the paths of the folder that were not sent
-	dirs        map[string]tree.Folder // the planted entries as listings, by absolute path
+	planted     map[string]view.Entry  // the files that the sandbox shows (see Plant), by path
+	omitted     map[string]string      // the paths of the carried directory that were not sent
+	dirs        map[string]tree.Folder // the files of the sandbox as directory listings, by absolute path
 	changedDirs map[string]tree.Folder // listings that have changed since the last call of Changed
 	opened      []string               // the files that commands have read, without duplicates
 	isOpened    map[string]bool        // the elements of opened, as a set
-	missed      []string               // the omitted paths that the last command has looked for
+	missed      []string               // the paths that the last command looked for, but that were not sent
 }
 
 func newMountedSandbox(dir, at string, user *proc.User, from *machineClient, open func(context.Context, view.Entry) (*os.File, error)) *mountedSandbox {
@@ -53,7 +53,8 @@ func newMountedSandbox(dir, at string, user *proc.User, from *machineClient, ope
 	return s
 }
 
-// fallbackMountPoint is where commands find the folder if its path at home is not an absolute path on this machine.
+// fallbackMountPoint is where commands find the carried directory if its path at home is not an absolute path on this
+// machine.
 const fallbackMountPoint = "/filch"
 
 // mount creates the view, once. The error wraps errors.ErrUnsupported if this machine cannot mount files.
@@ -168,7 +169,7 @@ func (s *mountedSandbox) Open(ctx context.Context, path string, is *tree.Entry) 
 	return s.open(ctx, e)
 }
 
-// setOmitted sets the paths of the folder that were not sent.
+// setOmitted sets the paths of the carried directory that were not sent.
 func (s *mountedSandbox) setOmitted(left map[string]string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -232,8 +233,8 @@ func (s *mountedSandbox) Run(ctx context.Context, r *proc.Runner, c proc.Command
 	return res
 }
 
-// resolveNeed replaces the result of an aborted command with one that restarts it or sends it home. The reason names the
-// file by its path in the folder.
+// resolveNeed replaces the result of a command that was aborted for lack of a file with one that restarts it or sends
+// it home. The reason names the file by its path in the carried directory.
 func (s *mountedSandbox) resolveNeed(ctx context.Context, res *view.Result) {
 	need := res.Needs[0]
 	need.Path = cmp.Or(strings.TrimPrefix(need.Path, "/"), ".")
@@ -284,8 +285,8 @@ func (s *mountedSandbox) Close() error {
 	return s.view.Close()
 }
 
-// accessedPaths returns the files that commands have read in this sandbox, and the omitted paths that the last command
-// has looked for.
+// accessedPaths returns the files that commands have read in this sandbox, and the paths that the last command has
+// looked for but that were not sent.
 func (s *mountedSandbox) accessedPaths() (opened, missed []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

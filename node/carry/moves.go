@@ -13,12 +13,13 @@ import (
 	"github.com/filchsched/filch/node/carry/internal/replace"
 )
 
-// This file orders the steps of a delivery so that a file which the command has moved always exists under its old or
-// its new name, even if the home is killed or the delivery fails. Deletions are therefore applied after the new files
-// are in place, unless the deleted files are in their way.
+// This file orders the steps that apply a command's results, so that a file which the command has moved always exists
+// under its old or its new name, even if the home is killed or a step fails. Deletions are therefore applied after the
+// new files are in place, unless the deleted files are in their way.
 
 // planDir decides how to apply a change that creates or modifies a directory. New directories are created only after
-// all files are staged and checked, so that other processes do not start to use a directory that is then rolled back.
+// all result files are received and checked, so that other processes do not start to use a directory that is then
+// rolled back.
 func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	if err := f.prepareStagingDir(d, c.Path); err != nil {
 		return err
@@ -32,7 +33,7 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	case err != nil:
 		return err
 	case info.IsDir() || !f.isMachineRoot && !f.isUnchanged(&c.Was) && d.isDir(c.Path):
-		if !c.Was.Mode.IsDir() && !d.overrides || !info.IsDir() { // another command has created it too
+		if !c.Was.Mode.IsDir() && !d.overrides || !info.IsDir() { // another command has created this directory too
 			c.Op = 0
 		} else if !d.intoSnapshot && !d.tx.Attributes(c.Path, info).Owned() {
 			d.noteConflict(c.Path, errForeignOwner)
@@ -42,7 +43,7 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 		d.noteConflict(c.Path, replace.ErrChanged)
 		return nil
 	case info.Mode().IsRegular() || d.dryRun:
-		// The command may have moved the file into the directory, so it stays for now.
+		// The command may have moved this file into the new directory of the same name, so the file stays for now.
 		d.isDeleted[c.Path], d.displaced[c.Path] = true, info
 	default: // later paths must not be resolved through the symbolic link
 		if err := f.removeFile(d, c.Path, info); err != nil {
@@ -59,8 +60,8 @@ func (f *Folder) planDir(d *delivery, c *fileChange) error {
 	return nil
 }
 
-// prepareStagingDir opens the directory in which a path is staged, and makes it writable. Missing parents of the path
-// are recorded in newDirs, and created later.
+// prepareStagingDir opens the directory in which a result file gets its temporary name, and makes it writable. Missing
+// parents of the path are recorded in newDirs, and created later.
 func (f *Folder) prepareStagingDir(d *delivery, at string) error {
 	for up := d.stagingDir(at); ; up = path.Dir(up) {
 		f.makeParentWritable(d, path.Join(up, "x"))
@@ -87,7 +88,7 @@ func (f *Folder) prepareDirs(d *delivery, t *Taken) error {
 			}
 		}
 		if err := d.tx.Mkdir(name); errors.Is(err, fs.ErrExist) && d.isDir(name) {
-			d.newDirs[name] = false // another process was faster
+			d.newDirs[name] = false // another process has created the directory first
 		} else if err != nil {
 			return withPath(name, err)
 		}
@@ -150,8 +151,8 @@ func (f *Folder) applyDeletions(d *delivery, t *Taken, inTheWay bool) error {
 	return nil
 }
 
-// removeFile removes a file or symbolic link. So that this can be undone, the file keeps a temporary name until the
-// delivery ends, in a directory that is not itself removed.
+// removeFile removes a file or symbolic link. So that this can be undone, the file keeps a temporary name until all
+// results are applied, in a directory that is not itself removed.
 func (f *Folder) removeFile(d *delivery, name string, seen fs.FileInfo) error {
 	up := path.Dir(name)
 	for d.atomic && up != "." && (d.isDeleted[up] || d.incoming[strings.ToLower(up)]) {
@@ -176,9 +177,9 @@ func (d *delivery) isInTheWay(at string) bool {
 	return false
 }
 
-// placementOrder returns the sort key that orders staged files. Files that were moved to a new name come first, since a
-// new file may take the old name (mv log log.1; echo >log). Appends come last, so that readers of a log never see lines
-// that are removed again because another step has failed.
+// placementOrder returns the sort key that determines the order in which result files get their final names. Files that
+// were moved to a new name come first, since a new file may take the old name (mv log log.1; echo >log). Appends come
+// last, so that readers of a log never see lines that are removed again because another step has failed.
 func (s *stagedFile) placementOrder() int {
 	switch {
 	case s.appends:
@@ -205,7 +206,8 @@ func (d *delivery) isDir(at string) bool {
 	return err == nil
 }
 
-// stagingDir returns the directory in which a file is staged: its parent, or the nearest ancestor that already exists.
+// stagingDir returns the directory in which a result file gets its temporary name: its parent, or the nearest ancestor
+// that already exists.
 func (d *delivery) stagingDir(at string) string {
 	up := path.Dir(at)
 	if len(d.newDirs) > 0 {

@@ -18,8 +18,9 @@ import (
 // This file handles commands that belong to a job with a snapshot but run on the machine with the original files. Their
 // changes have to be copied into the snapshot, so that later commands see them.
 
-// observedResults is the first byte of such changes, in place of machineResults. The changes describe the original
-// machine, so they override whatever the snapshot has, and are not sent back to that machine.
+// observedResults is the first byte, in place of machineResults, of changes that a command has made on the machine with
+// a snapshot's original files (see Observe). The changes describe that machine, so they override whatever the snapshot
+// has, and are not sent back to it.
 const observedResults = 'O'
 
 // IsObserved reports whether results were written by Observe.

@@ -25,10 +25,10 @@ type prefetcher struct {
 	queue        []string     // paths that are waiting to be fetched
 	stopped      bool
 	nextIndex    int             // the index in files at which readahead continues, or -1
-	windowShift  int             // how often the readahead window has doubled
+	windowShift  int             // how often the number of files to read ahead has doubled
 	missesByDir  map[string]int  // how many files the command had to wait for in each directory
 	queued       map[string]bool // files that enqueueFrom has queued
-	started      map[string]bool // files that are in a batch, or that the command has opened
+	started      map[string]bool // files that are being fetched, or that the command has opened
 }
 
 // A prefetchTarget is the place into which a prefetcher fetches files.
@@ -53,7 +53,7 @@ func (b *pooledSandbox) isLowOnSpace() bool                              { retur
 func (b *pooledSandbox) knownFiles() []view.Entry                        { return nil }
 
 const (
-	// maxPrefetchBatches is how many batches are fetched at a time.
+	// maxPrefetchBatches is how many batches of small files are fetched at a time.
 	maxPrefetchBatches = 4
 	// maxBatchFiles and maxBatchBytes bound a batch, a group of small files that are requested together.
 	maxBatchFiles, maxBatchBytes = 64, 1 << 20
@@ -122,7 +122,7 @@ func newPrefetcher(to prefetchTarget, s *homeClient, files []view.Entry, first [
 type prefetchKey struct{}
 
 // nextBatch waits for queued files and returns the next batch, or nil once the prefetcher has stopped. If the batch has
-// several files, a command that opens one of them waits until the caller calls came.
+// several files, a command that opens one of them waits until the caller calls the returned function came.
 func (a *prefetcher) nextBatch() (batch []view.Entry, came func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -239,7 +239,7 @@ func (a *prefetcher) shouldPrefetch(e view.Entry) bool {
 }
 
 // enqueueFrom queues up to n small, missing files, starting at index from, and returns the index at which it stopped.
-// If folder is not empty, only files of that directory are queued. The caller holds mu.
+// If folder is not empty, only the files in that directory are queued. The caller holds mu.
 func (a *prefetcher) enqueueFrom(from, n int, folder string) int {
 	if a.target.isLowOnSpace() {
 		return from // files are fetched only on demand
@@ -275,8 +275,8 @@ func (s *homeClient) markInFlight(files []view.Entry) (came func()) {
 	}
 }
 
-// fetchBatch requests several small files in one round trip, and leaves them in batched for fetch. If a file does not
-// arrive, fetch requests it again.
+// fetchBatch requests several small files in one round trip, and stores them in s.batched, where fetch finds them. If a
+// file does not arrive, fetch requests it again.
 func (s *homeClient) fetchBatch(ctx context.Context, files []view.Entry) {
 	type missing struct {
 		view.Entry

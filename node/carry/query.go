@@ -30,18 +30,19 @@ const platform = runtime.GOOS + "/" + runtime.GOARCH
 type machineQuery struct {
 	Kind uint8
 	// Path is the absolute path for queryDir and queryEntry. For queryChanged, it is the program that is about to
-	// start, if the peer wants its trail. For queryTrail, it is the program that the trail belongs to.
+	// start, if the peer wants the paths that this program usually accesses (its trail). For queryTrail, it is the
+	// program that has accessed the reported paths.
 	Path string
-	// Since holds the last cursor from each home process, for queryChanged. For queryMayChange, it holds the cursor
-	// with which the command began.
+	// Since holds, for queryChanged, the position up to which the peer has received the changes of each filch process
+	// at home. For queryMayChange, it holds the position at which the command began.
 	Since []changeCursor
-	// Knows holds, for queryChanged, the directories that the peer has from other home processes, with their checksums.
-	// For queryMayChange, it holds the paths that a command has changed, with their modes.
+	// Knows holds, for queryChanged, the directories that the peer has from other filch processes at home, with their
+	// checksums. For queryMayChange, it holds the paths that a command has changed, with their modes.
 	Knows []pathValue
 
 	Reads []string    // for queryChanged and queryMayChange: files that the peer has newly cached
 	Began int64       // for queryMayChange and queryEdits: the command's start, in Unix nanoseconds at home
-	Locks []view.Lock // for queryLocks
+	Locks []view.Lock // for queryLocks: the file locks that a command wants to take
 }
 
 // These are the values of machineQuery.Kind. There are more in edits.go and returns.go.
@@ -51,12 +52,12 @@ const (
 	queryEntry                // looks up one name in a directory that may not be listed
 	queryChanged              // asks which of the listed directories have changed
 	queryMayChange            // asks which of the given paths peers may not change
-	queryNeeds                // asks what to pass to --show for a withheld path (see returns.go)
-	queryTrail                // adds paths to the trail of a program
+	queryNeeds                // asks what to pass to --show for a path that is not shared (see returns.go)
+	queryTrail                // adds to the home's record of the paths that a program accesses
 )
 
-// A changeCursor is a position in the changes that one home process reports. Of is the ID of the process, and Now is
-// the position. There can be many such processes, because with filch exec each command has its own home.
+// A changeCursor is a position in the changes that one filch process at home reports. Of is the ID of the process, and
+// Now is the position. There can be many such processes, because with filch exec each command has its own home.
 type changeCursor struct{ Of, Now uint64 }
 
 // A pathValue is a path with a number, such as a checksum, a mode or a version, depending on where it is used.
@@ -68,16 +69,18 @@ type pathValue struct {
 // A queryReply is the home's answer to a machineQuery.
 type queryReply struct {
 	Missing      bool     // the path does not exist
-	UID, GID     uint32   // for queryOwner
-	Groups       []uint32 // for queryOwner
+	UID, GID     uint32   // for queryOwner: the user that runs commands at home
+	Groups       []uint32 // for queryOwner: the groups of the user that runs commands at home
 	Clock        int64    // the time at home or, with Edited, of the edit, in Unix nanoseconds
-	System       string   // for queryOwner: the home's platform
+	System       string   // for queryOwner: the home's operating system and architecture
 	Wants        bool     // for queryChanged: the home wants a report of cached large files (see Locator)
 	changeCursor          // Of identifies the answering process; Now is set only for queryChanged
 	Entry        tree.Entry
 	Folders      []dirUpdate
-	Paths        []string // the forbidden paths for queryMayChange; the trail for queryChanged
-	Edited       string   // for queryMayChange and queryEdits: the cached file that changed first
+	// Paths holds the forbidden paths for queryMayChange, and the paths that the program usually accesses for
+	// queryChanged.
+	Paths  []string
+	Edited string // for queryMayChange and queryEdits: the cached file that changed first
 }
 
 // A dirUpdate is the listing of a directory at home. If Part is set, it has only the entries that have changed, and

@@ -19,10 +19,10 @@ const (
 	// slow, such as the listing of a large directory, has no time limit. A command that has started waits for as long
 	// as its lease lasts.
 	homeTimeout = 30 * time.Second
-	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts
-	// against the node.
+	// maxRestarts is how many times in a row the commands of a job restart on one node. After that the fault counts as
+	// a failure of the node.
 	maxRestarts = 2
-	// maxRestartedJobs bounds the jobs whose restarts are counted.
+	// maxRestartedJobs bounds the jobs for which restarts are counted.
 	maxRestartedJobs = 1024
 )
 

@@ -17,7 +17,7 @@ type fileChange struct {
 	view.Change
 	sandboxPath string // the path in the sandbox, before Path was converted to a path at home
 	isSparse    bool   // the contents are in the format of sparseEncoder
-	overrides   bool   // the change replaces any existing file; see observedResults
+	overrides   bool   // the change was made on a snapshot's original machine, so it replaces any existing file
 
 	keepsMode bool // the command has appended to the file and has not changed its permissions
 }
@@ -27,7 +27,7 @@ const (
 	modeFresh fs.FileMode = 1 << (12 + iota)
 	modeRetouched
 	modeKeepsMode
-	_ // hasVersion
+	_ // this bit is taken by hasVersion
 	modeMayChoose
 
 	resultFlags = modeFresh | modeRetouched | modeKeepsMode | modeMayChoose
@@ -55,7 +55,9 @@ func (c *fileChange) appendTo(b []byte) []byte {
 	}
 	b = appendEntry(append(b, byte(c.Op)), &e)
 	source := c.Source
-	if c.From == "" { // a change cannot get more fields, but earlier releases ignore the source in this case
+	// The format has no room for more fields, so the requested permissions travel in the source entry, which earlier
+	// releases ignore if From is empty.
+	if c.From == "" {
 		source.Mode = c.Requested
 	}
 	return appendEntry(appendEntry(appendText(b, c.From), &c.Was), &source)
@@ -134,7 +136,7 @@ func (s *homeClient) writeChange(w io.Writer, c *fileChange, file string) error 
 		if e.Path != "" {
 			e.MTime += s.clockOffset
 		}
-		e.Version = 0 // versions are sent in the premises
+		e.Version = 0 // file versions are sent separately, with the facts that the home validates (see premises)
 	}
 	from := int64(0)
 	if c.Mode&fs.ModeAppend != 0 && s.sendAppends {

@@ -30,17 +30,17 @@ import (
 const queryReturned = 16
 
 const (
-	// returnTimeout is how long a peer tries to tell the home. The command is sent back in any case, but without a
-	// notice, so the limit must be generous enough for a busy machine.
+	// returnTimeout is how long a peer tries to tell the home why it sends a command back. The command is sent back in
+	// any case, but after a timeout the user gets no notice, so the limit must be generous enough for a busy machine.
 	returnTimeout = homeTimeout
-	// maxNeeds bounds the paths that are reported for one command.
+	// maxNeeds bounds the unshared paths that a peer reports to the home as needed by one command.
 	maxNeeds = 64
 )
 
 // A Return says why a command was sent back to run at home. Either Needs or Reason is set.
 type Return struct {
-	Needs  []machine.Need // paths that the home withholds from other nodes
-	Reason string         // any other reason; it usually begins with a path and a colon
+	Needs  []machine.Need // paths that the command needs, but that the home does not share with other nodes
+	Reason string         // any reason other than Needs; it usually begins with a path and a colon
 	// IsNodeFailure is set if the peer has failed, so that any other node may run the command. Reason then begins with
 	// "node NAME: ".
 	IsNodeFailure bool
@@ -49,8 +49,8 @@ type Return struct {
 // WhenReturned sets a function that is called for each command that a peer sends back. It must be called before Serve.
 func (f *Folder) WhenReturned(returned func(Return)) { f.onReturned = returned }
 
-// If a command needs a withheld path, the reason for sending it back ends with advice about --show. Nodes of all
-// releases recognize the advice by these texts.
+// If a command needs a path that the home does not share, the reason for sending it back ends with advice about --show.
+// Nodes of all releases recognize the advice by these texts.
 const advicePrefix, adviceReadSuffix, adviceChangeSuffix = "; --show ", " lets others read it", " gives it to others"
 
 // WithoutAdvice removes the advice about --show from a reason if the advice names a private path, because the user
@@ -68,7 +68,7 @@ func WithoutAdvice(reason string, isPrivate func(path string) bool) string {
 // A withheldError means that a command needs to read or change paths that its home withholds from other nodes.
 type withheldError struct {
 	read     string   // the path that the command wanted to read, or ""
-	changes  []string // the paths that it wanted to change
+	changes  []string // the paths that the command wanted to change
 	showArgs []string // the arguments for --show that the home advises
 }
 
@@ -83,8 +83,8 @@ func (e *withheldError) Error() string {
 	return why + advicePrefix + strings.Join(e.showArgs, " --show ") + effect
 }
 
-// withheldResult returns the result of a command that must run at home because it needs withheld paths: read,
-// which may be "", and the paths in changes.
+// withheldResult returns the result of a command that must run at home because it needs paths that the home does not
+// share: read, which may be "", and the paths in changes.
 func withheldResult(r *proc.Result, read string, changes []string) proc.Result {
 	e := &withheldError{read: read}
 	dirs := make(map[string]bool)
@@ -155,7 +155,7 @@ func (s *Sandboxes) reportReturn(ctx context.Context, at Place, err error) {
 	}
 }
 
-// answerReturn answers a queryNeeds or a queryReturned.
+// answerReturn answers a queryNeeds or a queryReturned, with which a peer explains why it sends a command back.
 func (f *Folder) answerReturn(l *machineQuery, w *bufio.Writer) error {
 	back := returnOf(l)
 	var answer queryReply
@@ -177,7 +177,7 @@ func returnOf(l *machineQuery) (back Return) {
 	case l.Kind == queryReturned:
 		return Return{Reason: l.Path}
 	case len(l.Knows) == 0 || l.Knows[0].Path != l.Path:
-		// Look now, because the command may change the mode when it runs at home.
+		// Check the file's mode now, because the command may change the mode when it runs at home.
 		if info, err := os.Lstat(l.Path); err == nil && isSetID(info.Mode()) && info.Mode()&0o111 != 0 {
 			return Return{Reason: l.Path + ": " + errSetID.Error()}
 		}

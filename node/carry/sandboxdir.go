@@ -13,7 +13,8 @@ import (
 // This file manages the directory that holds the sandboxes. A node recovers when that directory is cleaned, as cron
 // jobs and administrators do with /tmp.
 
-// A canary is a file or directory that only a cleanup removes.
+// A canary is a file or directory next to the sandboxes that filch never removes, so that its absence reveals a cleanup
+// by another program.
 type canary struct {
 	path string
 	info fs.FileInfo

@@ -38,17 +38,17 @@ type Sandboxes struct {
 	Store func() (*store.Store, error)
 	// Near fetches pieces of large files from other peers. If it is nil, all pieces come from the home.
 	Near Near
-	// Plain makes commands run in ordinary directories with a full copy of their folder, even if this machine could
-	// mount the files.
+	// Plain makes commands run in ordinary directories with a full copy of their carried directory, even if this
+	// machine could mount the files.
 	Plain bool
 	// Notice, unless it is nil, is called when a feature is not available on this node, with the reason.
 	Notice func(what string, why error)
 
 	mu          sync.Mutex
 	dir         string
-	removeDir   func()     // removes dir
+	removeDir   func()     // removes the directory that holds the sandboxes
 	cannotMount bool       // this machine cannot mount the files of a home
-	cache       *fileCache // nil before the first command
+	cache       *fileCache // the cache of the homes' files; nil before the first command
 	space       diskSpace
 	numCreated  int
 	idle        []*pooledSandbox
@@ -58,25 +58,27 @@ type Sandboxes struct {
 	views     []*machineView
 	lostViews int // how many views have lost their mounts
 
-	canaries []canary // files in dir that reveal a cleanup
-	cleanups int      // how often dir has been cleaned
+	canaries []canary // files in dir that reveal, by vanishing, that another program has cleaned it
+	cleanups int      // how often another program has cleaned dir
 	restarts restartCounter
 }
 
-// A Key is a secret that identifies a folder. Only nodes that have a command of the job know it.
+// A Key is a secret that identifies a carried directory. Only nodes that have a command of the job know it.
 type Key [16]byte
 
-// A Place describes where a command runs: in which folder of which home, and how it is connected to that home.
+// A Place describes where a command runs: in which carried directory of which home, and how it is connected to that
+// home.
 type Place struct {
 	Home   string
-	Folder Key      // identifies the folder, so that later jobs with this key reuse its cached files
-	Key    Key      // the key under which the home serves the folder for this job
-	Dir    string   // the working directory, relative to the folder
-	Path   string   // the folder's absolute path at home, which commands also see if possible; "" for any path
-	Env    []string // the complete environment at home; set only if the home offers machine mode
-	Task   uint64   // the index of the command in its job
-	Input  bool     // the home has a standard input for the command
-	Short  bool     // that input is a short file
+	Folder Key    // identifies the carried directory, so that later jobs reuse its cached files
+	Key    Key    // the key under which the home serves the carried directory for this job
+	Dir    string // the working directory, relative to the carried directory
+	// Path is the carried directory's absolute path at home, which commands also see if possible; "" for any path.
+	Path  string
+	Env   []string // the complete environment at home; set only if the home offers machine mode
+	Task  uint64   // the index of the command in its job
+	Input bool     // the home has a standard input for the command
+	Short bool     // the standard input is a short file, which the peer fetches whole
 	// Shows holds, for standard output and standard error, from how many bytes on the home displays the output while
 	// the command runs. Zero means never.
 	Shows [2]int64
@@ -88,8 +90,8 @@ type Place struct {
 	WebAssembly bool // the command is a WebAssembly program; in a pooledSandbox, the sandbox is for runResident
 }
 
-// A pooledSandbox is a sandbox for directory mode, together with what the peer knows about its folder. It runs one
-// command at a time, and is reused for later commands of the same folder and user.
+// A pooledSandbox is a sandbox for directory mode, together with what the peer knows about its carried directory. It
+// runs one command at a time, and is reused for later commands of the same carried directory and user.
 type pooledSandbox struct {
 	sandbox
 	Place
@@ -97,17 +99,17 @@ type pooledSandbox struct {
 	user       *proc.User // the owner of the files, or nil for the node's user
 	client     *homeClient
 	inputs     inputSpace
-	listing    *listing              // the listing that was planted last, or nil
-	entries    []view.Entry          // the planted entries, with directories before their contents
-	planted    map[string]view.Entry // the planted entries by path
+	listing    *listing              // the home's list of files that the sandbox last showed, or nil
+	entries    []view.Entry          // the files that the sandbox shows, with directories before their contents
+	planted    map[string]view.Entry // the files that the sandbox shows, by path
 	opened     []string              // the files that commands have read in this sandbox
 	prefetcher atomic.Pointer[prefetcher]
 	idleTimer  *time.Timer
-	epoch      int // Sandboxes.cleanups when the sandbox was created
+	epoch      int // the value of Sandboxes.cleanups when the sandbox was created
 
 	omitted        map[string]string // for each path that was not sent, the reason and the remedy
-	pathErr        error             // why commands do not find the folder at Path, or nil if they do
-	nonResidentJob *Key              // the job for which runResident falls back to mounts, or nil
+	pathErr        error             // why commands do not find the carried directory at Path, or nil if they do
+	nonResidentJob *Key              // the job in which WebAssembly programs need mounts and cannot stay loaded, or nil
 }
 
 const (
@@ -140,12 +142,13 @@ func (s *Sandboxes) run(ctx context.Context, r *proc.Runner, c proc.Command, at 
 	return s.runInDirMode(ctx, r, c, at)
 }
 
-// runInDirMode executes c in a sandbox that has only the files of the home's folder.
+// runInDirMode executes c in a sandbox that has only the files of the carried directory.
 func (s *Sandboxes) runInDirMode(ctx context.Context, r *proc.Runner, c proc.Command, at Place) (res proc.Result, changes *proc.Capture) {
 	if tool := attributeToolOf(&c); tool != "" {
 		return notStartedResult(&proc.Failure{Op: core.AtHome, Err: fmt.Errorf("%s: %w", tool, errAttributeTool)}), nil
 	}
-	if len(at.Env) > 0 { // in machine mode, all directories share one key, but in directory mode each needs its own
+	// In machine mode all carried directories share one cache key, but in directory mode each needs its own.
+	if len(at.Env) > 0 {
 		sum := sha256.Sum256(append(at.Folder[:], at.Path+"/./"+at.Dir...))
 		copy(at.Folder[:], sum[:])
 	}
@@ -293,7 +296,7 @@ func notStartedResult(err error) proc.Result {
 	return proc.Result{Start: time.Now(), Outcome: task.Outcome{State: task.Failed, Exit: proc.ExitFilchFailed, Err: err}}
 }
 
-// plant makes the sandbox match a listing from the home, for the next command.
+// plant makes the sandbox match a list of files from the home, for the next command.
 func (b *pooledSandbox) plant(l *listing) error {
 	shown, isShown := b.sandbox.(*mountedSandbox)
 	if b.listing != nil && b.listing.sum == l.sum {
@@ -317,7 +320,7 @@ func (b *pooledSandbox) plant(l *listing) error {
 		at = ""
 	}
 	all, out := sanitizeList(all, at)
-	for _, e := range out { // links that lead outside the folder would point to the peer's own files
+	for _, e := range out { // links that lead outside the carried directory would point to the peer's own files
 		b.noteOmitted(&e)
 	}
 	b.listing, b.entries, b.planted = l, all, make(map[string]view.Entry, len(all))
@@ -333,8 +336,8 @@ func (b *pooledSandbox) plant(l *listing) error {
 // sameUser reports whether two users are the same. nil stands for the node's user.
 func sameUser(a, b *proc.User) bool { return a == b || a != nil && b != nil && a.UID == b.UID }
 
-// acquireSandbox returns an idle sandbox of the same folder and user, or creates a new one. The caller returns it with
-// releaseSandbox.
+// acquireSandbox returns an idle sandbox of the same carried directory and user, or creates a new one. The caller
+// returns it with releaseSandbox.
 func (s *Sandboxes) acquireSandbox(at Place, u *proc.User) (*pooledSandbox, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -393,7 +396,7 @@ func (b *pooledSandbox) noteMiss(ctx context.Context, e *view.Entry) {
 	}
 }
 
-// mount mounts the home's folder in b. If this machine does not support that, it switches b to a full copy.
+// mount mounts the carried directory in b. If this machine does not support that, it switches b to a full copy.
 func (s *Sandboxes) mount(b *pooledSandbox) error {
 	shown, ok := b.sandbox.(*mountedSandbox)
 	if !ok {

@@ -9,13 +9,13 @@ import (
 	"github.com/filchsched/filch/exec/view"
 )
 
-// An entryIndex holds the accepted entries of a listing by path.
+// An entryIndex holds, by path, the entries of a home's list of files that sanitizeList has accepted.
 type entryIndex map[string]view.Entry
 
 // sanitizeList returns the entries of a home's listing that are safe to put into a sandbox, and drops malformed ones.
-// Symbolic links that lead outside the folder are returned in out instead, because on this machine they would point to
-// other files. list must have directories before their contents. at is the absolute path at which commands find the
-// folder.
+// Symbolic links that lead outside the carried directory are returned in out instead, because on this machine they
+// would point to other files. list must have directories before their contents. at is the absolute path at which
+// commands find the carried directory.
 func sanitizeList(list []view.Entry, at string) (all, out []view.Entry) {
 	p := make(entryIndex, len(list))
 	var taken []view.Entry
@@ -58,9 +58,9 @@ func (p entryIndex) isValidHardLink(e view.Entry) bool {
 	return isFirst && first == e
 }
 
-// leadsOut reports whether a symbolic link leads outside the folder, directly or through other links. A path that is
-// not in the index counts as a directory without links. A loop does not lead outside, since the kernel refuses to
-// follow it.
+// leadsOut reports whether a symbolic link leads outside the carried directory, directly or through other links. A path
+// that is not in the index counts as a directory without links. A loop does not lead outside, since the kernel refuses
+// to follow it.
 func (p entryIndex) leadsOut(link *view.Entry, root string) bool {
 	at, rest := path.Dir(link.Path), link.Link
 	for followed := 0; rest != ""; {

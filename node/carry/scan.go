@@ -10,20 +10,21 @@ import (
 // A sharedScan lets commands that start together share one walk of the home's directory. Otherwise the work at home
 // would grow with the number of files times the number of cores in the cluster. Its methods may be called concurrently.
 type sharedScan struct {
-	numStarted atomic.Uint64 // how many walks have started; written with mu held
+	numStarted atomic.Uint64 // how many walks of the directory have started; written with mu held
 
-	mu      sync.Mutex // held during a walk; guards the result of the last one
+	mu      sync.Mutex // held during a walk of the directory; guards the result of the last walk
 	entries []view.Entry
 	err     error
 }
 
-// fresh returns the result of a walk that began after the call, so it has every change made before the call. The caller
-// must not modify it.
+// fresh returns the result of a directory walk that began after the call, so it has every change made before the call.
+// The caller must not modify it.
 func (s *sharedScan) fresh(walk func() ([]view.Entry, error)) ([]view.Entry, error) {
 	return s.walkAfter(s.numStarted.Load(), walk)
 }
 
-// walkAfter returns the result of a walk with a higher number than before, and starts one if there has been none.
+// walkAfter returns the result of a directory walk that started after walk number before. It starts a walk if there has
+// been none.
 func (s *sharedScan) walkAfter(before uint64, walk func() ([]view.Entry, error)) ([]view.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -19,8 +19,8 @@ type seederTable struct {
 // A seededFile is one version of a large file in a seederTable.
 type seededFile struct {
 	view.Entry                // identifies the version
-	peers      []string       // the seeders, with the most recent one last
-	hashes     *pieceHashList // nil until a peer requests the hashes
+	peers      []string       // the peers that have requested the file, with the most recent last
+	hashes     *pieceHashList // the hashes of the file's pieces; nil until a peer requests them
 }
 
 const (

@@ -13,8 +13,8 @@ import (
 
 // A patternRule is a parsed pattern of a Choice.
 type patternRule struct {
-	// parts are the pattern's path components, relative to the folder's root. Each is a pattern for path.Match, or "**"
-	// for any number of directories.
+	// parts are the pattern's path components, relative to the carried directory's root. Each is a pattern for
+	// path.Match, or "**" for any number of directories.
 	parts       []string
 	negated     bool
 	isLiteral   bool // the pattern is a path without wildcards, and is not negated
@@ -24,9 +24,9 @@ type patternRule struct {
 }
 
 // A selection decides which files are transferred in one direction, to the peers or back. Paths are relative to the
-// folder's root. Its methods may be called concurrently.
+// carried directory's root. Its methods may be called concurrently.
 type selection struct {
-	rootParts []string // the components of the absolute path of the folder's root
+	rootParts []string // the components of the absolute path of the carried directory's root
 	workDir   string   // the directory in which commands run, or "" for the root
 
 	mu        sync.RWMutex
@@ -317,14 +317,14 @@ func (w *selection) rootsLocked() []string {
 	return all
 }
 
-// A rootGroups holds the roots of a selection: the literal paths grouped by their parent directory, and the other
-// roots. It is never modified after it is built.
+// A rootGroups holds the paths from which a walk finds all files of a selection (its roots): the literal paths grouped
+// by their parent directory, and the other roots. It is never modified after it is built.
 type rootGroups struct {
 	byDir  map[string][]string
 	others []string
 }
 
-// groupedRoots returns the roots of the selection, grouped by directory.
+// groupedRoots returns the paths from which a walk finds all selected files, grouped by directory.
 func (w *selection) groupedRoots() *rootGroups {
 	w.mu.Lock()
 	defer w.mu.Unlock()

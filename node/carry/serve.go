@@ -61,9 +61,9 @@ const (
 	// largeFileSize is the size in bytes from which a peer requests a file's piece hashes before it fetches the pieces.
 	largeFileSize = 1 << 20
 
-	// hashPrefixLen is how many bytes of a cached hash a peer reveals to a home. The home answers with the full hash,
-	// which it can know only if it has the file. So a home cannot get at files that other homes have left in the peer's
-	// store.
+	// hashPrefixLen is how many bytes of the hash of a cached file a peer reveals to a home. The home answers with the
+	// full hash, which it can know only if it has the file. So a home cannot get at files that other homes have left in
+	// the peer's store.
 	hashPrefixLen = 8
 
 	// maxHashPrefixes limits the hash prefixes in one requestRead.

@@ -52,8 +52,8 @@ func aboutOf(m servedMachine) (a snapshot.About) {
 }
 
 // OpenSnapshot returns the Folder for the directory dir in the snapshot that is stored at the path at. since is the
-// time at which the folder's commands began. Results are applied to the snapshot. Files that the snapshot lacks are
-// fetched from the original machine at from, if it is online. The caller closes the folder.
+// time at which the Folder's commands began. Results are applied to the snapshot. Files that the snapshot lacks are
+// fetched from the original machine at from, if it is online. The caller closes the Folder.
 func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*Folder, error) {
 	kept, err := snapshot.Open(at)
 	if err != nil {
@@ -71,7 +71,8 @@ func (s *Sandboxes) OpenSnapshot(at, dir string, since time.Time, from Place) (*
 	return f, nil
 }
 
-// snapshotOf returns the snapshot that contains the folder, or nil if the folder has this machine's own files.
+// snapshotOf returns the snapshot that contains the carried directory, or nil if the carried directory has this
+// machine's own files.
 func (f *Folder) snapshotOf() *snapshot.Snapshot {
 	if g, ok := f.machine.(*lazySnapshot); ok {
 		return g.Snapshot
@@ -169,7 +170,8 @@ func (f *Folder) buildSnapshotReply(q *snapshotRequest) (a snapshotReply, err er
 	for _, dir := range q.Folders {
 		one := snapshotDir{dirUpdate: dirUpdate{Path: dir}}
 		if one.Folder, err = m.List(dir); err == nil && one.Partial {
-			one.Hashes, _ = m.Names(dir) // if the user cannot list it either, the snapshot knows no names
+			// If the user cannot list the directory either, the snapshot knows no names in it.
+			one.Hashes, _ = m.Names(dir)
 		}
 		if err != nil {
 			return a, err

@@ -25,14 +25,15 @@ type snapshotCopier struct {
 	maker  *snapshot.Maker
 	about  snapshot.About
 
-	extraFiles    map[string]bool // settings and files from trails, which lie outside the fully copied trees
+	// extraFiles holds settings files and files that the job's programs usually open, outside the fully copied trees.
+	extraFiles    map[string]bool
 	requestedDirs map[string]bool // directories that are already requested or queued
 	firstNames    map[[2]uint64]string
-	hardLinks     [][2]string // pairs of a further hard link and the file's first name
+	hardLinks     [][2]string // for each extra hard link, its own path and the first path of the file
 	files         []snapshotFile
-	totalBytes    int64 // the total size of files
+	totalBytes    int64 // the total size of the files to copy
 
-	copiedBytes atomic.Int64 // how much has been written to the snapshot
+	copiedBytes atomic.Int64 // how many bytes have been written to the snapshot
 }
 
 // A snapshotFile is a file that is copied into the snapshot with its contents. Its times are by the home's clock.
@@ -334,7 +335,7 @@ func (c *snapshotCopier) copyBatch(ctx context.Context, to *snapshot.Maker, some
 			}
 		}
 		if errors.As(err, new(*remoteError)) || errors.Is(err, os.ErrNotExist) {
-			// The file is withheld, deleted or keeps changing.
+			// The file is not shared, was deleted or keeps changing, so the snapshot gets only a placeholder.
 			err = to.Entry(some[i].path, &some[i].entry)
 		}
 		if err != nil {
@@ -383,7 +384,7 @@ func (p *progressWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Skip implements skipper.
+// Skip implements holeWriter.
 func (p *progressWriter) Skip(n int64) error {
 	p.written.Add(n)
 	return p.sparseFile.Skip(n)

@@ -23,7 +23,7 @@ const (
 
 	packedDir      = 'd'
 	packedLink     = 'l'
-	packedFile     = 'f' // the contents follow, in the format of sparseEncoder
+	packedFile     = 'f' // a regular file; its contents follow, in the format of sparseEncoder
 	packedHollow   = 'h' // a placeholder for a file without its contents
 	packedHardLink = 'n' // a hard link to the file in Link
 	packedDeleted  = 'x'
@@ -38,7 +38,7 @@ func PackSnapshot(dir string, to io.Writer) error {
 	return packPaths(dir, paths, to)
 }
 
-// PackGrown calls keep if the folder's snapshot, which is stored in dir, has fetched more files from its machine since
+// PackGrown calls keep if the Folder's snapshot, which is stored in dir, has fetched more files from its machine since
 // the position from. It returns the position for the next call. The function pack writes an archive of the new files
 // for UnpackSnapshot.
 func (f *Folder) PackGrown(dir string, from int64, keep func(pack func(io.Writer) error) error) (to int64, err error) {

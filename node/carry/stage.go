@@ -21,31 +21,31 @@ import (
 // A stagedFile is a result file that is stored under a temporary name until all results of its command have arrived.
 type stagedFile struct {
 	fileChange
-	tempPath     string // the temporary name
-	appends      bool   // it holds only the text to append to the destination
-	onlyForLinks bool   // it is not placed itself, but other hard links to it may be
-	firstLink    string // for a further hard link, the temporary name of the first one
+	tempPath     string // the result file's temporary name
+	appends      bool   // the file holds only the text to append to the destination
+	onlyForLinks bool   // the file gets no final name itself, but other hard links to it may
+	firstLink    string // for an extra hard link, the temporary name of the file's first link
 
-	old           fs.FileInfo         // the file at the destination when this one was staged, or nil
-	perm          fs.FileMode         // the permissions that it gets
-	attributes    *replace.Attributes // the attributes that it gets, or nil for those of a new file
-	cannotReplace error               // why replacing old would lose attributes, or nil
+	old           fs.FileInfo         // the file at the destination when the result file arrived, or nil
+	perm          fs.FileMode         // the permissions that the result file gets
+	attributes    *replace.Attributes // the ACL and other attributes to set, or nil for those of a new file
+	cannotReplace error               // why replacing the old file would lose attributes, or nil
 
 	sizeBefore, sizeAfter int64 // the size of the destination before and after appending
 }
 
-// A delivery holds the options and the state for applying the results of one command to a folder.
+// A delivery holds the options and the state for applying the results of one command to a carried directory.
 type delivery struct {
 	succeeded     bool      // the command has succeeded
 	atomic        bool      // all changes are applied or none; see Apply
 	dryRun        bool      // nothing is written; see Check
-	mayGuess      bool      // the command cannot run at home, so guessed attributes are better than a conflict
-	afterConflict bool      // an earlier delivery found a conflict, and the file in question must not change
-	keepExisting  bool      // a premise no longer holds, so no existing file is replaced
-	absent        []string  // paths that must not exist; see premises.Absent
-	suffix        string    // is added to the names of conflicting files
-	appending     Appending // nil if no earlier delivery can have appended anything
-	overrides     bool      // the changes replace any existing file; see observedResults
+	mayGuess      bool      // the command cannot run at home, so guessed file attributes are better than a conflict
+	afterConflict bool      // an earlier attempt to apply the results found a conflict, and that file must not change
+	keepExisting  bool      // a fact that the command relied on no longer holds, so no existing file is replaced
+	absent        []string  // paths that the command created and removed again, and that must not exist at home
+	suffix        string    // the text that is added to the names of conflicting files
+	appending     Appending // records file sizes before appends; nil if these results cannot have been applied before
+	overrides     bool      // the changes were made on a snapshot's original machine, so they replace any existing file
 	intoSnapshot  bool      // the files go into a snapshot, which no process uses and which has no attributes
 	workDir       string    // the directory in which the command ran
 
@@ -55,24 +55,28 @@ type delivery struct {
 	deletes      bool  // the command's deletions are applied; see appliesDeletions
 	numTempNames int   // how many temporary names have been used
 
-	sentLinks map[store.Inode][]string // the names that peers get of each hard-linked file; see hasUnsentLinks
+	// sentLinks holds, for each hard-linked file, its paths that are sent to peers; see hasUnsentLinks.
+	sentLinks map[store.Inode][]string
 
 	files                           []stagedFile
 	deleted, dirs, attributeChanges []fileChange
 	isDeleted                       map[string]bool        // paths that the command has deleted, or replaced by a directory
-	replaced                        map[string]bool        // the existing files that staged files have replaced
-	newDirs                         map[string]bool        // directories to create once all files are staged
+	replaced                        map[string]bool        // the existing files that result files have replaced
+	newDirs                         map[string]bool        // directories to create once all result files have arrived
 	displaced                       map[string]fs.FileInfo // the files that new directories replace
-	incoming                        map[string]bool        // the paths of the staged files, in lower case
-	stagedByLink                    map[string]string      // temporary names of first hard links, by sandbox path
-	stagedBySource                  map[string]string      // temporary names of renamed or linked files, by From
-	savedDirTimes                   map[string]time.Time   // the times of directories before the delivery changed them
-	savedDirModes                   map[string]fs.FileMode // the modes to restore; see makeParentWritable
-	unsyncedDirs                    map[string]bool        // directories with new entries that are not synced yet
+	incoming                        map[string]bool        // the paths of the result files, in lower case
+	// stagedByLink holds the temporary name of each hard-linked result file, by the sandbox path of its first link.
+	stagedByLink map[string]string
+	// stagedBySource holds the temporary names of renamed or linked files, by their old path.
+	stagedBySource map[string]string
+	// savedDirTimes holds the modification times of directories before results were written to them.
+	savedDirTimes map[string]time.Time
+	savedDirModes map[string]fs.FileMode // the original modes of directories that were made writable
+	unsyncedDirs  map[string]bool        // directories with new entries that are not synced yet
 
 	syncing   sync.WaitGroup
-	syncSlots chan struct{}         // a semaphore that limits concurrent syncs
-	syncErr   atomic.Pointer[error] // the first error of a sync
+	syncSlots chan struct{}         // a semaphore that limits how many files are synced at once
+	syncErr   atomic.Pointer[error] // the first error from syncing a file
 }
 
 func (d *delivery) begin(root fileRoot) {
@@ -82,7 +86,8 @@ func (d *delivery) begin(root fileRoot) {
 	d.displaced, d.savedDirTimes, d.savedDirModes = make(map[string]fs.FileInfo), make(map[string]time.Time), make(map[string]fs.FileMode)
 }
 
-// stepDone makes the last step final at once, unless the delivery is atomic and may have to undo it.
+// stepDone makes the last file change final at once, unless the results are applied atomically and it may have to be
+// undone.
 func (d *delivery) stepDone() {
 	if !d.atomic {
 		d.tx.Keep()
@@ -93,7 +98,7 @@ func (d *delivery) stepDone() {
 // journal.
 const maxConcurrentSyncs = 64
 
-// startSync syncs and closes a staged file in the background. waitSynced waits for all such syncs.
+// startSync syncs and closes a result file in the background. waitSynced waits for all such syncs.
 func (d *delivery) startSync(file *os.File, path string) {
 	d.syncSlots <- struct{}{}
 	d.syncing.Go(func() {
@@ -139,7 +144,7 @@ func (f *Folder) syncDirs(d *delivery) (err error) {
 	return err
 }
 
-// stage writes a file or symbolic link under a temporary name.
+// stage writes a result file or symbolic link under a temporary name.
 func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 	if err := f.prepareStagingDir(d, next.Path); err != nil {
 		return err
@@ -163,7 +168,7 @@ func (f *Folder) stage(d *delivery, next stagedFile, contents io.Reader) error {
 		d.stagedByLink[s.sandboxPath] = s.tempPath
 	}
 	if s.From != "" && !d.atomic && !f.isUnchanged(&s.Source) && f.isUnchanged(&s.Entry) {
-		s.Source = s.Entry // an earlier delivery has already moved the file
+		s.Source = s.Entry // an earlier attempt to apply these results has already moved the file
 	}
 	dir, err := d.tx.Dir(up)
 	switch {
@@ -199,7 +204,8 @@ func (f *Folder) stageLink(d *delivery, s *stagedFile, dir *os.Root) error {
 func (f *Folder) stageFile(d *delivery, s *stagedFile, dir *os.Root, contents io.Reader) error {
 	name := path.Base(s.tempPath)
 	file, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil { // left over from an earlier delivery
+	// An existing file with this temporary name is left over from an earlier attempt to apply results.
+	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil {
 		file, err = dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	}
 	if err != nil {

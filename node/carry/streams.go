@@ -22,7 +22,7 @@ const requestOutput = 'o'
 const maxOutputChunk = 1 << 20
 
 // Show sets a function that receives the output of commands on peers while they run (see proc.Printed.Follow). It must
-// be called before the folder is used.
+// be called before the Folder is used.
 func (f *Folder) Show(show func(stream int, at int64, text []byte) error) { f.onOutput = show }
 
 func (f *Folder) answerShow(r *bufio.Reader, w *bufio.Writer) error {
@@ -66,8 +66,8 @@ func (s *homeClient) askOK(ctx context.Context, b []byte) error {
 }
 
 // withStreams calls run to execute c, connected to the standard streams of its home. It uses a separate client, because
-// homes that share a folder have different streams. It returns nil, unless forwarding the input has failed. In that
-// case it returns a result that replaces the command's own.
+// homes that share a carried directory have different streams. It returns nil, unless forwarding the input has failed.
+// In that case it returns a result that replaces the command's own.
 func (s *Sandboxes) withStreams(ctx context.Context, at Place, c proc.Command, run func(context.Context, proc.Command) *proc.Result) *proc.Result {
 	shows := c.Printed != nil && at.Shows != [2]int64{}
 	if !at.Input && !shows {

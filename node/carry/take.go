@@ -21,8 +21,10 @@ import (
 // A Taken reports what happened when the results of a command were applied.
 type Taken struct {
 	Changed  int      // how many files, directories and links have changed
-	New, Old []string // the files and links that were created, and that existed before; excludes conflicts
-	Secret   []string // skipped, because they are Secret or outside the working directory, and not named
+	New, Old []string // the files and links that were created (New) or existed before (Old), without conflicts
+	// Secret lists the result files that were skipped: they are secret or outside the working directory, and no pattern
+	// names them.
+	Secret   []string
 	Refused  []string // paths that peers may not change; if there are any, nothing was applied
 	Conflict []string // files that another process wrote meanwhile; the new versions have other names
 
@@ -47,13 +49,14 @@ func (t *Taken) Err() error {
 	return fmt.Errorf("%s%s: another command wrote the same file, and filch does not merge changes; write a separate file for each input", Printable(t.Conflict[0]), more)
 }
 
-// deliveryMu serializes the deliveries of all folders, because one folder may be inside another.
+// deliveryMu lets only one command's results be applied at a time, across all Folders, because one carried directory
+// may be inside another.
 var deliveryMu sync.Mutex
 
-// Take applies the changes of a command to the folder. Deletions are applied only if succeeded is true or the command
-// has rewritten a file. A file that conflicts is saved under its own name followed by ".filch-" and name. If Take fails
-// before all files are staged, at most new directories remain. After any failure, the caller may retry with the same
-// changes.
+// Take applies the changes of a command to the carried directory. Deletions are applied only if succeeded is true or
+// the command has rewritten a file. A file that conflicts is saved under its own name followed by ".filch-" and name.
+// If Take fails before all files have arrived, at most new directories remain. After any failure, the caller may retry
+// with the same changes.
 func (f *Folder) Take(data io.Reader, succeeded bool, name string) (Taken, error) {
 	return f.TakeOnce(data, succeeded, name, nil)
 }
@@ -79,7 +82,7 @@ func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 		return f.deliverToRoot(r, d)
 	}
 	if _, err := os.Stat(f.dir); err != nil && f.snapshotOf() == nil {
-		// The folder was moved, and would be recreated with only these changes.
+		// The carried directory was moved, and would be recreated with only these changes.
 		return t, err
 	}
 	d.succeeded, d.workDir = d.succeeded || d.overrides, strings.TrimPrefix(filepath.Join(f.dir, f.Dir()), "/")
@@ -93,7 +96,7 @@ func (f *Folder) deliver(data io.Reader, d *delivery) (t Taken, err error) {
 	return t, err
 }
 
-// deliverToRoot does the work of deliver, on the Folder to which the paths of the changes are relative.
+// deliverToRoot applies a command's changes for deliver, on the Folder to which the paths of the changes are relative.
 func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error) {
 	d.begin(f.root)
 	defer d.tx.Close()
@@ -118,7 +121,7 @@ func (f *Folder) deliverToRoot(r *bufio.Reader, d *delivery) (t Taken, err error
 	return t, err
 }
 
-// apply makes the changes that receive has prepared.
+// apply makes the changes to the home's files that receive has read and prepared.
 func (f *Folder) apply(d *delivery, t *Taken) error {
 	if err := f.prepareDirs(d, t); err != nil {
 		return err
@@ -139,7 +142,7 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 			return err
 		}
 	}
-	if err := f.syncDirs(d); err != nil { // must precede the deletion of the displaced files
+	if err := f.syncDirs(d); err != nil { // must precede the deletion of the files that were replaced
 		return err
 	}
 	if name, err := d.tx.Verify(); err != nil {
@@ -160,7 +163,7 @@ func (f *Folder) apply(d *delivery, t *Taken) error {
 	return nil
 }
 
-// receive reads all changes into d, and stages the files.
+// receive reads all changes of a command into d, and writes the result files under temporary names.
 func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 	atHome := f.resultFilter()
 	for {
@@ -177,7 +180,7 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			if f.isForbidden(&c) {
 				t.Refused = append(t.Refused, "/"+c.Path)
 			} else if n := len(t.Secret); f.isOmittedByDefault(c.Path) && (n == 0 || !strings.HasPrefix(c.Path, t.Secret[n-1]+"/")) {
-				// A directory stands for its contents.
+				// A skipped directory is reported once, without the files in it.
 				t.Secret = append(t.Secret, c.Path)
 			}
 			if c.isFirstLink() {
@@ -192,7 +195,8 @@ func (f *Folder) receive(r *bufio.Reader, d *delivery, t *Taken) error {
 			d.dirs = append(d.dirs, c)
 			t.Changed++
 		case c.Op == view.Attributes:
-			d.attributeChanges = append(d.attributeChanges, c) // applied later, since new links need the file unchanged
+			// Apply this change later, since new hard links need the file unchanged.
+			d.attributeChanges = append(d.attributeChanges, c)
 			t.Changed, t.Old = t.Changed+1, append(t.Old, c.Path)
 		default:
 			err = f.stage(d, stagedFile{fileChange: c, appends: f.canAppend(&c) || d.isInNewDir(c.Path) && c.isAppend(), firstLink: d.stagedByLink[c.Link]}, contents)
@@ -221,8 +225,8 @@ func (f *Folder) placeAll(d *delivery, files []stagedFile, t *Taken) error {
 	return nil
 }
 
-// place gives a staged file its final name. If another process has written that file, an atomic delivery fails, and any
-// other delivery uses a different name.
+// place gives a result file its final name. If another process has written that file, place fails if d is atomic, and
+// otherwise uses a different name.
 func (f *Folder) place(d *delivery, s *stagedFile, t *Taken) error {
 	err := fs.ErrExist
 	if s.old == nil || s.appends {
@@ -261,7 +265,7 @@ func (f *Folder) notePlaced(at string) {
 	}
 }
 
-// overwrite replaces the version of a file that the command has seen with the staged file.
+// overwrite replaces the version of a file that the command has seen with the result file s.
 func (f *Folder) overwrite(d *delivery, s *stagedFile) error {
 	info, err := d.tx.Lstat(s.Path)
 	switch {
@@ -291,7 +295,8 @@ func (f *Folder) placeBeside(d *delivery, s *stagedFile, t *Taken) error {
 		return nil
 	}
 	t.Conflict = append(t.Conflict, s.Path)
-	for s.Path += ".filch-" + d.suffix; !f.matchesStaged(s); s.Path += "+" { // tasks of other runs can have the same number
+	// Tasks of other runs can have the same suffix, so extend the name until it is free.
+	for s.Path += ".filch-" + d.suffix; !f.matchesStaged(s); s.Path += "+" {
 		if err := d.tx.Create(s.tempPath, s.Path); !errors.Is(err, fs.ErrExist) {
 			t.Changed++
 			return err
@@ -301,8 +306,8 @@ func (f *Folder) placeBeside(d *delivery, s *stagedFile, t *Taken) error {
 }
 
 // resolveDirLinks resolves the symbolic links among the parent directories of a path, so that a result cannot reach an
-// excluded path through a link. If a link leads outside the folder, the path is returned unchanged, and the folder's
-// root refuses it later.
+// excluded path through a link. If a link leads outside the carried directory, the path is returned unchanged, and the
+// Folder's root refuses it later.
 func (f *Folder) resolveDirLinks(at string) string {
 	up, rest := "", splitPath(at)
 	for links := 0; len(rest) > 1; {

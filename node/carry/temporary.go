@@ -14,12 +14,13 @@ import (
 	"time"
 )
 
-// tempPrefix begins the names of files that are staged in a directory, or about to be removed from it. The rest of a
-// name is TIME-MACHINE-PID-FOLDER-NUMBER, where TIME is in seconds since 1970. Earlier releases leave out MACHINE and
-// PID.
+// tempPrefix begins the names of temporary files, which are result files without their final name yet, or files that
+// are about to be removed. The rest of a name is TIME-MACHINE-PID-FOLDER-NUMBER, where TIME is in seconds since 1970.
+// Earlier releases leave out MACHINE and PID.
 //
-// A process that is killed leaves such files behind. So each Folder lists the directories in which it stages files in a
-// record in the user's cache directory, and the next Open sweeps the directories of processes that have ended.
+// A process that is killed leaves such files behind. So each Folder lists the directories in which it creates such
+// files in a record in the user's cache directory, and the next Open cleans up the directories of processes that have
+// ended.
 const tempPrefix = ".filch-new-"
 
 // tempFileTTL is the age at which a temporary file is deleted even if its process may still exist.
@@ -46,7 +47,7 @@ func ownerHasExited(owner string) bool {
 		return false
 	}
 	p, err := os.FindProcess(pid)
-	if err != nil { // on Windows
+	if err != nil { // FindProcess fails only on Windows
 		return !errors.Is(err, os.ErrPermission)
 	}
 	defer func() { _ = p.Release() }()
@@ -61,7 +62,8 @@ func isStale(name string) bool {
 	return ok && err == nil && (time.Since(time.Unix(began, 0)) > tempFileTTL || ownerHasExited(owner))
 }
 
-// newTempPath returns a new temporary name in a directory. The first call for a directory also sweeps it.
+// newTempPath returns a new temporary name in a directory. The first call for a directory also deletes the stale
+// temporary files in it.
 func (f *Folder) newTempPath(d *delivery, dir string) string {
 	if _, known := f.sweptDirs.LoadOrStore(dir, true); !known {
 		if root, err := d.tx.Dir(dir); err == nil {
@@ -90,8 +92,9 @@ func sweep(dir *os.Root) {
 	}
 }
 
-// stagingRecordDir returns the directory of the staging records, each of which is named after an ownerTag. It returns
-// "" if the user has no cache directory. A directory is then swept only when the next results are staged in it.
+// stagingRecordDir returns the directory with the records of where each Folder has created temporary files. A record is
+// named after its Folder's ownerTag. The result is "" if the user has no cache directory. Stale temporary files are
+// then deleted only when the next results arrive in their directory.
 func stagingRecordDir() string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -100,7 +103,8 @@ func stagingRecordDir() string {
 	return filepath.Join(cache, "filch", "staging")
 }
 
-// recordStaging adds a directory to the record of f, in which each path ends with a NUL byte.
+// recordStaging adds a directory to the file that records where f has created temporary files. In that record, each
+// path ends with a NUL byte.
 func (f *Folder) recordStaging(dir string) {
 	records := stagingRecordDir()
 	if records == "" || os.MkdirAll(records, 0o700) != nil {
@@ -112,7 +116,7 @@ func (f *Folder) recordStaging(dir string) {
 	}
 }
 
-// forgetStaging deletes the record of f.
+// forgetStaging deletes the file that records where f has created temporary files.
 func (f *Folder) forgetStaging() {
 	if records := stagingRecordDir(); records != "" {
 		_ = os.Remove(filepath.Join(records, f.ownerTag()))

@@ -24,17 +24,19 @@ import (
 // it lacks at once. Without a trail, the first start of python3 takes a hundred round trips.
 
 const (
-	// maxTrailPaths limits the paths in a trail.
+	// maxTrailPaths limits the paths in a trail, the record of the files and directories that a program accesses.
 	maxTrailPaths = 2000
-	// maxTrailBytes limits the bytes that are prefetched for a trail, since some of its files may not be needed.
+	// maxTrailBytes limits the bytes that are prefetched because a program has used them before, since some of these
+	// files may not be needed.
 	maxTrailBytes = 16 << 20
-	// trailDir is the directory of the trails, relative to the user's cache directory.
+	// trailDir is the directory with the records of the paths that each program accesses (trails), relative to the
+	// user's cache directory.
 	trailDir = "filch/programs"
 )
 
-// programOf returns the program name under which a command's trail is stored. For a shell command line, that is its
-// first word. It returns "" for a program with a relative path, since a program of the project is rarely started on
-// many nodes.
+// programOf returns the program name under which the paths that a command accesses (its trail) are stored. For a shell
+// command line, that is its first word. It returns "" for a program with a relative path, since a program of the
+// project is rarely started on many nodes.
 func programOf(c *proc.Command) string {
 	word := firstWord(c)
 	if len(c.Argv) > 2 && strings.HasSuffix(c.Argv[0], "sh") && c.Argv[1] == "-c" {
@@ -71,18 +73,19 @@ func firstWord(c *proc.Command) string {
 	return word
 }
 
-// programNameRegexp matches the names of programs. Other shell words, such as assignments, would each create a trail
-// file.
+// programNameRegexp matches the names of programs. Other shell words, such as assignments, would each create a file of
+// recorded paths (a trail).
 var programNameRegexp = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][\w.+-]{0,63}$`) })
 
-// loadTrail returns the stored trail of a program and the path of its file. The path is "" if no trail can be stored.
+// loadTrail returns the paths that a program has accessed before (its trail), and the file that stores them. The path
+// is "" if no trail can be stored.
 func loadTrail(program string) (trail []string, file string) {
 	cache, err := os.UserCacheDir()
 	if err != nil || !programNameRegexp().MatchString(program) {
 		return nil, ""
 	}
 	file = filepath.Join(cache, trailDir, program)
-	text, _ := os.ReadFile(file) // an error means that there is no trail yet
+	text, _ := os.ReadFile(file) // an error means that no paths are recorded for the program yet
 	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), file
 }
 
@@ -98,7 +101,7 @@ func (f *Folder) workDirChain() (all []string) {
 	}
 }
 
-// trailFor returns the paths that a command of a program will probably access. A snapshot has one trail for all
+// trailFor returns the paths that a command of a program will probably access. A snapshot has one such list for all
 // programs.
 func (f *Folder) trailFor(program string) []string {
 	if s := f.snapshotOf(); s != nil {
@@ -108,13 +111,14 @@ func (f *Folder) trailFor(program string) []string {
 	return trail
 }
 
-// trailMu serializes the updates of trail files.
+// trailMu serializes the updates of the files that record which paths each program accesses.
 var trailMu sync.Mutex
 
-// extendTrail adds the installed paths among news to the stored trail of a program.
+// extendTrail adds to the stored record of the paths that a program accesses (its trail). Of the paths in news, it
+// takes only system and program files.
 func (f *Folder) extendTrail(program string, news []pathValue) {
 	if f.snapshotOf() != nil {
-		return // a snapshot has no installed files beyond its trail
+		return // a snapshot has no system or program files other than the recorded ones
 	}
 	trailMu.Lock()
 	defer trailMu.Unlock()
@@ -135,7 +139,7 @@ func (f *Folder) extendTrail(program string, news []pathValue) {
 	}
 	file, err := os.CreateTemp(filepath.Dir(at), ".new-")
 	if err != nil {
-		return // without a trail, peers just request one file after another
+		return // without the recorded paths, peers just request one file after another
 	}
 	_, err = file.WriteString(strings.Join(trail, "\n") + "\n")
 	if errors.Join(err, file.Close()) != nil || os.Rename(file.Name(), at) != nil {
@@ -146,7 +150,8 @@ func (f *Folder) extendTrail(program string, news []pathValue) {
 // programKey is the context key for the program name of a starting command; see programOf.
 type programKey struct{}
 
-// programNeedingTrail returns the program name in ctx, or "" if the home has already sent that program's trail.
+// programNeedingTrail returns the program name in ctx, or "" if the home has already sent the paths that this program
+// usually accesses.
 func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 	program, _ := ctx.Value(programKey{}).(string)
 	o.mu.Lock()
@@ -157,8 +162,8 @@ func (o *machineClient) programNeedingTrail(ctx context.Context) string {
 	return program
 }
 
-// acceptTrail records the trail that the home has sent for a program. It returns the trail's directories that have no
-// cached listing, and all its files.
+// acceptTrail records the paths that a program usually accesses (its trail), as the home has sent them. It returns the
+// trail's directories that have no cached listing, and all its files.
 func (o *machineClient) acceptTrail(program string, trail []string) (folders, files []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -175,8 +180,8 @@ func (o *machineClient) acceptTrail(program string, trail []string) (folders, fi
 	return folders, files
 }
 
-// prefetchTrail queues the small files of a trail for prefetching. Large files are left out, because their transfer
-// keeps the network busy anyway.
+// prefetchTrail queues for prefetching the small files among those that a program usually opens. Large files are left
+// out, because their transfer keeps the network busy anyway.
 func (o *machineClient) prefetchTrail(files []string) {
 	left := int64(maxTrailBytes)
 	files = slices.DeleteFunc(files, func(at string) bool {
@@ -208,8 +213,8 @@ func (o *machineClient) addToTrail(at string) {
 	}
 }
 
-// reportTrail asks the home to add the newly accessed installed paths to the trail of a program. If other commands are
-// running at the same time, their paths are included too.
+// reportTrail asks the home to add the newly accessed system and program files to its record of the paths that a
+// program accesses. If other commands are running at the same time, their paths are included too.
 func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	o.mu.Lock()
 	news := slices.DeleteFunc(o.unreported, func(k pathValue) bool {
@@ -222,7 +227,7 @@ func (o *machineClient) reportTrail(ctx context.Context, program string) {
 	o.unreported = nil
 	o.mu.Unlock()
 	if program != "" && len(news) > 0 {
-		// The trail is optional, so errors are ignored.
+		// The record only speeds up later commands, so errors are ignored.
 		_, _, _ = o.ask(ctx, machineQuery{Kind: queryTrail, Path: program, Knows: news})
 	}
 }
@@ -276,8 +281,8 @@ func versionedEntry(at string, e *tree.Entry) view.Entry {
 	return view.Entry{Path: at, Mode: fs.FileMode(e.Mode & 0o777), Size: e.Size, MTime: e.MTime, Link: versionOf(e)}
 }
 
-// knownFiles implements prefetchTarget. It leaves out installed files, because a program uses few of them, and its
-// trail covers these.
+// knownFiles implements prefetchTarget. It leaves out system and program files, because a program uses few of them, and
+// these are prefetched from the record of its earlier runs.
 func (o *machineClient) knownFiles() (all []view.Entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -292,7 +297,7 @@ func (o *machineClient) knownFiles() (all []view.Entry) {
 	return all
 }
 
-// missingFile implements taker.
+// missingFile implements prefetchTarget.
 func (o *machineClient) missingFile(at string) (e view.Entry, ok bool) {
 	o.mu.Lock()
 	entries := o.listings[path.Dir(at)].Entries

@@ -21,8 +21,8 @@ import (
 // This file decides what happens to a command that was stopped because it could not get a file from its home. Such a
 // command has no results.
 
-// volatileFileTTL is how long a change is remembered. A file that changes again within that time, such as a log, counts
-// as one that keeps changing.
+// volatileFileTTL is how long a peer remembers that a file has changed at home. A file that changes again within that
+// time, such as a log, counts as one that keeps changing.
 const volatileFileTTL = time.Minute
 
 // resultForNeed returns the result for a command in machine mode that could not get a file. It depends on the
@@ -47,12 +47,14 @@ func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, ran *view
 		}
 		return replaceResult(r, &proc.Failure{Op: core.NoRoom, Err: full})
 	case errors.Is(n.Why, files.ErrWithheld), errors.Is(n.Why, files.ErrUnlisted), errors.Is(n.Why, machine.ErrWithheld):
-		// The user should not need a second run to learn about the files that the command has already begun to write.
+		// The user should not need a second run to learn about unshared files that the command has already begun to
+		// write.
 		var refused []string
 		if len(ran.Abandoned) > 0 {
 			ctx, cancel := context.WithTimeout(ctx, returnTimeout)
 			defer cancel()
-			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began) // only the advice depends on this query
+			// Only the advice about --show depends on this query.
+			refused, _, _ = c.remote.askMayChange(ctx, ran.Abandoned, began)
 		}
 		return withheldResult(r, n.Path, refused)
 	}
@@ -60,7 +62,7 @@ func (s *Sandboxes) resultForNeed(ctx context.Context, c *machineView, ran *view
 }
 
 // resultForNeed handles the causes of Sandboxes.resultForNeed that also occur in directory mode: all but a full disk
-// and a withheld path.
+// and a path that the home does not share.
 func (o *machineClient) resultForNeed(r *proc.Result, n *view.Need) proc.Result {
 	why := &proc.Failure{Op: opCannotRun, Err: fmt.Errorf("%s: %w", n.Path, n.Why)}
 	switch changed := hasChanged(n.Why); {
@@ -131,7 +133,8 @@ func replaceResult(r *proc.Result, err error) proc.Result {
 }
 
 // reserveForView reserves disk space for the results of a command in a view. If space is short although no other
-// command has reserved any, it retires the view, which may store many files, so that the next command gets a new one.
+// command has reserved any, it takes the view, which may store many files, out of use, so that the next command gets a
+// new one.
 func (s *Sandboxes) reserveForView(ctx context.Context, c *machineView) (release func(), err error) {
 	release, err = s.reserve(ctx, &pooledSandbox{client: c.remote.client, inputs: inputSpace{space: &s.space}}, nil)
 	if err == nil {

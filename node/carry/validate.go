@@ -24,7 +24,7 @@ import (
 // alone do not show.
 
 // premisesMarker is the first byte of the results for a home with Place.Checks. It is followed by the length of the
-// premises, the premises, and then the changes.
+// premises (the facts that the command relied on), the premises, and then the changes.
 const premisesMarker = 'V'
 
 // premises are the facts about the home that a command's results depend on. Paths are as in the changes.
@@ -45,7 +45,7 @@ type premises struct {
 // A filePremise is the state of a regular file as a command saw it. Times are by the home's clock.
 type filePremise struct {
 	view.Entry
-	appended bool // the command only appended to the file, but under a lock, so the new text may depend on the old
+	appended bool // the command only appended, but under a lock, so the new text may depend on the old
 }
 
 func (p *premises) code(c *pack.Coder) {
@@ -76,9 +76,9 @@ func (p *premises) code(c *pack.Coder) {
 // localVersion returns the view.Entry.Version of a file of this machine.
 func localVersion(info fs.FileInfo) uint64 { return tree.Version(inodeAndCtime(info)) }
 
-// premisesOf returns the premises of a command that has ended. edited is a file that changed at home while the command
-// ran, or "". ahead is the offset of the home's clock in nanoseconds. version returns the version that a file had at
-// home.
+// premisesOf returns the facts about the home that a finished command has relied on. edited is a file that changed at
+// home while the command ran, or "". ahead is the offset of the home's clock in nanoseconds. version returns the
+// version that a file had at home.
 func premisesOf(ran *view.Result, wholeMachine bool, edited string, ahead int64, version func(was *view.Entry) uint64) *premises {
 	p := &premises{Machine: wholeMachine, ReadOnly: len(ran.Changes) == 0}
 	exclusive := slices.ContainsFunc(ran.Locks, func(l view.Lock) bool { return l.Exclusive })
@@ -135,7 +135,7 @@ func (p *premises) addDirectories(changes []view.Change, changed map[string]*vie
 }
 
 // changeWriter backdates the changes of a command in directory mode if a file was edited meanwhile. It returns a
-// function that encodes the changes with their premises.
+// function that encodes the changes with the facts that the command has relied on.
 func (b *pooledSandbox) changeWriter(ctx context.Context, ran *view.Result, at Place) func(io.Writer, []view.Change) error {
 	if !at.Checks {
 		return b.client.writeChanges
@@ -159,7 +159,7 @@ func (p *premises) write(w io.Writer) error {
 	return err
 }
 
-// readPremises reads the premises at the beginning of results, if there are any.
+// readPremises reads the facts that a command has relied on from the beginning of its results, if there are any.
 func readPremises(r *bufio.Reader) (p premises, err error) {
 	if first, _ := r.Peek(1); len(first) == 0 || first[0] != premisesMarker {
 		return p, nil
@@ -176,7 +176,7 @@ type Validated struct {
 	mayRerun  bool
 	usesLocks bool
 	lockFiles []*os.File
-	absent    []string // the paths at home of premises.Absent
+	absent    []string // the paths at home that the command created and removed again, and that must not exist
 	conflict  error    // the conflict that Validate has found, if the command cannot run again
 }
 
@@ -235,7 +235,7 @@ func (v *Validated) check(p *premises) error {
 		}
 	}
 	// A peer cannot tell which of its commands has read a file, nor whether a command has read a file to which it has
-	// appended. These two checks may thus raise false alarms, which justify a rerun but not a failure.
+	// appended. The two checks below may thus raise false alarms, which justify a rerun but not a failure.
 	isLockFile := func(l view.Lock) bool { return f.isLockFile(l.Path, p.Machine) }
 	if p.Edited != "" && v.mayRerun && (p.Guarded || slices.ContainsFunc(p.Locks, isLockFile)) {
 		return f.conflictAt(p.Edited, p.Machine, "changed while the command held a lock")
@@ -322,7 +322,7 @@ func (f *Folder) conflictAt(box string, wholeMachine bool, reason string) *Confl
 // Changes returns the changes from their beginning, for Apply, Conflicts and Take.
 func (v *Validated) Changes() io.Reader {
 	r := bufio.NewReaderSize(v.results(), 64<<10)
-	_, _ = readPremises(r) // Validate has read them without an error
+	_, _ = readPremises(r) // Validate has already read the premises without an error
 	return r
 }
 

@@ -10,10 +10,10 @@ import (
 // known on Linux only. Elsewhere all files have the zero Attributes.
 type Attributes struct {
 	uid, gid   int
-	setgid     bool              // set only for a directory
-	extended   map[string]string // includes the ACLs
+	setgid     bool              // the setgid bit, which is recorded only for a directory
+	extended   map[string]string // the extended attributes by name, including the ACLs
 	incomplete bool              // an extended attribute could not be read
-	umask      fs.FileMode       // set by Inherited if there is a default ACL
+	umask      fs.FileMode       // the process's umask; set by Inherited if there is a default ACL
 }
 
 // These are the names of the extended attributes that hold POSIX ACLs.
@@ -80,7 +80,7 @@ func (a Attributes) NewPerm(mode, requested fs.FileMode, retouched bool) (perm f
 		return perm, true
 	}
 	allowed, _ := splitACL(acl)
-	if requested != 0 && perm != requested&^a.umask { // the request does not explain the mode
+	if requested != 0 && perm != requested&^a.umask { // the requested permissions and the umask do not explain the mode
 		requested, retouched = 0, true
 	}
 	if requested == 0 {

@@ -19,7 +19,7 @@ func (tx *Tx) Attributes(name string, info fs.FileInfo) (a Attributes) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		a = Attributes{uid: int(st.Uid), gid: int(st.Gid), setgid: info.IsDir() && info.Mode()&fs.ModeSetgid != 0}
 	}
-	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the leases of other processes
+	if d, err := tx.dir(path.Dir(name)); err == nil { // opening the file would break the file leases of other processes
 		a.extended, a.incomplete = readExtended(procPath(d.file) + "/" + path.Base(name))
 	}
 	return a

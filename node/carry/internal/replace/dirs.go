@@ -11,7 +11,7 @@ import (
 type openDir struct {
 	root      *os.Root
 	file      *os.File    // the same directory, for system calls that os.Root lacks
-	inherited *Attributes // nil until Inherited is called
+	inherited *Attributes // the attributes that new files in the directory get; nil until Inherited is called
 }
 
 // maxOpenDirs limits the directories that a Tx keeps open.

@@ -15,12 +15,12 @@ import (
 // which nothing can be known.
 type lease struct {
 	fd     int
-	kind   int  // F_WRLCK, F_RDLCK, or F_UNLCK if the kernel grants no lease
-	use    Use  // which accesses by other processes break the lease
+	kind   int  // the type of file lease: F_WRLCK, F_RDLCK, or F_UNLCK if the kernel grants none
+	use    Use  // which accesses by other processes break the file lease
 	locked bool // the file is locked with flock(2)
 }
 
-// open opens a file without waiting for a lease of another process.
+// open opens a file without waiting for another process to give up its file lease (see fcntl(2)).
 func (tx *Tx) open(name string) (fd int, err error) {
 	d, err := tx.dir(path.Dir(name))
 	if err != nil {
@@ -34,7 +34,8 @@ func (tx *Tx) open(name string) (fd int, err error) {
 	}
 }
 
-// lease opens a file and takes a lease on it. It returns ErrBusy if the file is in use.
+// lease opens a file and takes a Linux file lease on it, which reveals accesses by other processes. It returns ErrBusy
+// if the file is in use.
 func (tx *Tx) lease(name string, use Use) (*lease, error) {
 	if use == Ignored {
 		return nil, nil
@@ -54,7 +55,7 @@ func (tx *Tx) lease(name string, use Use) (*lease, error) {
 	return l, nil
 }
 
-// acquire takes the strongest lease or lock that is available, and reports whether the file is idle.
+// acquire takes the strongest file lease or lock that is available, and reports whether the file is idle.
 func (l *lease) acquire() bool {
 	// The kernel grants a write lease only if no other process has the file open, so none can hold a lock on it.
 	err := l.set(unix.F_WRLCK)
@@ -74,7 +75,7 @@ func (l *lease) acquire() bool {
 }
 
 func (l *lease) set(kind int) error {
-	// A broken lease raises SIGIO by default. The Go runtime already uses and ignores SIGURG.
+	// A broken file lease raises SIGIO by default. The Go runtime already uses and ignores SIGURG.
 	_, _ = unix.FcntlInt(uintptr(l.fd), unix.F_SETSIG, int(unix.SIGURG))
 	_, err := unix.FcntlInt(uintptr(l.fd), unix.F_SETLEASE, kind)
 	if err == nil {
@@ -98,7 +99,7 @@ func (l *lease) isBroken() bool {
 	if l == nil || l.kind == unix.F_UNLCK {
 		return false
 	}
-	// While a lease is being broken, the kernel reports the kind to which it has to be reduced.
+	// While a file lease is being broken, the kernel reports the kind to which it has to be reduced.
 	kind, err := unix.FcntlInt(uintptr(l.fd), unix.F_GETLEASE, 0)
 	return err != nil || kind == unix.F_UNLCK || l.use == Readers && kind != l.kind
 }

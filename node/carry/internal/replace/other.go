@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A lease is empty, because this system does not tell which processes use a file.
+// A lease stands in for a Linux file lease. It is empty, because this system does not tell which processes use a file.
 type lease struct{}
 
 func (*Tx) lease(string, Use) (*lease, error) { return nil, nil }

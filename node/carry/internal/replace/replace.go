@@ -23,7 +23,8 @@ import (
 	"time"
 )
 
-// A step returns one of these errors if another process has prevented it. The step has then changed nothing.
+// A method of Tx returns one of these errors if another process has prevented its change. The method has then changed
+// nothing.
 var (
 	ErrChanged = errors.New("was changed by another process")
 	ErrBusy    = errors.New("is locked or open in another process")
@@ -32,7 +33,7 @@ var (
 // A Use says which processes prevent a file from being replaced.
 type Use int
 
-// Each Use includes the ones before it.
+// These are the values of Use. Each includes the processes of the values before it.
 const (
 	Ignored Use = iota
 	Writers     // processes that have locked the file, or have opened or mapped it for writing
@@ -52,7 +53,7 @@ type Tx struct {
 	root      Root
 	dirs      map[string]*openDir // open directories by path
 	lastDir   *openDir            // the directory that was used last
-	temporary map[string]bool     // files that Settle deletes
+	temporary map[string]bool     // the temporary files, which Settle deletes
 	displaced []displacedFile
 	undo      []func() error
 }
@@ -72,7 +73,7 @@ func Begin(root Root) *Tx {
 // Stage registers a temporary file. The Tx deletes it at the end, unless a step has given the file its final name.
 func (tx *Tx) Stage(name string) { tx.temporary[name] = true }
 
-// Create renames a staged file to a name that must not exist. If it does, the error wraps fs.ErrExist.
+// Create renames a temporary file (see Stage) to a name that must not exist. If it does, the error wraps fs.ErrExist.
 func (tx *Tx) Create(staged, name string) error {
 	placed, err := tx.Lstat(staged)
 	if err == nil {
@@ -89,7 +90,7 @@ func (tx *Tx) Create(staged, name string) error {
 	return nil
 }
 
-// Replace puts a staged file in place of the file that seen describes.
+// Replace puts a temporary file (see Stage) in place of the file that seen describes.
 func (tx *Tx) Replace(staged, name string, seen fs.FileInfo, use Use) error {
 	placed, err := tx.Lstat(staged)
 	if err == nil {
@@ -186,7 +187,7 @@ func restoreError(name string, err error) error {
 // short read, and a child process that holds a descriptor between fork and exec.
 const maxLeasePause = 64 * time.Millisecond
 
-// awaitLease returns a lease on a file, and waits briefly if the file is in use.
+// awaitLease returns a Linux file lease on a file, and waits briefly if the file is in use.
 func (tx *Tx) awaitLease(name string, use Use) (*lease, error) {
 	for pause := time.Millisecond; ; pause *= 2 {
 		l, err := tx.lease(name, use)
@@ -273,9 +274,9 @@ func (tx *Tx) Touch(name string, seen fs.FileInfo, mode fs.FileMode, mtime time.
 	return err
 }
 
-// Verify checks the displaced files once more, and returns the path of one that another process has opened or changed
-// after all. That happens if open(2) had already found the old file, but had not yet checked for leases, when the file
-// was renamed.
+// Verify checks the replaced and removed files once more, and returns the path of one that another process has opened
+// or changed after all. That happens if open(2) had already found the old file, but had not yet checked for leases,
+// when the file was renamed.
 func (tx *Tx) Verify() (name string, err error) {
 	for _, d := range tx.displaced {
 		now, err := tx.Lstat(d.asidePath)
@@ -303,7 +304,7 @@ func (tx *Tx) Rollback() (err error) {
 	return err
 }
 
-// Keep makes the steps so far final, and deletes the files that they have displaced.
+// Keep makes the steps so far final, and deletes the files that they have replaced or removed.
 func (tx *Tx) Keep() {
 	for _, d := range tx.displaced {
 		tx.discard(d.asidePath)
@@ -316,7 +317,7 @@ func (tx *Tx) discard(name string) {
 	_ = tx.inDir(name, (*os.Root).Remove)
 }
 
-// Settle calls Keep, and also deletes the staged files that no step has used.
+// Settle calls Keep, and also deletes the temporary files that no step has used.
 func (tx *Tx) Settle() {
 	tx.Keep()
 	for _, name := range slices.Sorted(maps.Keys(tx.temporary)) { // sorted, so that each directory is opened once
