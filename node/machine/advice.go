@@ -21,20 +21,20 @@ type Need struct {
 }
 
 // maxSecretSearch bounds the entries of a directory tree that are searched for secrets. Any further secrets are still
-// withheld because of their names.
+// not shared because of their names.
 const maxSecretSearch = 20_000
 
 // sharedToolDirs are the directories below HOME in which unrelated programs keep their files.
 var sharedToolDirs = []string{".config", ".cache", ".local", ".local/share", ".local/state"}
 
-// An adviser holds the state of one call of advise.
+// An adviser holds the state for choosing the paths that the user is advised to pass to --show.
 type adviser struct {
 	*scope
-	safe map[string]bool // cached results of isSafe
+	safe map[string]bool // for each path, whether it may be advised; caches isSafe
 }
 
-// advise returns the paths to show for these needs, sorted. Needs that share a safe ancestor are covered by that
-// ancestor.
+// advise returns the sorted paths to pass to --show so that commands get access to the paths in needs. Paths that have
+// a common ancestor which is safe to share are covered by that ancestor.
 func (s *scope) advise(needs []Need) (show []string) {
 	a := adviser{s, make(map[string]bool)}
 	covered := make(map[string][]Need)
@@ -58,8 +58,8 @@ func (s *scope) advise(needs []Need) (show []string) {
 	return slices.Compact(show)
 }
 
-// choose returns the directory to show for a need, or else the path itself. It returns "" if neither is safe and
-// sufficient.
+// choose returns the directory to pass to --show for a path that a command needs, or else the path itself. It returns
+// "" if neither is safe to share and sufficient.
 func (a *adviser) choose(n Need) string {
 	if !path.IsAbs(n.Path) || path.Clean(n.Path) != n.Path || a.isSecret(n.Path) || a.fileHasSecret(n.Path) {
 		return ""
@@ -76,7 +76,7 @@ func (a *adviser) choose(n Need) string {
 	return ""
 }
 
-// satisfies reports whether showing a path satisfies all of these needs.
+// satisfies reports whether passing the path shown to --show gives commands all the access in needs.
 func (a *adviser) satisfies(shown string, needs ...Need) bool {
 	with := *a.rules
 	with.named = map[string]int{shown: 1}
@@ -88,8 +88,8 @@ func (a *adviser) satisfies(shown string, needs ...Need) bool {
 	})
 }
 
-// isSafe reports whether a path may be advised: it is neither HOME nor a similarly broad directory, and has no secrets
-// in it.
+// isSafe reports whether a path may be suggested for --show: it is neither HOME nor a similarly broad directory, and
+// has no secrets in it.
 func (a *adviser) isSafe(at string) bool {
 	safe, known := a.safe[at]
 	if !known {
@@ -135,7 +135,7 @@ func (a *adviser) fileHasSecret(at string) bool {
 	return HasSecret(text)
 }
 
-// maxSettingsSize is the maximum size of a settings or key file in bytes. A longer file is withheld.
+// maxSettingsSize is the maximum size of a settings or key file in bytes. A longer file is not shared.
 const maxSettingsSize = 4 << 20
 
 // readDirLimit returns up to n entries of a directory, and none if the path is not a readable directory.
@@ -152,7 +152,7 @@ func readDirLimit(dir string, n int) []os.DirEntry {
 	return entries
 }
 
-// modeOf returns the mode by which the rules judge a path. A path that does not exist counts as a file.
+// modeOf returns the mode by which the access rules judge a path. A path that does not exist counts as a file.
 func modeOf(at string) uint32 {
 	info, err := os.Lstat(at)
 	switch {

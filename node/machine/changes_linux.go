@@ -17,33 +17,34 @@ import (
 
 // A watcher uses inotify to find out which directories have changed. It is guarded by Machine.mu.
 type watcher struct {
-	inotifyFD   int                     // -1 if inotify is unavailable
-	targets     map[int32][]watchTarget // by watch descriptor
+	inotifyFD   int                     // the inotify descriptor, or -1 if inotify is unavailable
+	targets     map[int32][]watchTarget // the watched directories and files, by inotify watch descriptor
 	maxWatches  int
 	buffer      []byte
 	stale       map[*dirState]bool // directories with names that may have changed
-	polled      map[*dirState]bool // directories with names that have no watch
+	polled      map[*dirState]bool // directories with entries that inotify does not watch, and that are polled
 	mounts      mountTable
 	newlyLinked map[inode]bool // files with a new hard link; entries for their other names may be stale
 
-	firstSeq, lastSeq uint64 // sequence numbers: the initial value, and that of the latest change
+	firstSeq, lastSeq uint64 // the initial sequence number for changes, and that of the latest change
 }
 
 type inode struct{ dev, number uint64 }
 
-// A watchTarget is the directory, or the entry of a directory, that a watch reports on.
+// A watchTarget is the directory, or the entry of a directory, that an inotify watch reports on.
 type watchTarget struct {
 	dir  *dirState
-	name string // "" for the directory itself
+	name string // the entry's name, or "" for the directory itself
 }
 
-// linkEvents reports that a file gets another hard link. The watch on its directory reports all other changes.
+// linkEvents is the inotify mask that reports when a file gets another hard link. The watch on the file's directory
+// reports all other changes.
 const linkEvents = unix.IN_ATTRIB
 
 const allEvents = unix.IN_ATTRIB | unix.IN_CREATE | unix.IN_DELETE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_MOVE | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF
 
 func (w *watcher) open() {
-	w.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that numbers from another Machine are not valid
+	w.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that sequence numbers from another Machine are not valid
 	w.lastSeq = w.firstSeq
 	w.targets, w.buffer = make(map[int32][]watchTarget), make([]byte, 1<<16)
 	w.stale, w.polled, w.newlyLinked = make(map[*dirState]bool), make(map[*dirState]bool), make(map[inode]bool)
@@ -54,7 +55,7 @@ func (w *watcher) open() {
 	w.mounts.open()
 	text, _ := os.ReadFile("/proc/sys/fs/inotify/max_user_watches")
 	most, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-	w.maxWatches = most / 2 // leave the rest for the user's editors
+	w.maxWatches = most / 2 // leave half of the inotify watches for the user's editors
 }
 
 // Close releases the machine's file descriptors. Its other methods still work afterwards, but more slowly.
@@ -106,7 +107,7 @@ func (w *watcher) watch(f *dirState, name, at string, what uint32) (isNew bool) 
 	return true
 }
 
-// unwatch undoes watch.
+// unwatch stops watching or polling a directory (if name is "") or one of its entries.
 func (w *watcher) unwatch(f *dirState, name string) {
 	id, had := f.watches[name]
 	delete(f.watches, name)
@@ -149,7 +150,7 @@ func (w *watcher) markStale(f *dirState, name string) {
 
 // markTreeStale records that a directory and everything below it may have changed.
 func (m *Machine) markTreeStale(dir string) {
-	if m.dirs[dir] == nil { // members have requested nothing below it
+	if m.dirs[dir] == nil { // members have requested nothing below this directory
 		return
 	}
 	for at, f := range m.dirs {
@@ -209,8 +210,8 @@ func (m *Machine) handleEvent(id int32, mask uint32, name string) {
 	}
 }
 
-// takeStaleNames returns the names to read again, by directory, and clears their stale marks. The name "" stands for
-// all names. If first is set, it also drains pending events and includes the polled names.
+// takeStaleNames returns the directory entries to read again, by directory, and clears their stale marks. The name ""
+// stands for all names. If first is set, it also drains pending events and includes the polled names.
 func (m *Machine) takeStaleNames(first bool) map[*dirState]map[string]bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -245,7 +246,7 @@ func (m *Machine) staleNamesOf(f *dirState) map[string]bool {
 	return all
 }
 
-// staleNames returns the names that may have changed, including all names that have no watch.
+// staleNames returns the names in the directory that may have changed, including all names that inotify does not watch.
 func (f *dirState) staleNames() map[string]bool {
 	all := make(map[string]bool, len(f.stale))
 	maps.Copy(all, f.stale)

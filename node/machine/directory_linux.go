@@ -19,19 +19,19 @@ type dirState struct {
 	path string
 
 	mu       sync.Mutex      // held while the directory is read; guards the next four fields
-	loaded   bool            // listing has been read
-	listing  tree.Folder     // its Entries are shared with callers and never modified
-	lookedUp map[string]bool // names requested with Look; the only entries if it may not be listed
+	loaded   bool            // the listing has been read from disk
+	listing  tree.Folder     // the cached listing; its Entries are shared with callers and never modified
+	lookedUp map[string]bool // names requested with Look; the only entries if the directory may not be listed
 	listed   bool            // a member has requested the listing
 
 	// The remaining fields are guarded by Machine.mu.
 	changedSeq    uint64            // the sequence number of the listing's latest change
-	changedNames  map[string]uint64 // the latest change of each name; complete since namesSinceSeq
+	changedNames  map[string]uint64 // the sequence number of each name's latest change; complete since namesSinceSeq
 	namesSinceSeq uint64
-	watches       map[string]int32  // watch descriptors by name ("" is the directory); -1 means polled
+	watches       map[string]int32  // inotify watch descriptors by name ("" is the directory); -1 means polled
 	stale         map[string]bool   // names that may have changed; "" stands for all
 	cachedFiles   map[string]bool   // files that members have cached; true if closed by a writer since the last check
-	formerlyEmpty map[string]uint64 // files that were empty, with the change that filled them
+	formerlyEmpty map[string]uint64 // files that were empty, with the sequence number of the change that filled them
 }
 
 // maxLookups bounds the directories that members can request, and the names that they can look up in unlisted
@@ -149,7 +149,7 @@ func (m *Machine) update(f *dirState, names map[string]bool, first string) error
 			}
 		}
 		if a.Type() == tree.TypeFolder && (a.Ino != b.Ino || a.Dev != b.Dev) {
-			m.markTreeStale(path.Join(f.path, name)) // another directory has replaced it
+			m.markTreeStale(path.Join(f.path, name)) // another directory has replaced this subdirectory
 		}
 	}
 	if now.Partial != was.Partial || now.Missing != was.Missing { // the list of changed names would be incomplete
@@ -202,11 +202,11 @@ func entryOf(all []tree.Entry, name string) (e tree.Entry) {
 type dirReader struct {
 	machine          *Machine
 	state            *dirState
-	fd               int // -1 if the directory is missing or is shown as empty
+	fd               int // the open directory, or -1 if it is missing or is shown as empty
 	self             tree.Entry
 	missing, partial bool
-	private          bool // its area is publicOnly, and other users may not search it
-	writable         bool // members may change its files
+	private          bool // only public files are shared here, and other users may not search the directory
+	writable         bool // members may change the files in the directory
 	buffer           []byte
 }
 
@@ -216,7 +216,8 @@ func (d *dirReader) close() {
 	}
 }
 
-// openDir opens a directory for reading. It adds the watch first, so that no change falls between reading and watching.
+// openDir opens a directory for reading. It adds the inotify watch first, so that no change falls between reading and
+// watching.
 func (m *Machine) openDir(f *dirState) (*dirReader, error) {
 	d := &dirReader{machine: m, state: f, fd: -1}
 	if m.accessTo(f.path, tree.TypeFolder)&perMachine != 0 {
@@ -312,12 +313,14 @@ func (d *dirReader) entry(name string) (e tree.Entry, ok bool) {
 		return e, false
 	}
 	if err := unix.Fstatat(d.fd, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		// An error other than ENOENT may come from a disconnected file system, so the name is listed as withheld.
+		// An error other than ENOENT may come from a disconnected file system, so the name is listed as a file that
+		// members may not read.
 		return tree.Entry{Name: name, Mode: tree.TypeFile, Nlink: 1, Withheld: true}, err != unix.ENOENT
 	}
 	what, kind := uint32(0), st.Mode&tree.TypeMask
 	switch {
-	case kind == tree.TypeFolder || st.Nlink > 1: // these can change without an event in this directory
+	case kind == tree.TypeFolder || st.Nlink > 1:
+		// Directories and hard-linked files can change without an event in this directory.
 		what = allEvents
 	case kind == tree.TypeFile && d.writable:
 		what = linkEvents

@@ -16,11 +16,12 @@ func isInUse(fd int) bool {
 	}
 	_ = unix.Flock(fd, unix.LOCK_UN)
 	var fs unix.Statfs_t
-	if unix.Fstatfs(fd, &fs) != nil || !localFSTypes[int64(fs.Type)] { // NFS refuses leases for other reasons too
+	// NFS refuses file leases for other reasons than a writer.
+	if unix.Fstatfs(fd, &fs) != nil || !localFSTypes[int64(fs.Type)] {
 		return false
 	}
-	// The kernel refuses a read lease while the file has a writer. A writer that arrives during the lease causes a
-	// signal to this process, so choose the harmless SIGURG.
+	// The kernel refuses a read lease (see fcntl(2)) while the file has a writer. A writer that arrives during the
+	// lease causes a signal to this process, so choose the harmless SIGURG.
 	_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETSIG, int(unix.SIGURG))
 	_, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_RDLCK)
 	if err == nil {

@@ -16,6 +16,8 @@ var ErrChanged = errors.New("the file has changed since its directory was listed
 type Changes struct {
 	Folders map[string]tree.Folder // the new listings by path, possibly of directories that the client never listed
 	Names   map[string][]string    // the changed names in each directory; if absent, any name may have changed
-	Next    uint64                 // the argument for the next call of Changed
-	Lost    bool                   // since was invalid: the client must drop all listings, and Folders is empty
+	Next    uint64                 // the sequence number to pass to the next call of Changed
+	// Lost is set if the client's sequence number was invalid. The client must then drop all listings, and Folders is
+	// empty.
+	Lost bool
 }

@@ -25,15 +25,15 @@ type Machine struct {
 	linksOnce   sync.Once
 	linkTargets []string // targets of the project's symbolic links; written once, under linksOnce
 
-	changesMu  sync.Mutex // held by Changed
+	changesMu  sync.Mutex // serializes the calls of Changed
 	mu         sync.Mutex
 	dirs       map[string]*dirState // the requested directories and their ancestors
-	numLookups int                  // names that members have looked up or cached, in all directories
+	numLookups int                  // how many names members have looked up or cached, in all directories
 	watcher
 
 	dirsWithReads []*dirState   // directories with files that members have cached; append-only, guarded by mu
-	checkMu       sync.Mutex    // held by CheckReads
-	numChecks     atomic.Uint64 // the number of checks that have begun
+	checkMu       sync.Mutex    // serializes the calls of CheckReads
+	numChecks     atomic.Uint64 // how many checks of cached files CheckReads has begun
 }
 
 // Open returns the view of this machine for the commands of a project. The error wraps errors.ErrUnsupported if this
@@ -77,7 +77,8 @@ func (m *Machine) Name(args []string) (drop func()) {
 		m.markStale(path.Dir(at), path.Base(at))
 		m.markTreeStale(at)
 	}
-	return sync.OnceFunc(func() { // cached listings may still offer these paths, but Open and MayChange decide
+	// Cached listings may still offer these paths afterwards, but Open and MayChange refuse them.
+	return sync.OnceFunc(func() {
 		count(-1)
 		for _, at := range all {
 			if m.IsPrivate(at) {
@@ -105,8 +106,8 @@ func (m *Machine) addVenvs(venvs []string) {
 	}
 }
 
-// Advise returns the paths to pass to --show so that commands with these needs can run on other machines. It leaves out
-// needs that are private.
+// Advise returns the paths to pass to --show so that commands which need these paths can run on other machines. It
+// leaves out private paths (see IsPrivate).
 func (m *Machine) Advise(needs []Need) []string {
 	m.scopeMu.RLock()
 	defer m.scopeMu.RUnlock()
@@ -135,7 +136,7 @@ func (m *Machine) IsInstalled(at string) bool {
 	return m.scope.isInstalled(at)
 }
 
-// Kept returns the rules that another machine needs in order to serve a snapshot of this one.
+// Kept returns the access rules that another machine needs in order to serve a snapshot of this one.
 func (m *Machine) Kept() *Kept {
 	m.allowLinkTargets()
 	m.scopeMu.RLock()
@@ -188,13 +189,14 @@ func (m *Machine) Names(dir string) (hashes []uint64, err error) {
 	return hashes, err
 }
 
-// MayChange returns an error if a result may not create, replace or delete a path. mode is the stat(2) mode of the new
-// file, or 0 for a deletion. For a directory that is deleted or moved, the caller must check each path in it.
+// MayChange returns an error if a command's results may not create, replace or delete a path. mode is the stat(2) mode
+// of the new file, or 0 for a deletion. For a directory that is deleted or moved, the caller must check each path in
+// it.
 func (m *Machine) MayChange(at string, mode uint32) error { return m.ForResult()(at, mode) }
 
-// ForResult returns a function like MayChange for the paths of one result. Directories must be checked before their
-// contents. A new directory may replace a file or link, which still exists when its contents are checked. The function
-// examines each directory on disk only once.
+// ForResult returns a function like MayChange for the paths in the results of one command. Directories must be checked
+// before their contents. A new directory may replace a file or link, which still exists when its contents are checked.
+// The function examines each directory on disk only once.
 func (m *Machine) ForResult() func(at string, mode uint32) error {
 	reached := make(map[string]bool)
 	return func(at string, mode uint32) error {
@@ -231,7 +233,7 @@ func checkReachable(dir, at string) error {
 		if err == nil {
 			return unix.Close(fd)
 		}
-		if !errors.Is(err, fs.ErrNotExist) { // a missing directory is created by another result
+		if !errors.Is(err, fs.ErrNotExist) { // a missing directory is created by another entry of the results
 			return &fs.PathError{Op: "change", Path: at, Err: fmt.Errorf("%s is a symbolic link or not a directory: %w", up, err)}
 		}
 	}
@@ -348,7 +350,7 @@ func (m *Machine) open(at string, e *tree.Entry) (*os.File, error) {
 	return m.screenFile(os.NewFile(uintptr(fd), at), at, &st)
 }
 
-// canSend reports whether the rules allow sending a file's contents to members.
+// canSend reports whether the access rules allow sending a file's contents to members.
 func (m *Machine) canSend(at string, st *unix.Stat_t) bool {
 	if st.Mode&tree.TypeMask != tree.TypeFile {
 		return false

@@ -13,7 +13,7 @@ import (
 type mountTable struct {
 	// fd is the open mountinfo file, or -1. It is not an os.File, because Go's poller would consume its events.
 	fd           int
-	byMountPoint map[string]string // the lines of mountinfo
+	byMountPoint map[string]string // the lines of /proc/self/mountinfo for each mount point
 }
 
 const mountInfoPath = "/proc/self/mountinfo"

@@ -41,8 +41,8 @@ func isFolded(name string) bool {
 
 // A nameSet is a set of file or directory name patterns. A pattern may include the name of the parent directory.
 type nameSet struct {
-	exact              map[[2]string]bool // keyed by parent (or "" for any) and name
-	prefixes, suffixes []string           // from "name*" and "*.name"
+	exact              map[[2]string]bool // patterns without wildcards, keyed by parent (or "" for any) and name
+	prefixes, suffixes []string           // the fixed parts of patterns like "name*" and "*.name"
 }
 
 func newNameSet(all string) (n nameSet) {
@@ -137,7 +137,8 @@ func autorunIndex(parts []string, dir bool) int {
 		case git >= 0 && (within || i == git+1) && (p == "hooks" || p == "config" || p == "config.worktree" || p == "commondir"):
 			return i
 		case !folder && (p == ".git" || p == "git~1" || p == "head" && git < 0):
-			// Such a file points to another repository, or turns its directory into one, which can have hooks.
+			// A file named .git or HEAD points to another repository, or turns its directory into one, which can have
+			// hooks.
 			return i
 		case strings.HasSuffix(p, ".git"), p == "git~1":
 			git, within = i, false
@@ -151,7 +152,8 @@ func autorunIndex(parts []string, dir bool) int {
 
 var secretPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?im)-----BEGIN [A-Z ]*PRIVATE KEY|AGE-SECRET-KEY|extraheader\s*=|` +
-		`(token|passw(or)?d|secret|_auth|api_?key|access_?key)[a-z_]*["']?(\s*[=:]\s*|>)["']?[^\s"'$<]|` + // a name and its value
+		// This matches a setting such as "token" and its value.
+		`(token|passw(or)?d|secret|_auth|api_?key|access_?key)[a-z_]*["']?(\s*[=:]\s*|>)["']?[^\s"'$<]|` +
 		`https?://([^\s/"'@:]*:[^\s/"'@]+|[^\s/"'@:]{20,})@|` + // a user name alone is usually shorter than a token
 		`^\s*((proxy-)?user\s*[=: ]|BUNDLE_\w+:)\s*"?[^\s:/"]+:[^\s/]`)
 })

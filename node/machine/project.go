@@ -20,7 +20,7 @@ type Project struct {
 	Above string   // an ancestor of Dir in the project, such as where make was started; may be ""
 	Env   []string // the commands' environment, or nil for this process's; used to locate programs
 	Args  []string // the command line; other machines may read and change the paths in it
-	Show  []string // more paths to read and change; "all" means everything
+	Show  []string // more paths that other machines may read and change; "all" means everything
 	Never []string // paths that are never shared, such as the node's data directory
 }
 
@@ -42,16 +42,16 @@ func (p *Project) Named() ([]string, error) {
 }
 
 const (
-	maxLinkSearch = 1_000_000 // files of a project that are searched for symbolic links
-	maxWords      = 100_000   // words of a command line that are examined as paths
+	maxLinkSearch = 1_000_000 // how many files of a project are searched for symbolic links
+	maxWords      = 100_000   // how many words of a command line are examined as paths
 )
 
-// A scope combines the rules for a project with its location.
+// A scope combines the access rules for a project with its location.
 type scope struct {
 	*rules
 	home        string // the user's home directory, or ""
 	dir         string // the commands' working directory
-	projectRoot string // "" if there is no project
+	projectRoot string // the root directory of the project, or "" if there is none
 
 	venvs map[string]bool // the Python virtual environments that addVenv has added
 }
@@ -136,8 +136,8 @@ func realPath(at string) string {
 	return at
 }
 
-// followAreaLinks gives the target of each symbolic link among the areas below HOME the rights of that area. Settings
-// are often links into another directory.
+// followAreaLinks finds the shared paths below HOME that are symbolic links, and gives each target the rights of its
+// link. Settings are often links into another directory.
 func (s *scope) followAreaLinks() {
 	for _, at := range slices.Sorted(maps.Keys(s.areas)) {
 		if at == s.home || !isWithin(s.home, at) {
@@ -151,7 +151,7 @@ func (s *scope) followAreaLinks() {
 	}
 }
 
-// isSecret reports whether a path is withheld unless the user names it.
+// isSecret reports whether a path is hidden from members unless the user names it.
 func (s *scope) isSecret(at string) bool {
 	top, _ := s.area(at)
 	return s.isExcluded(at) || s.isRestricted(at, top, "", true, secretIndex) || s.isRestricted(at, top, "", false, secretIndex)

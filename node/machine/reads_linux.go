@@ -59,7 +59,7 @@ func (m *Machine) CheckReads() {
 	m.checkMu.Lock()
 	defer m.checkMu.Unlock()
 	if m.numChecks.Load() != before {
-		return // a check that began after this call has done the work
+		return // a check that began after this call has already examined the files
 	}
 	m.numChecks.Add(1)
 	m.mu.Lock()
@@ -82,7 +82,7 @@ func (m *Machine) checkDirReads(f *dirState) {
 	entries, known := f.listing.Entries, f.loaded
 	f.mu.Unlock()
 	if !known { // the member has cached the files from an earlier Machine
-		list, _ := m.List(f.path) // the member asks for the list too, and gets the error
+		list, _ := m.List(f.path) // an error is ignored: the member requests the listing too, and gets it then
 		entries = list.Entries
 	}
 	dir, err := openPath(f.path, unix.O_PATH|unix.O_DIRECTORY)
@@ -163,7 +163,8 @@ func (m *Machine) Edited(since uint64, began time.Time) (map[string]tree.Entry, 
 		}
 		after := began
 		if exact {
-			// The time only rules out entries that differ for other reasons, so allow for coarse timestamps.
+			// The start time of the command only rules out entries that differ for other reasons, so allow for coarse
+			// timestamps.
 			after = began.Add(-maxTimeGranularity)
 		}
 		for _, name := range names {

@@ -15,8 +15,8 @@ import (
 // This file records the symbolic links that results have created. Members may read the targets of a project's links,
 // but a result must not extend these rights, in this run or in a later one.
 
-// resultLinksFile returns the path of the file that lists these links. Each line has a device, an inode and a quoted
-// target.
+// resultLinksFile returns the path of the file that lists the symbolic links which the results of commands have
+// created. Each line has a device, an inode and a quoted target.
 func resultLinksFile() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -25,11 +25,12 @@ func resultLinksFile() (string, error) {
 	return filepath.Join(cache, "filch", "links"), nil
 }
 
-// maxResultLinksSize is the size in bytes above which the older half of the file is dropped.
+// maxResultLinksSize is the size in bytes above which the older half of the file with the recorded symbolic links is
+// dropped.
 const maxResultLinksSize = 8 << 20
 
-// MadeLink records a symbolic link from a result. Call it before the link gets its final name. It ignores relative
-// links that stay within the project.
+// MadeLink records a symbolic link that a command's results create. Call it before the link gets its final name. It
+// ignores relative links that stay within the project.
 func (m *Machine) MadeLink(at string, info fs.FileInfo, to string) error {
 	if !filepath.IsAbs(to) && isWithin(m.scope.projectRoot, filepath.Join(filepath.Dir(at), to)) {
 		return nil
@@ -67,7 +68,8 @@ func resultLinkLine(info fs.FileInfo, to string) string {
 	return fmt.Sprintf("%x %x %s", st.Dev, st.Ino, strconv.Quote(to))
 }
 
-// loadResultLinks reads the recorded links, and returns a function that reports whether a result created a given link.
+// loadResultLinks reads the record of symbolic links, and returns a function that reports whether a command's results
+// created a given link.
 func loadResultLinks() (made func(fs.DirEntry, string) bool) {
 	all := make(map[string]bool)
 	if path, err := resultLinksFile(); err == nil {

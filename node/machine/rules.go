@@ -12,19 +12,19 @@ import (
 type access uint8
 
 const (
-	mayList         access = 1 << iota // list a directory; without it, members can only look up single names
-	mayRead                            // read a file's contents
-	mayWrite                           // create, replace and delete
+	mayList         access = 1 << iota // members may list a directory; otherwise they can only look up single names
+	mayRead                            // members may read a file's contents
+	mayWrite                           // members may create, replace and delete the path
 	publicOnly                         // limits listing and reading to files that all local users may read
-	mayReadSettings                    // read a settings file unless it contains a secret
+	mayReadSettings                    // members may read a settings file unless it contains a secret
 	perMachine                         // each machine has its own version, so the path is shown as empty
 )
 
 // These are permission bits in a stat(2) mode.
 const setID, anyExecute, everyoneRead, everyoneSearch = 0o6000, 0o111, 0o004, 0o001
 
-// systemAreas gives the rights to the system's directories and files. Outside of all areas, members can look up names
-// but get no contents.
+// systemAreas gives the rights to the system's directories and files. Outside of all paths that have rights, members
+// can look up names but get no contents.
 var systemAreas = map[string]access{
 	"/proc": perMachine | mayList, "/sys": perMachine | mayList, "/dev": perMachine | mayList,
 	"/etc/hosts": perMachine, "/etc/resolv.conf": perMachine, "/etc/hostname": perMachine,
@@ -77,7 +77,7 @@ func HasCacheName(at string) bool {
 // files. All paths are absolute and free of symbolic links.
 type rules struct {
 	areas    map[string]access
-	named    map[string]int  // reference counts of the paths that the user has named
+	named    map[string]int  // how often the user has named each path, in a command line or with --show
 	showAll  bool            // the user passed --show all
 	excluded map[string]bool // paths that are never shared, even if they are named
 	pathDirs map[string]bool // the directories in PATH, folded with foldPath
@@ -86,7 +86,7 @@ type rules struct {
 	cacheParents map[string]bool // ancestors of caches, which tools create along with them
 }
 
-// newRules returns the rules, without a project, for a user with the given home directory. home may be "".
+// newRules returns the access rules, without a project, for a user with the given home directory. home may be "".
 func newRules(home string) *rules {
 	r := &rules{areas: maps.Clone(systemAreas), cache: make(map[string]bool), cacheParents: make(map[string]bool), named: make(map[string]int), excluded: make(map[string]bool), pathDirs: make(map[string]bool)}
 	if home == "" || home == "/" {
@@ -137,7 +137,8 @@ func (r *rules) allow(at string, rights access) {
 	}
 }
 
-// area returns the deepest area that contains a path, and the rights of that area.
+// area returns the deepest path that has rights of its own (an area) and that is or contains at, together with these
+// rights.
 func (r *rules) area(at string) (top string, rights access) {
 	for top = range ancestors(at) {
 		if rights, ok := r.areas[top]; ok {
@@ -172,8 +173,8 @@ func (r *rules) isExcluded(at string) bool {
 	return false
 }
 
-// isRestricted reports whether find flags an element of the path below its area top. The restriction does not apply if
-// that element is part of named, the path that the user has named.
+// isRestricted reports whether find flags an element of the path at below top, the ancestor from which at has its
+// rights. The restriction does not apply if that element is part of named, the path that the user has named.
 func (r *rules) isRestricted(at, top, named string, folder bool, find func(parts []string, folder bool) int) bool {
 	if r.showAll || at == top {
 		return false
@@ -213,7 +214,8 @@ func (r *rules) accessTo(at string, mode uint32) access {
 	if r.isRestricted(at, top, named, folder, secretIndex) || rights&publicOnly != 0 && mode&everyoneRead == 0 {
 		rights &^= mayList | mayRead | mayReadSettings
 	}
-	if !folder && mode&setID != 0 && mode&anyExecute != 0 { // another node would run it without its privileges
+	// Another node would run this setuid or setgid program without its privileges.
+	if !folder && mode&setID != 0 && mode&anyExecute != 0 {
 		rights &^= mayRead | mayReadSettings
 	}
 	if at == "/" {
@@ -229,7 +231,7 @@ func (r *rules) needsSecretScan(at string) bool {
 	return !r.showAll && r.named[at] == 0 && (rights&mayReadSettings != 0 || settingsFiles.has(foldName(path.Base(up)), foldName(name)))
 }
 
-// mayChange reports whether a result with the given mode may create or replace a path.
+// mayChange reports whether a result file with the given mode may create or replace a path.
 func (r *rules) mayChange(at string, mode uint32) bool {
 	top, rights := r.area(at)
 	if rights&perMachine != 0 || r.isExcluded(at) || mode&tree.TypeMask == tree.TypeFile && mode&setID != 0 {

@@ -13,8 +13,10 @@ import (
 // Kept is the part of a Machine that is stored with a snapshot on another machine. It says which paths commands may
 // change, and which paths the snapshot contains completely. Its methods may be called concurrently.
 type Kept struct {
-	Tree  string   // the project's root, or "" if there is none
-	Whole []string // the project, the paths that the user named, and the targets of the project's links
+	Tree string // the project's root, or "" if there is none
+	// Whole lists the paths that the snapshot contains completely: the project, the paths that the user named, and the
+	// targets of the project's links.
+	Whole []string
 	rules *rules
 }
 
@@ -68,7 +70,7 @@ func (k *Kept) Code(c *pack.Coder) {
 	c.Close(extra)
 }
 
-// flatten returns the entries of all maps in r as one list.
+// flatten returns the entries of all maps in r as one list, for encoding.
 func (r *rules) flatten() (all []pathRule) {
 	for at, rights := range r.areas {
 		all = append(all, pathRule{at, ruleArea, uint8(rights)})
@@ -106,7 +108,7 @@ func (r *rules) addAll(all []pathRule) {
 	}
 }
 
-// exportRules returns a Kept with the scope's rules. linked has the targets of the project's symbolic links.
+// exportRules returns a Kept with the scope's access rules. linked has the targets of the project's symbolic links.
 func (s *scope) exportRules(linked []string) *Kept {
 	of := *s.rules
 	of.areas, of.named = maps.Clone(of.areas), maps.Clone(of.named)

@@ -41,7 +41,8 @@ func (s *scope) addVenv(venv string) []string {
 		return nil
 	}
 	all := append(pythonOf(venv), venv)
-	for name := range venvEntries { // the environment itself counts as a secret if it is called .env
+	// Allow each entry, because the environment itself counts as a secret if it is called .env.
+	for name := range venvEntries {
 		all = append(all, filepath.Join(venv, name))
 	}
 	for _, at := range all {
