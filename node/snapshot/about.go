@@ -18,17 +18,17 @@ import (
 type About struct {
 	UID, GID uint32 // the user that submitted the job
 	Groups   []uint32
-	System   string        // the operating system and architecture of its programs
-	Ahead    time.Duration // how far that machine's clock is ahead of this machine's
+	System   string        // the operating system and architecture of the original machine
+	Ahead    time.Duration // how far the original machine's clock is ahead of this machine's
 	Kept     *machine.Kept
-	Programs []string // the programs that the job starts, by the names of their trails
+	Programs []string // the names of the programs that the job starts
 	Trail    []string // the files and directories (with a final slash) that programs have accessed
 }
 
 const (
 	aboutFile     = "about"
 	filesDir      = "files"
-	formatVersion = 1 // covers the whole snapshot directory
+	formatVersion = 1 // the version of the format of the whole snapshot directory
 
 	maxGroups, maxTrail, maxText = 1 << 16, 1_000_000, 4096
 )

@@ -14,7 +14,8 @@ import (
 // This file logs the paths that are added to the snapshot of a replicated job after the job has started, so that the
 // replicas can receive them too.
 
-// growthLogFile lists the added paths, each terminated by a NUL byte. Only snapshots with replicas have this file.
+// growthLogFile lists the paths that were added to a snapshot after its job started, each terminated by a NUL byte.
+// Only snapshots with replicas have this file.
 const growthLogFile = "grown"
 
 // Track makes the snapshot in dir log added paths from its next Open on, and syncs the snapshot to disk. from is the
@@ -27,7 +28,8 @@ func Track(dir string, from int64) error {
 	return errors.Join(f.Truncate(from), f.Close(), syncFileSystem(dir))
 }
 
-// openGrowthLog opens the growth log of the snapshot in dir. It returns nil if the snapshot has none.
+// openGrowthLog opens the log of the paths that are added to the snapshot in dir. It returns nil if the snapshot has
+// none.
 func openGrowthLog(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, growthLogFile), os.O_RDWR|os.O_APPEND, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -36,7 +38,7 @@ func openGrowthLog(dir string) (*os.File, error) {
 	return f, err
 }
 
-// logGrowth appends paths that the Maker changes to the growth log, if there is one.
+// logGrowth appends paths that the Maker changes to the log from which replicas are updated, if there is one.
 func (m *Maker) logGrowth(paths ...string) error {
 	if m.growthLog == nil {
 		return nil
@@ -49,17 +51,17 @@ func (m *Maker) logGrowth(paths ...string) error {
 	return err
 }
 
-// Grow calls add, which adds names with a Maker. Grown sees either all of these names or none, because a directory with
-// only some of its names would report the rest as nonexistent.
+// Grow calls add, which adds directory entries (names) to the snapshot with a Maker. Grown sees either all of these
+// names or none, because a directory with only some of its names would report the rest as nonexistent.
 func (s *Snapshot) Grow(add func() error) error {
 	s.growMu.Lock()
 	defer s.growMu.Unlock()
 	return add()
 }
 
-// Grown calls use with the paths that have changed since the offset from, if there are any, and returns the offset for
-// the next call. The paths are relative to the snapshot's directory, and each directory precedes its contents. No name
-// is added while use runs.
+// Grown calls use with the paths that have changed since the offset from in the snapshot's log of added paths, if there
+// are any, and returns the offset for the next call. The paths are relative to the snapshot's directory, and each
+// directory precedes its contents. No name is added while use runs.
 func (s *Snapshot) Grown(from int64, use func(paths []string) error) (to int64, err error) {
 	if s.growthLog == nil {
 		return from, nil

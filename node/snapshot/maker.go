@@ -21,7 +21,7 @@ type Maker struct {
 	files         *os.Root
 	cachedDir     *os.Root // the most recently used directory, or nil
 	cachedDirPath string
-	growthLog     *os.File // nil if paths are not logged
+	growthLog     *os.File // the log of added paths, for replicas; nil if paths are not logged
 }
 
 // Maker returns a Maker that adds previously unknown paths to the snapshot. Existing files must stay as nodes have seen
@@ -101,7 +101,8 @@ func (m *Maker) Listed(at string, own *tree.Entry, private bool, hashes []uint64
 	return m.files.WriteFile(name, b, 0o600)
 }
 
-// Entry creates a directory, a symbolic link or a placeholder file. The parent of a link or file must exist.
+// Entry creates a directory, a symbolic link or a placeholder for a file without its contents. The parent of a link or
+// file must exist.
 func (m *Maker) Entry(at string, e *tree.Entry) error {
 	if e.Type() == tree.TypeFolder {
 		return m.Folder(at)
@@ -132,7 +133,8 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 		return err
 	}
 	f, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
-	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|Hollow) == nil { // a read-only placeholder exists
+	// A permission error means that a read-only placeholder for the file exists.
+	if errors.Is(err, fs.ErrPermission) && dir.Chmod(name, 0o600|Hollow) == nil {
 		f, err = dir.OpenFile(name, os.O_WRONLY, 0)
 	}
 	if err != nil {
@@ -148,7 +150,7 @@ func (m *Maker) File(at string, e *tree.Entry, write func(*os.File) error) error
 	if err != nil {
 		return err
 	}
-	// Set the mode last. Until then a placeholder still counts as one.
+	// Set the mode last. Until then, the Hollow bit still marks the file as a placeholder without contents.
 	return errors.Join(f.Chmod(fs.FileMode(e.Mode&0o777)|0o400), m.logGrowth(at))
 }
 

@@ -25,8 +25,8 @@ type Snapshot struct {
 	files    *os.Root
 	firstSeq uint64 // the sequence number from which changes are counted
 
-	growthLog *os.File   // see growthLogFile; nil if there is none
-	growMu    sync.Mutex // held by Grow and Grown
+	growthLog *os.File   // the log of added paths, for replicas; nil if there is none
+	growMu    sync.Mutex // serializes the calls of Grow and Grown
 
 	mu          sync.Mutex // guards the fields below
 	lastSeq     uint64     // the sequence number of the latest change
@@ -55,7 +55,7 @@ func Open(dir string) (*Snapshot, error) {
 		return nil, errors.Join(err, files.Close())
 	}
 	s := &Snapshot{About: about, files: files, growthLog: grown, changedDirs: make(map[string]uint64)}
-	s.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that numbers from an earlier process are not valid
+	s.firstSeq = rand.Uint64()>>2 | 1<<40 // random, so that sequence numbers from an earlier process are not valid
 	s.lastSeq = s.firstSeq
 	return s, nil
 }
@@ -224,7 +224,7 @@ func (s *Snapshot) Changed(since uint64) (c machine.Changes, err error) {
 	}
 	s.mu.Unlock()
 	for dir := range c.Folders {
-		if c.Folders[dir], err = s.List(dir); errors.Is(err, ErrAway) { // no node can have listed it
+		if c.Folders[dir], err = s.List(dir); errors.Is(err, ErrAway) { // no node can have listed this directory
 			delete(c.Folders, dir)
 		} else if err != nil {
 			return c, err
@@ -246,11 +246,11 @@ func (s *Snapshot) markChanged(name string) {
 	}
 }
 
-// ForResult returns MayChange.
+// ForResult returns the function that checks the paths in one command's results, which is MayChange.
 func (s *Snapshot) ForResult() func(at string, mode uint32) error { return s.MayChange }
 
-// MayChange returns an error if a result may not replace a path, because the original machine would later refuse that
-// change.
+// MayChange returns an error if a command's results may not replace a path, because the original machine would later
+// refuse that change.
 func (s *Snapshot) MayChange(at string, mode uint32) error {
 	if s.Kept.MayChange(at, mode) {
 		return nil
