@@ -19,7 +19,8 @@ import (
 // PieceSize is the size in bytes of every piece of a file except the last.
 const PieceSize = 4 << 20
 
-// A piece's permissions are syncedMode if it is durable, and unsyncedMode if a power failure could damage it.
+// The file that stores a piece has the permissions syncedMode if it is durable, and unsyncedMode if a power failure
+// could damage it.
 const (
 	syncedMode   = 0o400
 	unsyncedMode = 0o600
@@ -27,11 +28,13 @@ const (
 
 // A File identifies the content of a file. Files with equal content have equal Files.
 type File struct {
-	Size   int64  // bytes
-	Pieces []Hash // all but the last have PieceSize bytes; an empty file has none
+	Size int64 // the size of the file in bytes
+	// Pieces holds the hashes of the file's pieces, which have PieceSize bytes except for the last; an empty file has
+	// none.
+	Pieces []Hash
 }
 
-// pieceSize returns the size of piece i.
+// pieceSize returns the size of piece i of the file, in bytes.
 func (f File) pieceSize(i int) int64 { return min(PieceSize, f.Size-int64(i)*PieceSize) }
 
 // Piece describes piece number i, from 0 to len(f.Pieces)-1.
@@ -50,8 +53,8 @@ func Describe(r io.Reader) (File, error) {
 	return splitPieces(r, make([]byte, PieceSize), func(Hash, []byte) error { return nil })
 }
 
-// splitPieces reads r to its end and calls take for each piece. The data is valid only until take returns. buf must
-// have the size of a piece, or else be larger than all of r.
+// splitPieces reads r to its end and calls take for each piece of up to PieceSize bytes. The data is valid only until
+// take returns. buf must have the size of a piece, or else be larger than all of r.
 func splitPieces(r io.Reader, buf []byte, take func(Hash, []byte) error) (File, error) {
 	var f File
 	for {
@@ -87,7 +90,7 @@ func HasHoles(f *os.File) bool {
 	return err == nil && Holes(info) > 0
 }
 
-// HashOf returns the hash of a piece. It checks for a piece of zeros first, which is faster than hashing it.
+// HashOf returns the hash of a piece of a file. It checks for a piece of zeros first, which is faster than hashing it.
 func HashOf(piece []byte) Hash {
 	if len(piece) == PieceSize && piece[0] == 0 && bytes.Equal(piece[1:], piece[:PieceSize-1]) {
 		return ZeroPiece()
@@ -130,7 +133,7 @@ func (s *Store) put(r io.Reader, synced bool) (*Pin, error) {
 // ErrDamaged reports that data does not match its expected hash.
 var ErrDamaged = errors.New("part of the file was corrupted in transit: fetch it again")
 
-// Add stores a piece that was fetched from elsewhere. It returns ErrDamaged if data does not have the hash h.
+// Add stores a piece of a file that was fetched from elsewhere. It returns ErrDamaged if data does not have the hash h.
 func (s *Store) Add(h Hash, data []byte) error {
 	if len(data) > PieceSize || sha256.Sum256(data) != h {
 		return ErrDamaged
@@ -138,25 +141,27 @@ func (s *Store) Add(h Hash, data []byte) error {
 	return s.add(h, data)
 }
 
-// Keep stores a piece that can be fetched again if it is lost. It returns the piece's hash even if there is an error.
+// Keep stores a piece of a file that can be fetched again if it is lost. It returns the piece's hash even if there is
+// an error.
 func (s *Store) Keep(data []byte) (Hash, error) {
 	h := HashOf(data)
 	return h, s.add(h, data)
 }
 
 func (s *Store) add(h Hash, data []byte) error {
-	// Do not call Relieve, which costs more than the piece is worth.
+	// Do not call Relieve to free space, because that costs more than fetching the data again.
 	if err := s.tryPin([]Hash{h}, []int64{int64(len(data))}); err != nil {
 		return err
 	}
 	err := s.storePiece(h, data, false)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unpinLocked([]Hash{h}) // no need to call touch, because the file was just written
+	s.unpinLocked([]Hash{h}) // no need to record the time of use, because the file was just written
 	return err
 }
 
-// storePiece writes a pinned piece, unless it is already present, verified and, if requested, synced.
+// storePiece writes a piece of a file, which the caller has pinned against eviction, unless the piece is already
+// present, verified and, if requested, synced.
 func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 	s.mu.Lock()
 	p := s.pieces[h]
@@ -182,7 +187,7 @@ func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 		p.length = int64(len(data))
 		s.bySize.add(p.length, h)
 		s.reservedBytes -= p.diskSize
-		size := sizeOnDisk(int64(len(data))) // the size that a File reserved may be wrong
+		size := sizeOnDisk(int64(len(data))) // the space that Pin reserved, based on the size in a File, may be wrong
 		s.usedBytes += size - p.diskSize
 		p.diskSize = size
 	}
@@ -190,8 +195,8 @@ func (s *Store) storePiece(h Hash, data []byte, synced bool) error {
 	return nil
 }
 
-// writeFile writes data to a temporary file and renames it to path. It returns the file's stamp, or the zero stamp if
-// the file may have changed since it was written.
+// writeFile writes data to a temporary file and renames it to path. It returns the file's stamp, which identifies its
+// version, or the zero stamp if the file may have changed since it was written.
 func (s *Store) writeFile(path string, data []byte, synced bool) (is stamp, err error) {
 	f, err := create(filepath.Join(s.path(tempDirName), strconv.FormatInt(s.tempCounter.Add(1), 10)))
 	if err != nil {
@@ -218,14 +223,16 @@ func (s *Store) writeFile(path string, data []byte, synced bool) (is stamp, err 
 	return is, nil
 }
 
-// OpenPiece opens a stored piece for reading. If the piece is missing or damaged, the error wraps fs.ErrNotExist. The
-// caller must close the file and must not write to it. The file stays readable even if the store evicts the piece.
+// OpenPiece opens a stored piece of a file for reading. If the piece is missing or damaged, the error wraps
+// fs.ErrNotExist. The caller must close the file and must not write to it. The file stays readable even if the store
+// evicts the piece.
 func (s *Store) OpenPiece(h Hash) (*os.File, error) {
 	f, _, err := s.openPiece(h)
 	return f, err
 }
 
-// openPiece is like OpenPiece, but also returns the file's stamp, with which the caller can detect later changes.
+// openPiece is like OpenPiece, but also returns the file's stamp (its identity, size and times), with which the caller
+// can detect later changes.
 func (s *Store) openPiece(h Hash) (*os.File, stamp, error) {
 	s.mu.Lock()
 	p := s.pieces[h]
@@ -240,7 +247,7 @@ func (s *Store) openPiece(h Hash) (*os.File, stamp, error) {
 	return s.openVerified(h, p)
 }
 
-// markMissing records that a piece has disappeared from the disk without being evicted.
+// markMissing records that a piece of a file has disappeared from the disk without being evicted.
 func (s *Store) markMissing(h Hash) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -285,20 +292,20 @@ func (s *Store) CopyTo(w io.Writer, f File) error {
 	return nil
 }
 
-// wrongSizeError returns the error for a piece whose size on disk differs from the size that f implies.
+// wrongSizeError returns the error for piece i of f if its size on disk differs from the size that f implies.
 func wrongSizeError(f File, i int, is stamp) error {
 	return fmt.Errorf("file chunk %v has %d bytes, but should have %d: %w", f.Pieces[i], is.size, f.pieceSize(i), io.ErrUnexpectedEOF)
 }
 
-// A Pin keeps pieces from being evicted, and reserves room for pieces that have not arrived yet.
+// A Pin keeps the pieces of files from being evicted, and reserves room for pieces that have not arrived yet.
 type Pin struct {
 	File   File // the file that Put stored
 	store  *Store
 	pieces []Hash
 }
 
-// Pin pins files, whether or not their pieces are present, and reserves room for the missing pieces. If there is not
-// enough room, it returns a *FullError and pins nothing.
+// Pin protects files from eviction, whether or not their pieces are present, and reserves room for the missing pieces.
+// If there is not enough room, it returns a *FullError and pins nothing.
 func (s *Store) Pin(files ...File) (*Pin, error) {
 	pin := &Pin{store: s}
 	var sizes []int64
@@ -316,7 +323,7 @@ func (s *Store) Pin(files ...File) (*Pin, error) {
 	return pin, nil
 }
 
-// Release releases the pin. It is safe to call more than once, and on a nil *Pin.
+// Release lets the store evict the pinned files again. It is safe to call more than once, and on a nil *Pin.
 func (p *Pin) Release() {
 	if p != nil {
 		p.store.unpin(p.pieces)
@@ -360,7 +367,8 @@ func (s *Store) tryPin(pieces []Hash, sizes []int64) error {
 	return err
 }
 
-// unpin unpins pieces, and records their time of last use on disk for later processes.
+// unpin releases one pin on each of the given file pieces, and records their time of last use on disk for later
+// processes.
 func (s *Store) unpin(pieces []Hash) {
 	s.mu.Lock()
 	rested := s.unpinLocked(pieces)
@@ -370,7 +378,8 @@ func (s *Store) unpin(pieces []Hash) {
 	}
 }
 
-// unpinLocked unpins pieces and returns the stored pieces that are no longer pinned at all. s.mu must be held.
+// unpinLocked releases one pin on each of the given file pieces, and returns the stored pieces that are no longer
+// pinned at all. s.mu must be held.
 func (s *Store) unpinLocked(pieces []Hash) (rested []Hash) {
 	for _, h := range pieces {
 		p := s.pieces[h]
@@ -404,7 +413,7 @@ func (s *Store) Missing(f File) []Piece {
 
 // A Piece is a part of a file.
 type Piece struct {
-	Number int // from 0
+	Number int // the index of the piece in its file, from 0
 	Hash   Hash
-	Size   int64 // bytes
+	Size   int64 // the size of the piece in bytes
 }

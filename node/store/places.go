@@ -16,8 +16,8 @@ import (
 // and is safe for concurrent use.
 type Places struct {
 	mu     sync.Mutex               // guards the fields below
-	byPath map[string]*list.Element // by path; the values are *cachedFile
-	lru    list.List                // least recently used first
+	byPath map[string]*list.Element // the elements of lru by path; their values are *cachedFile
+	lru    list.List                // the cached files, least recently used first
 }
 
 // A cachedFile is a file with known hashes.
@@ -30,11 +30,11 @@ type cachedFile struct {
 // A stamp identifies one version of a file.
 type stamp struct {
 	inode             uint64
-	size              int64 // bytes
-	modified, changed int64 // nanoseconds since the Unix epoch
+	size              int64 // the file's size in bytes
+	modified, changed int64 // the file's mtime and ctime, in nanoseconds since the Unix epoch
 }
 
-// settledAt reports whether the file is old enough at the given moment that any later change must alter its stamp.
+// settledAt reports whether the file is old enough at the given moment that any later change must alter its timestamps.
 func (s stamp) settledAt(moment time.Time) bool {
 	return moment.UnixNano()-max(s.modified, s.changed) > int64(Settled)
 }
@@ -108,7 +108,7 @@ func (p *Places) Remember(name string, modified int64, f File) {
 	p.remember(&cachedFile{name, stamp{size: f.Size, modified: modified}, f})
 }
 
-// lookup returns the cached File for path, if its stamp still matches.
+// lookup returns the cached File for path, if the file still has the version that now describes.
 func (p *Places) lookup(path string, now stamp) (File, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -42,7 +42,8 @@ func rename(from, to string) error {
 	return nil
 }
 
-// stampOf returns the stamp of an open file. Every change alters the stamp, except for writes within one clock tick.
+// stampOf returns the stamp of an open file, which identifies its version. Every change alters the stamp, except for
+// writes within one clock tick.
 func stampOf(f *os.File) (stamp, error) {
 	var s unix.Stat_t
 	return readStamp(&s, f.Name(), unix.Fstat(int(f.Fd()), &s))
@@ -64,7 +65,7 @@ func readStamp(s *unix.Stat_t, path string, err error) (stamp, error) {
 // lastUsed returns the time when a file was last used.
 func lastUsed(path string) time.Time {
 	var s unix.Stat_t
-	_ = unix.Stat(path, &s) // on failure, the piece looks oldest and is evicted first
+	_ = unix.Stat(path, &s) // on failure, the file looks oldest and is evicted first
 	return time.Unix(s.Atim.Unix())
 }
 

@@ -25,7 +25,8 @@ func create(path string) (*os.File, error) {
 
 func rename(from, to string) error { return os.Rename(from, to) }
 
-// stampOf returns the stamp of an open file. Every write alters the stamp, except for writes within one clock tick.
+// stampOf returns the stamp of an open file, which identifies its version. Every write alters the stamp, except for
+// writes within one clock tick.
 func stampOf(f *os.File) (stamp, error) {
 	return readStamp(f.Stat())
 }

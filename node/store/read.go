@@ -16,15 +16,15 @@ type Reader struct {
 	file  File
 
 	mu   sync.Mutex // guards last
-	last *openPiece // the most recently used piece, which the next read probably needs, or nil
+	last *openPiece // the most recently used piece of the file, which the next read probably needs, or nil
 }
 
-// An openPiece is a reference-counted open piece. It is closed after its last use.
+// An openPiece is a reference-counted open piece of a stored file. It is closed after its last use.
 type openPiece struct {
 	*os.File
-	stamp  stamp // the file's stamp when it was opened, for detecting changes
+	stamp  stamp // the version of the piece's file when it was opened, for detecting changes
 	number int
-	refs   int // reads in progress, plus 1 while it is Reader.last; guarded by Reader.mu
+	refs   int // the number of reads in progress, plus 1 while this is Reader.last; guarded by Reader.mu
 }
 
 // Open returns a Reader for f. The caller must close it.
@@ -61,7 +61,7 @@ func (r *Reader) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// acquire opens piece i. The caller must call release afterwards.
+// acquire opens piece i of the file. The caller must call release afterwards.
 func (r *Reader) acquire(i int) (*openPiece, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +98,7 @@ func (r *Reader) releaseLocked(p *openPiece) {
 	}
 }
 
-// Close releases the Reader's open piece. Call it once, after the last read.
+// Close closes the file that the Reader has open in the store. Call it once, after the last read.
 func (r *Reader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

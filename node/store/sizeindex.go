@@ -2,10 +2,10 @@ package store
 
 import "slices"
 
-// maxIndexedPerSize is the maximum number of pieces that are indexed for each size.
+// maxIndexedPerSize is the maximum number of stored file pieces that are indexed for each size.
 const maxIndexedPerSize = 64
 
-// sizeIndex indexes the stored pieces by their size in bytes. It holds the latest maxIndexedPerSize pieces of each
+// sizeIndex indexes the stored file pieces by their size in bytes. It holds the latest maxIndexedPerSize pieces of each
 // size, newest last.
 type sizeIndex map[int64][]Hash
 

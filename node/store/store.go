@@ -27,14 +27,15 @@ const (
 	blockSize = 4 << 10
 )
 
-// Names in a store's directory. Pieces are in subdirectories named after the first byte of their hash.
+// These are names in a store's directory. The pieces of files are in subdirectories named after the first byte of their
+// hash.
 const (
 	tempDirName = "tmp"
-	bootIDFile  = "boot" // holds the ID of the boot during which the unsynced pieces were written
+	bootIDFile  = "boot" // a file with the ID of the system boot during which the unsynced data was written
 )
 
-// A Store holds pieces in a directory. It is safe for concurrent use. The caller must ensure that only one process uses
-// the directory at a time.
+// A Store holds the contents of files, as pieces of up to PieceSize bytes, in a directory. It is safe for concurrent
+// use. The caller must ensure that only one process uses the directory at a time.
 type Store struct {
 	dir string
 
@@ -42,38 +43,40 @@ type Store struct {
 	// used.
 	Disk func() (total, free int64, err error)
 
-	// Relieve, if not nil, is called when there is no room, and should release any pins that are no longer needed. Set
-	// it before the store is used.
+	// Relieve, if not nil, is called when there is no room, and should release any Pins that are no longer needed, so
+	// that their files can be evicted. Set it before the store is used.
 	Relieve func()
 
 	tempCounter atomic.Int64 // counts written files, to number their temporary names
 
 	mu            sync.Mutex // guards the fields below
 	pieces        map[Hash]*piece
-	idle          *list.List // hashes of the stored, unpinned pieces, least recently used first
-	idleBytes     int64      // bytes that the idle pieces occupy
-	usedBytes     int64      // bytes that all pieces occupy, including expected pieces
-	reservedBytes int64      // bytes reserved for pinned pieces that have not arrived
+	idle          *list.List // hashes of the stored file pieces that may be evicted, least recently used first
+	idleBytes     int64      // bytes that the evictable file pieces occupy
+	usedBytes     int64      // bytes that all file pieces occupy, including pieces that have not arrived
+	reservedBytes int64      // bytes reserved for pinned file pieces that have not arrived
 	bySize        sizeIndex
 }
 
-// A piece is the state of a piece that is stored, expected, or being written.
+// A piece is the state of a piece of a file that is stored, expected, or being written.
 type piece struct {
 	diskSize int64 // bytes allocated on disk
-	length   int64 // bytes of content, once it is stored
+	length   int64 // the size of the content in bytes, once it is stored
 	present  bool
 	synced   bool
 	pins     int
-	verified stamp         // the file's stamp when it was verified; zero if this process has not done so
-	idleElem *list.Element // its element in idle; nil if it is pinned or not stored
+	// verified is the version that the piece's file had when its hash was last checked. It is zero if this process has
+	// not checked it.
+	verified stamp
+	idleElem *list.Element // the piece's element in Store.idle; nil if it is pinned or not stored
 
 	writeMu sync.Mutex // held while the file is written; acquired before Store.mu
 }
 
-// A FullError reports that a store has too little room, even if it evicted all unpinned pieces.
+// A FullError reports that a store has too little room, even if it evicted everything that is not pinned.
 type FullError struct {
 	Dir        string
-	Need, Have int64 // bytes
+	Need, Have int64 // the required and the available room, in bytes
 }
 
 func (e *FullError) Error() string {
@@ -105,8 +108,8 @@ func open(dir, boot string, disk func() (total, free int64, err error)) (*Store,
 	return s, err
 }
 
-// scan scans the directory for pieces. It deletes unsynced pieces unless ranOn reports that the machine has not
-// rebooted since they were written.
+// scan scans the directory for stored file pieces. It deletes unsynced pieces unless ranOn reports that the machine has
+// not rebooted since they were written.
 func (s *Store) scan(ranOn bool) error {
 	type one struct {
 		hash Hash
@@ -125,7 +128,7 @@ func (s *Store) scan(ranOn bool) error {
 		for _, f := range files {
 			h, ok := parseHash(filepath.Base(folder) + f.Name())
 			if !ok {
-				continue // not a piece
+				continue // the name is not a hash, so the file holds no stored content
 			}
 			st, err := f.Info()
 			if err != nil {
@@ -160,16 +163,16 @@ func (s *Store) path(name string) string { return filepath.Join(s.dir, name) }
 // sizeOnDisk returns the disk space that a file of the given size occupies.
 func sizeOnDisk(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
 
-// markIdle appends a stored, unpinned piece to the idle list, so that it is evicted last.
+// markIdle appends a stored, unpinned file piece to the list of evictable pieces, so that it is evicted last.
 func (s *Store) markIdle(h Hash, p *piece) {
 	p.idleElem = s.idle.PushBack(h)
 	s.idleBytes += p.diskSize
 }
 
-// makeRoom evicts unpinned pieces until another need bytes are available. s.mu must be held.
+// makeRoom evicts unpinned file pieces until another need bytes are available. s.mu must be held.
 func (s *Store) makeRoom(need int64) error {
 	if need == 0 {
-		return nil // even if other programs have filled the disk
+		return nil // a request for no space succeeds even if other programs have filled the disk
 	}
 	total, free, err := s.Disk()
 	if err != nil {
@@ -209,7 +212,7 @@ func (s *Store) HasRoom(bytes int64) bool {
 	return err == nil && s.available(total, free)+s.idleBytes >= bytes
 }
 
-// A Hash is the SHA-256 hash of a piece.
+// A Hash is the SHA-256 hash of a piece of a file.
 type Hash [sha256.Size]byte
 
 func (h Hash) String() string { return hex.EncodeToString(h[:]) }
@@ -219,7 +222,7 @@ func parseHash(text string) (h Hash, ok bool) {
 	return h, err == nil && copy(h[:], b) == len(h) && len(b) == len(h) && text == strings.ToLower(text)
 }
 
-// piecePath returns the path of a piece.
+// piecePath returns the path at which the file piece with hash h is stored.
 func (s *Store) piecePath(h Hash) string {
 	name := h.String()
 	return filepath.Join(s.dir, name[:2], name[2:])

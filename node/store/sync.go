@@ -21,7 +21,8 @@ func (s *Store) Sync(files ...File) error {
 	s.mu.Lock()
 	for _, f := range files {
 		for _, h := range f.Pieces {
-			folders[h[0]] = true // even if synced: a concurrent Put may not have synced the directory yet
+			// Sync the directory even if the piece is synced, because a concurrent Put may not have done so yet.
+			folders[h[0]] = true
 			if p := s.pieces[h]; p == nil || !p.synced {
 				loose[h] = true
 			}
@@ -51,7 +52,7 @@ func forEachConcurrently[K comparable](keys map[K]bool, do func(K) error) error 
 	return errors.Join(errs...)
 }
 
-// syncPiece makes one piece durable. It marks the piece with syncedMode only after the data is on disk.
+// syncPiece makes one piece of a file durable. It marks the piece with syncedMode only after the data is on disk.
 func (s *Store) syncPiece(h Hash) error {
 	s.mu.Lock()
 	p := s.pieces[h]

@@ -18,7 +18,8 @@ import (
 // file systems record time in steps, a change could leave the stamp unchanged. The store therefore first seals the file
 // by backdating its modification time, so that any later write produces a different time.
 
-// sealBackdate is how far seal backdates a file. It is at least two time steps of any file system.
+// sealBackdate is how far the modification time of a verified file is set back, so that any later write changes it. It
+// is at least two time steps of any file system.
 const sealBackdate = 2 * Settled
 
 // seal backdates a file's modification time to a value that no later write can produce.
@@ -27,14 +28,14 @@ func seal(path string) (at time.Time, err error) {
 	return at, os.Chtimes(path, time.Time{}, at)
 }
 
-// sameContents reports whether two stamps of a sealed file show unchanged content. Its permissions and names may
-// differ.
+// sameContents reports whether two stamps of a file that seal has backdated show unchanged content. Its permissions and
+// names may differ.
 func (s stamp) sameContents(other stamp) bool {
 	s.changed = other.changed
 	return s == other && s != stamp{}
 }
 
-// openVerified opens a stored piece, and verifies it if necessary.
+// openVerified opens a stored piece of a file, and verifies its hash if necessary.
 func (s *Store) openVerified(h Hash, p *piece) (*os.File, stamp, error) {
 	f, is, err := openStamped(s.piecePath(h))
 	if err == nil && s.verifiedStamp(p) == is {
@@ -50,22 +51,23 @@ func (s *Store) openVerified(h Hash, p *piece) (*os.File, stamp, error) {
 	return f, is, err
 }
 
-// verifiedStamp returns the stamp at which a piece was last verified, or the zero stamp if it has not been verified.
+// verifiedStamp returns the version (stamp) that a piece's file had when its hash was last verified, or the zero stamp
+// if it has not been verified.
 func (s *Store) verifiedStamp(p *piece) stamp {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return p.verified
 }
 
-// verify opens and verifies a piece, and deletes it if it is damaged.
+// verify opens a stored piece of a file, checks its hash, and deletes it if it is damaged.
 func (s *Store) verify(h Hash, p *piece) (*os.File, stamp, error) {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
 	f, is, err := openStamped(s.piecePath(h))
-	if err != nil || is == s.verifiedStamp(p) { // another caller has just verified it
+	if err != nil || is == s.verifiedStamp(p) { // another caller may have just verified the piece
 		return f, is, err
 	}
-	if !is.sameContents(s.verifiedStamp(p)) { // otherwise it is still sealed
+	if !is.sameContents(s.verifiedStamp(p)) { // otherwise the file's time is still backdated
 		_, err = seal(f.Name())
 	}
 	hash := sha256.New()
@@ -93,7 +95,7 @@ func (s *Store) verify(h Hash, p *piece) (*os.File, stamp, error) {
 	return nil, is, err
 }
 
-// setVerified records the stamp of a piece that has been verified.
+// setVerified records the version (stamp) of a piece's file after its hash has been verified.
 func (s *Store) setVerified(p *piece, is stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,8 +129,8 @@ func (s *Store) Inspect(f File) {
 	})
 }
 
-// restamp updates a piece's verified stamp after the store itself has changed the file's permissions or times, but not
-// its content. p.writeMu must be held.
+// restamp updates the version that is recorded as verified for a piece's file, after the store itself has changed the
+// file's permissions or times, but not its content. p.writeMu must be held.
 func (s *Store) restamp(p *piece, before, after stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +139,7 @@ func (s *Store) restamp(p *piece, before, after stamp) {
 	}
 }
 
-// touch sets a piece's access time to now, so that later processes know when it was last used.
+// touch sets the access time of a piece's file to now, so that later processes know when it was last used.
 func (s *Store) touch(h Hash) {
 	s.mu.Lock()
 	p := s.pieces[h]
