@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// A Feed replicates the parts of a set to the members that store it, until it is closed. Its methods may be called
-// concurrently.
+// A Feed replicates the files of one job (the parts of a set) to the members that store them, until it is closed. Its
+// methods may be called concurrently.
 type Feed struct {
 	store     *Store
 	set       string
@@ -24,23 +24,24 @@ type Feed struct {
 	mu         sync.Mutex // guards the fields below
 	parts      []Part
 	added      map[Part]bool
-	numStored  []int   // for each member, the length of the prefix of parts that it has
-	memberErrs []error // for each member, the error of the last offer
+	numStored  []int   // for each member, how many of the job's files it has, counted from the first
+	memberErrs []error // for each member, the error of the last attempt to send it files
 	changed    chan struct{}
 }
 
 const (
-	// retryDelay is the delay before a failed offer is retried.
+	// retryDelay is the delay before a failed attempt to send files to a member is repeated.
 	retryDelay = time.Second
-	// checkInterval is how often a member that has all parts is asked for its count, in case its disk has lost some.
+	// checkInterval is how often a member that has all files of a job is asked how many it has, in case its disk has
+	// lost some.
 	checkInterval = 30 * time.Second
 )
 
 // errClosed is the cancellation cause of a closed Feed.
 var errClosed = errors.New("the job's files are no longer being replicated")
 
-// Feed starts replicating a set to members, beginning with the parts in first, which must be stored locally.
-// Config.Needs must report the set until the Feed is closed.
+// Feed starts replicating a job's set of files to members, beginning with the files in first, which must be stored
+// locally. Config.Needs must report the set until the Feed is closed.
 func (s *Store) Feed(set string, members []string, first []Part) *Feed {
 	f := &Feed{
 		store: s, set: set, members: members, added: make(map[Part]bool),
@@ -54,7 +55,7 @@ func (s *Store) Feed(set string, members []string, first []Part) *Feed {
 	return f
 }
 
-// Add queues more parts for replication. They must be stored locally.
+// Add queues more files for replication. They must be stored locally.
 func (f *Feed) Add(more ...Part) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -75,11 +76,11 @@ func (f *Feed) wake() {
 // Sent returns the total number of bytes sent to all members.
 func (f *Feed) Sent() int64 { return f.sentBytes.Load() }
 
-// Majority returns how many members must have a part so that, with the home, a majority of the job's nodes has it.
+// Majority returns how many members must have a file so that, with the home, a majority of the job's nodes has it.
 func (f *Feed) Majority() int { return (len(f.members) + 1) / 2 }
 
-// Await waits, without a timeout, until a majority has all parts added so far or the Feed is closed. It returns an
-// error only if the Store has stopped.
+// Await waits, without a timeout, until a majority of the job's nodes has all files added so far or the Feed is closed.
+// It returns an error only if the Store has stopped.
 func (f *Feed) Await() error {
 	if err := f.await(context.Background(), f.Majority(), false); !errors.Is(err, errClosed) {
 		return err
@@ -87,7 +88,7 @@ func (f *Feed) Await() error {
 	return nil
 }
 
-// Reach waits until the given number of members have all parts added so far. It returns an error as soon as too many
+// Reach waits until the given number of members have all files added so far. It returns an error as soon as too many
 // members have failed to store them.
 func (f *Feed) Reach(ctx context.Context, members int) error { return f.await(ctx, members, true) }
 
@@ -121,8 +122,8 @@ func (f *Feed) await(ctx context.Context, members int, givesUp bool) error {
 	}
 }
 
-// Lacks describes the failing members if too few remain for a majority. It returns "" if enough remain or the Feed is
-// closed.
+// Lacks describes the members that fail to store the job's files, if too few members remain for a majority. It returns
+// "" if enough remain or the Feed is closed.
 func (f *Feed) Lacks() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -146,8 +147,8 @@ func (f *Feed) describeFailures(members int) string {
 	return strings.Join(why, "; ")
 }
 
-// Close stops the replication, and prompts the reachable members to check whether the set is still needed. Members keep
-// their parts for as long as Config.Needs reports the set.
+// Close stops the replication, and prompts the reachable members to check whether the job's files are still needed.
+// Members retain the files for as long as Config.Needs reports their set.
 func (f *Feed) Close() {
 	f.cancel(errClosed)
 	f.store.Sweep()
@@ -157,7 +158,7 @@ func (f *Feed) Close() {
 	}
 }
 
-// replicateTo offers member i the parts that it lacks, until the Feed is closed.
+// replicateTo sends member i the job's files that it lacks, until the Feed is closed.
 func (f *Feed) replicateTo(i int) {
 	for f.ctx.Err() == nil {
 		f.mu.Lock()
@@ -167,7 +168,7 @@ func (f *Feed) replicateTo(i int) {
 		count, err := f.offer(f.members[i], some)
 		f.mu.Lock()
 		if err == nil {
-			if f.numStored[i] += len(some); count < f.numStored[i] { // the member has lost parts, so start over
+			if f.numStored[i] += len(some); count < f.numStored[i] { // the member has lost files, so start over
 				f.numStored[i] = 0
 			}
 		}
@@ -185,7 +186,7 @@ func (f *Feed) replicateTo(i int) {
 	}
 }
 
-// awaitNextOffer waits until the next offer to member i is due.
+// awaitNextOffer waits until it is time to offer files to member i again.
 func (f *Feed) awaitNextOffer(i int, failed bool) {
 	pause := checkInterval
 	if failed {
@@ -208,7 +209,7 @@ func (f *Feed) awaitNextOffer(i int, failed bool) {
 	}
 }
 
-// offer sends a member the given parts that it lacks, and returns how many parts of the set it then has.
+// offer sends a member those of the given files that it lacks, and returns how many of the job's files it then has.
 func (f *Feed) offer(member string, some []Part) (count int, err error) {
 	err = f.store.exchange(f.ctx, member, request{Kind: requestOffer, Set: f.set, Parts: some}, func(t *timedStream, a response) error {
 		if err := f.store.sendAll(countingWriter{t, &f.sentBytes}, f.set, a.Lacks); err != nil {

@@ -52,58 +52,63 @@ import (
 // A Part identifies a file by its content.
 type Part struct {
 	Sum  [sha256.Size]byte `msgpack:"s"`
-	Size int64             `msgpack:"n"` // bytes
+	Size int64             `msgpack:"n"` // the size of the file in bytes
 }
 
 // Config holds the settings and services that a Store needs from its node. The functions are called concurrently,
 // without any of the Store's locks held.
 type Config struct {
-	Dir     string // directory for the sets; created with the first set
+	Dir     string // the directory for the jobs' files; created when the first is stored
 	Network steal.Network
 	Log     *slog.Logger
-	Accepts bool                   // the node stores sets for other nodes
+	Accepts bool                   // the node stores the files of other nodes' jobs
 	Name    func(id string) string // returns a node's display name
 	// Full explains why the given number of additional bytes does not fit on this node, or returns "" if it fits.
 	Full func(bytes int64) string
-	// Needs reports whether this node is the home of a job that needs a set.
+	// Needs reports whether this node is the home of a job that needs the named set of files.
 	Needs func(set string) bool
-	// Replaced reports whether an unreachable home can no longer need a set. offered is when it last offered the set.
+	// Replaced reports whether an unreachable home can no longer need a job's set of files. offered is when it last
+	// offered the set to this node.
 	Replaced func(ctx context.Context, set, home string, offered time.Time) bool
 	// Changed is called when the result of Size, or of a Feed's Lacks, may have changed.
 	Changed func()
 }
 
-// A Store holds the sets on a node, both for its own jobs and for other nodes. Its methods may be called concurrently.
+// A Store holds the files of replicated jobs on a node, one set of files for each job. It does so both for the node's
+// own jobs and for other nodes. Its methods may be called concurrently.
 type Store struct {
 	Config
-	ctx        context.Context // for the feeds, which Run waits for
+	ctx        context.Context // the parent context of the Feeds, which Run waits for
 	stop       context.CancelFunc
 	goroutines sync.WaitGroup
-	sweepNow   chan struct{} // signals Run that a set may no longer be needed
+	sweepNow   chan struct{} // signals Run that a job's files may no longer be needed
 
 	mu   sync.Mutex
-	sets map[string]*partSet // guarded by mu, as are the fields of each set
+	sets map[string]*partSet // the files of each job, by set name; guarded by mu, as are the fields of each partSet
 }
 
-// A partSet describes the parts of one job that are on disk.
+// A partSet describes the replicated files of one job that are on disk.
 type partSet struct {
-	parts           map[Part]bool
-	size            int64
-	lastOfferByHome map[string]time.Time // the homes that have offered it, with the time of their last offer
-	activeOffers    int                  // offers in progress
+	parts map[Part]bool
+	size  int64
+	// lastOfferByHome holds the home nodes that have offered these files, with the time of their last offer.
+	lastOfferByHome map[string]time.Time
+	activeOffers    int // how many transfers of these files from a home node are in progress
 }
 
 const (
-	formatDir      = "1" // subdirectory of Config.Dir
+	formatDir      = "1" // the subdirectory of Config.Dir for this version of the on-disk format
 	homeFilePrefix = "for-"
 
-	// sweepInterval is how often a member asks the homes of its sets whether they still need them.
+	// sweepInterval is how often a member asks the home nodes whether they still need the files that it stores for
+	// them.
 	sweepInterval = 10 * time.Second
-	// maxSets is the maximum number of sets on a node. It equals the limit on logs in package copies.
+	// maxSets is the maximum number of jobs for which a node stores files. It equals the limit on logs in package
+	// copies.
 	maxSets = 2048
 )
 
-// Open returns a Store with the sets that earlier processes left in c.Dir.
+// Open returns a Store with the job files that earlier processes left in c.Dir.
 func Open(c Config) *Store {
 	s := &Store{Config: c, sets: make(map[string]*partSet), sweepNow: make(chan struct{}, 1)}
 	s.ctx, s.stop = context.WithCancel(context.Background())
@@ -121,7 +126,7 @@ func Open(c Config) *Store {
 				of.lastOfferByHome[home] = info.ModTime()
 			} else if err == nil && len(sum) == sha256.Size {
 				of.add(Part{[sha256.Size]byte(sum), info.Size()})
-			} else { // an incomplete transfer
+			} else { // the file is left over from an incomplete transfer
 				_ = os.Remove(filepath.Join(s.setDir(d.Name()), f.Name()))
 			}
 		}
@@ -131,12 +136,13 @@ func Open(c Config) *Store {
 
 func (s *Store) setDir(set string) string { return filepath.Join(s.Dir, formatDir, set) }
 
-// Path returns the path of a part's file. The caller may read or link the file while Config.Needs reports the set.
+// Path returns the path of one file in a job's set. The caller may read or link the file while Config.Needs reports the
+// set.
 func (s *Store) Path(set string, p Part) string {
 	return filepath.Join(s.setDir(set), hex.EncodeToString(p.Sum[:]))
 }
 
-// getOrCreateSet returns the set with the given name, creating it if necessary. s.mu must be held.
+// getOrCreateSet returns the set of job files with the given name, creating it if necessary. s.mu must be held.
 func (s *Store) getOrCreateSet(name string) *partSet {
 	if s.sets[name] == nil {
 		s.sets[name] = &partSet{parts: make(map[Part]bool), lastOfferByHome: make(map[string]time.Time)}
@@ -151,7 +157,7 @@ func (of *partSet) add(p Part) {
 	}
 }
 
-// Size returns the total size of all sets in bytes. It returns 0 for a nil Store.
+// Size returns the total size of all stored job files in bytes. It returns 0 for a nil Store.
 func (s *Store) Size() (bytes int64) {
 	if s == nil {
 		return 0
@@ -164,7 +170,7 @@ func (s *Store) Size() (bytes int64) {
 	return bytes
 }
 
-// missingParts returns the parts in all that are not stored locally, and their total size in bytes.
+// missingParts returns the files in all that are not stored locally, and their total size in bytes.
 func (s *Store) missingParts(set string, all []Part) (lacked []Part, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,7 +182,8 @@ func (s *Store) missingParts(set string, all []Part) (lacked []Part, bytes int64
 	return lacked, bytes
 }
 
-// Add creates a part from the data that write produces. If it returns nil, the part survives a power failure.
+// Add creates a file (a part) in a job's set from the data that write produces. If it returns nil, the file survives a
+// power failure.
 func (s *Store) Add(set string, write func(io.Writer) error) (Part, error) {
 	p, err := s.write(set, nil, write)
 	if err == nil {
@@ -220,12 +227,12 @@ func (s *Store) write(set string, want *Part, write func(io.Writer) error) (p Pa
 	return p, nil
 }
 
-// sync makes the directory entries of a set and its parts durable.
+// sync makes the directory entries of a job's set and of its files durable.
 func (s *Store) sync(set string) error {
 	return errors.Join(durable.SyncFolder(s.setDir(set)), durable.SyncFolder(s.setDir("")))
 }
 
-// dropDamaged verifies the given parts, and deletes any whose content no longer matches.
+// dropDamaged verifies the given files of a job's set, and deletes any that no longer match their hash.
 func (s *Store) dropDamaged(set string, all []Part) {
 	for _, p := range all {
 		hash := sha256.New()
@@ -236,7 +243,7 @@ func (s *Store) dropDamaged(set string, all []Part) {
 		if of := s.sets[set]; of != nil && of.parts[p] {
 			delete(of.parts, p)
 			of.size -= p.Size
-			_ = os.Remove(s.Path(set, p)) // on failure, the refetched part overwrites the file
+			_ = os.Remove(s.Path(set, p)) // on failure, the file is overwritten when it is fetched again
 		}
 		s.mu.Unlock()
 	}
@@ -258,8 +265,8 @@ func (s *Store) copyTo(w io.Writer, set string, p Part) error {
 // copyBufferSize is the size of the copy buffer in bytes.
 const copyBufferSize = 256 << 10
 
-// beginOffer records that a home is offering a set. The set is kept until done is called, and afterwards for as long as
-// that home needs it.
+// beginOffer records that a home node is offering a job's set of files. The set is retained until done is called, and
+// afterwards for as long as that home needs it.
 func (s *Store) beginOffer(name, home string) (done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -284,8 +291,8 @@ func (s *Store) beginOffer(name, home string) (done func(), err error) {
 	}, nil
 }
 
-// Run serves other members and deletes sets that no home needs, until ctx is done. It then stops all feeds. It must be
-// called once, after Config.Needs knows all jobs.
+// Run serves other members and deletes job files that no home node needs, until ctx is done. It then stops all Feeds.
+// It must be called once, after Config.Needs knows all jobs.
 func (s *Store) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, s.stop)()
 	s.goroutines.Go(func() { s.serve(ctx) })
@@ -319,7 +326,7 @@ func (s *Store) spawn(f func()) {
 	}
 }
 
-// Sweep makes Run check now whether its sets are still needed. It does nothing on a nil Store.
+// Sweep makes Run check now whether the stored job files are still needed. It does nothing on a nil Store.
 func (s *Store) Sweep() {
 	if s == nil {
 		return
@@ -330,8 +337,8 @@ func (s *Store) Sweep() {
 	}
 }
 
-// sweep deletes a set if no home needs it. It does not query the homes marked in silent, and marks any home that fails
-// to respond.
+// sweep deletes a job's set of files if no home node needs it. It does not query the homes marked in silent, and marks
+// any home that fails to respond.
 func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) {
 	s.mu.Lock()
 	of := s.sets[name]
@@ -349,9 +356,11 @@ func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) 
 	needed := s.Needs(name)
 	s.mu.Lock()
 	for home, offered := range over {
-		if of.lastOfferByHome[home] == offered && of.activeOffers == 0 { // otherwise the home has offered the set again
+		// Forget the home only if it has not offered the files again meanwhile.
+		if of.lastOfferByHome[home] == offered && of.activeOffers == 0 {
 			delete(of.lastOfferByHome, home)
-			_ = os.Remove(filepath.Join(s.setDir(name), homeFilePrefix+home)) // on failure, the next process asks again
+			// On failure, the next process asks that home again.
+			_ = os.Remove(filepath.Join(s.setDir(name), homeFilePrefix+home))
 		}
 	}
 	if needed || len(of.lastOfferByHome) > 0 || ctx.Err() != nil {
@@ -359,7 +368,7 @@ func (s *Store) sweep(ctx context.Context, name string, silent map[string]bool) 
 		return
 	}
 	delete(s.sets, name)
-	gone := s.setDir(name + ".gone") // after a crash, the next process deletes this as a set without a home
+	gone := s.setDir(name + ".gone") // after a crash, the next process deletes this directory, since no home needs it
 	err := os.Rename(s.setDir(name), gone)
 	s.mu.Unlock()
 	if err = errors.Join(err, os.RemoveAll(gone)); err != nil && !errors.Is(err, fs.ErrNotExist) {

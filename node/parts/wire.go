@@ -17,7 +17,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Protocol identifies the streams that each carry one request about a set, in MessagePack frames:
+// Protocol identifies the streams that each carry one request about a job's set of files (parts), in MessagePack
+// frames:
 //
 //	offer   request with parts; response with the parts that the member lacks; their content; final response
 //	fetch   request with parts; response with the parts that the member lacks; the content of the rest
@@ -33,13 +34,13 @@ const (
 )
 
 const (
-	maxBatchParts         = 256      // parts per request
-	maxFrame              = 64 << 10 // bytes
-	maxConcurrentRequests = 64       // requests served concurrently
-	maxSetNameLen         = 64       // bytes in a set's name
+	maxBatchParts         = 256      // the most files that one request names
+	maxFrame              = 64 << 10 // the maximum size of a message, in bytes
+	maxConcurrentRequests = 64       // the most requests that a node serves at once
+	maxSetNameLen         = 64       // the maximum length of the name of a job's set of files, in bytes
 
 	requestTimeout = 5 * time.Second // timeout for a request that transfers no content
-	idleTimeout    = 2 * time.Minute // idle timeout; long enough for a slow disk to sync a large part
+	idleTimeout    = 2 * time.Minute // how long a stream may stall; enough for a slow disk to sync a large file
 	serveTimeout   = 48 * time.Hour  // timeout for serving a request, generous enough for slow links
 )
 
@@ -51,7 +52,7 @@ type request struct {
 
 type response struct {
 	Lacks   []Part `msgpack:"l,omitempty"`
-	Count   int    `msgpack:"c,omitempty"` // how many parts of the set the member has
+	Count   int    `msgpack:"c,omitempty"` // how many of the job's files the member has
 	Needs   bool   `msgpack:"n,omitempty"`
 	Refused string `msgpack:"e,omitempty"`
 }
@@ -168,8 +169,8 @@ func (s *Store) serve(ctx context.Context) {
 	})
 }
 
-// isValid reports whether a request is within the limits. The set's name may contain only capital letters and digits,
-// so that it is safe as a directory name.
+// isValid reports whether a request is within the limits. The name of its set of files may contain only capital letters
+// and digits, so that it is safe as a directory name.
 func (q *request) isValid() bool {
 	odd := func(r rune) bool { return (r < 'A' || r > 'Z') && (r < '0' || r > '9') }
 	return q.Set != "" && len(q.Set) <= maxSetNameLen && !strings.ContainsFunc(q.Set, odd) && len(q.Parts) <= maxBatchParts &&
@@ -180,7 +181,7 @@ func without(all, some []Part) []Part {
 	return slices.DeleteFunc(slices.Clone(all), func(p Part) bool { return slices.Contains(some, p) })
 }
 
-// handleOffer stores the parts that a home offers, and returns the final response.
+// handleOffer stores the job files that a home node offers, and returns the final response.
 func (s *Store) handleOffer(t *timedStream, home string, q *request) (a response, err error) {
 	if !s.Accepts {
 		return a, errors.New("the node does not accept commands from other nodes, so it does not store their files")
@@ -203,7 +204,7 @@ func (s *Store) handleOffer(t *timedStream, home string, q *request) (a response
 	return response{Count: len(s.getOrCreateSet(q.Set).parts)}, err
 }
 
-// sendAll writes the content of the parts back to back.
+// sendAll writes the content of the given files back to back.
 func (s *Store) sendAll(to io.Writer, set string, all []Part) error {
 	w := bufio.NewWriterSize(to, copyBufferSize)
 	for _, p := range all {
@@ -214,7 +215,7 @@ func (s *Store) sendAll(to io.Writer, set string, all []Part) error {
 	return w.Flush()
 }
 
-// receiveAll stores the parts that sendAll has written. It continues after a part that it cannot store, and returns the
+// receiveAll stores the files that sendAll has written. It continues after a file that it cannot store, and returns the
 // first error.
 func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 	if len(all) == 0 {
@@ -237,11 +238,11 @@ func (s *Store) receiveAll(r io.Reader, set string, all []Part) (first error) {
 	return errors.Join(first, s.sync(set))
 }
 
-// ErrNone is returned by Gather if all members have responded and no node has any of the parts.
+// ErrNone is returned by Gather if all members have responded and no node has any of the requested files.
 var ErrNone = errors.New("no reachable node has the job's files")
 
-// Gather ensures that all the given parts are stored locally and intact, fetching missing or damaged parts from
-// members. Config.Needs must report the set during the call.
+// Gather ensures that all the given files of a job's set are stored locally and intact, fetching missing or damaged
+// files from members. Config.Needs must report the set during the call.
 func (s *Store) Gather(ctx context.Context, set string, all []Part, members []string) error {
 	s.dropDamaged(set, all)
 	lacked, bytes := s.missingParts(set, all)
