@@ -20,8 +20,8 @@ const (
 	// dialTimeout is the timeout for opening a stream to a member.
 	dialTimeout = 10 * time.Second
 
-	// maxBufferedPieces is the number of pieces that may be in memory while they are received, verified and written.
-	// Each takes up to PieceSize bytes.
+	// maxBufferedPieces is the number of file pieces that may be in memory while they are received, verified and
+	// written. Each takes up to PieceSize bytes.
 	maxBufferedPieces = 3
 
 	// maxIdleRounds is the number of rounds over all members without progress after which a fetch fails.
@@ -31,11 +31,11 @@ const (
 // A Member is a node that may have a file.
 type Member struct{ ID, Name string }
 
-// An activeFetch is a fetch in progress, which several callers may wait for.
+// An activeFetch is a download of a file in progress, which several callers may wait for.
 type activeFetch struct {
 	key  Key
 	done chan struct{} // closed when the fetch ends
-	err  error         // set before done is closed
+	err  error         // the result of the fetch; set before done is closed
 }
 
 // Fetch copies a file into the store, and returns when it is complete. It calls from only if pieces are missing, and
@@ -141,7 +141,7 @@ func (x *Exchange) fetch(ctx context.Context, s *store.Store, key Key, f store.F
 	return fmt.Errorf("no node could send the file: %s", strings.Join(all, "; "))
 }
 
-// missingPieces returns each missing piece once.
+// missingPieces returns the pieces of f that the store lacks, without duplicates.
 func missingPieces(s *store.Store, f store.File) []store.Piece {
 	seen := make(map[store.Hash]bool)
 	return slices.DeleteFunc(s.Missing(f), func(p store.Piece) bool {
@@ -153,8 +153,8 @@ func missingPieces(s *store.Store, f store.File) []store.Piece {
 // A localError is a failure on this node, so trying the next member would not help.
 type localError struct{ error }
 
-// fetchFrom fetches the given pieces from one member, as far as it has them. An error explains why a piece is still
-// missing.
+// fetchFrom fetches the given pieces of a file from one member, as far as it has them. An error explains why a piece is
+// still missing.
 func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, member string, pieces []store.Piece) error {
 	dialled, cancel := context.WithTimeout(ctx, dialTimeout)
 	stream, err := x.dial(dialled, member)
@@ -179,7 +179,7 @@ func (x *Exchange) fetchFrom(ctx context.Context, s *store.Store, key Key, membe
 	return x.receive(s, &timedStream{stream: stream}, pieces)
 }
 
-// receive reads the member's responses, and stores each piece while the next pieces arrive.
+// receive reads the member's responses, and stores each piece of the file while the next pieces arrive.
 func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) error {
 	free := make(chan []byte, maxBufferedPieces)
 	for range maxBufferedPieces {
@@ -227,12 +227,12 @@ func (x *Exchange) receive(s *store.Store, r io.Reader, pieces []store.Piece) er
 	return refused
 }
 
-// A refusal is a member's reason for not sending a piece.
+// A refusal is a member's reason for not sending a piece of a file.
 type refusal struct{ reason string }
 
 func (r *refusal) Error() string { return r.reason }
 
-// readPiece reads the response for one piece. It reuses buf if that is large enough.
+// readPiece reads the response for one piece of a file. It reuses buf if that is large enough.
 func readPiece(r io.Reader, buf []byte, size int64) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

@@ -21,18 +21,20 @@ type Key [16]byte
 // A Source opens piece i of a file that is not in the store. It need not verify the piece, because the receiver does.
 type Source func(i int) (io.ReadCloser, error)
 
-// An Exchange serves pieces to other members and fetches pieces from them. Create it with New. Its methods may be
-// called concurrently.
+// An Exchange serves the pieces of files to other members and fetches pieces from them. Create it with New. Its methods
+// may be called concurrently.
 type Exchange struct {
 	openStore func() (*store.Store, error)
 	dial      func(ctx context.Context, member string) (gossip.Stream, error)
 
-	mu            sync.Mutex // guards the maps and the list
-	shares        map[Key]*share
-	fetchedKeys   list.List // keys that only Fetch has shared, least recently fetched first
+	mu     sync.Mutex // guards shares, fetchedKeys and activeFetches
+	shares map[Key]*share
+	// fetchedKeys lists the keys of files that are shared only because this node fetched them, least recently fetched
+	// first.
+	fetchedKeys   list.List
 	activeFetches map[store.Hash]*activeFetch
 
-	sent, received atomic.Uint64 // bytes of pieces
+	sent, received atomic.Uint64 // the total bytes of file contents that were transferred
 }
 
 // New returns an Exchange. open returns this process's store, and may open it on the first call. dial opens a stream
@@ -41,26 +43,27 @@ func New(open func() (*store.Store, error), dial func(ctx context.Context, membe
 	return &Exchange{openStore: open, dial: dial, shares: make(map[Key]*share), activeFetches: make(map[store.Hash]*activeFetch)}
 }
 
-// A share is the set of pieces that members may read with one key.
+// A share is the set of file pieces that members may read with one key.
 type share struct {
 	pieces  map[store.Hash]sharedPiece
-	lruElem *list.Element // its element in Exchange.fetchedKeys; nil if Share was called for the key
+	lruElem *list.Element // the key's element in Exchange.fetchedKeys; nil if Share was called for the key
 }
 
-// A sharedPiece is read from its Source, or from the store if it has none.
+// A sharedPiece is a piece of a file that members may read. It comes from its Source, or from the store if it has none.
 type sharedPiece struct {
 	store.Piece
 	source Source
 }
 
 const (
-	// maxFetchedKeys is the maximum number of keys that stay shared merely because this process has fetched with them.
+	// maxFetchedKeys is the maximum number of Keys under which files stay shared merely because this process has
+	// fetched them.
 	maxFetchedKeys = 1000
 
 	// idleTimeout is how long the other side of a stream may stall while sending or reading.
 	idleTimeout = 20 * time.Second
 
-	// maxReasonLen is the maximum length in bytes of a member's reason for refusing a piece.
+	// maxReasonLen is the maximum length in bytes of a member's reason for refusing a piece of a file.
 	maxReasonLen = 500
 )
 
@@ -96,7 +99,7 @@ func (x *Exchange) shareFetched(key Key, f store.File) {
 	}
 }
 
-// shareOf returns the share for key, creating it if necessary. x.mu must be held.
+// shareOf returns the set of file pieces that is shared under key, creating it if necessary. x.mu must be held.
 func (x *Exchange) shareOf(key Key) *share {
 	s := x.shares[key]
 	if s == nil {
@@ -127,7 +130,7 @@ func (x *Exchange) Unshare(key Key) {
 
 var errNotShared = errors.New("the node does not have the requested file")
 
-// open returns a piece that is shared under key.
+// open returns a piece of a file that is shared under key.
 func (x *Exchange) open(key Key, h store.Hash) (io.ReadCloser, int64, error) {
 	x.mu.Lock()
 	var p sharedPiece
@@ -149,12 +152,12 @@ func (x *Exchange) open(key Key, h store.Hash) (io.ReadCloser, int64, error) {
 	}
 	r, err := s.OpenPiece(h)
 	if err != nil {
-		return nil, 0, errNotShared // not fetched yet, or already evicted
+		return nil, 0, errNotShared // the data was not fetched yet, or is already evicted
 	}
 	return r, p.Size, nil
 }
 
-// Serve sends the pieces that a fetching member requests on s, and then closes the stream.
+// Serve sends the file pieces that a fetching member requests on s, and then closes the stream.
 func (x *Exchange) Serve(s gossip.Stream) {
 	if err := x.serve(s); err != nil {
 		s.Reset()
@@ -183,7 +186,7 @@ func (x *Exchange) serve(s gossip.Stream) error {
 	}
 }
 
-// send writes the response for one piece. An error aborts the stream.
+// send writes the response for one piece of a file. An error aborts the stream.
 func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 	r, size, err := x.open(key, h)
 	if err != nil {
@@ -205,14 +208,14 @@ func (x *Exchange) send(to io.Writer, key Key, h store.Hash, buf []byte) error {
 	return err
 }
 
-// Traffic returns the number of bytes of pieces that this process has sent and received.
+// Traffic returns the number of bytes of file contents that this process has sent and received.
 func (x *Exchange) Traffic() (sent, received uint64) { return x.sent.Load(), x.received.Load() }
 
 // A timedStream wraps a stream with an idle timeout. Its methods fail with os.ErrDeadlineExceeded if the other side
 // does not send, or does not read, for about idleTimeout.
 type timedStream struct {
 	stream                      gossip.Stream
-	readDeadline, writeDeadline time.Time // deadlines
+	readDeadline, writeDeadline time.Time // the deadlines that were last set on the stream
 }
 
 // Read implements io.Reader. One goroutine may read while another one writes.
