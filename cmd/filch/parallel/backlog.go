@@ -20,14 +20,14 @@ import (
 // Sequencer.mu guards the backlog.
 type backlog struct {
 	dir          string
-	firstRow     uint64 // the row of states[0]; earlier rows have been released
+	firstRow     uint64 // the row that states[0] describes; the output of earlier rows has been printed
 	states       []rowState
 	inMemory     map[uint64]Output
-	memoryBytes  int64      // estimated size of inMemory
+	memoryBytes  int64      // the estimated size of the outputs in inMemory
 	data         *blockFile // one record per row: the lengths of stdout and stderr, then their contents
 	index        *blockFile // at offset row*8, the offset of the row's record in data
 	dataEnd      int64      // the offset in data for the next record
-	spilledCount int        // records in data that have not been released
+	spilledCount int        // how many records in data have not been printed yet
 }
 
 type rowState byte
@@ -40,11 +40,13 @@ const (
 )
 
 const (
-	// maxBufferedOutputs limits the number of outputs in memory, because each may have files open.
+	// maxBufferedOutputs limits the number of commands that have their output buffered in memory, because each may have
+	// files open.
 	maxBufferedOutputs = 256
 	// maxBufferedBytes limits the total size of the outputs in memory.
 	maxBufferedBytes = 16 << 20
-	// maxStreamMemory is the most memory that one stream is assumed to use. A longer stream is already in a file.
+	// maxStreamMemory is the most memory that a command's stdout or stderr is assumed to use. Longer output is already
+	// in a file.
 	maxStreamMemory = 1 << 20
 	// recordHeaderSize is the size of the two lengths that begin a record in backlog.data.
 	recordHeaderSize = 16
@@ -96,15 +98,16 @@ func (b *backlog) setState(seq uint64, state rowState) {
 	b.states[seq-b.firstRow] = state
 }
 
-// takeState returns the state of row seq, which must be the lowest unreleased row, and may discard the states of
-// earlier rows.
+// takeState returns the state of row seq, which must be the lowest row that has not been printed, and may discard the
+// states of earlier rows.
 func (b *backlog) takeState(seq uint64) rowState {
 	done := seq - b.firstRow
 	if done >= uint64(len(b.states)) {
 		b.firstRow, b.states = seq, b.states[:0]
 		return rowRunning
 	}
-	// Discard released rows once they make up half of the slice, which costs amortised constant time per row.
+	// Discard the states of printed rows once they make up half of the slice, which costs amortised constant time per
+	// row.
 	if done > uint64(len(b.states))/2 {
 		b.states = b.states[:copy(b.states, b.states[done:])]
 		b.firstRow = seq
@@ -115,7 +118,8 @@ func (b *backlog) takeState(seq uint64) rowState {
 // lastRow returns the highest row with a known state.
 func (b *backlog) lastRow() uint64 { return b.firstRow + uint64(len(b.states)) - 1 }
 
-// spill renders o, appends it to the data file and records its position in the index.
+// spill moves the output o to disk: it adds tags and colours, appends it to the data file and records its position in
+// the index.
 func (b *backlog) spill(o Output, s *Sequencer) error {
 	if err := b.openFiles(); err != nil {
 		return err
@@ -145,7 +149,7 @@ func (b *backlog) spill(o Output, s *Sequencer) error {
 	return nil
 }
 
-// unspill writes the output that spill stored.
+// unspill prints the output of row seq, which spill has stored on disk.
 func (b *backlog) unspill(seq uint64, s *Sequencer) error {
 	var place [8]byte
 	var header [recordHeaderSize]byte
@@ -168,7 +172,7 @@ func (b *backlog) unspill(seq uint64, s *Sequencer) error {
 	return nil
 }
 
-// truncateFiles empties both files. It is called when no row needs them any more.
+// truncateFiles empties the data file and the index file. It is called when no row needs them any more.
 func (b *backlog) truncateFiles() error {
 	b.dataEnd = 0
 	return errors.Join(b.data.Truncate(0), b.index.Truncate(0))
@@ -239,7 +243,7 @@ func (o *Output) memoryBytes() int64 {
 // one system call.
 type offsetWriter struct {
 	file   *blockFile
-	offset int64 // the end of the data, including buf
+	offset int64 // the file offset after the last byte written, including the bytes in buf
 	buf    []byte
 }
 
@@ -278,11 +282,12 @@ func (a *offsetWriter) finish(start int64, header []byte) error {
 type blockFile struct {
 	*os.File
 	blockOffset int64  // the offset of block in the file, a multiple of blockSize
-	block       []byte // nil before the first use
+	block       []byte // the cached part of the file; nil before the first use
 	dirty       bool   // block is newer than the file
 }
 
-// blockSize is small enough that switching blocks costs no more than the system calls for one uncached output.
+// blockSize is how many bytes a blockFile caches. It is small enough that switching blocks costs no more than the
+// system calls for one uncached output.
 const blockSize = 8 << 10
 
 // loadBlock caches the block that contains the offset off, and returns the offset within that block.

@@ -12,8 +12,8 @@ import (
 // Columns configures how a record is split into the values of a row. The zero value leaves each record as a single,
 // unchanged value.
 type Columns struct {
-	Separator string // a regular expression; if empty, the record is a single value
-	Quotes    Quotes // applies only if there is a Separator
+	Separator string // a regular expression between columns; if empty, the record is a single value
+	Quotes    Quotes // how quotes around columns are read; applies only if there is a Separator
 	Trim      Trim
 	Header    bool   // the first record of each source has the names of its columns
 	End       string // if not empty, a record with this text ends its source
@@ -73,8 +73,8 @@ func (t Trim) apply(s string) string {
 
 // A columnSplitter splits records into columns.
 type columnSplitter struct {
-	separator string         // the separator, if it is plain text
-	pattern   *regexp.Regexp // the separator, if it is not plain text
+	separator string         // the column separator, if it is plain text
+	pattern   *regexp.Regexp // the column separator, if it is a regular expression
 	quotes    Quotes
 	isCSV     bool // a column may be quoted even if it needs no quotes
 }
@@ -167,9 +167,9 @@ func (s *columnSplitter) unquote(record string) (column *string, after string, _
 type columnReader struct {
 	valueReader
 	Columns
-	splitter    *columnSplitter // nil if each record is a single value
-	sourceName  string          // for error messages
-	columnNames []string        // from the header
+	splitter    *columnSplitter // splits records into columns; nil if each record is a single value
+	sourceName  string          // the name of the input source, for error messages
+	columnNames []string        // the names of the columns, from the source's header
 	atEOF       bool            // next has returned io.EOF
 	skipsFirst  bool            // the first record is skipped
 }

@@ -18,7 +18,7 @@ type textMode uint8
 
 const (
 	rawText        textMode = iota // no cleaning: records are the bytes of the file
-	textUndetected                 // the first line will show whether lines end in CRLF
+	textUndetected                 // text that is cleaned; its first line will show whether lines end in CRLF
 	textLF                         // lines end in LF
 	textCRLF                       // lines end in CRLF
 )
@@ -107,8 +107,8 @@ func detectUTF16(b []byte) (order binary.ByteOrder, line bool) {
 // encodingSampleSize is the number of bytes at the start of a stream that are examined for UTF-16.
 const encodingSampleSize = 4 << 10
 
-// warnOfUTF16 warns if a stream that is to be split into lines starts with UTF-16 text. Blocks are cut by bytes and
-// never converted, so its lines would not be found.
+// warnOfUTF16 warns if a stream that is to be split into lines starts with UTF-16 text. With --pipe, the stream is cut
+// by bytes and never converted, so its lines would not be found.
 func warnOfUTF16(start []byte, name string, warn func(string)) {
 	if order, _ := detectUTF16(start); order != nil {
 		warn(name + " is encoded in UTF-16, so filch cannot split it into lines: convert it with \"iconv -f UTF-16 -t UTF-8\", or use --raw to read it unchanged")

@@ -13,8 +13,8 @@ import (
 type HaltRule struct {
 	Now     bool // kill the running tasks too, instead of only starting no new ones
 	Why     Why
-	Count   int64   // the number of tasks; if 0, Percent applies
-	Percent float64 // the percentage of all tasks
+	Count   int64   // how many tasks of the counted kind halt the run; if 0, Percent applies
+	Percent float64 // the percentage of all tasks that halts the run
 	AllWell int     // the exit code if an OnDone rule halts after several tasks without any failure
 }
 
@@ -74,7 +74,7 @@ type Halter struct {
 	rule   HaltRule
 	done   int64
 	failed int64
-	total  int64 // 0 while it is unknown
+	total  int64 // the number of tasks in the run, or 0 while it is unknown
 	halted bool
 	exit   int
 }

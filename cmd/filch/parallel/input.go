@@ -15,18 +15,19 @@ import (
 // A Source is one input source: values from the command line, or a file of
 // records.
 type Source struct {
-	Values []string // if nil, the values come from File
-	File   string   // "-" is standard input
-	Linked bool     // advances together with the source before it, instead of being crossed with it
+	Values []string // the values from the command line; if nil, the values come from File
+	File   string   // the path of a file of values; "-" is standard input
+	Linked bool     // the source advances together with the previous one, instead of being crossed with it
 }
 
-// Stdin is the default source.
+// Stdin is the default input source, standard input.
 var Stdin = Source{File: "-"}
 
-// Separators are the words that begin sources on a command line. The zero value stands for ::: and ::::.
+// Separators are the words that begin input sources on a command line. The zero value stands for ::: and ::::.
 type Separators struct{ Values, Files string }
 
-// classify reports whether arg begins a source and, if so, whether it introduces files and whether it is linked.
+// classify reports whether arg begins an input source and, if so, whether it introduces files and whether the source
+// advances together with the previous one, as with ":::+".
 func (s Separators) classify(arg string) (files, linked, ok bool) {
 	arg, linked = strings.CutSuffix(arg, "+")
 	switch arg {
@@ -73,7 +74,7 @@ const (
 	// a mistake, such as a missing -0. The limit is far above that, so that the affected task reports the mistake and
 	// the other rows still run.
 	maxRecordSize = 64 << 20
-	// readBufferSize is the size of a single read.
+	// readBufferSize is the size of a single read from an input source, in bytes.
 	readBufferSize = 64 << 10
 )
 
@@ -107,10 +108,10 @@ func (l *valueList) Close() error    { return nil }
 type recordReader struct {
 	name         string
 	r            *bufio.Reader
-	file         *os.File // nil if the reader must not close or rewind its input
+	file         *os.File // the underlying file, or nil if the reader must not close or rewind its input
 	delimiter    string
 	textMode     textMode // what is removed from the text in addition to the delimiter
-	recordNumber int      // counts from 1, for error messages
+	recordNumber int      // the number of the current record, from 1, for error messages
 	maxSize      int      // the maximum length of a record, in bytes
 }
 

@@ -18,13 +18,13 @@ const JoblogHeader = "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\t
 // An Entry is a line of a job log: the result of a task.
 type Entry struct {
 	Seq      uint64
-	Host     string // ":" is this machine
+	Host     string // the machine that ran the task; ":" is this machine
 	Start    time.Time
 	Took     time.Duration
 	Sent     int64 // bytes of files that were sent to the host
 	Received int64 // bytes that the command wrote to its standard output
-	Exit     int   // -1 after a timeout
-	Signal   int   // 0 if the command was not killed by a signal
+	Exit     int   // the command's exit code, or -1 after a timeout
+	Signal   int   // the signal that killed the command, or 0
 	Command  string
 }
 
@@ -181,7 +181,7 @@ const tasksPerPage = 512
 
 type finishedPage [tasksPerPage]uint64
 
-// Add stores an entry. A later one with the same number replaces it.
+// Add records that the task of a job log entry has run. A later entry with the same sequence number replaces it.
 func (f *Finished) Add(e Entry) { f.set(e.Seq, commandHash(e.Command)) }
 
 // Remove marks task seq as not having run.

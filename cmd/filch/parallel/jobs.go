@@ -66,7 +66,7 @@ func (s *Slots) Acquire(wanted int) int {
 	return (len(s.used)-1)*64 + 1
 }
 
-// Release frees a slot.
+// Release frees a job slot number that Acquire has returned.
 func (s *Slots) Release(slot int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

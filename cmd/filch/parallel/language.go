@@ -15,10 +15,10 @@ import (
 // A Language is the set of replacement strings that templates may contain. Only one goroutine at a time may parse with
 // it, but the resulting templates are safe for concurrent use.
 type Language struct {
-	tags                []replacementTag // the longest text first
+	tags                []replacementTag // the replacement strings, with the longest text first
 	exprOpen, exprClose string           // the delimiters of a Perl expression, by default {= and =}
 	columnNames         []string
-	expressions         []Expression // from all parsed templates, in the order of Row.Computed
+	expressions         []Expression // the Perl expressions of all parsed templates, in the order of Row.Computed
 	wrapsColumns        bool
 	strictNames         bool
 	isDefault           bool // this is the shared defaultLanguage, which allows no Perl expressions
@@ -38,10 +38,10 @@ func (l *Language) Expressions() []Expression { return l.expressions }
 
 // Replacements are the flags that change a Language.
 type Replacements struct {
-	Renamed map[string]string // new spellings for {} {.} {/} {//} {/.} {#} {%}, by default spelling
+	Renamed map[string]string // new spellings for {} {.} {/} {//} {/.} {#} {%}, keyed by the default spelling
 	Defined []string          // the arguments of --rpl, each in the form "TAG EXPRESSION"
 	Plus    bool              // adds the replacement strings of --plus
-	Parens  string            // both delimiters of an expression in one string; "" means {==}
+	Parens  string            // both delimiters of a Perl expression in one string; "" means {==}
 	Names   []string          // the column names, from a header
 	Wraps   bool              // negative columns wrap around once, so {-3} of two columns is the last one
 	Strict  bool              // {name} is an error if the columns have names and none of them matches
@@ -49,7 +49,9 @@ type Replacements struct {
 
 // A replacementTag defines a replacement string: its text, and the replacement that it stands for.
 type replacementTag struct {
-	text          string         // such as "{.}"; a column may follow the opening brace, as in {2.} or {name.}
+	// text is the spelling of the replacement string, such as "{.}". A column may follow the opening brace, as in {2.}
+	// or {name.}.
+	text          string
 	pattern       *regexp.Regexp // text as a pattern if it has groups, such as {%(.+?)}; otherwise nil
 	toReplacement func(groups []string) (replacement, error)
 }
@@ -57,7 +59,7 @@ type replacementTag struct {
 // A replacement is what a replacement string inserts.
 type replacement struct {
 	kind       replacementKind
-	transform  func(string) string // applied to each value; nil leaves it unchanged
+	transform  func(string) string // is applied to each input value; nil leaves values unchanged
 	code       string              // the Perl expression for kindPerl, or the text for kindShellText
 	zeroPadded bool                // pads a number with zeros to the width of the largest one
 	skipsRow   func([]string) bool // reports whether a row with these columns is skipped; may be nil
@@ -71,7 +73,7 @@ const (
 	kindSeq                              // the row's sequence number
 	kindSlot                             // the row's job slot
 	kindTotal                            // the total number of rows
-	kindShellText                        // the text in code, which a shell expands
+	kindShellText                        // the text in replacement.code, which a shell expands
 )
 
 // defaultTags are the replacement strings that need no flag.
@@ -131,8 +133,8 @@ func NewLanguage(r Replacements) (*Language, error) {
 	return l, nil
 }
 
-// sortKey ranks tags for matching, the highest first. Longer texts rank higher, counting their groups, and a tag
-// without groups beats one of equal length with groups.
+// sortKey ranks replacement strings for matching, the highest first. Longer texts rank higher, counting their regexp
+// groups, and a text without groups beats one of equal length with groups.
 func (t *replacementTag) sortKey() int {
 	if t.pattern != nil {
 		return 2 * len(t.text)
@@ -156,7 +158,8 @@ func parseRplTag(s string) (replacementTag, error) {
 	}
 	t.toReplacement = func(groups []string) (replacement, error) {
 		code, values := code, ""
-		for i, g := range groups { // pass groups as variables, so that 2 and 1 side by side give 21, not 2.1
+		// Pass the matched groups as Perl variables, so that 2 and 1 side by side give 21, not 2.1.
+		for i, g := range groups {
 			n := strconv.Itoa(i + 1)
 			code = strings.ReplaceAll(code, "$$"+n, "${g"+n+"}")
 			values += "my $g" + n + " = '" + perlQuoteEscaper.Replace(g) + "'; "
@@ -216,9 +219,9 @@ func expressionReplacement(code string) replacement {
 // A placeholder is one occurrence of a replacement string in a template.
 type placeholder struct {
 	replacement
-	column          int // from 1; negative from the end; 0 is all columns
+	column          int // the input column to insert, from 1; negative counts from the end; 0 is all columns
 	wrapsColumns    bool
-	expressionIndex int // index into Language.expressions
+	expressionIndex int // for a Perl expression, its index in Language.expressions
 }
 
 // parseField parses the replacement string at the start of s and returns its length, which is 0 if there is none.
@@ -245,8 +248,8 @@ func (l *Language) parseField(s string) (f placeholder, length int, err error) {
 	return placeholder{}, 0, nil
 }
 
-// matchLength returns the length of the tag at the start of s, or 0 if s does not start with it. It sets column to the
-// column that follows the opening brace, if any.
+// matchLength returns the length of the replacement string t at the start of s, or 0 if s does not start with it. It
+// sets column to the column that follows the opening brace, if any.
 func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
 	*column = 0
 	if strings.HasPrefix(s, t.text) {
@@ -263,8 +266,8 @@ func (t *replacementTag) matchLength(l *Language, s string, column *int) int {
 	return len(s) - len(rest) + len(t.text) - 1
 }
 
-// matchPatternTag matches a tag with groups at the start of s. It returns the placeholder and the length of the match,
-// which is 0 if there is none.
+// matchPatternTag matches a replacement string that has regexp groups at the start of s. It returns the placeholder and
+// the length of the match, which is 0 if there is none.
 func (l *Language) matchPatternTag(t *replacementTag, s string) (f placeholder, length int, err error) {
 	if s[0] != t.text[0] {
 		return f, 0, nil

@@ -17,8 +17,8 @@ type Latest struct {
 	terminalSize func() (width, height int)
 
 	mu          sync.Mutex // guards the fields below, and the order of writes
-	lineCount   int        // lines drawn so far
-	frozenLines int        // earlier lines are never redrawn, because other text has followed them
+	lineCount   int        // how many terminal lines have been drawn so far
+	frozenLines int        // lines before this one are never redrawn, because other text has followed them
 }
 
 // NewLatest returns a Latest that draws on terminal, whose cursor is at the start of an empty line.
@@ -98,8 +98,8 @@ func (c *latestLine) end() error {
 	return c.draw(c.partialLine)
 }
 
-// draw replaces the command's line on the terminal. If that line is frozen or has scrolled off the screen, it starts a
-// new one.
+// draw replaces the command's line on the terminal. If that line is followed by other text or has scrolled off the
+// screen, it starts a new one.
 func (c *latestLine) draw(line []byte) error {
 	c.display.mu.Lock()
 	defer c.display.mu.Unlock()

@@ -38,7 +38,7 @@ func (h Headed) WriteTo(w io.Writer) (int64, error) {
 // Output is the output of one row's command. A Sequencer takes ownership of it and closes the streams.
 type Output struct {
 	Seq            uint64 // the row's sequence number
-	Tag            string // put before each line, with a TAB, if Arrange.Tag is set
+	Tag            string // text to put before each line, followed by a TAB, if Arrange.Tag is set
 	Color          string // an optional escape sequence before each line and its tag, reset at the line's end
 	Stdout, Stderr Stream
 	Note           string // an optional message from filch, printed after the command's standard error
@@ -72,7 +72,7 @@ func (s namedWriter) Write(p []byte) (int, error) {
 type Arrange struct {
 	KeepOrder  bool
 	Tag        bool
-	TagReturns bool   // repeat the tag after each carriage return
+	TagReturns bool   // repeat the line prefix of --tag after each carriage return
 	Pieces     bool   // Live writes output at once, without waiting for the end of a line
 	SpillDir   string // the directory for buffered output; "" means the default temporary directory
 }
@@ -88,7 +88,7 @@ type Sequencer struct {
 	nextRow   uint64     // the first row that has not been written, with KeepOrder
 	backlog   backlog
 	liveByRow map[uint64]*liveOutput // the running commands that use Live, with KeepOrder
-	firstErr  error                  // nothing is written after the first error
+	firstErr  error                  // the first error, after which nothing is written
 }
 
 // outputBufferSize is the size of the buffers that collect the small writes of tagged lines.
@@ -114,7 +114,7 @@ func (s *Sequencer) Put(o Output) error {
 		o.close()
 		return s.firstErr
 	}
-	if l := s.liveByRow[o.Seq]; l != nil { // the command may have printed before its turn
+	if l := s.liveByRow[o.Seq]; l != nil { // the command may have output that was buffered before its turn to print
 		delete(s.liveByRow, o.Seq)
 		o.Stdout, o.Stderr = preferBuffered(l.out.buffered, o.Stdout), preferBuffered(l.err.buffered, o.Stderr)
 	}
@@ -156,7 +156,7 @@ func (s *Sequencer) Close() error {
 	return s.backlog.close()
 }
 
-// postpone adds o to the backlog until its turn to print.
+// postpone buffers the output o until its turn to print.
 func (s *Sequencer) postpone(o Output) error {
 	if o.isEmpty() {
 		o.close()

@@ -14,19 +14,19 @@ import (
 	"time"
 )
 
-// DefaultBlock is the default size of a block, in bytes.
+// DefaultBlock is the default size of the block of input that one command gets with --pipe, in bytes.
 const DefaultBlock = 1 << 20
 
 // Blocks configures how a stream is divided among commands, each of which reads one block on its standard input.
 type Blocks struct {
 	Marks          // the separators between records
-	Size    int    // the maximum bytes in a block, unless a record is longer; 0 means DefaultBlock
-	Records int    // the number of records in a block; 0 means as many as fit
-	Lines   int    // the number of separators in a record; 0 means 1
-	Remove  bool   // remove the separators from the blocks
+	Size    int    // the maximum bytes in one command's block, unless a record is longer; 0 means DefaultBlock
+	Records int    // the number of records that each command gets; 0 means as many as fit
+	Lines   int    // the number of separators, such as newlines, in one record; 0 means 1
+	Remove  bool   // remove the record separators from the commands' input
 	Text    bool   // the input should consist of lines, so call Warn if it is UTF-16
 	Header  string // an optional regular expression for a header that is repeated in each block
-	Jobs    int    // the number of blocks that commands read concurrently
+	Jobs    int    // how many commands read their blocks of input concurrently
 	Warn    func(string)
 
 	Patience time.Duration // how long to wait for input before passing on a partial block; 0 means forever
@@ -52,16 +52,16 @@ func ParseHeader(s string) string {
 type Pipe struct {
 	cutter            *blockCutter
 	removesSeparators bool
-	headerPattern     *regexp.Regexp // nil if there is no header, or once it has been read
+	headerPattern     *regexp.Regexp // matches the stream's header; nil if there is none, or once it has been read
 	header            []byte
 	jobs              int
 	seq               uint64
-	checksEncoding    bool // the first block has yet to be checked for UTF-16
+	checksEncoding    bool // the start of the stream has yet to be checked for UTF-16
 
 	mu          sync.Mutex // guards the fields below
-	hasRoom     sync.Cond  // signalled when a block is freed
-	blocksInUse int        // blocks that have not been freed
-	bytesInUse  int        // the total size of those blocks
+	hasRoom     sync.Cond  // signalled when a block of input is freed
+	blocksInUse int        // how many blocks of input are in memory and have not been freed
+	bytesInUse  int        // the total size of the blocks of input in memory
 	closed      bool
 }
 
@@ -85,13 +85,13 @@ func OpenPipe(r io.Reader, b Blocks) (*Pipe, error) {
 	return p, nil
 }
 
-// The limits on reading ahead. Next blocks only when both are reached.
+// These constants limit how many blocks of input a Pipe reads ahead. Next blocks only when both limits are reached.
 const (
 	spareBlocks = 2
-	spareBytes  = 1 << 20 // allows more blocks if they are small
+	spareBytes  = 1 << 20 // further blocks are read while those in memory have fewer bytes than this
 )
 
-// waitForRoom blocks until another block may be read. It returns false if the Pipe has been closed.
+// waitForRoom blocks until another block of input may be read. It returns false if the Pipe has been closed.
 func (p *Pipe) waitForRoom() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -111,7 +111,7 @@ func (p *Pipe) Next() (Row, error) {
 	return Row{Seq: p.seq, Stdin: &pipeInput{size: int64(len(b.header) + len(b.data)), write: b.write, free: b.free}}, nil
 }
 
-// nextBlock returns the next block, which the caller frees.
+// nextBlock returns the next block of input, which the caller frees.
 func (p *Pipe) nextBlock() (*block, error) {
 	if !p.waitForRoom() {
 		return nil, os.ErrClosed

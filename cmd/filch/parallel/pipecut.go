@@ -9,7 +9,8 @@ import (
 	"slices"
 )
 
-// maxBlockSize limits the size of a block, in bytes. Without it, a stream with no separator would fill all memory.
+// maxBlockSize limits the size of one command's block of input, in bytes. Without it, a stream with no separator would
+// fill all memory.
 const maxBlockSize = min(2<<30, math.MaxInt/4)
 
 // A blockCutter cuts a stream into blocks that end at record boundaries. Concatenating the blocks gives the stream
@@ -17,19 +18,19 @@ const maxBlockSize = min(2<<30, math.MaxInt/4)
 type blockCutter struct {
 	r               io.Reader
 	separator       *recordSeparator
-	blockSize       int // the maximum bytes in a block; it grows if a record is longer
-	recordsPerBlock int // 0 means as many as fit
-	linesPerRecord  int // the number of separators in a record
+	blockSize       int // the maximum bytes in a block of input; it grows if a record is longer
+	recordsPerBlock int // how many records each command gets; 0 means as many as fit
+	linesPerRecord  int // the number of separators, such as newlines, in one record
 	warn            func(string)
 
 	buf             []byte          // data that has been read but not yet returned
-	search          separatorSearch // the progress of the search in buf
+	search          separatorSearch // the progress of the search for record separators in buf
 	checkedPreamble bool            // the stream has been checked for text before its first record
 	readErr         error           // the error that ended r, usually io.EOF
 	freeBuffers     chan []byte
 }
 
-// next returns the next block, which the caller then owns, or io.EOF after the last block.
+// next returns the next block of input, which the caller then owns, or io.EOF after the last block.
 func (c *blockCutter) next() ([]byte, error) {
 	for {
 		if n := c.nextBoundary(); n > 0 {

@@ -20,7 +20,7 @@ type pipeInput struct {
 	free  func()
 
 	writers   sync.WaitGroup
-	writeEnds []*os.File // one for each call of Open that started a writer
+	writeEnds []*os.File // the write end of each pipe for which Open has started a writer
 }
 
 // guaranteedPipeBuffer is the number of bytes that any pipe accepts without a reader.
@@ -64,7 +64,7 @@ func (s *pipeInput) Len() int64 { return s.size }
 type Named struct {
 	Feed
 	dir    string
-	mkfifo func(path string) error // nil for regular files
+	mkfifo func(path string) error // creates a named pipe; nil if the inputs are regular files
 }
 
 // Name wraps a Feed so that its commands read their input from files in a new temporary directory, which Close removes.

@@ -12,14 +12,14 @@ import (
 // each is copied from the file to its command through a pipe.
 type Parts struct {
 	separator     *recordSeparator
-	headerPattern *regexp.Regexp // nil if there is no header
+	headerPattern *regexp.Regexp // matches the header of each file; nil if there is no header
 	files         []*os.File
 	sizes         []int64
 	config        Blocks
 	seq           uint64
 
-	fileIndex int   // the file that is being divided
-	offset    int64 // where the next part begins in that file
+	fileIndex int   // the index of the file that is being divided among commands
+	offset    int64 // the offset in the current file at which the next command's input begins
 	header    []byte
 }
 

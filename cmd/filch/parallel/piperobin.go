@@ -18,7 +18,7 @@ type Robin struct {
 	startTimedOut bool // a command did not start in time, so dispatch no longer waits for a particular command
 
 	inputs       []*robinInput
-	sharedBlocks chan *block // blocks for the first command that is ready
+	sharedBlocks chan *block // blocks of input for the first command that is ready
 	closed       chan struct{}
 	closeOnce    sync.Once
 }
@@ -53,7 +53,8 @@ func (r *Robin) Next() (Row, error) {
 	return Row{Seq: uint64(len(r.inputs)), Stdin: m}, nil
 }
 
-// robinStartTimeout is how long a command may take to start before the others get blocks out of turn.
+// robinStartTimeout is how long a command may take to start under --round-robin before other commands get its blocks of
+// input.
 const robinStartTimeout = 5 * time.Second
 
 // linuxPipeCapacity is the number of bytes that Linux buffers in a pipe, which a command can be given before it reads
@@ -94,7 +95,7 @@ func (r *Robin) dispatch(b *block) error {
 	return io.EOF
 }
 
-// endBlocks tells the commands that there are no further blocks.
+// endBlocks tells the commands that there are no further blocks of input.
 func (r *Robin) endBlocks() { r.closeOnce.Do(func() { close(r.closed) }) }
 
 // Close implements Feed.
@@ -107,9 +108,9 @@ func (r *Robin) Close() error {
 type robinInput struct {
 	robin         *Robin
 	firstBlock    *block
-	bytesAssigned int // bytes that the command was given in its own turns; only the Robin uses it
+	bytesAssigned int // bytes that were assigned to this command in strict rotation; only the Robin uses it
 	ownBlocks     chan *block
-	done          chan struct{} // closed when the command takes no more blocks
+	done          chan struct{} // closed when the command takes no more input
 	isOpen        atomic.Bool   // Open has been called
 
 	writers  sync.WaitGroup
@@ -147,7 +148,7 @@ func (m *robinInput) write() {
 	}
 }
 
-// nextBlock waits for another block. It returns nil when there are no more.
+// nextBlock waits for another block of input. It returns nil when there are no more.
 func (m *robinInput) nextBlock() *block {
 	select {
 	case b := <-m.ownBlocks:

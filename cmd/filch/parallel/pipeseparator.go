@@ -11,17 +11,17 @@ import (
 // empty, each byte is a record.
 type Marks struct {
 	Start, End string
-	Regexp     bool // both are regular expressions; ^ and $ match at each line
+	Regexp     bool // Start and End are regular expressions; ^ and $ match at each line
 }
 
 // A recordSeparator finds the boundaries between records. It is the compiled form of Marks.
 type recordSeparator struct {
-	text           []byte // End followed by Start
-	boundaryOffset int    // the offset of the boundary in text, which is the length of End
+	text           []byte // the separator as plain text: Marks.End followed by Marks.Start
+	boundaryOffset int    // where in text a record ends, which is the length of Marks.End
 	start, end     []byte
 
-	pattern                  *regexp.Regexp // End, an empty group and Start; nil for plain text
-	startPattern, endPattern *regexp.Regexp // Start and End, anchored to the ends of a block
+	pattern                  *regexp.Regexp // matches Marks.End, an empty group and Marks.Start; nil for plain text
+	startPattern, endPattern *regexp.Regexp // match Marks.Start and Marks.End at the ends of a block
 }
 
 func newRecordSeparator(m Marks) (*recordSeparator, error) {
@@ -51,8 +51,8 @@ type separatorSearch struct {
 	nextOffset  int // the earliest offset at which the next separator may begin
 }
 
-// boundaryAfter resumes the search c and returns the boundary after n records, or 0 if the buffer ends before it. The
-// first record has at least one byte before its separator.
+// boundaryAfter resumes the search c and returns the offset in b after n records, or 0 if the buffer ends before it.
+// The first record has at least one byte before its separator.
 func (m *recordSeparator) boundaryAfter(b []byte, n int, c *separatorSearch) int {
 	if m.pattern != nil {
 		found := m.pattern.FindAllSubmatchIndex(b, n+1) // the first match may be at offset 0
@@ -84,8 +84,8 @@ func (m *recordSeparator) boundaryAfter(b []byte, n int, c *separatorSearch) int
 	return 0
 }
 
-// findBoundary returns a boundary in a buffer that starts in the middle of a record, or -1 if there is none. It returns
-// the first boundary for plain text, and the last one for a regular expression.
+// findBoundary returns the offset of a boundary between records in a buffer that starts in the middle of a record, or
+// -1 if there is none. It returns the first boundary for plain text, and the last one for a regular expression.
 func (m *recordSeparator) findBoundary(b []byte) int {
 	if m.pattern != nil {
 		if found := m.pattern.FindAllSubmatchIndex(b, -1); len(found) > 0 {
@@ -99,7 +99,7 @@ func (m *recordSeparator) findBoundary(b []byte) int {
 	return -1
 }
 
-// lastBoundary returns the last boundary in a buffer, or 0 if there is none.
+// lastBoundary returns the offset of the last boundary between records in a buffer, or 0 if there is none.
 func (m *recordSeparator) lastBoundary(b []byte) int {
 	switch {
 	case m.pattern != nil:
@@ -128,8 +128,8 @@ func (m *recordSeparator) lastMatch(b []byte) int {
 	}
 }
 
-// lastGroupBoundary returns the last boundary in a buffer that completes a multiple of n separators, or 0 if there is
-// none.
+// lastGroupBoundary returns the last boundary between records in a buffer that completes a multiple of n separators, or
+// 0 if there is none.
 func (m *recordSeparator) lastGroupBoundary(b []byte, n int) (border int) {
 	if m.pattern != nil {
 		found := m.pattern.FindAllSubmatchIndex(b, -1)

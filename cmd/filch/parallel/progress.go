@@ -8,8 +8,8 @@ import (
 
 // Progress is the number of tasks that a run has finished, and their total.
 type Progress struct {
-	Total   int64 // 0 while unknown: the inputs are still being read
-	Done    int64 // ended, whether they failed or not
+	Total   int64 // the number of tasks in the run, or 0 while the inputs are still being read
+	Done    int64 // how many tasks have ended, whether they failed or not
 	Failed  int64
 	Running int64
 	Elapsed time.Duration
@@ -17,7 +17,7 @@ type Progress struct {
 	Least, Most time.Duration
 }
 
-// minBarWidth is the width of the narrowest bar that says more than the percentage alone.
+// minBarWidth is the width of the narrowest progress bar that says more than the percentage alone.
 const minBarWidth = 10
 
 // Line renders p in at most width columns. It includes a bar if bar is set and there is room.

@@ -16,12 +16,12 @@ type Record struct {
 	Seq      uint64   `json:"seq"`
 	Inputs   []string `json:"inputs"`
 	Command  string   `json:"command"`
-	State    string   `json:"state"` // done, failed, timeout, out_of_memory
+	State    string   `json:"state"` // one of done, failed, timeout and out_of_memory
 	Exit     int      `json:"exit"`
 	Signal   int      `json:"signal,omitempty"`
-	Reason   string   `json:"reason,omitempty"` // why it failed, unless the reason is its own exit code
+	Reason   string   `json:"reason,omitempty"` // why the task failed, unless by its own exit code
 	Attempts int      `json:"attempts"`
-	Host     string   `json:"host"` // name of the node that ran it; ":" is this machine
+	Host     string   `json:"host"` // the node that ran the task; ":" is this machine
 	Start    JSONTime `json:"start"`
 	Wall     float64  `json:"wall_seconds"`
 	User     float64  `json:"user_seconds"`
@@ -42,8 +42,8 @@ func (t JSONTime) MarshalJSON() ([]byte, error) {
 }
 
 // RecordStream returns one line of JSON: the record with the output of the task in "stdout" and "stderr", or in
-// "stdout_base64" and "stderr_base64" if it is not UTF-8. The output, of any length, is encoded as it is
-// written. The returned stream owns the two others.
+// "stdout_base64" and "stderr_base64" if it is not UTF-8. The output, of any length, is encoded as it is written. The
+// returned stream owns stdout and stderr.
 func RecordStream(r Record, stdout, stderr Stream) (Stream, error) {
 	r.setRawFields()
 	head, err := json.Marshal(r)

@@ -17,7 +17,7 @@ type Results struct {
 	Table string // if "csv", "tsv" or "json", each task is saved only as a record in File
 	File  string // the file for Table; "-" means standard output
 
-	dir           string    // contains a directory for each row, unless nameTemplate is set
+	dir           string    // the directory with a subdirectory for each row, unless nameTemplate is set
 	nameTemplate  *Template // names a row's file or, if it ends with a slash, its directory
 	columnNames   []string
 	gnuCompatible bool

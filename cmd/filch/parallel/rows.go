@@ -20,10 +20,10 @@ const stringOverhead = 16
 // shortest source. The rows are the cross product of the groups, with the last group varying fastest. Rows is not safe
 // for concurrent use.
 type Rows struct {
-	firstGroup     *sourceGroup   // streamed as rows are requested
-	otherGroups    []*sourceGroup // read completely into storedRows
+	firstGroup     *sourceGroup   // the first group of linked sources, which is read as rows are requested
+	otherGroups    []*sourceGroup // the remaining groups of linked sources, read completely into storedRows
 	storedRows     [][][]string   // the rows of each of otherGroups
-	maxStoredBytes int64          // the limit for storedRows
+	maxStoredBytes int64          // the limit on the memory for storedRows
 
 	currentFirst []string // the current row of firstGroup
 	odometer     []int    // the index of the current row of each of otherGroups; nil before the first row
@@ -205,8 +205,8 @@ func (r *Rows) advanceOdometer() bool {
 	return false
 }
 
-// start reads the first row of the first group, then all rows of the others, in this order because standard
-// input may be in both. If no source has a value there are no rows.
+// start reads the first row of the first group of linked sources, then all rows of the other groups, in this order
+// because standard input may be in both. If no source has a value there are no rows.
 func (r *Rows) start() error {
 	r.odometer = make([]int, len(r.otherGroups))
 	head, err := r.firstGroup.next()
@@ -245,11 +245,12 @@ func (r *Rows) start() error {
 
 // A sourceGroup is a set of linked sources, which advance together.
 type sourceGroup struct {
-	sources        []*columnReader
-	hasStarted     bool
-	hasValue       bool         // at least one source has produced a value
-	loops          []sourceLoop // one for each source with --link; if nil, the shortest source ends the group
-	bytesAvailable *int64       // how many more bytes may be stored
+	sources    []*columnReader
+	hasStarted bool
+	hasValue   bool // at least one source has produced a value
+	// loops holds the state of each repeating source with --link. If it is nil, the shortest source ends the group.
+	loops          []sourceLoop
+	bytesAvailable *int64 // how many more bytes of input values may be stored in memory
 }
 
 // next returns the next columns of all sources, until one of them ends. A source that is empty from the start counts as

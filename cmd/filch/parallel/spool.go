@@ -15,7 +15,7 @@ import (
 type spool struct {
 	source     Feed
 	file       *os.File
-	rowOffsets []int64 // offsets in file, in the order in which the rows are returned
+	rowOffsets []int64 // where the rows are in file, in the order in which they are returned
 	nextIndex  int
 
 	shuffled bool

@@ -9,13 +9,13 @@ import (
 
 // A Row is the input of one task.
 type Row struct {
-	Seq      uint64    // {#}, from 1
-	Slot     int       // {%}, from 1
+	Seq      uint64    // the row's sequence number, from 1, which {#} inserts
+	Slot     int       // the command's job slot, from 1, which {%} inserts
 	Columns  []string  // one value per source, for each input of the row; never modified
 	Sources  int       // the number of columns in one input; 0 means that the row has a single input
 	Total    uint64    // the number of rows in the run, or 0 if no template needs it
-	Computed [][]Value // for each expression of the Language, its result for each value
-	Skipped  bool      // an expression has asked to skip the row
+	Computed [][]Value // for each Perl expression of the Language, its result for each value
+	Skipped  bool      // a Perl expression has asked to skip the row
 	Blank    bool      // the values are only counted, and are replaced by nothing, not even quotes
 	Void     bool      // the only value is empty and has no source, so results have no name or column for it
 	Stdin    Input     // the command's standard input; may be nil
@@ -29,7 +29,7 @@ func (r *Row) Free() {
 	}
 }
 
-// hasUnquotedValue reports whether an expression produced a value that the shell has to interpret.
+// hasUnquotedValue reports whether a Perl expression produced a value that the shell has to interpret.
 func (r *Row) hasUnquotedValue() bool {
 	return slices.ContainsFunc(r.Computed, func(values []Value) bool { return slices.ContainsFunc(values, func(v Value) bool { return v.Bare }) })
 }
@@ -38,7 +38,7 @@ func (r *Row) hasUnquotedValue() bool {
 type Input interface {
 	Open() (*os.File, error) // opens the input from its start, once for each attempt; the caller closes the file
 	Close() error            // frees the input once the row has its outcome
-	Len() int64              // in bytes
+	Len() int64              // returns the size of the input in bytes
 }
 
 // A Feed returns the rows of a run one by one, and io.EOF after the last. One goroutine uses it at a time.
@@ -47,7 +47,7 @@ type Feed interface {
 	Close() error
 }
 
-// A Value is the result of an expression.
+// A Value is the result of a Perl expression in a template.
 type Value struct {
 	Text string
 	Bare bool // the text is inserted without quoting
@@ -56,7 +56,7 @@ type Value struct {
 // A Template is a command with replacement strings. It is immutable, so any
 // number of goroutines may use it at once.
 type Template struct {
-	parts    []templatePart // the whole line, for a shell
+	parts    []templatePart // the text and replacement strings of the whole line, for a shell
 	chunks   []chunk        // parts split at blanks, if words are repeated for each value
 	words    []word         // the line split into words; nil if that needs a shell
 	verbatim bool           // values are inserted without quoting
@@ -67,7 +67,7 @@ type Template struct {
 
 // A Style sets how the words of a command are interpreted.
 type Style struct {
-	Quote    bool      // each word is one word of the command, whatever it contains
+	Quote    bool      // each of the user's arguments stays one word of the command, whatever it contains
 	Literal  bool      // there are no replacement strings: every row has this command
 	Syntax   Syntax    // the syntax of the shell that runs command lines
 	Language *Language // nil means the default replacement strings
@@ -204,7 +204,7 @@ func (t *Template) Program() string {
 	return t.words[0].parts[0].text // "" if it is a replacement string
 }
 
-// UsesSlot reports whether the command of a row contains its slot.
+// UsesSlot reports whether the command of a row contains its job slot number, {%}.
 func (t *Template) UsesSlot() bool {
 	return t.uses(kindSlot, "slot") || slices.ContainsFunc(t.parts, func(p templatePart) bool { return strings.Contains(p.text, "PARALLEL_JOBSLOT") })
 }
@@ -332,7 +332,7 @@ func (t *Template) lengthAddedBy(v string) (n int) {
 				continue
 			}
 			if p.placeholder.kind != kindValue {
-				n += len(v) // an estimate
+				n += len(v) // an estimate, because the Perl expression has not been evaluated yet
 				continue
 			}
 			s, _ := p.placeholder.value(&r, 0, 0)
@@ -448,7 +448,7 @@ func (f *placeholder) value(r *Row, i, jobs int) (s string, bare bool) {
 		return strconv.FormatUint(r.Total, 10), true
 	case kindPerl:
 		if f.expressionIndex >= len(r.Computed) {
-			return "", false // not evaluated yet: the caller is only measuring the line
+			return "", false // the Perl expression is not evaluated yet: the caller is only measuring the line
 		}
 		values := r.Computed[f.expressionIndex]
 		if f.column != 0 {

@@ -55,8 +55,8 @@ type Median struct {
 }
 
 const (
-	minRunTime     = 100 * time.Microsecond // shorter times are rounded up; no process is faster
-	logBucketWidth = 0.0198026272961797     // math.Log(1.02)
+	minRunTime     = 100 * time.Microsecond // shorter run times are rounded up to this; no process is faster
+	logBucketWidth = 0.0198026272961797     // math.Log(1.02), since each bucket of a Median is 2% wider than the last
 	bucketCount    = 1550                   // log(maxDuration / minRunTime) / logBucketWidth, rounded up
 )
 

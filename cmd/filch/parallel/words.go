@@ -38,7 +38,7 @@ func splitWords(parts []templatePart, x Syntax, repeat bool) []word {
 type wordSplitter struct {
 	words         []word
 	cur           word
-	buf           []byte // text of cur that has not been added as a part yet
+	buf           []byte // text of the current word that has not been added as a part yet
 	rejectsQuotes bool   // quotes and backslashes are left to the shell
 
 	repeat bool // a word with {} is repeated; blanks delimit such a word even inside quotes
