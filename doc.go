@@ -7,6 +7,6 @@
 //   - [github.com/filchsched/filch/exec/fork] runs recursive functions on all cores of one machine.
 //   - [github.com/filchsched/filch/topology] describes the CPUs, caches and memory of a machine.
 //
-// Package [github.com/filchsched/filch/exec] names the part of itself that is stable. All other packages may change in any
-// release. ARCHITECTURE.md in the repository describes them.
+// Only part of package [github.com/filchsched/filch/exec] is stable; its documentation lists the stable names. All
+// other packages may change in any release. ARCHITECTURE.md in the repository describes them.
 package filch
