@@ -48,7 +48,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 	if !brief {
 		use = n.work.recorder.MachineUse(ctx)
 	}
-	var begun []proc.Process // the first process of each command in is.Running
+	var begun []proc.Process // the first process of each command in is.Running, for measuring its memory
 	for k := range running {
 		if k == maxActiveTasks {
 			is.More = len(running) - k
@@ -72,7 +72,7 @@ func (a api) activity(ctx context.Context, brief bool) (control.Activity, error)
 		for k, used := range proc.MemoryOf(begun) {
 			is.Running[k].MemoryBytes = used
 		}
-		if is.Use = use; is.More == 0 { // otherwise an unlisted task may be using the devices
+		if is.Use = use; is.More == 0 { // if the list is truncated, an unlisted task may be using the devices
 			n.work.recorder.MarkDevicesOfOthers(use)
 		}
 	}

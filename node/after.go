@@ -26,12 +26,14 @@ import (
 // second. If another node takes the call, it fetches the result directly.
 //
 // If a result is lost, its call runs again, and so do the earlier calls whose results are lost too. To limit that work,
-// the caller's node fetches a copy in the background whenever copyAfter of work is at stake. A step therefore refers to
-// the sources of its inputs, but not to their futures: a result is kept only while the program can reach its future.
+// the caller's node fetches a copy in the background whenever losing a result would repeat more than copyAfter of work.
+// A step (one call of After) therefore refers to the sources of its inputs, but not to their futures: a result is
+// retained only while the program can reach its future.
 
 const (
 	copyAfter = 10 * time.Second
-	// stepCost is the least work that a call counts for, so that a long chain of short calls is copied too.
+	// stepCost is the least work that a call of After counts for when filch estimates the cost of losing its result. It
+	// ensures that the caller's node also copies a result from a long chain of short calls.
 	stepCost = time.Millisecond
 )
 
@@ -87,7 +89,7 @@ func (f Func[A, R]) After(ctx context.Context, n *Node, a *Future[A], o ...CallO
 
 var errNilFuture = errors.New("cannot wait for a Future that is nil")
 
-// A step is a call of After. Once the call has ended, it is the source of the result.
+// A step is one call that was started with After. Once the call has ended, the step provides its result as a source.
 type step[A, R any] struct {
 	f         Func[A, R]
 	node      *Node
@@ -96,12 +98,12 @@ type step[A, R any] struct {
 	running   atomic.Pointer[Future[R]] // the current call; nil before it begins and after it has succeeded
 
 	mu         sync.Mutex  // guards the fields below; never held during a call or a transfer
-	input      source[A]   // nil once the result is on this node
+	input      source[A]   // provides the call's argument; nil once the result is on this node
 	location   retainedRef // where another node retains the result; zero if none does
 	digest     retained.Digest
-	used       bool  // a call has been told where the result is
-	changedErr error // the result was computed again and differed
-	isLocal    bool  // result and err are final
+	used       bool  // a later call has been given the result's location, so a recomputed result must not differ
+	changedErr error // set if the result was computed again and differed from the value in use
+	isLocal    bool  // this node has the call's final outcome, in result and err
 	result     R
 	err        error
 	stake      workAtRisk
@@ -109,7 +111,7 @@ type step[A, R any] struct {
 
 // begin waits for the input and runs the call for the first time. It returns the call's error.
 func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Future[R]) error {
-	defer runtime.KeepAlive(before) // its result must be kept until the call has ended
+	defer runtime.KeepAlive(before) // the input's result must be retained until the call has ended
 	if err := before.waitDone(ctx); err != nil {
 		s.setResult(*new(R), err)
 		return err
@@ -125,12 +127,12 @@ func (s *step[A, R]) begin(ctx context.Context, before *Future[A], future *Futur
 	stake := input.atStake().add(max(stepCost, time.Since(start)), &s.node.retained.work)
 	needsCopy := stake.work > copyAfter
 	if needsCopy {
-		stake.work = 0 // later calls need no copy for the work up to here
+		stake.work = 0 // the copy covers the work so far, so later calls count from zero
 	}
 	s.mu.Lock()
 	s.input, s.location, s.digest, s.stake = input, stays.at, stays.digest, stake
 	s.mu.Unlock()
-	if stays.digest == (retained.Digest{}) { // an earlier release may drop the result at any time, and sends no digest
+	if stays.digest == (retained.Digest{}) { // an earlier release sends no digest, and may drop the result
 		_ = s.fetch(ctx)
 	} else if needsCopy {
 		s.node.work.goTracked(func() { _ = s.fetch(s.node.work.table.Life()) })
@@ -155,7 +157,7 @@ func (s *step[A, R]) setResultLocked(v R, err error) {
 // that computes it; run then calls claim, and returns the result's location instead of its value.
 func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retained.Receipt)) (stays *remoteResult, v R, err error) {
 	x := exchangeOf(s.node)
-	byValue := false              // the input must be sent with the call
+	byValue := false              // the input must be sent with the call, instead of its location
 	var gone map[retainedRef]bool // inputs that their nodes no longer have
 	plain := hasFirstRelease(s.node)
 	for {
@@ -184,7 +186,8 @@ func (s *step[A, R]) run(ctx context.Context, input source[A], claim func(retain
 	}
 }
 
-// call makes one call with the argument a, whose holes the executing node has to fill.
+// call makes one call with the argument a. holes lists the parts that a lacks, which the executing node fetches from
+// the nodes that retain them.
 func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hole, claim func(retained.Receipt)) (R, error) {
 	var lost atomic.Pointer[error] // why this node could not get the input for a local attempt
 	var from retainedRef
@@ -193,7 +196,7 @@ func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hol
 	case len(holes) == 1 && len(holes[0].path) == 0:
 		from = holes[0].at
 	case len(holes) > 0:
-		local, _ := s.f.d.args.Append(nil, a) // the call itself reports an error
+		local, _ := s.f.d.args.Append(nil, a) // if encoding fails, the call itself reports the error
 		from.node, inputs = nodeWithMostBytes(string(s.node.peerID()), int64(len(local)), holes), encodeHoles(holes)
 	}
 	placed := func(o *callOptions) {
@@ -223,8 +226,12 @@ func (s *step[A, R]) call(ctx context.Context, input source[A], a A, holes []hol
 
 // stepOptions are the options that After adds to a call, besides callOptions.argRef, fetchArg and resultKey.
 type stepOptions struct {
-	holes string                 // the encoded holes of the argument; if set, callOptions.argRef only names a preferred node
-	claim func(retained.Receipt) // called by the driver if the result stays on another node; must not block
+	// holes lists, in encoded form, the parts of the argument that the executing node must fetch (see hole). If it is
+	// set, callOptions.argRef only names a preferred node.
+	holes string
+	// claim records that this node wants a result that has stayed on another node. It is called on the driver's
+	// goroutine and must not block.
+	claim func(retained.Receipt)
 }
 
 // hasFirstRelease reports whether a member runs the first release of filch, which refuses calls with the envelope
@@ -293,14 +300,14 @@ func (s *step[A, R]) fetchOrRecompute(ctx context.Context) error {
 		return contextError(ctx)
 	}
 	err := s.fetch(ctx)
-	if err == nil || errors.Is(err, ErrResult) { // calls on its node can still use a result that cannot be sent
+	if err == nil || errors.Is(err, ErrResult) { // ErrResult: the result cannot be sent, but its node still has it
 		return err
 	}
 	s.mu.Lock()
 	input, changed := s.input, s.changedErr
 	s.mu.Unlock()
 	switch {
-	case input == nil: // a copy has arrived meanwhile
+	case input == nil: // a copy of the result has arrived in the meantime
 		return nil
 	case changed != nil:
 		return changed
@@ -354,12 +361,13 @@ func (s *step[A, R]) fetch(ctx context.Context) error {
 // A remoteResult is the outcome of a call whose result has stayed on the node that ran it.
 type remoteResult struct {
 	at     retainedRef
-	digest retained.Digest // zero if that node runs an earlier release
+	digest retained.Digest // the result's size and checksum; zero if its node runs an earlier release
 }
 
 func (s *remoteResult) Error() string { return "the result is stored on node " + s.at.node }
 
-// A futureClaim is a retained.Claim that lasts while the Future of a step is reachable.
+// A futureClaim is this node's interest in a result of After that another node retains. It implements retained.Claim,
+// and lasts while the program can reach the result's Future.
 type futureClaim[A, R any] struct {
 	future weak.Pointer[Future[R]]
 	key    retainedKey

@@ -58,9 +58,11 @@ func Both[A, B any](first *Future[A], second *Future[B]) *Future[Pair[A, B]] {
 // A fanIn is a future that ends when all its inputs have succeeded, or one has failed. It needs no goroutine.
 type fanIn[R any] struct {
 	Future[R]
-	pending  atomic.Int64     // inputs that have not succeeded yet
-	finished atomic.Bool      // set by the goroutine that ends the future
-	combine  func() source[R] // refers to the input futures, which keeps their results for as long as the fanIn is reachable
+	pending  atomic.Int64 // inputs that have not succeeded yet
+	finished atomic.Bool  // set by the goroutine that ends the future
+	// combine returns the source of the combined value. It refers to the input futures, so their results are retained
+	// for as long as the fanIn is reachable.
+	combine func() source[R]
 }
 
 func newFanIn[R any](inputs int, combine func() source[R]) *fanIn[R] {
@@ -88,18 +90,18 @@ func addInput[R, T any](j *fanIn[R], f *Future[T]) {
 // fail ends the future with the error that why returns. It does not call why, which may need the lock of an input.
 func (j *fanIn[R]) fail(why func() error) {
 	if j.finished.CompareAndSwap(false, true) {
-		j.live.source, j.err = failedSource[R](why), ErrCancelled // j.err only marks the failure
+		j.live.source, j.err = failedSource[R](why), ErrCancelled // Wait gets the real error from the source
 		j.settle()
 	}
 }
 
-// A failedSource returns the error of a fanIn.
+// A failedSource is the source of an All or Both that has failed. Calling it returns the error of that future.
 type failedSource[R any] func() error
 
 func (s failedSource[R]) locate(*layout, []int) (v R, err error) { return v, s() }
 func (s failedSource[R]) atStake() workAtRisk                    { return workAtRisk{} }
 
-// A sliceSource is the source of All.
+// A sliceSource provides the value of All, from the sources of its inputs.
 type sliceSource[R any] []source[R]
 
 func (s sliceSource[R]) locate(l *layout, path []int) (all []R, err error) {
@@ -120,7 +122,7 @@ func (s sliceSource[R]) atStake() (sum workAtRisk) {
 	return sum
 }
 
-// A pairSource is the source of Both.
+// A pairSource provides the value of Both, from the sources of its two inputs.
 type pairSource[A, B any] struct {
 	first  source[A]
 	second source[B]

@@ -13,29 +13,33 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// An attempt is one execution of a typed function. It is also the context that the function receives, so a child that
-// stays on its stack needs no separate context. A cancellable context is created only when Done or Future.Cancel needs
-// it.
+// An attempt is one execution of a typed function. It is also the context that the function receives, so a child (a
+// call made inside a function) that stays on its stack needs no separate context. A cancellable context is created only
+// when Done or Future.Cancel needs it.
 type attempt struct {
-	parent       context.Context // provides cancellation and values
-	tree         *callTree
-	node         *Node
-	stack        *exec.Ctx      // the stack that the function runs on
-	engineTask   *function.Task // a copy of the engine's task at the start; nil for a child that stayed on this node
-	caller       *attempt       // the parent's attempt, if the parent runs on this node
-	remoteID     string         // the ID derived from the parent, for a child that went through the home table
-	depth        int32          // the number of ancestors
-	number       uint32         // the position among the caller's children
-	childCount   uint32         // children started so far; written only by the function's goroutine
+	parent context.Context // provides cancellation and values
+	tree   *callTree
+	node   *Node
+	stack  *exec.Ctx // the stack that the function runs on
+	// engineTask is a copy of the task as the engine started it. It is nil for a child call that ran directly from a
+	// deque.
+	engineTask *function.Task
+	caller     *attempt // the attempt that made this call, if that runs on this node
+	// remoteID is the task ID that a child call derives from its parent's ID. It is set if the child was queued in the
+	// home node's job table, and not run from its parent's deque.
+	remoteID     string
+	depth        int32  // the number of calls that this call is nested in
+	number       uint32 // the position of this call among the calls that its caller has made, from 1
+	childCount   uint32 // the child calls started so far; written only by the function's goroutine
 	returned     atomic.Bool
-	ownCtx       atomic.Pointer[ownContext] // nil until Done or Cancel needs it
+	ownCtx       atomic.Pointer[ownContext] // the attempt's own cancellable context; nil until Done or Cancel needs it
 	needsOwnDone bool                       // Done must use ownCtx, because parent does not end when the function returns
 
-	self     spawnedChild // the child that contains this attempt; constant
+	self     spawnedChild // the child call in which this attempt is embedded; constant
 	nextFree spawnedChild // the next entry in the caller's freeChildren
 	// Only the function's own goroutine uses these fields.
-	freeChildren  spawnedChild // children that can be reused, linked by nextFree
-	childrenInUse uint32       // the number of children that cannot be reused yet
+	freeChildren  spawnedChild // finished child calls with reusable memory, linked by nextFree
+	childrenInUse uint32       // the number of child calls with memory that cannot be reused yet
 }
 
 type ownContext struct {
@@ -48,7 +52,7 @@ type ownContext struct {
 type callTree struct {
 	base        context.Context // the parent context of the tree's first attempt
 	top         *attempt        // the attempt that the engine started, from which this tree descends
-	ownContexts atomic.Int32    // the number of attempts that have their own context
+	ownContexts atomic.Int32    // the number of attempts in the tree that have a cancellable context of their own
 }
 
 // A rootAttempt is an attempt that the engine started. It holds the attempt, its tree and its task in one allocation.

@@ -79,8 +79,8 @@ var errNoNode = errors.New("no node was given for the call: pass a node, or make
 
 var errNoFunction = errors.New("the Func is uninitialized: create it with Define")
 
-// A liveCall is a call in the node's home table. Calls are put there if they are made outside a function, have options,
-// or are children that were taken from a deque for a peer.
+// A liveCall is a typed call in the node's job table (home.Table). Calls are put there if they are made outside a
+// function, have options, or are child calls that were taken from a deque for a peer.
 type liveCall[A, R any] struct {
 	Future[R]
 	live         liveState[R]
@@ -90,23 +90,25 @@ type liveCall[A, R any] struct {
 	arg          A
 	encoded      []byte // arg as it was before the first attempt, which might modify it; nil to encode on demand
 	deadline     time.Time
-	place        atomic.Pointer[home.Place] // the call's position in the table; nil until it is known
+	place        atomic.Pointer[home.Place] // the call's position in the job table; nil until it is known
 	depth        int32
-	id           string                             // the task ID if the call is a child, otherwise empty
-	traceparent  string                             // the caller's trace header, if any
-	ctx          context.Context                    // the caller's context
-	stopWatching func()                             // stops watching ctx; guarded by live.mu
-	cause        error                              // the cause passed to Future.Cancel; guarded by live.mu
-	ranLocally   bool                               // an attempt on this node has stored the result; guarded by live.mu
-	knownErrors  []error                            // the known errors that the last local failure wraps; guarded by live.mu
-	files        []*fileRef                         // retains the result's files until it is decoded; guarded by live.mu
-	argRef       retainedRef                        // where the argument is retained; zero if it is in arg
-	fetchArg     func(context.Context) (any, error) // fetches a retained argument for a local attempt
-	resultKey    retainedKey                        // allows the executing node to retain the result; zero if it must be sent
-	step         stepOptions                        // set by After
-	afterSettle  func()                             // called after the future has ended; may be nil
-	releaseSlot  func()                             // frees the call's slot under MaxInFlight; may be nil
-	onSettle     func(node string, err error)       // see callOptions.onSettle; may be nil
+	id           string          // the task ID of a call made inside a function; else empty
+	traceparent  string          // the caller's trace header, if any
+	ctx          context.Context // the caller's context
+	stopWatching func()          // stops watching ctx; guarded by live.mu
+	cause        error           // the cause passed to Future.Cancel; guarded by live.mu
+	ranLocally   bool            // an attempt on this node has stored the result; guarded by live.mu
+	knownErrors  []error         // the errors from Types that the last local failure wraps; guarded by live.mu
+	files        []*fileRef      // retains the result's files until it is decoded; guarded by live.mu
+	argRef       retainedRef     // the node and key of an argument that another node retains; zero if it is in arg
+	// fetchArg fetches the parts of the argument that other nodes retain, if the call runs on this node.
+	fetchArg func(context.Context) (any, error)
+	// resultKey is a random value that lets the executing node retain a large result. Zero means to send it back.
+	resultKey   retainedKey
+	step        stepOptions                  // the additional options of a call of After
+	afterSettle func()                       // called after the future has ended; may be nil
+	releaseSlot func()                       // frees the call's slot under MaxInFlight; may be nil
+	onSettle    func(node string, err error) // called just before the call ends; may be nil
 }
 
 func newLiveCall[A, R any](d *definition[A, R], n *Node, a A) *liveCall[A, R] {
@@ -171,7 +173,8 @@ func (d *definition[A, R]) submit(ctx context.Context, n *Node, above *attempt, 
 	})
 }
 
-// enqueue adds a call from outside a function to the table, once the table and bound, which may be nil, have room.
+// enqueue adds a call from outside a function to the job table. It needs room both in the table and in bound, the
+// limiter for MaxInFlight, which may be nil.
 func (u *liveCall[A, R]) enqueue(bound *home.Flight, calls home.LiveCalls, wait bool) (at home.Place, err error) {
 	put := calls.Go
 	if !wait {
@@ -203,7 +206,7 @@ func (n *Node) inFlightLimiter(wire string, most int) *home.Flight {
 	return f.(*home.Flight)
 }
 
-// A limiterKey is the key of such a limiter in Node.callCache.
+// A limiterKey is the key in Node.callCache of the limiter for one function and one value of MaxInFlight.
 type limiterKey struct {
 	function string
 	limit    int
@@ -211,7 +214,7 @@ type limiterKey struct {
 
 // failStart returns the future of a call that could not be started.
 func (u *liveCall[A, R]) failStart(err error) *Future[R] {
-	err = u.node.startError(u.ctx, err) // before stopWatching cancels the context
+	err = u.node.startError(u.ctx, err) // this must read the context before stopWatching cancels it
 	if u.stopWatching != nil {
 		u.stopWatching()
 	}
@@ -251,10 +254,10 @@ func (u *liveCall[A, R]) encodeNow(o *callOptions) error {
 	return nil // the call stays on this node, and retries use the same value
 }
 
-// maxEnvelope is an upper bound on the size of an envelope, in bytes.
+// maxEnvelope is an upper bound on the size in bytes of an envelope, the header that precedes a call's argument.
 const maxEnvelope = 1 << 10
 
-// begin puts the call into the table and arranges for it to be cancelled with its context.
+// begin calls put to add the call to the job table, and arranges for the call to be cancelled with its context.
 func (u *liveCall[A, R]) begin(put func() (home.Place, error)) *Future[R] {
 	u.live.cancel = func(cause error) {
 		u.live.mu.Lock()
@@ -307,8 +310,8 @@ func (u *liveCall[A, R]) addStopFunc(watch func() bool) {
 	}
 }
 
-// callsOf returns the table's entry for calls of the function with these options, and the codecs to use. The entry for
-// calls without options is cached. above is the attempt that makes the call, or nil.
+// callsOf returns the job table's entry for calls of the function with these options, and the codecs to use. The entry
+// for calls without options is cached. above is the attempt that makes the call, or nil.
 func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt, o *callOptions) (home.LiveCalls, *codecs[A, R], error) {
 	plain, descends := o.isPlain(), above != nil && above.node == n && !o.hasWeight
 	if plain && descends {
@@ -336,9 +339,9 @@ func (d *definition[A, R]) callsOf(ctx context.Context, n *Node, above *attempt,
 	return c, by, err
 }
 
-// terms returns the scheduling terms and the codecs for a call. Values must arrive unchanged, so a call that the first
-// release could alter goes to nodes that know the exact form. The legacy form is used only if options such as At or
-// Require leave no such node, and only for an argument that survives it.
+// terms returns the scheduling terms and the codecs for a call. If the first release's encoding could alter its values,
+// the call goes to nodes that know the lossless encoding (call.Exact). The old encoding is used only if options such as
+// At or Require leave no such node, and only for an argument that it preserves.
 func (d *definition[A, R]) terms(n *Node, o *callOptions) (core.Terms, *codecs[A, R], error) {
 	o.Where.On, o.Where.Avoid = withoutDeadNamesakes(n, o.Where.On), withoutDeadNamesakes(n, o.Where.Avoid)
 	t, err := o.terms(n, d.wireName)
@@ -446,7 +449,8 @@ func (u *liveCall[A, R]) keep(files []*fileRef) {
 func (u *liveCall[A, R]) Settle(r home.Reply) {
 	f := &u.Future
 	if receipt, ok := retained.ParseReceipt(u.resultKey, r.Value); ok && r.Err == nil {
-		u.step.claim(receipt) // before the retaining node learns that the outcome is recorded, and asks for the claim
+		// Record now that the result is wanted, because its node may ask as soon as it learns of the outcome.
+		u.step.claim(receipt)
 	}
 	u.live.mu.Lock()
 	switch {

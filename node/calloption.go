@@ -20,12 +20,12 @@ type callOptions struct {
 	zones       []string
 	energy      float64
 	asTheyEnd   bool
-	hasWeight   bool   // Weight has set Nice
-	target      string // the peer ID of the node that a decision recommends, if any
+	hasWeight   bool   // the Weight option has set Nice
+	target      string // the peer ID of the node that Follow or Offload has chosen, if any
 	durableName string
-	noWait      bool // fail instead of waiting for room, as TryGo does
+	noWait      bool // fail instead of waiting when too many calls are in flight, as TryGo does
 
-	decision    *Decision // the decision that chose target
+	decision    *Decision // the decision that was passed to Follow, which chose target
 	offload     bool
 	onPlacement func(Placement)
 	encoded     []byte                       // the argument, if Offload has encoded it already
@@ -119,10 +119,10 @@ func As(tenant string) CallOption { return func(o *callOptions) { o.Common.As = 
 // outside functions, through the same node, of the same function and with the same n.
 func MaxInFlight(n int) CallOption { return func(o *callOptions) { o.inFlight = n } }
 
-// withoutWaiting is the option that TryGo adds.
+// withoutWaiting is the option that TryGo adds, so that a call fails if too many calls are in flight.
 func withoutWaiting(o *callOptions) { o.noWait = true }
 
-// withoutInFlightLimit is the option that Map adds to its calls, because it enforces MaxInFlight itself.
+// withoutInFlightLimit is the option that Map adds to its calls, because Map enforces MaxInFlight itself.
 func withoutInFlightLimit(o *callOptions) { o.inFlight = 0 }
 
 // AsTheyEnd makes [Func.Map] yield outcomes in the order in which the calls finish, instead of the order of the inputs.
@@ -159,7 +159,8 @@ func (d *definition[A, R]) options(list []CallOption) (callOptions, error) {
 // restrictsNodes reports whether w excludes any members.
 func restrictsNodes(w *core.Where) bool { return len(w.Require)+len(w.On)+len(w.Avoid) > 0 || w.Local }
 
-// terms returns the scheduling terms for a call of the function with the given wire name.
+// terms returns the scheduling terms for a call of a function. wire is the function's name and version, as sent to
+// other nodes.
 func (o *callOptions) terms(n *Node, wire string) (core.Terms, error) {
 	t, err := n.terms(&o.Common)
 	if err != nil {

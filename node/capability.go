@@ -31,7 +31,7 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	err = fmt.Errorf("%w: %w", ErrNoCapableNode, err)
 	for k := range members {
 		m := &members[k]
-		able := fit.Check(t, members[k:k+1]).Err() == nil // apart from having the function
+		able := fit.Check(t, members[k:k+1]).Err() == nil // the member fits if its functions are ignored
 		if yes, known := knows(m); able && known && !yes && !m.Self {
 			return fmt.Errorf("%w: %w", home.Failed(t.Name, core.PeerID(m.ID), 0, call.Unknown, home.ErrUnknownFunction.Error()), err)
 		}
@@ -39,8 +39,9 @@ func (n *Node) checkCapable(t *core.Terms) error {
 	return err
 }
 
-// membersWith returns a predicate that reports whether a member has the function, and whether that is known at all. It
-// is known for members that announce the same functions as this node, and for members that have listed theirs in offers.
+// membersWith returns a predicate that reports whether a member has the function with the given name and version, and
+// whether that is known at all. It is known for members that announce the same functions as this node, and for members
+// that have listed their functions in offers.
 func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) {
 	hash := core.FunctionHash(wire)
 	told := make(map[string]bool)
@@ -79,7 +80,8 @@ func (n *Node) membersWith(wire string) func(*control.Member) (yes, known bool) 
 
 // failStranded fails calls that only departed nodes could run. It returns when ctx is done.
 func (n *Node) failStranded(ctx context.Context) error {
-	// The ticker covers calls in their grace period, and calls that started just as their node was found to be gone.
+	// Changes of members are not enough. The ticker also catches calls that are still waiting for a lost node to be
+	// replaced, and calls that started just as their node was found to be gone.
 	again := time.NewTicker(home.StrandedAfter / 10)
 	defer again.Stop()
 	for {
@@ -93,7 +95,7 @@ func (n *Node) failStranded(ctx context.Context) error {
 	}
 }
 
-// memberChanged wakes failStranded.
+// memberChanged wakes failStranded, which fails the calls that no remaining node can run.
 func (w *work) memberChanged() {
 	select {
 	case w.membersChanged <- struct{}{}:

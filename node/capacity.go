@@ -204,7 +204,7 @@ func readIDFile(path string) string {
 // hashing, which benefits from vector and crypto units. The speed of a particular function is learned from its
 // executions.
 const (
-	calibrationRounds  = 5                      // the fastest round counts, since the others were disturbed
+	calibrationRounds  = 5                      // the fastest round counts; others were slowed by other work
 	referenceRoundTime = 420 * time.Microsecond // the duration of a round on the reference core (3 GHz, 2020)
 )
 
@@ -221,7 +221,7 @@ var coreSpeed = sync.OnceValue(func() int {
 	return int(min(max(1000*referenceRoundTime/max(best, 1), 16), 64_000, core.MaxSpeed))
 })
 
-// calibrate runs one round of the benchmark.
+// calibrate runs one round of the benchmark that measures the speed of a core.
 func calibrate(memory []uint64) (sum uint64) {
 	x := uint64(88172645463325252)
 	for range 100_000 { // xorshift: each step depends on the previous one

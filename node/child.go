@@ -16,13 +16,14 @@ import (
 // child that no other core takes runs on its parent's goroutine, and Go limits the size of a goroutine's stack.
 const MaxNesting = 1 << 16
 
-// A spawnedChild waits in one of the engine's deques until its parent, another core or the exporter takes it.
+// A spawnedChild is a call that was made inside a function. It waits in one of the engine's deques until its parent or
+// another core runs it, or until the exporter takes it for a peer.
 type spawnedChild interface {
 	runHere(c *exec.Ctx)
 	leave(n *Node, t exec.Taken[spawnedChild, struct{}])
 }
 
-// childTask is the engine's task type for running a child.
+// childTask is the engine's task type for running a call that was made inside a function.
 var childTask = exec.Define(func(c *exec.Ctx, s spawnedChild) struct{} {
 	s.runHere(c)
 	return struct{}{}
@@ -66,8 +67,8 @@ func (d *definition[A, R]) spawn(ctx context.Context, above *attempt, a A) *Futu
 	return f
 }
 
-// recycle puts a joined child on its parent's free list. It skips a child that has its own context or unjoined
-// children, because those may still refer to it.
+// recycle puts a child call that its parent has waited for on the parent's free list. It skips a child that has its own
+// context or children that it has not waited for, because those may still refer to it.
 func (a *attempt) recycle() {
 	if a.ownCtx.Load() == nil && a.childrenInUse == 0 && a.parent == context.Context(a.caller) {
 		a.caller.childrenInUse--

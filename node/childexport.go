@@ -11,8 +11,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file exports children: it takes them out of the engine's deques for peers that ask for work. While no peer asks,
-// children stay in their deques and pay nothing for this feature.
+// This file exports children, which are the calls made inside a function: it takes them out of the engine's deques for
+// peers that ask for work. While no peer asks, children stay in their deques and pay nothing for this feature.
 //
 // The exporter takes the oldest child of a deque, which represents the most work in a recursion, and only after it has
 // been the oldest for a while. Its parent has been busy with a sibling for all that time, so the child probably takes
@@ -36,13 +36,14 @@ import (
 // recursion. Estimating a child's length from its depth needs a clock reading for each child. A job for each MapSlice
 // inside a function would start parents before their children, until memory is full of waiting parents.
 
-// exportAge is how long a child must have been the oldest in its deque before it is exported. It is a few times the
-// combined cost, on both nodes, of sending a child and returning its result.
+// exportAge is how long a child call must have been the oldest in its deque before it is offered to peers. It is a few
+// times the combined cost, on both nodes, of sending a child and returning its result.
 const exportAge = 500 * time.Microsecond
 
-// An exporter holds the state of the goroutine that exports children. Any goroutine may use wanted and idle.
+// An exporter holds the state of the goroutine that takes child calls out of the engine's deques for peers. Any
+// goroutine may use wanted and idle.
 type exporter struct {
-	wanted     atomic.Bool // peers are asking for more work than the home table has queued
+	wanted     atomic.Bool // peers are asking for more work than the job table has queued
 	idle       atomic.Bool // the exporter is asleep until it receives from wakeup
 	wakeup     chan struct{}
 	lastOldest map[dequeKey]uint64 // the oldest child of each deque at the last scan; used only by run
@@ -61,7 +62,7 @@ func (x *exporter) init() {
 // notifyDemand records that peers are waiting for work. running says whether any function is running on this node.
 func (x *exporter) notifyDemand(running bool) {
 	x.wanted.Store(true)
-	if running { // otherwise there are no children, and the first spawn wakes the exporter
+	if running { // otherwise no child calls exist, and the first to be spawned wakes the exporter
 		x.wake()
 	}
 }
@@ -77,8 +78,8 @@ func (x *exporter) wake() {
 	}
 }
 
-// run exports children until ctx is done. It scans the deques every exportAge while peers want work and children are
-// queued, and sleeps otherwise.
+// run makes child calls available to peers until ctx is done. It scans the deques every exportAge while peers want work
+// and children are queued, and sleeps otherwise.
 func (x *exporter) run(ctx context.Context, n *Node) error {
 	n.work.table.KeepBy(home.Keeper{Able: n.mayRunHere, Kept: n.warnLocalOnly})
 	pause := time.NewTimer(time.Hour)
@@ -111,7 +112,7 @@ func (x *exporter) run(ctx context.Context, n *Node) error {
 	}
 }
 
-// hasQueuedChild reports whether any deque contains a child.
+// hasQueuedChild reports whether any of the engine's deques contains a child call.
 func (x *exporter) hasQueuedChild(n *Node) (any bool) {
 	for _, j := range n.work.calls.Jobs() {
 		j.Oldest(func(int, uint64) bool {
@@ -125,7 +126,7 @@ func (x *exporter) hasQueuedChild(n *Node) (any bool) {
 	return false
 }
 
-// recordOldest records the oldest child of each deque, and reports whether there are any children.
+// recordOldest records the oldest child call of each deque, and reports whether there are any children.
 func (x *exporter) recordOldest(n *Node) bool {
 	next := make(map[dequeKey]uint64, len(x.lastOldest))
 	for _, j := range n.work.calls.Jobs() {
@@ -138,8 +139,8 @@ func (x *exporter) recordOldest(n *Node) bool {
 	return len(next) > 0
 }
 
-// exportWanted exports as many children as peers currently want, choosing those that are still the oldest in their deques. It
-// returns false if no peer wants work any longer.
+// exportWanted moves as many child calls to the job table as peers currently want, choosing calls that have been the
+// oldest in their deques since the last scan. It returns false if no peer wants work any longer.
 func (x *exporter) exportWanted(ctx context.Context, n *Node) bool {
 	old := false
 	for _, j := range n.work.calls.Jobs() {
@@ -170,7 +171,8 @@ func (x *exporter) exportWanted(ctx context.Context, n *Node) bool {
 	return true
 }
 
-// exportFrom exports up to most children of the jobs, choosing those that are still the oldest in their deques.
+// exportFrom moves up to most child calls of the jobs to the job table, choosing calls that have been the oldest in
+// their deques since the last scan.
 func (x *exporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
 	for _, j := range jobs {
 		j.Oldest(func(place int, number uint64) bool {
@@ -186,9 +188,10 @@ func (x *exporter) exportFrom(n *Node, jobs []*exec.Job, most int) {
 	}
 }
 
-// leave turns a child that was taken from its deque into a live call. A peer may then take it, or this node may run it.
+// leave queues a child call that was taken from its deque in the job table. A peer may then take it, or this node may
+// run it.
 func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
-	k.attempt.childrenInUse++ // the live call refers to the child, so prevent its reuse
+	k.attempt.childrenInUse++ // the queued call refers to the child's memory, so prevent its reuse
 	to := k.future
 	over := func(err error) {
 		to.err = err
@@ -221,8 +224,8 @@ func (k *child[A, R]) leave(n *Node, t exec.Taken[spawnedChild, struct{}]) {
 	}
 }
 
-// descendantCalls returns the table's entry for a function's calls without options that descend from the running call
-// above. They inherit its nice value, and its root job is charged for them.
+// descendantCalls returns the job table's entry for those calls of the function that have no options and are made
+// inside the running call above. They inherit its nice value, and the job of the outermost call is charged for them.
 func (d *definition[A, R]) descendantCalls(n *Node, above *attempt, child bool) (home.LiveCalls, error) {
 	key := descendantKey{d.wireName, above.nice(), above.rootJob(), child}
 	if c, ok := n.descendants.load(key); ok {
@@ -242,7 +245,7 @@ func (d *definition[A, R]) descendantCalls(n *Node, above *attempt, child bool) 
 	return c, err
 }
 
-// A descendantKey is the key of a descendantCache.
+// A descendantKey identifies the calls made inside functions that can share one entry of the job table.
 type descendantKey struct {
 	function string
 	nice     int
@@ -250,7 +253,8 @@ type descendantKey struct {
 	child    bool
 }
 
-// A descendantCache caches the results of descendantCalls. Root jobs come and go, so it is cleared when it is full.
+// A descendantCache caches the job table's entries for calls made inside functions; see descendantCalls. Its keys
+// include jobs, which come and go, so it is cleared when it is full.
 type descendantCache struct {
 	mu    sync.RWMutex
 	calls map[descendantKey]home.LiveCalls

@@ -35,7 +35,7 @@ func arraySeries(c Command, first, last uint64) (*home.Series, error) {
 	return s, err
 }
 
-// describeSeries sets s.Make from s.Record.
+// describeSeries sets s.Make, which builds each command of an array job, from the template stored in s.Record.
 func describeSeries(s *home.Series) {
 	var of command.Series
 	bad := msgpack.Unmarshal(s.Record, &of)
@@ -64,8 +64,8 @@ func (c *CommandJob) setCommands(s *control.Submission) (err error) {
 	return err
 }
 
-// tableSeries returns the series of the commands in a table. It has no record, so the journal stores the commands
-// themselves, in the format that every release reads.
+// tableSeries returns a series that builds each command of a table (a template and its values) on demand. The series
+// has no Record, so the journal stores the commands themselves, in the format that every release reads.
 func tableSeries(table *control.CommandTable) (*home.Series, error) {
 	s := &home.Series{N: table.Len(), Make: func(i int) ([]byte, error) {
 		one := table.At(i)

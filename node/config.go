@@ -135,9 +135,10 @@ func (c *Config) isSandboxed() bool {
 	return slices.Contains(c.Accept, KindWasm) && !slices.Contains(c.Accept, KindExec)
 }
 
-// These are the limits of a configuration. The first ones follow from the size of an announcement.
+// These are the limits of a configuration. The limits on the name, labels and addresses follow from the size of the
+// record that a node announces.
 const (
-	maxName    = 128 // bytes
+	maxName    = 128 // the length of a node's name in bytes
 	maxLabels  = 32
 	maxListen  = 32
 	maxJoin    = 16

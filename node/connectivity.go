@@ -17,7 +17,7 @@ import (
 
 // This file diagnoses connectivity problems between this node and other members.
 
-// A reachabilityChecker is a wire that can report that there is no route to a peer.
+// A reachabilityChecker is a network transport that can report that there is no route to a peer.
 type reachabilityChecker interface{ Unreached(id peer.ID) bool }
 
 // reachProblems lists the current connectivity problems, each in the form "topic: problem: remedy".

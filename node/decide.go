@@ -77,7 +77,7 @@ type decider struct {
 	self         cost.Peer     // this node, as last passed to the model
 	refreshedAt  time.Duration // when the view was last refreshed; -1 before the first time
 	lastID       DecisionID
-	lastAsk      cost.Ask          // the current request; a field so that it is not allocated
+	lastAsk      cost.Ask          // the task that is being placed; a field so that it is not allocated
 	countByLevel map[string]uint64 // the number of decisions by the target's distance level, or "here"
 	levels       map[string]string // the distance level of each peer
 }
@@ -109,7 +109,7 @@ func (d *decider) update(f func(now time.Duration)) {
 	f(now)
 }
 
-// decision counts a choice and converts it to a Decision. mu is held.
+// decision counts a choice of the cost model for the metrics, and converts it to a Decision. The caller must hold mu.
 func (d *decider) decision(now time.Duration, a *cost.Ask, c *cost.Choice) Decision {
 	d.lastID++
 	if c.Peer != "" {
@@ -318,7 +318,7 @@ func (d *decider) decisionCounts() map[string]uint64 {
 	return all
 }
 
-// A learner wraps the home table and passes the run time and node of each committed outcome to the cost model. Decide
+// A learner wraps the job table and passes the run time and node of each recorded outcome to the cost model. Decide
 // thereby also learns from tasks that were placed by stealing.
 type learner struct {
 	*home.Table

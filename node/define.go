@@ -26,19 +26,22 @@ type Func[A, R any] struct{ d *definition[A, R] }
 
 // A definition holds the data of a Func. It is immutable.
 type definition[A, R any] struct {
-	name     string // the name passed to Define
-	wireName string // name@version, followed by call.ExactMark if values use the exact form
+	name string // the name passed to Define
+	// wireName is the name by which nodes request the function: name@version, followed by call.ExactMark if its values
+	// use the lossless encoding (the exact form of package call).
+	wireName string
 	fn       func(context.Context, A) (R, error)
 	codecs[A, R]
-	canonical    call.Codec[R] // like result, but equal values have equal encodings
+	canonical    call.Codec[R] // encodes results so that equal values have equal bytes, for their digests
 	customResult bool          // the program has supplied the result's codec
 
 	argFiles       *call.Finder       // finds the Files in an argument; nil if the type cannot contain any
 	resultFiles    *call.Finder       // finds the Files in a result; nil if the type cannot contain any
 	defaultOptions []CallOption       // applied to every call, before its own options
 	knownTypes     func() *call.Types // the types that interfaces may hold, and the errors that callers can match
-	// legacy is used with nodes of the first release, which know only the first form of values and the name without the
-	// mark. It is nil if those nodes understand the codecs above, or cannot exchange the values at all.
+	// legacy holds the codecs for nodes of the first release, which know only plain MessagePack and the name without
+	// call.ExactMark. It is nil if those nodes understand the function's usual codecs, or cannot exchange the values at
+	// all.
 	legacy *legacyForm[A, R]
 }
 
@@ -51,9 +54,9 @@ type codecs[A, R any] struct {
 // A legacyForm holds the codecs for exchanging calls with nodes of the first release, for types whose values that
 // release may alter.
 type legacyForm[A, R any] struct {
-	incoming    codecs[A, R] // for calls from those nodes, in the format that they have always used
-	outgoing    codecs[A, R] // for calls to those nodes; an argument that would be altered is not sent
-	lossyResult reflect.Type // the result's type if it could be altered, which rules out calls to those nodes
+	incoming    codecs[A, R] // for calls from nodes of the first release, in the format that they have always used
+	outgoing    codecs[A, R] // for calls to nodes of the first release; refuses an argument that they would alter
+	lossyResult reflect.Type // the result's type if the first release could alter it; no calls then go to its nodes
 }
 
 // Name returns the name that was passed to Define.
@@ -73,7 +76,7 @@ type defOptions struct {
 	args, reply   any
 	types         []reflect.Type
 	errors        []error
-	pointerErrors []error // error variables of a type that is registered too
+	pointerErrors []error // registered error variables that are pointers, and of a type that is registered too
 	with          []CallOption
 }
 
@@ -171,7 +174,7 @@ func DefineSelf[A, R any](name string, fn func(ctx context.Context, self Func[A,
 		called = nil
 	}
 	d, err := newDefinition(name, called, o)
-	self.d = d // before any node can call the function
+	self.d = d // set this before register lets a node call the function
 	return d.register(name, err)
 }
 
@@ -190,7 +193,7 @@ func (d *definition[A, R]) register(name string, err error) Func[A, R] {
 // fullName returns the function's name and version, for messages.
 func (d *definition[A, R]) fullName() string { return strings.TrimSuffix(d.wireName, call.ExactMark) }
 
-// handlers returns the handlers for calls from other nodes, by wire name.
+// handlers returns the handlers for calls from other nodes, keyed by the name that those nodes send.
 func (d *definition[A, R]) handlers() map[string]Function {
 	m := map[string]Function{d.wireName: d.handler(&d.codecs)}
 	if d.legacy != nil {
@@ -199,7 +202,8 @@ func (d *definition[A, R]) handlers() map[string]Function {
 	return m
 }
 
-// encoders returns, by wire name, the encoders for retained values that other nodes request as arguments.
+// encoders returns the encoders for retained results that other nodes request as arguments of this function. They are
+// keyed by the name that those nodes send.
 func (d *definition[A, R]) encoders() map[string]encoder {
 	by := func(args call.Codec[A]) encoder {
 		return func(v any) ([]byte, error) {
@@ -281,8 +285,8 @@ func newDefinition[A, R any](name string, fn func(context.Context, A) (R, error)
 	return d, err
 }
 
-// codecOf returns the program's own codec for T if there is one, and otherwise the codec of the first form. It returns
-// nil if T can be encoded only in the exact form.
+// codecOf returns the program's own codec for T if there is one, and otherwise the plain MessagePack codec. It returns
+// nil if T needs the lossless encoding (call.Exact).
 func codecOf[T any](own any) (call.Codec[T], error) {
 	if own != nil {
 		c, ok := own.(call.Codec[T])
@@ -301,7 +305,8 @@ func codecOf[T any](own any) (call.Codec[T], error) {
 	return nil, nil
 }
 
-// useExactForm switches the function to the exact form if the first form would alter its values or cannot encode them.
+// useExactForm switches the function to the lossless encoding (call.Exact) if plain MessagePack would alter its values
+// or cannot encode them.
 func (d *definition[A, R]) useExactForm(o *defOptions, types []reflect.Type) error {
 	inFirst, marked := d.args != nil && d.result != nil, len(d.wireName)+len(call.ExactMark) <= call.MaxName
 	switch {
@@ -362,7 +367,9 @@ func (d *definition[A, R]) handleCall(ctx context.Context, by *codecs[A, R], bod
 			if err == nil {
 				return
 			}
-			for _, key := range shared { // also after a panic: the next attempt must not see an argument that this one has modified
+			// Drop the retained inputs, also after a panic. The next attempt must not see an argument that this attempt
+			// has modified.
+			for _, key := range shared {
 				exchangeOf(n).Drop(key)
 			}
 		}()

@@ -53,7 +53,7 @@ func drainAndHandOver(n *Node, grace time.Duration) {
 	n.drain(n.drainCtx)
 	interruptCalls(ctx, n.work)
 	<-handed
-	// The first round has missed the results whose outcomes were still on their way to the home node.
+	// The first HandOver has missed the results of calls with outcomes that were still on their way to the home node.
 	if lost := x.HandOver(ctx); lost > 0 {
 		n.log.Warn("the node is shutting down before it has handed over all results, so their calls may run again", "results", lost)
 	}

@@ -21,23 +21,25 @@ import (
 //	uvarint  in format 1: the length and bytes of the argument's holes (hole.go). Earlier releases refuse this too.
 //	…        the argument
 type envelope struct {
-	timeLeft    time.Duration // until the deadline; 0 if there is none
-	depth       int32         // the number of ancestors
-	parent      string        // the parent's TaskID
+	timeLeft    time.Duration // the time until the call's deadline; 0 if there is none
+	depth       int32         // the number of calls that this call is nested in
+	parent      string        // the TaskID of the call that made this call
 	traceparent string        // the caller's trace header, if any
-	resultKey   retainedKey   // the ticket that allows retaining a large result; zero if it must be sent
-	claims      bool          // the caller's node understands a retained.Receipt and records claims
-	holes       string        // the encoded holes of the argument
-	argRef      retainedRef   // where the argument is retained; zero if it follows the envelope
+	// resultKey is a random value (the ticket) that permits the executing node to retain a large result. It is zero if
+	// the result must be sent back.
+	resultKey retainedKey
+	claims    bool        // the caller's node parses a retained.Receipt and can say whether it still wants a result
+	holes     string      // the encoded list of the argument's parts that the executing node must fetch; see hole
+	argRef    retainedRef // where a node retains the whole argument; zero if the argument follows the envelope
 }
 
 const (
 	flagDeadline = 1
 	flagParent   = 2
-	flagMore     = 4 // the first release refuses this flag, so it is only for nodes that announce a later one
+	flagMore     = 4 // optional fields follow; the first release refuses this flag, so only later ones get it
 	flagFrom     = 8
 	formatHoles  = 1 << 4
-	maxParentID  = 256 // bytes
+	maxParentID  = 256 // the length of the parent's task ID in bytes
 )
 
 func (e *envelope) append(b []byte) []byte {

@@ -20,7 +20,8 @@ func Permanent(err error) error {
 	return &call.Error{Kind: call.Permanent, Err: err}
 }
 
-// withEncodedErrors attaches the encoding of the known errors in err, which is sent to the caller's node.
+// withEncodedErrors attaches to err the encoding of the registered errors (see Types) that it wraps, which is sent to
+// the caller's node.
 func (d *definition[A, R]) withEncodedErrors(err error) error {
 	if known := d.encodeError(err); known != nil {
 		return &call.Wrapping{Err: err, Known: known}
@@ -28,7 +29,7 @@ func (d *definition[A, R]) withEncodedErrors(err error) error {
 	return err
 }
 
-// withDecodedErrors makes err wrap the known errors that another node has sent in encoded form.
+// withDecodedErrors makes err wrap the registered errors (see Types) that another node has sent in encoded form.
 func (d *definition[A, R]) withDecodedErrors(err error, known []byte) error {
 	return home.Wrapping(err, d.decodeError(known))
 }

@@ -18,7 +18,7 @@ import (
 func (w *work) newRecorder(n *Node) *recorder.Recorder {
 	c := recorder.Config{
 		ID: string(n.peerID()), Dir: n.self.dir, Supplies: n.config.supplies, InMemory: n.config.inMemory != nil, Log: n.log,
-		HideNames: !n.answersMembers(), // a node that answers no member announces no names either
+		HideNames: !n.answersMembers(), // a node that refuses members' requests does not announce job names either
 		Tally:     w.exec, Table: w.table, Runs: &w.runs, Problems: &n.problems,
 		Ask: w.ask, ViewJob: n.viewJob, ViewTask: n.viewTask, NameOf: n.nameOf,
 		HasMoved: func(job string) bool { return w.replicas != nil && w.replicas.Next(job) != "" },

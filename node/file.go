@@ -177,8 +177,8 @@ func newFileReader(ref *fileRef, r io.ReaderAt, release func() error) *FileReade
 	return &FileReader{io.NewSectionReader(open, 0, ref.contents.Size), ref, release}
 }
 
-// openContents carries the reader's cleanup. It becomes unreachable when no reader refers to it and no read is in
-// progress.
+// An openContents wraps the contents of an open File, and has the cleanup that releases them. It becomes unreachable
+// when no FileReader refers to it and no read is in progress.
 type openContents struct{ io.ReaderAt }
 
 // ReadAt implements io.ReaderAt.

@@ -49,7 +49,7 @@ func (k *fileTable) connect(n *Node, t *transfer.Transfers, table *home.Table) {
 type fileEntry struct {
 	pin  *store.Pin
 	path string // empty if the file is in the store
-	refs int    // the number of fileRefs that refer to it; guarded by fileTable.mu, like durable
+	refs int    // the number of fileRefs that refer to this entry; guarded by fileTable.mu, like durable
 
 	durable bool // a durable job refers to the file, so Release does not drop it
 }

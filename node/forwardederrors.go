@@ -11,10 +11,10 @@ import (
 // need not register that function's Types again: those errors are encoded with the other function's Types, under its
 // name.
 
-// A forwardedErrors holds the known errors of a function whose failure another function has passed on. It records the
-// function's name, so that the errors can be passed on again.
+// A forwardedErrors holds the registered errors (see Types) from a function's failure that another function has passed
+// on. It records the first function's name, so that the errors can be passed on again.
 type forwardedErrors struct {
-	function string // name and version
+	function string // the name and version of the function that failed
 	known    []error
 }
 
@@ -24,7 +24,7 @@ func (p *forwardedErrors) Unwrap() []error { return p.known }
 // maxForwarded limits the number of other functions whose errors are sent with one error.
 const maxForwarded = 16
 
-// encodeError encodes the known errors that err is or wraps. It returns nil if there are none.
+// encodeError encodes the registered errors (see Types) that err is or wraps. It returns nil if there are none.
 func (d *definition[A, R]) encodeError(err error) []byte {
 	own := d.knownTypes().Wrapped(err)
 	isOwn := func(e error) bool { return reflect.ValueOf(e).Comparable() && slices.Contains(own, e) }
@@ -52,7 +52,7 @@ func (d *definition[A, R]) decodeError(b []byte) []error {
 	return known
 }
 
-// knownErrorsIn returns the known errors that err is or wraps, as another node would receive them.
+// knownErrorsIn returns the registered errors (see Types) that err is or wraps, as another node would receive them.
 func (d *definition[A, R]) knownErrorsIn(err error) []error {
 	if len(failedFunctions(err, nil)) == 0 {
 		return d.knownTypes().AsElsewhere(err)

@@ -84,7 +84,8 @@ func (d *definition[A, R]) submitFollowing(ctx context.Context, n *Node, above *
 	return f
 }
 
-// classifyEnding classifies the outcome of a flight. node is the node that the outcome came from.
+// classifyEnding tells the cost model how a call that was sent to a chosen node (a flight) has ended. node is the node
+// that the outcome came from.
 func classifyEnding(fl *cost.Flight, node string, err error) cost.Ending {
 	switch {
 	case err == nil && node == fl.Expected.Peer:

@@ -63,8 +63,8 @@ func (n *Node) functionHashes() (hashes []uint32) {
 // find out whether they have the same functions.
 func (n *Node) functionDigest() uint64 { return digestOf(n.functions.Names()) }
 
-// legacyFormDigest returns the functionDigest of a node that has the same functions, but knows only the first form of
-// values.
+// legacyFormDigest returns the functionDigest of a node that has the same functions, but runs the first release, and so
+// names them without call.ExactMark.
 func (n *Node) legacyFormDigest() uint64 {
 	var names []string
 	for _, name := range n.functions.Names() {

@@ -18,24 +18,26 @@ type Future[R any] struct {
 	// These fields are written before state becomes endedState. Afterwards they are written only under live.mu.
 	value R
 	err   error
-	live  *liveState[R] // nil if the call has never been in the home table
+	live  *liveState[R] // nil if value and err suffice, as for a child call that ran directly from a deque
 
 	// These fields are set for a child that was spawned on its parent's stack, which is owner. Once the parent has
 	// joined the child, the child's memory is reused, unless another goroutine has asked to be notified (see settle).
 	// Other goroutines must therefore call Done before they use child.
-	owner *exec.Ctx // constant
+	owner *exec.Ctx // the parent's stack; constant
 	child *attempt
-	join  *exec.Child[spawnedChild, struct{}] // used only by the owner's goroutine
+	// join is the engine's handle for waiting for the child. Only the parent's goroutine uses it.
+	join *exec.Child[spawnedChild, struct{}]
 }
 
-// A liveState is the additional state of a future for anything but a plain child, such as a call in the home table.
+// A liveState is the additional state of a future, such as that of a call in the job table. A child call that stays in
+// its parent's deque needs none.
 type liveState[R any] struct {
 	mu     sync.Mutex
 	raw    []byte // the encoded result from another node, or the encoded errors that its failure wraps; see decode
 	ranOn  string // the peer ID of the node that ran the call
 	decode func(raw []byte, err error) (R, error)
 	cancel func(cause error)
-	source source[R] // provides the result of After, All or Both instead of the fields above; otherwise nil
+	source source[R] // provides the result of After, All or Both in place of raw and decode; otherwise nil
 
 	// lastFailure returns the error of the last attempt that was followed by a retry, or nil. It may be nil itself, and
 	// must be called without mu.
@@ -45,8 +47,8 @@ type liveState[R any] struct {
 // A waiter is an entry in the list of parties to notify when a future ends.
 type waiter struct {
 	ended chan struct{}
-	hook  func(failed bool) // may be nil
-	older *waiter           // the previous entry, which shares the channel
+	hook  func(failed bool) // called when the future ends; may be nil
+	older *waiter           // the previous entry of the list, which shares the channel ended
 }
 
 // endedState is the state of a future that has its result.
@@ -153,7 +155,7 @@ func (f *Future[R]) Wait(ctx context.Context) (v R, err error) {
 	return v, f.withLastFailure(err)
 }
 
-// decodeResult returns the result of a call that has been in the table and has ended.
+// decodeResult returns the result of a call that was queued in the job table and has ended.
 func (f *Future[R]) decodeResult() (R, error) {
 	f.live.mu.Lock()
 	defer f.live.mu.Unlock()

@@ -13,11 +13,11 @@ import (
 // path. The first three are preceded by their length and the path by its number of indices. All numbers are uvarints.
 type hole struct {
 	at       retainedRef
-	function string // the wire name of the function that returned the result
+	function string // the name and version of the function that returned the result
 	path     []int  // the indices of the slice elements and Pair fields that lead from the argument to the part
 
-	// These fields are not sent.
-	size   int64 // bytes
+	// The following fields stay on the caller's node.
+	size   int64 // the size of the encoded result in bytes
 	copied bool  // the caller's node has the result too
 }
 
@@ -96,8 +96,8 @@ func (h *hole) fill(argument reflect.Value, part any) error {
 	return nil
 }
 
-// nodeWithMostBytes returns the node that has most of an argument's bytes. self is the caller's node, which has the
-// local bytes outside the holes.
+// nodeWithMostBytes returns the node that has most of an argument's bytes. holes lists the parts that nodes retain.
+// self is the caller's node, and local is the size of the remaining parts, which it has.
 func nodeWithMostBytes(self string, local int64, holes []hole) string {
 	bytes := map[string]int64{self: local}
 	for _, h := range holes {

@@ -21,7 +21,7 @@ type nodeIdentity struct {
 	ring              *identity.Keyring // the secrets at the start; Node.keyring returns the current ones
 	newToCluster      bool              // the node had no stored state for this cluster
 	incarnation       uint64
-	afterOlderRelease bool     // the previous process in dir ran an earlier release
+	afterOlderRelease bool     // the previous process in the data directory ran an earlier release
 	taskKey           [32]byte // signs the grants to other nodes
 	dir               string   // the data directory; empty if there is none
 }
@@ -72,8 +72,8 @@ func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, err
 // ErrDataDirInUse is wrapped by the error for a data directory that another node is using.
 var ErrDataDirInUse = datadir.ErrInUse
 
-// LockForHandover locks the data directory at path in preparation for giving its node a join string. If a node is using the
-// directory, the error identifies that node.
+// LockForHandover locks the data directory at path in preparation for giving its node a join string. If a node is using
+// the directory, the error identifies that node.
 //
 // Call end to unlock the directory. If joins is true and the node has never met another member, end discards the node's
 // own cluster, so that it can join a new one. Otherwise the stored cluster remains, and the node refuses to start with

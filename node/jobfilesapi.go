@@ -66,7 +66,8 @@ func (a api) receive(ctx context.Context, s *control.Submission, all []control.S
 		all[i].Carry, all[i].By = true, s.By
 	}
 	err = n.work.files.Receive(ctx, files, all, tell, func() (err error) {
-		if j, err = a.submitReceived(ctx, all, files); err == nil && ctx.Err() != nil { // the sender has just been interrupted, and will not learn the job IDs
+		// If ctx is done, the sender has just been interrupted and will not learn the job IDs.
+		if j, err = a.submitReceived(ctx, all, files); err == nil && ctx.Err() != nil {
 			for _, one := range append([]control.Job{j.Job}, j.Together...) {
 				_, _ = a.Cancel(ctx, one.ID) // if this fails, the job runs until a user cancels it
 			}
@@ -141,7 +142,8 @@ func (a api) Fetch(ctx context.Context, name string) (control.Fetched, error) {
 	if err := a.checkReady(); err != nil {
 		return control.Fetched{}, err
 	}
-	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) { // a full job ID is used as it is, because its home node may no longer be a member
+	// A full job ID is used as it is, because its home node may no longer be a member.
+	if copies.HomeOf(name) == "" || len(name) < len(a.node.ID()) {
 		job, _, err := a.node.parseJob(name, false)
 		if err != nil {
 			return control.Fetched{}, apierr.From(err)

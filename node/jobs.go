@@ -69,14 +69,16 @@ type Command struct {
 type CommandJob struct {
 	Common
 	Commands []Command
-	Dir      string        // the absolute working directory; other nodes run the commands only if they share it
-	Anywhere bool          // run in a scratch directory instead of Dir, on any node that accepts commands
-	Carry    bool          // run on any such node: send the files in Dir that a command opens, and copy changes back
-	Send     []string      // with Carry, patterns for the files to send (see carry.Choice); nil means all
-	Fetch    []string      // with Carry, patterns for the files to copy back; nil means all
-	Env      []string      // "NAME=value" entries: the whole environment or, with Anywhere, only the declared variables
-	Umask    int           // if negative, the executing node's umask is used
-	Timeout  time.Duration // the time limit for each command; 0 means none
+	Dir      string // the absolute working directory; other nodes run the commands only if they share it
+	Anywhere bool   // run in a scratch directory instead of Dir, on any node that accepts commands
+	// Carry runs the commands on any node that accepts commands. It sends the files in Dir that a command opens, and
+	// copies the changes back.
+	Carry   bool
+	Send    []string      // with Carry, patterns for the files to send (see carry.Choice); nil means all
+	Fetch   []string      // with Carry, patterns for the files to copy back; nil means all
+	Env     []string      // "NAME=value" entries: the whole environment or, with Anywhere, only the declared variables
+	Umask   int           // if negative, the executing node's umask is used
+	Timeout time.Duration // the time limit for each command; 0 means none
 	// AutoMemory replaces Memory with the amount that commands of the same program have used on this node. A command
 	// that runs out of memory is restarted with twice as much.
 	AutoMemory bool
@@ -99,12 +101,12 @@ type CommandJob struct {
 	At      time.Time // the earliest time at which a command may start; zero means now
 
 	array        *control.Array        // if set, the only entry of Commands is repeated for each number
-	table        *control.CommandTable // all commands, if Commands has only the first
+	table        *control.CommandTable // a template that yields all commands; if set, Commands has only the first
 	dependencies []home.Link
 	deferStart   bool               // no task starts before home.Table.Start is called
 	extraPaths   []string           // with Carry, additional paths that commands may read and change
 	received     *jobfiles.Received // with Carry, the files received from another machine; nil if they are local
-	submitter    *string            // as command.Submitter returns it; nil means this process's user
+	submitter    *string            // the user, as command.Submitter returns it; nil means this process's user
 }
 
 // A CallJob is a job that calls a registered [Function] once for each element of Args.
@@ -249,8 +251,8 @@ func (n *Node) checkClusterResources(t *core.Terms, copies int) error {
 
 var errClusterResourceForCall = errors.New("Go functions cannot use cluster-wide resources: submit the work as a command")
 
-// launch submits a job of commands, after preparing what other nodes need to run them: a proof of the job's directory,
-// or its files.
+// launch submits a job of commands, after preparing what other nodes need to run them: either the job's files, or a
+// secret file (a proof) that they read to show that they share the job's directory.
 func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header, s home.Submission) (j *Job, err error) {
 	t := &s.Terms
 	if header.Carry != nil {
@@ -268,7 +270,8 @@ func (n *Node) launch(ctx context.Context, c *CommandJob, header *command.Header
 	if err == nil && header.Carry == nil && !c.Anywhere && !t.Where.Local && n.network != nil {
 		var unproved error
 		if proof, unproved = n.proveDir(header.By, c.Dir); unproved != nil {
-			// A proof requires write access to the directory. Without one, the commands must run on this node.
+			// Creating the proof file requires write access to the directory. Without a proof, no peer can show that it
+			// shares the directory, so the commands must run on this node.
 			n.log.Info("a job's commands run only on this node, because filch cannot check whether other nodes see the job's working directory on a shared file system", "dir", c.Dir, "err", unproved)
 			t.Where.Local = true
 		} else {

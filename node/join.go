@@ -63,7 +63,7 @@ func (s *joinState) isSet() bool {
 const (
 	firstJoinDelay = 500 * time.Millisecond
 	maxJoinDelay   = time.Minute
-	joinTimeout    = 30 * time.Second // for one attempt
+	joinTimeout    = 30 * time.Second // the time limit for one attempt to join
 )
 
 // run tries the members in the join strings until one answers. It also joins through each member that mDNS discovers.

@@ -15,8 +15,8 @@ import (
 // loadPeriod is how often a busy node samples its load for the gossip layer. An idle node does not sample it.
 const loadPeriod = time.Second
 
-// A loadReporter tells the gossip layer how busy the node is. It samples the load once per period while tasks start,
-// finish or wait. Otherwise it sleeps, without a timer, until Stir is called.
+// A loadReporter tells the gossip layer how busy the node is. It samples the load every loadPeriod while tasks start,
+// finish or wait. Otherwise it sleeps, without a timer, until Stir wakes it.
 type loadReporter struct {
 	recorder.Signal
 	samples atomic.Uint64 // the number of samples taken
@@ -89,7 +89,7 @@ func (n *Node) loadNow(ctx context.Context) (gossipcore.Load, error) {
 // cores.
 type slackReporter struct {
 	idle     atomic.Int64 // the number of sleeping workers in the engine
-	reported atomic.Int64 // the number of cores last reported; -1 while it is being recomputed
+	reported atomic.Int64 // the number of unused cores last reported; -1 while it is being recomputed
 	cores    func() int
 	exec     atomic.Pointer[recorder.Tally] // nil until the executor has been created
 	wake     chan struct{}

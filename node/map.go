@@ -97,7 +97,7 @@ func (w *orderedWindow[R]) next(ctx context.Context) Outcome[R] {
 
 // An unorderedWindow yields outcomes in the order in which the calls end.
 type unorderedWindow[R any] struct {
-	ended chan int // buffered for all open calls
+	ended chan int // receives the index of each call that ends; buffered for all calls in open
 	open  map[int]*Future[R]
 }
 

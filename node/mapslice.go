@@ -146,8 +146,8 @@ func (f Func[A, R]) mapInside(ctx context.Context, n *Node, in []A, o []CallOpti
 	return out, nil
 }
 
-// maxChildWindow limits the outstanding children of a MapSlice. It is enough to keep all cores and peers busy, and less
-// than the capacity of a deque.
+// maxChildWindow limits the unfinished calls of a MapSlice that runs inside a function. It is enough to keep all cores
+// and peers busy, and less than the capacity of a deque.
 const maxChildWindow = 512
 
 // sliceCalls holds the calls of a MapSlice outside a function. It implements home.LiveRange.
@@ -156,7 +156,7 @@ type sliceCalls[A, R any] struct {
 	codecs      *codecs[A, R] // encode the arguments and the results
 	node        *Node
 	in          []A
-	encoded     [][]byte // in as it was before the first attempt; nil to encode on demand
+	encoded     [][]byte // the arguments as they were before the first attempt; nil to encode on demand
 	deadline    time.Time
 	traceparent string // the caller's trace header, if any
 
@@ -167,10 +167,10 @@ type sliceCalls[A, R any] struct {
 	raw           [][]byte // the encoded results from other nodes; nil until there is one
 	firstFailed   int      // the index of the first failure, or -1
 	firstErr      error
-	encodedErrors []byte             // the known errors that firstErr wraps, as another node has sent them
-	knownErrors   map[uint64][]error // the known errors that local failures wrap, by index
+	encodedErrors []byte             // the registered errors that firstErr wraps, as another node has sent them
+	knownErrors   map[uint64][]error // the registered errors that failures on this node wrap, by call index
 	stop          func()             // cancels the remaining calls; nil until cancelWith is called
-	files         []*fileRef         // retains the files of the results in raw
+	files         []*fileRef         // retains the Files in results from other nodes until raw is decoded
 
 	retried map[uint64]home.Reply // the last failure of each retried call, by index
 }
@@ -180,7 +180,7 @@ const (
 	resultNone    uint32 = iota
 	resultWriting        // a local attempt is writing the result
 	resultWritten        // a local attempt has written the result
-	resultSettled        // the table has reported the outcome, or the result is no longer wanted
+	resultSettled        // the job table has reported the outcome, or the result is no longer wanted
 )
 
 func (s *sliceCalls[A, R]) encodeAll() error {
@@ -198,7 +198,8 @@ func (s *sliceCalls[A, R]) encodeAll() error {
 	return nil
 }
 
-// cancelWith sets the range to cancel after a failure, and cancels it now if a call has already failed.
+// cancelWith records r, the range of all calls in the job table, so that a failure cancels it. It cancels r now if a
+// call has already failed.
 func (s *sliceCalls[A, R]) cancelWith(r *home.Range) {
 	s.mu.Lock()
 	s.stop = r.Cancel
@@ -250,7 +251,7 @@ func (s *sliceCalls[A, R]) Run(ctx context.Context, t *function.Task) error {
 	return nil
 }
 
-// recordFailure records the known errors that a local failure wraps.
+// recordFailure records the registered errors (see Types) that err, the failure of call i on this node, wraps.
 func (s *sliceCalls[A, R]) recordFailure(i uint64, err error) {
 	known := s.def.knownErrorsIn(err)
 	s.mu.Lock()
@@ -320,7 +321,8 @@ func (s *sliceCalls[A, R]) Settle(i uint64, r home.Reply) {
 	}
 }
 
-// results returns the results after the range has ended. Attempts that lost the race for a result may still be running.
+// results returns the results after all calls have their outcomes. Attempts that lost the race for a result may still
+// be running.
 func (s *sliceCalls[A, R]) results(ctx context.Context, ended bool) ([]R, error) {
 	for i := range s.state {
 		for !s.state[i].CompareAndSwap(resultNone, resultSettled) && s.state[i].Load() == resultWriting {

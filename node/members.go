@@ -40,8 +40,10 @@ func (n *Node) Members() []Member {
 
 // A new member's name is part of its record, which arrives a few hundred milliseconds after the member is first seen.
 const (
-	listNamesTimeout  = 2 * time.Second // how long a list of members waits for the record
-	lookupNameTimeout = 7 * time.Second // how long the lookup of an unknown name waits; allows for one retry of the fetch
+	listNamesTimeout = 2 * time.Second // how long a listing of the members waits for the names of new members
+	// lookupNameTimeout is how long the lookup of an unknown name waits for the names of new members. It allows for one
+	// retry of fetching a member's record.
+	lookupNameTimeout = 7 * time.Second
 )
 
 // namedMembers is like Members, but first waits briefly for the names of members that have just joined.

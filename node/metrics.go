@@ -192,7 +192,7 @@ func (m metricWriter) histogram(name, help string, h *core.Histogram, labels []s
 	m.out <- prometheus.MustNewConstHistogram(describe(name, help, labels...), h.Count(), h.Sum.Seconds(), buckets, values...)
 }
 
-// collect exports the counters of the gossip layer, and those of the wire if it has any.
+// collect exports the counters of the gossip layer, and those of the network transport if it has any.
 func (n *network) collect(m metricWriter) {
 	s := n.cluster.Stats()
 	c := s.Core

@@ -38,7 +38,7 @@ type network struct {
 	wire     wire
 	cluster  membership
 	peers    *peerapi.Peers
-	rotation *rotation.Rotator // nil if the node uses Config.Host
+	rotation *rotation.Rotator // distributes new secrets of the cluster; nil if the node uses Config.Host
 	joiner   *joiner
 }
 

@@ -47,8 +47,10 @@ type Node struct {
 	network *network // nil for a standalone node
 	work    *work
 
-	functions   call.Registry
-	callCache   sync.Map // home.LiveCalls by wire name; see also limiterKey and localOnlyKey
+	functions call.Registry
+	// callCache caches the job table's entry (home.LiveCalls) for each function, keyed by name and version. It has
+	// other entries under keys of the types limiterKey and localOnlyKey.
+	callCache   sync.Map
 	descendants descendantCache
 	exporter    exporter
 	resized     atomic.Int64 // the number of cores set by Resize; 0 if it was never called
@@ -132,7 +134,7 @@ func (n *Node) Run(ctx context.Context) error {
 		n.mu.Lock()
 		n.err = err
 		n.mu.Unlock()
-		n.requestStop() // also if a part has failed
+		n.requestStop() // needed if runParts has returned because of an error
 		close(n.ended)
 	})
 	return err
@@ -251,7 +253,8 @@ func (n *Node) runParts(parent context.Context) (err error) {
 		n.workers = workerCount(n.config, n.shareCores(n.workers))
 		defer n.coreUse.Close()
 	}
-	// The parts must keep running during the graceful shutdown, so they are not cancelled with parent.
+	// The node's background goroutines must keep running during the graceful shutdown, so they are not cancelled with
+	// parent.
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
 	var parts sync.WaitGroup
 	defer func() {
@@ -295,7 +298,7 @@ func (n *Node) runParts(parent context.Context) (err error) {
 	case <-parent.Done():
 	case <-n.stopping:
 	case <-ctx.Done():
-		return context.Cause(ctx) // a part has failed
+		return context.Cause(ctx) // one of the node's background goroutines has failed
 	}
 	n.requestStop()
 	if !errors.Is(context.Cause(parent), inmemory.ErrKilled) {

@@ -50,7 +50,7 @@ const (
 	reasonNoChoice = "no node could be chosen, so the call was scheduled like any other"
 )
 
-// errOutrun cancels the runs of a call that has its result.
+// errOutrun is the cause with which Offload cancels the remaining duplicates of a call that has its result.
 var errOutrun = fmt.Errorf("%w: another node has finished the call", context.Canceled)
 
 // checkOffload returns an error if other options contradict Offload.
@@ -61,32 +61,33 @@ func (o *callOptions) checkOffload() error {
 	return nil
 }
 
-// An offloadedCall drives a cost.Race. Each of its runs is an ordinary call that is directed to one node.
+// An offloadedCall is a call with Offload. It consists of one or more runs, which are ordinary calls that are each
+// directed to one node. A cost.Race decides where and when they start.
 type offloadedCall[A, R any] struct {
 	Future[R]
 	def     *definition[A, R]
 	home    *Node
 	caller  *attempt
 	arg     A
-	options callOptions // for each run
+	options callOptions // the options for the call on each node
 
-	ctx      context.Context // the context of all runs
-	release  func()          // cancels the runs, and frees the timer and the call's place in MaxInFlight
+	ctx      context.Context // the context that the calls on all nodes share
+	release  func()          // cancels the calls on all nodes, stops the timeout and frees the slot under MaxInFlight
 	decision Decision
-	race     *cost.Race   // guarded by decider.mu; nil if no node was chosen
-	ended    chan *run[R] // buffered for all runs
-	runs     int          // the number of runs that have started
+	race     *cost.Race   // chooses the nodes; guarded by decider.mu; nil if no node was chosen
+	ended    chan *run[R] // receives each of the calls on single nodes when it ends; buffered for all of them
+	runs     int          // the number of calls on single nodes that have started
 }
 
-// A run is one of the calls that an offloadedCall consists of.
+// A run is the part of a call with Offload that is directed to one node.
 type run[R any] struct {
 	future *Future[R]
-	flight *cost.Flight // nil if no node was chosen
+	flight *cost.Flight // the cost model's record of this call; nil if no node was chosen
 	reason string
 }
 
-// offload begins a call with Offload. It begins the first run on the caller's goroutine, which may have to wait for
-// room.
+// offload begins a call with Offload. It sends the call to the first node on the caller's goroutine, which may have to
+// wait if too many calls are in flight.
 func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt, a A, o *callOptions) *Future[R] {
 	if !n.isReady() {
 		return failedFuture[R](errNotReady)
@@ -101,7 +102,7 @@ func (d *definition[A, R]) offload(ctx context.Context, n *Node, above *attempt,
 	} else {
 		first = c.start(c.race.First, c.decision.Reason)
 	}
-	c.options.noWait = true // waiting for room for a duplicate could delay the result
+	c.options.noWait = true // a duplicate must not wait for a free slot, which could delay the result
 	if c.race != nil && c.race.Probe != nil {
 		c.start(c.race.Probe, cost.Probes.String())
 	}
@@ -166,7 +167,8 @@ func (c *offloadedCall[A, R]) decide() {
 	})
 }
 
-// start begins the run for a flight. The run is sent to c.ended when it ends, even if it could not begin.
+// start sends the call to the node of flight, or submits it without a target if flight is nil. The returned run is sent
+// to c.ended when it ends, even if it could not begin.
 func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *run[R] {
 	r, o, d := &run[R]{flight: flight, reason: reason}, c.options, c.home.work.decider
 	o.onSettle = func(node string, err error) {
@@ -187,7 +189,7 @@ func (c *offloadedCall[A, R]) start(flight *cost.Flight, reason string) *run[R] 
 	return r
 }
 
-// refused returns the error that kept the run from beginning, or nil.
+// refused returns the error that kept the call from being submitted, or nil.
 func (r *run[R]) refused() error {
 	if r.future.live == nil {
 		return r.future.err
@@ -195,17 +197,18 @@ func (r *run[R]) refused() error {
 	return nil
 }
 
-// nodeUnable reports whether a run failed because of its node, so that another node may succeed.
+// nodeUnable reports whether a call failed because of its node, so that another node may succeed.
 func nodeUnable(err error) bool {
 	return errors.Is(err, ErrLost) || errors.Is(err, ErrUnknownFunction) || errors.Is(err, ErrNoCapableNode)
 }
 
-// await starts backups while the call is overdue, and returns the run that decides the call.
+// await starts duplicates on other nodes while the call is overdue, and returns the run that provides the call's
+// outcome.
 func (c *offloadedCall[A, R]) await() *run[R] {
 	if c.race == nil {
 		return <-c.ended
 	}
-	open := 1 // runs that have not been received from c.ended, not counting the probe
+	open := 1 // unfinished runs, not counting the duplicate that probes a suspect node
 	for {
 		r := c.next()
 		if r == nil {
@@ -230,7 +233,8 @@ func (c *offloadedCall[A, R]) await() *run[R] {
 	}
 }
 
-// next returns the next run that ends, or nil when it is time for a backup.
+// next waits until the call ends on one of its nodes, and returns that run. It returns nil when it is time to start
+// another duplicate.
 func (c *offloadedCall[A, R]) next() *run[R] {
 	wait, more := c.race.Wait(proc.Clock()) // reads nothing that other goroutines change
 	if !more || c.ctx.Err() != nil {
@@ -246,13 +250,13 @@ func (c *offloadedCall[A, R]) next() *run[R] {
 	}
 }
 
-// backUp starts another run if the cost model allows it, and returns the number of runs that it has started.
+// backUp starts a duplicate of the call if the cost model allows it, and returns the number started: 0 or 1.
 func (c *offloadedCall[A, R]) backUp(reason string) int {
 	d := c.home.work.decider
 	if c.ctx.Err() != nil {
 		return 0
 	}
-	_ = d.refreshView(c.ctx) // the previous view will do
+	_ = d.refreshView(c.ctx) // on failure, the previous view of the cluster is good enough
 	var flight *cost.Flight
 	d.update(func(now time.Duration) {
 		if c.race.Running() || reason == reasonFailover { // otherwise a result has just arrived
@@ -266,7 +270,7 @@ func (c *offloadedCall[A, R]) backUp(reason string) int {
 	return 1
 }
 
-// finish cancels the other runs and ends the call with the outcome of r.
+// finish cancels the call on all other nodes, and ends it with the outcome of r.
 func (c *offloadedCall[A, R]) finish(r *run[R]) {
 	c.value, c.err = r.future.Wait(context.Background())
 	c.release()

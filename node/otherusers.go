@@ -58,8 +58,9 @@ func (a api) Owner(name string) (string, error) {
 	return h.By, nil
 }
 
-// proveDir creates a proof of a job's directory, with the permissions of the user that runs its commands. Removing the
-// proof deletes whatever file is at its path by then, which is safe because only proofs have such names.
+// proveDir creates a secret file (a proof) in a job's directory, which peers read to show that they share the
+// directory. It uses the permissions of the user that runs the job's commands. Removing the proof deletes whatever file
+// is at its path by then, which is safe because only proofs have such names.
 func (n *Node) proveDir(by, dir string) (proof *steal.Proof, err error) {
 	as, err := n.config.users.Of(by)
 	if err != nil {

@@ -100,7 +100,7 @@ func (r *reduction[A, R]) reduce(ctx context.Context, in []A) (all R, err error)
 	if all, err = r.fn(ctx, in[0]); err != nil {
 		return all, err
 	}
-	var parts []*Future[R] // from right to left
+	var parts []*Future[R] // the results of the halves that were split off, from right to left
 	for in = in[1:]; len(in) > 0; {
 		if len(in) > 1 && Hungry(ctx) {
 			half := len(in) / 2

@@ -11,16 +11,17 @@ import (
 
 // definitionRegistry is the registry of the functions that this process has defined.
 type definitionRegistry struct {
-	mu       sync.Mutex
-	types    map[string]func() *call.Types // by name and version
-	handlers map[string]Function           // by wire name, like the maps below
+	mu    sync.Mutex
+	types map[string]func() *call.Types // the registered types and errors of each function, by name and version
+	// handlers, args and results are keyed by the name that other nodes send (definition.wireName).
+	handlers map[string]Function
 	args     map[string]encoder
 	results  map[string]func([]byte) (any, error)
 }
 
 var defined definitionRegistry
 
-// addDefined registers a function under the wire name of each of its forms.
+// addDefined registers a function under each name that other nodes may use for it: one for each encoding of its values.
 func addDefined[A, R any](f *definition[A, R]) error {
 	d := &defined
 	d.mu.Lock()
@@ -39,7 +40,7 @@ func addDefined[A, R any](f *definition[A, R]) error {
 	return nil
 }
 
-// encodeArgument encodes v as the argument of the function with the given wire name.
+// encodeArgument encodes v as the argument of a function, which is named as in calls from other nodes.
 func (d *definitionRegistry) encodeArgument(function string, v any) ([]byte, error) {
 	d.mu.Lock()
 	encode := d.args[function]
@@ -62,7 +63,7 @@ func (d *definitionRegistry) registerAll(r *call.Registry) error {
 	return nil
 }
 
-// decodeResult decodes a result of the function with the given wire name.
+// decodeResult decodes a result of a function, which is named as in calls from other nodes.
 func (d *definitionRegistry) decodeResult(function string, b []byte) (any, error) {
 	d.mu.Lock()
 	decode := d.results[function]

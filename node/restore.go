@@ -23,7 +23,8 @@ import (
 
 // This file restores durable jobs after a restart. Package home stores them in the journal.
 
-// A jobProof proves a job's directory to peers until the job ends.
+// A jobProof is a restored job and the secret file in its directory, which peers read to show that they share the
+// directory. The file is removed when the job ends.
 type jobProof struct {
 	job   *Job
 	proof *steal.Proof
@@ -139,8 +140,8 @@ func describeCommands(s *home.Submission) {
 	}
 }
 
-// proveAgain creates a new proof of a job's directory if the job needs one, because the old proof may have been removed
-// when its process exited.
+// proveAgain creates a new proof file, with which peers show that they share a job's directory, if the job needs one.
+// The old file may have been removed when its process exited.
 func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	if at.Dir == nil {
 		return nil
@@ -159,7 +160,7 @@ func proveAgain(n *Node, j *Job, at *core.Where) *steal.Proof {
 	return proof
 }
 
-// watchProofs removes the proof of each restored job when the job ends.
+// watchProofs removes the proof file from the directory of each restored job when the job ends.
 func (w *work) watchProofs() {
 	for _, p := range w.proofs {
 		w.goTracked(func() { <-p.job.Done(); p.proof.Remove() })

@@ -41,7 +41,8 @@ const (
 )
 
 const (
-	// homeTimeout is how long the home node may be silent, and homeHeartbeatInterval is how often it sends resultWaits.
+	// homeTimeout is how long the home node may be silent while it fetches the Files of a result. homeHeartbeatInterval
+	// is how often it reports that it is still fetching.
 	homeTimeout           = 20 * time.Second
 	homeHeartbeatInterval = 5 * time.Second
 

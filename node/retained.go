@@ -19,21 +19,23 @@ import (
 // This file is the executing node's side of After. It collects an argument from the nodes that retain its parts, and
 // retains a large result. Package retained stores and transfers the results.
 
-// A retainedKey is the key of a retained result, or the ticket that allows a call's result to be retained.
+// A retainedKey is the key of a result that stays on the node that computed it. The random value with which a caller
+// permits that (the ticket) has the same type.
 type retainedKey = retained.Key
 
-// A retainedRef is the location of a retained result.
+// A retainedRef is the location of a result that has stayed on the node that computed it.
 type retainedRef struct {
-	node string // peer ID
+	node string // the peer ID of the node that has the result
 	key  retainedKey
 }
 
 const (
-	minRetainedSize       = 64 << 10 // a result with a shorter encoding is sent to the caller's node at once
+	minRetainedSize       = 64 << 10 // in bytes; a result with a shorter encoding is sent to the caller's node at once
 	retainedMemoryDivisor = 8        // retained results may take the memory for tasks divided by this number
 )
 
-// retainedResults is a node's state for After. The zero value is ready.
+// retainedResults is a node's state for the results of After that stay on the node that computed them. The zero value
+// is ready to use.
 type retainedResults struct {
 	retained.State
 	work atomic.Int64 // total duration of this node's calls whose results stayed on other nodes; see workAtRisk
@@ -45,7 +47,8 @@ func exchangeOf(n *Node) retained.Exchange {
 	return retained.Exchange{State: &n.retained.State, Host: retainedHost{n}}
 }
 
-// serveRetained runs the node's exchange of retained results until ctx is done.
+// serveRetained serves the results that this node retains to other nodes, and drops those that are no longer needed,
+// until ctx is done.
 func (n *Node) serveRetained(ctx context.Context) error {
 	exchangeOf(n).Run(ctx)
 	return nil
@@ -73,8 +76,8 @@ func (h retainedHost) Present(member string) bool {
 // digestBuffers holds buffers for encodings that are needed only for their digest.
 var digestBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// encodeAnswer returns the response to a call from the given home node: the encoded result, or a receipt if this node
-// retains the result.
+// encodeAnswer returns the response to a call from the given home node: the encoded result, or only its key and digest
+// (a retained.Receipt) if this node retains the result.
 func (d *definition[A, R]) encodeAnswer(n *Node, e *envelope, home string, by *codecs[A, R], v R) ([]byte, error) {
 	if e.resultKey == (retainedKey{}) || d.resultFiles != nil || by != &d.codecs || home == string(n.peerID()) {
 		b, err := by.result.Append(nil, v)
@@ -137,7 +140,8 @@ func (d *definition[A, R]) loadArgument(ctx context.Context, n *Node, by *codecs
 	return a, shared, err
 }
 
-// fillHoles completes an argument with results from this node and from other nodes. It returns the keys of the former.
+// fillHoles completes an argument with the parts that were not sent with the call, which are results that this node or
+// other nodes retain. It returns the keys of the results that this node retains.
 func fillHoles(ctx context.Context, n *Node, argument reflect.Value, encoded string) (shared []retainedKey, err error) {
 	holes, err := decodeHoles(encoded)
 	if err != nil {
@@ -183,5 +187,6 @@ func fetchInput(ctx context.Context, x retained.Exchange, at retainedRef, functi
 	return b, err
 }
 
-// errGone ends a call with an input that is no longer where it was. The caller's node makes a new call.
+// errGone fails a call because the node that retained one of its inputs no longer has it. The caller's node then makes
+// a new call.
 var errGone = &call.Error{Kind: call.Permanent, Err: call.ErrGone}

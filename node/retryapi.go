@@ -101,7 +101,7 @@ func (n *Node) retry(ctx context.Context, of *Job, some []int) (*Job, error) {
 	if header.Carry != nil && c.Copies > 0 {
 		return nil, fmt.Errorf("job %v cannot be retried, because it was submitted with both --carry and --copies: submit the tasks as a new job on %s", of.ID, header.Carry.Away.Name)
 	}
-	s.Terms.Where.Dir = nil // launch creates a new proof
+	s.Terms.Where.Dir = nil // launch creates a new proof file in the job's directory
 	return n.launch(ctx, &c, &header, s)
 }
 

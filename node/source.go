@@ -11,18 +11,19 @@ import (
 
 // A source yields the value of a future that has ended. Parts of the value may be on other nodes.
 type source[R any] interface {
-	// locate returns the value, with zero values in place of the parts that it adds to l as holes or as missing. path
-	// leads from the outermost value to this one. locate does not wait for other nodes.
+	// locate returns the value, with zero values in place of the parts that are on other nodes. It adds those parts to
+	// l. path has the indices that lead from the outermost value to this value. locate does not wait for other nodes.
 	locate(l *layout, path []int) (R, error)
 	// atStake returns the work that would be repeated if the parts on other nodes were lost.
 	atStake() workAtRisk
 }
 
-// A layout collects the parts of a value that are not included in it.
+// A layout collects the parts of a future's value that are on other nodes, and so are left out of the value that
+// source.locate returns.
 type layout struct {
 	usable  func(retainedRef) bool        // reports whether a part may stay on the node that retains it
-	holes   []hole                        // the parts that stay on other nodes
-	missing []func(context.Context) error // each brings one of the other parts to this node
+	holes   []hole                        // the parts that may stay on other nodes
+	missing []func(context.Context) error // each function brings to this node a part that may not stay on its node
 }
 
 // source returns the source of the value of a future that has ended.
@@ -39,8 +40,8 @@ type localSource[R any] struct{ future *Future[R] }
 func (s localSource[R]) locate(*layout, []int) (R, error) { return s.future.Wait(context.Background()) }
 func (s localSource[R]) atStake() workAtRisk              { return workAtRisk{} }
 
-// resolve returns a source's value, with holes for the parts at usable locations. It first brings all other parts to
-// this node.
+// resolve returns a source's value without the parts that may stay on other nodes, and lists those parts as holes.
+// usable reports whether a part may stay at its location. resolve first brings all other parts to this node.
 func resolve[R any](ctx context.Context, s source[R], usable func(retainedRef) bool) (R, []hole, error) {
 	for {
 		l := layout{usable: usable}
@@ -93,7 +94,8 @@ func transferAll(ctx context.Context, n int, do func(ctx context.Context, i int)
 	return first
 }
 
-// findGone asks the nodes that retain the holes which results they no longer have, and adds those to gone.
+// findGone asks the nodes that retain the parts of an argument which of these results they no longer have, and adds the
+// lost results to gone.
 func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[retainedRef]bool) map[retainedRef]bool {
 	if len(holes) == 1 {
 		return gone // asking would not help: the only alternative is to send the value
@@ -121,11 +123,13 @@ func findGone(ctx context.Context, x retained.Exchange, holes []hole, gone map[r
 
 // A workAtRisk is the work that has gone into results of which the caller's node has no copy.
 type workAtRisk struct {
-	work  time.Duration
-	since time.Duration // the node's total of such work before the oldest of these calls; meaningless if work is 0
+	work time.Duration
+	// since is the value of retainedResults.work just before the oldest call that is counted in work. It is meaningless
+	// if work is 0.
+	since time.Duration
 }
 
-// plus returns the stake of two inputs together.
+// plus returns the work that losing both of two inputs would repeat.
 func (s workAtRisk) plus(o workAtRisk) workAtRisk {
 	switch {
 	case s.work == 0:
@@ -136,9 +140,9 @@ func (s workAtRisk) plus(o workAtRisk) workAtRisk {
 	return workAtRisk{s.work + o.work, min(s.since, o.since)}
 }
 
-// add returns the stake of a call with the inputs s, and adds the call's work to the node's total. Inputs often share
-// earlier calls, so their sum can grow exponentially with the depth of a graph. It is therefore limited to the work
-// that all calls have done since the oldest one.
+// add returns the work that losing a call's result would repeat, given s for its inputs, and adds the call's own work
+// to the node's total. Inputs often share earlier calls, so their sum can grow exponentially with the depth of a graph.
+// It is therefore limited to the work that all calls have done since the oldest call that s counts.
 func (s workAtRisk) add(work time.Duration, total *atomic.Int64) workAtRisk {
 	now := time.Duration(total.Add(int64(work)))
 	s = s.plus(workAtRisk{work, now - work})

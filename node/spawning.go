@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// spawningPeriod is how often a busy node measures the workers that spawning calls use.
+// spawningPeriod is how often a busy node measures the workers that are used by functions that make child calls.
 const spawningPeriod = 250 * time.Millisecond
 
 // reportSpawning tells the scheduler how many workers each job uses while calls spawn children on this node, so that
@@ -32,7 +32,7 @@ func (w *work) reportSpawning(ctx context.Context) error {
 		}
 		uses := w.calls.Measure()
 		if (len(uses) > 0 || reported) && w.driver.Tell(core.Spawning{Jobs: uses}) != nil {
-			return nil // the driver has ended
+			return nil // the driver has stopped
 		}
 		reported = len(uses) > 0
 	}

@@ -23,7 +23,7 @@ import (
 	stealing "github.com/filchsched/filch/steal/wire"
 )
 
-// A wire is the transport that a node uses: a gossip.Network with the additional methods that the node needs.
+// A wire is the network transport that a node uses: a gossip.Network with the additional methods that the node needs.
 type wire interface {
 	gossip.Network
 	// Found returns a channel of the members that are discovered on the local network, or nil without mDNS.
@@ -193,8 +193,8 @@ func (w memoryWire) Close() error {
 	return nil
 }
 
-// peerStreams adapts a node's wire to steal.Network. The peer at the other end of a stream is always a member, because
-// the wire admits no other connections. A core.PeerID is the text form of a peer ID.
+// peerStreams adapts a node's network transport to steal.Network. The peer at the other end of a stream is always a
+// member, because the transport admits no other connections. A core.PeerID is the text form of a peer ID.
 type peerStreams struct{ wire gossip.Network }
 
 // Open implements steal.Network.
@@ -215,7 +215,7 @@ func (p peerStreams) Handle(name string, f func(core.PeerID, steal.Stream)) {
 	p.wire.HandleStreams(protocol.ID(name), func(s gossip.Stream) { f(core.PeerID(s.Peer().String()), s) })
 }
 
-// An exitDetector is a wire that can tell when a peer's process has exited; see host.Host.Down.
+// An exitDetector is a network transport that can tell when a peer's process has exited; see host.Host.Down.
 type exitDetector interface {
 	Down(context.Context, peer.ID) bool
 }
@@ -238,8 +238,8 @@ func (noStreams) Open(context.Context, core.PeerID, string) (steal.Stream, error
 // Handle implements steal.Network.
 func (noStreams) Handle(string, func(core.PeerID, steal.Stream)) {}
 
-// protocolVersions returns the versions of the stealing protocol that a member has announced. Guests announce nothing,
-// so their connections to this node use the oldest version.
+// protocolVersions returns the versions of the stealing protocol that a member has announced. A "filch run" process is
+// no member and announces nothing, so its connection to this node uses the oldest version.
 func (n *Node) protocolVersions(p core.PeerID) (unknown stealing.Versions) {
 	id, err := peer.Decode(string(p))
 	if err != nil || n.network == nil {

@@ -58,8 +58,8 @@ type work struct {
 	coreCount      func() int    // returns the current number of cores for tasks
 	membersChanged chan struct{} // signals to failStranded that a member has changed
 
-	engine     *exec.Engine       // nil without functions
-	calls      *function.Executor // nil without functions
+	engine     *exec.Engine       // runs Go functions on this node's cores; nil if the node has no functions
+	calls      *function.Executor // the executor for calls of Go functions; nil if the node has no functions
 	commands   *crews.Executor
 	goroutines sync.WaitGroup // the goroutines started by goTracked
 	transfers  *transfer.Transfers
@@ -67,22 +67,24 @@ type work struct {
 	explainer  *explain.Explainer
 	liveOutput *liveoutput.Reader
 	journal    *journal.Log   // stores durable jobs; nil without a data directory
-	proofs     []jobProof     // the directory proofs of restored jobs
+	proofs     []jobProof     // the files with which peers show that they share the directories of restored jobs
 	durableMu  sync.Mutex     // held while Durable calls look up or create their job
 	retryMu    sync.Mutex     // held while tasks to retry are chosen and submitted
 	replicas   *copies.Copies // the replicas of jobs; nil without a data directory or a network
 
-	drainTimeout  time.Duration // Config.DrainTimeout
-	closeDeadline time.Time     // when to stop waiting for functions; if zero, drainTimeout after close is called
+	drainTimeout time.Duration // Config.DrainTimeout
+	// closeDeadline is when close stops waiting for running functions. If it is zero, close waits for drainTimeout.
+	closeDeadline time.Time
 }
 
-// goTracked runs f on a goroutine that close waits for. f must return once its job has ended or the table has stopped.
+// goTracked runs f on a goroutine that close waits for. f must return once its job has ended or the job table has
+// stopped.
 func (w *work) goTracked(f func()) { w.goroutines.Go(f) }
 
-// tell passes events to the driver. Parts that are created before the driver use it.
+// tell passes events to the driver. It exists for components that are created before w.driver is set.
 func (w *work) tell(events ...core.Event) error { return w.driver.Tell(events...) }
 
-// ask runs f on the scheduler's state. Parts that are created before the driver use it.
+// ask runs f on the scheduler's state. It exists for components that are created before w.driver is set.
 func (w *work) ask(ctx context.Context, f func(*core.Core)) error { return w.driver.Ask(ctx, f) }
 
 func (w *work) cores() int { return w.coreCount() }
@@ -93,7 +95,8 @@ func (w *work) notifyActivity() {
 	w.recorder.Stir()
 }
 
-// newWork creates and connects the parts of work, but does not start them. n.network must already be set up.
+// newWork creates and connects the components that schedule and run tasks, but does not start them. n.network must
+// already be set up.
 func (n *Node) newWork() (*work, error) {
 	w := &work{load: newLoadReporter(), coreCount: n.cores, drainTimeout: n.config.DrainTimeout, membersChanged: make(chan struct{}, 1)}
 	self := core.PeerID(n.self.identity.ID().String())
@@ -188,14 +191,17 @@ func seed() uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// begin starts the background parts with the given function.
+// begin starts the background goroutines that schedule and run tasks. It passes each, with a name for errors, to the
+// function begin.
 func (w *work) begin(n *Node, begin func(string, func(context.Context) error)) {
 	begin("tasks", w.driver.Run)
 	begin("jobs", w.table.Run)
 	begin("history", func(ctx context.Context) error { return n.whenReady(ctx, func() error { return w.recorder.Run(ctx) }) })
 	w.watchProofs()
 	if len(n.config.Accept) > 0 {
-		w.goTracked(command.SweepScratch) // a killed node may have left many files, and a command that would clean up may never come
+		// Remove the scratch directories that a killed node has left. They may hold many files, and a command that
+		// would clean them up may never come.
+		w.goTracked(command.SweepScratch)
 	}
 	begin("files of jobs", w.files.Run)
 	if w.replicas != nil {
@@ -318,7 +324,8 @@ func (n *Node) Session(ctx context.Context, conn net.Conn) error {
 	return desk.Serve(ctx, conn)
 }
 
-// checkRun implements session.Desk.Check.
+// checkRun validates the terms of a run's job, and records in them whether it carries files. It implements
+// session.Desk.Check.
 func (n *Node) checkRun(t *core.Terms, header []byte) error {
 	h, err := command.DecodeHeader(header)
 	t.Carries = err == nil && h.Carry != nil
