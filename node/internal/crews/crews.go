@@ -21,9 +21,10 @@ import (
 // An Executor runs the commands of a node. It creates runners on demand, so a node that never runs a command opens no
 // files and starts no supervisor for them.
 //
-// Each job with running commands has its own crew, so that the job's background processes can be killed when its last
-// command ends. This needs a supervisor per job, because an orphaned process can be traced only to its supervisor. An
-// idle crew is reused for the next job. At most maxIdleCrews are retained, because each supervisor is a process.
+// Each job with running commands has its own crew (a proc.Runner with a supervisor process), so that the job's
+// background processes can be killed when its last command ends. This needs a supervisor per job, because an orphaned
+// process can be traced only to its supervisor. An idle crew is reused for the next job. At most maxIdleCrews are
+// retained, because each supervisor is a process.
 type Executor struct {
 	Log         *slog.Logger
 	Name        string // the node's name
@@ -33,18 +34,20 @@ type Executor struct {
 	Confinement *command.Confinement // restricts commands from other nodes; nil for no restrictions
 	Names       func([]core.PeerID) []string
 	PassOn      command.PassOn
-	Peaks       *peaks.Peaks // nil without a data directory
+	Peaks       *peaks.Peaks // the measured peak memory of programs; nil without a data directory
 
-	retiring sync.WaitGroup // counts the crews that were removed from crews and are still stopping
+	// retiring counts the surplus idle supervisors that were removed from crews and are still stopping.
+	retiring sync.WaitGroup
 
-	mu            sync.Mutex
-	closed        bool                     // guarded by mu, like the fields below
-	crews         []*crew                  // one for each job with running commands, and the idle crews
-	leashes       map[uint64]time.Duration // deadlines by key, as set by Leash, which also removes expired entries
-	limitsChecked bool                     // whether the kernel's support for limits was checked and logged
+	mu     sync.Mutex
+	closed bool    // guarded by mu, like the fields below
+	crews  []*crew // the supervisors: one for each job with running commands, and the idle ones
+	// leashes has the lease deadlines by key, as set by Leash, which also removes expired entries.
+	leashes       map[uint64]time.Duration
+	limitsChecked bool // whether the kernel's support for limits was checked and logged
 }
 
-// maxIdleCrews is how many idle crews are retained for later jobs.
+// maxIdleCrews is how many idle supervisor processes are retained for later jobs.
 const maxIdleCrews = 4
 
 // A crew is a runner with its supervisor process, and runs the commands of one job at a time. Executor.mu guards job,
@@ -55,7 +58,7 @@ type crew struct {
 
 	job          core.JobID
 	activePieces int  // pieces that have started and not ended
-	cleaning     bool // the crew is killing the job's leftover processes, and accepts no work
+	cleaning     bool // the job's leftover processes are being killed, so this supervisor accepts no work
 }
 
 var _ steal.Executor = (*Executor)(nil)
@@ -77,8 +80,8 @@ func (c *Executor) Start(r steal.Run, end func(steal.End)) {
 	})
 }
 
-// acquireCrew returns the crew for the job of r, and counts one more active piece. It reuses an idle crew or creates a
-// new one if the job has none.
+// acquireCrew returns the runner and supervisor (the crew) for the job of r, and counts one more active piece. It
+// reuses an idle crew or creates a new one if the job has none.
 func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,8 +113,8 @@ func (c *Executor) acquireCrew(r steal.Run) (*crew, error) {
 }
 
 // releaseCrew records that a piece has ended. After the job's last piece, it kills all processes that the job left
-// running. The caller must call retire after it has reported the end of the piece. retire stops the crew if there are
-// more than maxIdleCrews idle crews.
+// running. The caller must call retire after it has reported the end of the piece. retire stops the supervisor of w if
+// more than maxIdleCrews supervisors are idle.
 func (c *Executor) releaseCrew(w *crew) (retire func()) {
 	c.mu.Lock()
 	w.cleaning = w.activePieces == 1
@@ -158,7 +161,7 @@ func (c *Executor) Order(p core.Piece, o steal.Order) {
 	}
 }
 
-// Leash implements steal.Executor. The deadline also applies to crews that are created later.
+// Leash implements steal.Executor. The deadline also applies to supervisors that are started later.
 func (c *Executor) Leash(key uint64, until time.Duration) {
 	if key == 0 {
 		return
