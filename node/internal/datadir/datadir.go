@@ -22,19 +22,19 @@ import (
 // These are the files of a data directory. They are replaced atomically, by writing a temporary file, syncing it and
 // renaming it.
 const (
-	fileLock        = "lock"          // locked while a node runs, like the directory; contains the process ID
+	fileLock        = "lock"          // contains the process ID; a running node locks both this file and the directory
 	fileIdentity    = "identity"      // the node's private key
 	fileSecret      = "secret"        // the cluster's secret
 	fileCordoned    = "cordoned"      // exists while the node is cordoned
 	fileIncarnation = "incarnation"   // how many times a node has started in this directory
-	fileStarts      = "starts"        // a second copy of that count, in case one file is damaged
+	fileStarts      = "starts"        // a second copy of the number of starts, in case one file is damaged
 	fileToken       = "control-token" // the bearer token for the control API over TCP
 	fileTaskKey     = "task-key"      // the key that signs grants to other nodes
 	PeersFile       = "peers"         // recently seen members; written by package gossip/host
 	AcceptedFile    = "accepted"      // lists the accepted jobs, to detect if the journal loses any
 )
 
-// maxSmallFileBytes limits the size of the files above that have only one line.
+// maxSmallFileBytes limits the size of the data directory's one-line files, such as the identity and the secret.
 const maxSmallFileBytes = 4 << 10
 
 // ErrInUse is wrapped by the error that Open returns if another node has locked the directory.

@@ -7,4 +7,6 @@
 // attempts of tasks, and must never be used twice.
 //
 // The journal, the file store and the history have subdirectories of their own, which other packages manage.
+//
+// This package is internal and is not stable API.
 package datadir

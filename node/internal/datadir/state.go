@@ -24,7 +24,7 @@ type State struct {
 	Identity    identity.Identity
 	Keyring     *identity.Keyring
 	TaskKey     [32]byte // signs the tasks that the node grants to others
-	Incarnation uint64   // the number of this start
+	Incarnation uint64   // how many times a node has started in this directory, including this start
 
 	Fresh             bool // the directory had no secret before this start
 	AfterOlderRelease bool // the previous process in this directory was of an earlier release
@@ -72,7 +72,8 @@ func (d *Dir) loadIdentity() (identity.Identity, error) {
 		}
 		return id, nil
 	}
-	if d.isNew() { // write the count first, because an identity without a count makes the incarnation jump ahead
+	// Write the count of starts first, because an identity without a count makes the incarnation jump ahead.
+	if d.isNew() {
 		if err := d.write(fileIncarnation, []byte("0\n")); err != nil {
 			return identity.Identity{}, err
 		}
@@ -89,9 +90,9 @@ func (d *Dir) isNew() bool {
 	})
 }
 
-// nextIncarnation increments the incarnation and syncs it to disk. An incarnation must never be reused, because it
-// fences off old attempts and is part of job IDs. So it is stored in two files, and the higher number wins. If neither
-// file has a valid number, the node uses the Unix time, which no real count reaches.
+// nextIncarnation increments the incarnation, which counts the node's starts, and syncs it to disk. An incarnation must
+// never be reused, because it fences off old attempts and is part of job IDs. So it is stored in two files, and the
+// higher number wins. If neither file has a valid number, the node uses the Unix time, which no real count reaches.
 //
 // older reports whether the previous process was of a release that does not write the second file.
 func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
@@ -117,7 +118,7 @@ func (d *Dir) nextIncarnation() (next uint64, older bool, err error) {
 	return next, older, err
 }
 
-// RaiseIncarnation sets the incarnation to above+1, syncs it to disk, and returns it.
+// RaiseIncarnation sets the incarnation, which counts the node's starts, to above+1, syncs it to disk, and returns it.
 func (d *Dir) RaiseIncarnation(above uint64) (uint64, error) {
 	text := []byte(strconv.FormatUint(above+1, 10) + "\n")
 	return above + 1, errors.Join(d.write(fileStarts, text), d.write(fileIncarnation, text))
