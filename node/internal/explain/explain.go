@@ -22,19 +22,22 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// These limits bound the work for one explanation. An account has at most a few thousand lines.
+// These limits bound the work for one explanation. An account, which is one node's record of the events of a task, has
+// at most a few thousand lines.
 const (
-	maxConcurrentAnswers  = 8           // requests from peers; further peers have to retry
-	maxExplainedPeers     = 32          // peers that one explanation describes
-	maxAccounts           = 16          // nodes that are asked for an account
-	holderTimeout         = time.Second // short, so that a departed holder does not delay the answer
-	maxSearchedMembers    = 256         // members that are asked when searching for a run
+	maxConcurrentAnswers = 8  // questions from peers that are answered at once; further peers have to retry
+	maxExplainedPeers    = 32 // peers that one explanation describes
+	maxAccounts          = 16 // nodes that are asked for their record of a task's events
+	// holderTimeout is how long to wait for the holders of a task. It is short, so that a departed holder does not
+	// delay the answer.
+	holderTimeout         = time.Second
+	maxSearchedMembers    = 256 // members that are asked when searching for a run
 	maxConcurrentSearches = 16
 )
 
 // An Explainer answers questions about tasks. Its fields are set before its first use.
 type Explainer struct {
-	ID, Name string // of the node
+	ID, Name string // the node's peer ID and name
 
 	Table *home.Table
 	Runs  *runlist.List
@@ -124,8 +127,8 @@ func (x *Explainer) explainLocalJob(ctx context.Context, id core.JobID, index ui
 	return e, err
 }
 
-// localAccount returns this node's account of a task and the task's state, whichever node is its home. If fromOne is
-// true, tasks are numbered from 1, as in a run.
+// localAccount returns this node's record of the events of a task, and the task's state, whichever node is its home. If
+// fromOne is true, tasks are numbered from 1, as in a run.
 func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint64, fromOne bool) (
 	a control.Account, state string, err error,
 ) {
@@ -163,8 +166,9 @@ func (x *Explainer) localAccount(ctx context.Context, id core.JobID, index uint6
 	return story.Of(self, &s, c), story.State(&s), nil
 }
 
-// addAccounts completes e with the accounts of this node and of the task's holders. It then replaces node IDs with
-// names, describes the nodes that are mentioned, and renders the accounts as text.
+// addAccounts completes e with the records of the task's events (the accounts) from this node and from the task's
+// holders. It then replaces node IDs with names, describes the nodes that are mentioned, and renders the accounts as
+// text.
 func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id core.JobID, index uint64) error {
 	own, state, err := x.localAccount(ctx, id, index, e.Run != nil)
 	if err != nil {
@@ -212,7 +216,7 @@ func (x *Explainer) addAccounts(ctx context.Context, e *control.Explanation, id 
 	return nil
 }
 
-// reportsRunning reports whether the task is running according to an account.
+// reportsRunning reports whether the task is running according to one node's record of it.
 func reportsRunning(a control.Account) bool {
 	return slices.ContainsFunc(a.Holders, func(h control.Holder) bool { return h.State == "running" || h.State == "started" })
 }

@@ -25,8 +25,8 @@ func (x *Explainer) localPlaces(ctx context.Context, id core.JobID, from, to uin
 	return x.addRunTimes(id, all), err
 }
 
-// addRunTimes adds how long each command on this node has been running. It splits a place with several tasks, because
-// their commands run one after another.
+// addRunTimes adds to the locations of tasks how long each command on this node has been running. It splits an entry
+// with several tasks, because their commands run one after another.
 func (x *Explainer) addRunTimes(id core.JobID, all []control.Place) []control.Place {
 	self := x.ID
 	timed := make([]control.Place, 0, len(all))

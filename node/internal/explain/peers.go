@@ -16,8 +16,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// askHolders adds the accounts of the nodes that have held the task, following the chain of grants from node to node.
-// It omits any node that does not answer in time.
+// askHolders adds to e the records of the task's events from the nodes that have held the task, following the chain of
+// grants from node to node. It omits any node that does not answer in time.
 func (x *Explainer) askHolders(ctx context.Context, e *control.Explanation, task string) {
 	if x.Peers == nil {
 		return

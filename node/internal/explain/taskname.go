@@ -15,12 +15,12 @@ type taskName struct {
 	job   core.JobID
 	run   string      // the run's ID, ID prefix or name; "" for a task of a job
 	node  core.PeerID // the run's home node; "" if not given
-	index uint64      // counted from 0 for a job, and from 1 for a run
+	index uint64      // the task's number, counted from 0 for a job and from 1 for a run
 }
 
-// withoutChildren strips the child numbers from a task name of the form …/INDEX.CHILD. A child task is explained in its
-// parent's account, because it belongs to the parent's attempt, and no other node has a record of a child that stayed
-// on the parent's node.
+// withoutChildren strips the child numbers from a task name of the form …/INDEX.CHILD. A child call is explained
+// together with its parent, because it belongs to the parent's attempt, and no other node has a record of a child that
+// stayed on the parent's node.
 func withoutChildren(s string) string {
 	head, last := "", s
 	if k := strings.LastIndexByte(s, '/'); k >= 0 {
@@ -49,7 +49,7 @@ func (x *Explainer) parseTask(s string) (t taskName, err error) {
 	t.index = index
 	parts = parts[:last]
 	numbered := isJobNumber(parts[last-1])
-	if numbered && strings.HasPrefix(parts[0], "run-") && len(parts) > 1 { // the form that logs use
+	if numbered && strings.HasPrefix(parts[0], "run-") && len(parts) > 1 { // a run's task, as logs name it
 		parts, numbered = parts[:len(parts)-1], false
 		t.index++ // logs count tasks from 0
 	}
