@@ -25,7 +25,7 @@ type Replicas struct {
 	ID, Name string // the node's peer ID and name
 	Log      *slog.Logger
 
-	Logs  *copies.Copies // nil if the node has no data directory or no network
+	Logs  *copies.Copies // the logs of replicated jobs; nil if the node has no data directory or no network
 	Table *home.Table
 	Files *jobfiles.Files
 
@@ -36,7 +36,8 @@ type Replicas struct {
 
 	// Ready returns an error while the node is still starting.
 	Ready func() error
-	// Describe completes a submission that was read from a log. See home.Journal.
+	// Describe sets the functions of a submission that was read from a job's log, which cannot store them. See
+	// home.Journal.
 	Describe func(*home.Submission)
 	// RenewDirProof creates a new proof file for a restored job's directory and enters it in Where. Peers read that file
 	// to show that they share the directory. RenewDirProof returns nil if there is no proof.

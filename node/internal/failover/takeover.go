@@ -59,7 +59,8 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 		if t.Job, err = from.Propose(ctx, nil); err != nil {
 			return t, apierr.Refused(err.Error(), "try again")
 		}
-		// Follow the job to its successor. If no member has the successor's log, report just its ID.
+		// Another node has taken the job over, so continue with the job that it created (the successor). If no member
+		// has the successor's log, report just its ID.
 		if head, err = f.Logs.Find(ctx, t.Job, members); err != nil {
 			return t, nil
 		}
@@ -67,7 +68,7 @@ func (f *Replicas) Take(ctx context.Context, name string, force bool) (t control
 	return t, nil
 }
 
-// findHead returns the log head of a replicated job, given its ID or NODE/NAME.
+// findHead returns the metadata (the head) of a replicated job's log, given the job's ID or NODE/NAME.
 func (f *Replicas) findHead(ctx context.Context, name string, members []string) (head copies.Head, err error) {
 	id, err := f.ParseJob(name)
 	job := id.String()
@@ -113,8 +114,8 @@ func (f *Replicas) takeoverError(head copies.Head, err error) error {
 	return apierr.Refused(err.Error(), "try again")
 }
 
-// becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes the new
-// job as the successor.
+// becomeSuccessor creates a job on this node from the records of a log that this node has ended, and proposes to the
+// replicas that the new job replace the old job.
 func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *copies.Taking, of copies.Head) error {
 	source := f.journalForLog(new(*copies.Log), func(record func([]byte), _ func(error)) error {
 		for _, r := range from.Records {
@@ -169,8 +170,8 @@ func (f *Replicas) becomeSuccessor(ctx context.Context, t *control.Taken, from *
 }
 
 // chooseSuccessorKeepers chooses the members that store the replicas of a job that this node takes over. It aims for as
-// many as before. If too few are available, it adds former keepers even if they are unreachable, as long as a majority
-// of the new group remains reachable.
+// many as before. If too few are available, it adds the nodes that stored the job before, even if they are unreachable,
+// as long as a majority of the new group remains reachable.
 func (f *Replicas) chooseSuccessorKeepers(t *core.Terms, of copies.Head, sender string) (group []string) {
 	for k := len(of.Members); k > 0 && group == nil; k-- {
 		group, _ = f.ChooseKeepers(t, k, sender)
