@@ -22,8 +22,9 @@ const (
 	batchDelay          = 50 * time.Millisecond
 	batchDelayPerMember = 10 * time.Millisecond
 	maxBatchDelay       = 2 * time.Second
-	// refreshInterval is how often candidates and tenant use are reported again while there are any. Their values
-	// change constantly without a gossip event, and the scheduler ignores stale values.
+	// refreshInterval is how often the members with surplus work, and the tenants' use of other nodes, are reported
+	// again while there are any. Their values change constantly without a gossip event, and the scheduler ignores stale
+	// values.
 	refreshInterval = 2 * time.Second
 	// scanDelayPerMember, times the number of members, is the minimum time between two scans of the members. A scan
 	// takes a few microseconds per member, and a large cluster always has changes.
@@ -90,9 +91,10 @@ type follower struct {
 	departed      map[peer.ID]bool         // members that were reported as having left
 	known         map[peer.ID]cachedMember // the members in the last report
 	hadCandidates bool                     // the last scan found members with surplus work
-	hadUses       bool                     // the last scan found tenant use on other nodes
-	nextScan      time.Time                // the earliest time for the next scan
-	settling      settling
+	// hadUses is true if the last scan found jobs of other nodes that count against a tenant's limits.
+	hadUses  bool
+	nextScan time.Time // the earliest time for the next scan of the members
+	settling settling
 }
 
 // Cluster is the part of a gossip.Cluster that a follower reads.
@@ -115,8 +117,8 @@ type cachedMember struct {
 	core.Member
 }
 
-// report sends the candidates and tenant use to the scheduler, and the member list too if members is true. It returns
-// true if the report has to be repeated after refreshInterval.
+// report tells the scheduler which members have surplus work and how much of the tenants' limits other nodes use. It
+// sends the member list too if members is true. It returns true if the report has to be repeated after refreshInterval.
 func (f *follower) report(members bool) bool {
 	all := f.cluster.Members()
 	if members {

@@ -18,11 +18,11 @@ const (
 
 // settling decides whether the list of members counts as still changing. The zero value is a stable list.
 type settling struct {
-	since time.Time // when the list began to change; zero if it is stable
-	until time.Time // when it counts as stable again
+	since time.Time // when the member list began to change; zero if it is stable
+	until time.Time // when the member list counts as stable again
 }
 
-// recordChange records that the list has changed, and now has the given number of members.
+// recordChange records that the member list has changed, and now has the given number of members.
 func (s *settling) recordChange(now time.Time, members int) {
 	if members <= maxSmallCluster {
 		*s = settling{}
@@ -37,7 +37,8 @@ func (s *settling) recordChange(now time.Time, members int) {
 	}
 }
 
-// isActive reports whether the list is still changing. Once it has returned false, the next change begins a new period.
+// isActive reports whether the member list still counts as changing. Once it has returned false, the next change begins
+// a new period.
 func (s *settling) isActive(now time.Time) bool {
 	if now.Before(s.until) {
 		return true
