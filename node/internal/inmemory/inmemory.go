@@ -1,5 +1,7 @@
 // Package inmemory lets package nodetest connect nodes to an in-memory network, without adding to the public API of
 // package node.
+//
+// This package is internal and is not stable API.
 package inmemory
 
 import (
