@@ -14,4 +14,6 @@
 // A node calls [New], [Files.Restore] and [Files.Run]. For each new job it calls [Files.Open] before it submits the
 // job, and then [Files.Attach], or [Files.Close] if the submission has failed. Package carry moves the files
 // themselves.
+//
+// This package is internal and is not stable API.
 package jobfiles

@@ -21,27 +21,33 @@ import (
 // Files manages the directories of jobs that were submitted with --carry, and writes the results of their commands to
 // these directories.
 //
-// A command must not run again on files that it has already changed. So a result is first staged in the data directory,
-// then the outcome is recorded, and only then is the result written to the job's directory. If the node crashes in
-// between, restoreStaged performs the last step after the restart, even if part of it was already done.
+// A command must not run again on files that it has already changed. So a result (the file changes of one command) is
+// first stored in the data directory, which is called staging. Then the outcome is recorded, and only then is the
+// result written to the job's directory. If the node crashes in between, restoreStaged performs the last step after the
+// restart, even if part of it was already done.
 type Files struct {
 	node       *Config
 	dataDir    string // the node's data directory, which is never shared; "" if there is none
-	resultsDir string // where results of durable jobs are staged; other results are placed at once
+	resultsDir string // the directory that stores the file changes of durable jobs' commands until they are applied
 	log        *slog.Logger
-	retryWake  chan struct{} // wakes retryLoop when a result is added to unplaced
+	retryWake  chan struct{} // wakes retryLoop when an entry is added to unplaced
 
-	waitsChanged func() // called when Waits may return a different answer
+	waitsChanged func() // called when the reason why a job's tasks must wait (see Waits) may have changed
 
 	snapshots *snapshotStore // snapshots of jobs that other machines have sent to this node
 	Remote    *RemoteJobs    // jobs that this machine has sent to other nodes
 	restored  []*home.Job    // unfinished jobs with files, which Restore passes to Run
 
-	mu              sync.Mutex // guards the fields below
-	folders         map[carry.Key]*carry.Folder
-	unplaced        []unplacedResult         // results to retry, in order; only retryUnplaced removes entries
-	diskFullReasons map[*home.Job]string     // why a job with a snapshot cannot record outcomes
-	pendingPaths    map[string]chan struct{} // by path; closed once the staged result for that path is placed
+	mu      sync.Mutex // guards the fields below
+	folders map[carry.Key]*carry.Folder
+	// unplaced lists, in order, the file changes of commands that could not be written to their job's directory yet.
+	// Only retryUnplaced removes entries.
+	unplaced []unplacedResult
+	// diskFullReasons explains, for each job with a snapshot, how a full disk keeps it from recording outcomes.
+	diskFullReasons map[*home.Job]string
+	// pendingPaths has a channel for each path that a command's stored file changes are about to overwrite. The channel
+	// is closed once they have been written.
+	pendingPaths map[string]chan struct{}
 }
 
 // Config lists what this package needs from its node.
@@ -92,7 +98,8 @@ func New(c Config) *Files {
 }
 
 // Restore loads the state that earlier processes stored in the data directory. jobs are the jobs that were read from
-// the journal. Snapshots are restored first, because results that were not placed before the restart may belong in one.
+// the journal. Snapshots are restored first, because file changes that were not applied before the restart may belong
+// in a snapshot.
 func (f *Files) Restore(jobs []*home.Job) {
 	logs, later := f.snapshots.replicatedJobs()
 	resumed := f.snapshots.restore(jobs, logs)
@@ -106,8 +113,8 @@ func (f *Files) Restore(jobs []*home.Job) {
 	}
 }
 
-// Run does the background work until ctx is done: it retries unplaced results, polls remote jobs, and maintains
-// snapshots and their replicas.
+// Run does the background work until ctx is done: it retries writing the file changes of commands, polls the jobs that
+// this machine has sent to other nodes, and maintains snapshots and their replicas.
 func (f *Files) Run(ctx context.Context) error {
 	for _, j := range f.restored {
 		f.closeWhenDone(j, apiview.CarriedBy(j))

@@ -21,11 +21,12 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// placeWaitTimeout is how long a result waits for an earlier result with the same files to be placed. Placing normally
-// takes a few milliseconds.
+// placeWaitTimeout is how long a command's file changes wait for earlier changes to the same files to be written to the
+// job's directory. Writing them normally takes a few milliseconds.
 const placeWaitTimeout = 2 * time.Second
 
-// dirResults is the subdirectory of the data directory in which results are staged.
+// dirResults is the subdirectory of the data directory that stores the file changes of commands until they are written
+// to their job's directory.
 const dirResults = "results"
 
 // Open makes the files of a job available to peers until Close is called. at is the job's submission time. Open sets
@@ -64,7 +65,7 @@ func (f *Files) openFolder(c *command.Carry, at time.Time) (*carry.Folder, error
 	return folder, nil
 }
 
-// releaseFolder releases a folder that openFolder returned.
+// releaseFolder releases a Folder that openFolder returned.
 func (f *Files) releaseFolder(c *command.Carry, folder *carry.Folder) {
 	if c.Away != nil {
 		f.snapshots.release(c.Away.Snapshot)
@@ -93,7 +94,7 @@ func (f *Files) ExposeMachine(h *command.Header, env []string, all []Command, sh
 	return err
 }
 
-// Folder returns the open folder with the given key, or nil.
+// Folder returns the open job directory with the given key, or nil.
 func (f *Files) Folder(key carry.Key) *carry.Folder {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -181,10 +182,10 @@ func (f *Files) stageCarried(j *home.Job, c *command.Carry, o home.Outcome, chan
 	if err != nil {
 		return none, wrapSaveError(err)
 	}
-	// In two cases the result is applied at once instead of being staged. A job that is not durable does not survive a
-	// restart, so staging would gain nothing. A command that uses locks expects other writers, so there must be no gap
-	// between the check of its files and their replacement. If the node crashes before the outcome is recorded, such a
-	// command runs again, like one that was running on this node.
+	// In two cases the file changes are applied at once, without being stored in the data directory first. A job that
+	// is not durable does not survive a restart, so storing them would gain nothing. A command that uses locks expects
+	// other writers, so there must be no gap between the check of its files and their replacement. If the node crashes
+	// before the outcome is recorded, such a command runs again, like a command that was running on this node.
 	if f.resultsDir == "" || !j.Durable() || v.CannotWait() {
 		defer v.Release()
 		t, err := v.Apply(o.State == task.Done, fmt.Sprint(o.Index))
@@ -231,8 +232,8 @@ func wrapSaveError(err error) error {
 	return fmt.Errorf("cannot save the command's result files: %w", carry.PrintableError(err))
 }
 
-// awaitPendingPaths waits until no staged result is about to write any of the given files, or for at most
-// placeWaitTimeout. It reports whether it had to wait.
+// awaitPendingPaths waits until no earlier command's changes are about to be written to any of the given files, or for
+// at most placeWaitTimeout. It reports whether it had to wait.
 func (f *Files) awaitPendingPaths(files []string) (waited bool) {
 	late := time.After(placeWaitTimeout)
 	for _, path := range files {
@@ -279,7 +280,8 @@ func (f *Files) logWithheldSecrets(t *carry.Taken) {
 	}
 }
 
-// A stagedResult is a result file in the data directory, with the fields that are encoded in its name.
+// A stagedResult is a file in the data directory with the file changes of one command, which have yet to be written to
+// the job's directory. The other fields are parsed from the file's name.
 type stagedResult struct {
 	file       string
 	job, index uint64 // job is core.JobID.Seq
@@ -287,7 +289,8 @@ type stagedResult struct {
 	state      task.State
 }
 
-// listStaged returns the staged results by their job's sequence number. Incomplete files are listed under 0.
+// listStaged returns the commands' file changes that are stored in the data directory, by their job's sequence number.
+// Incomplete files are listed under 0.
 func (f *Files) listStaged() map[uint64][]stagedResult {
 	all := make(map[uint64][]stagedResult)
 	files, _ := os.ReadDir(f.resultsDir)
@@ -301,9 +304,9 @@ func (f *Files) listStaged() map[uint64][]stagedResult {
 	return all
 }
 
-// restoreStaged reopens the directories of restored jobs, and places the results that were recorded but not placed
-// before the restart. It deletes the staged results of unknown jobs, except for the jobs with the sequence numbers in
-// later, which will be restored from their replicated logs.
+// restoreStaged reopens the directories of restored jobs, and writes to them the file changes that were recorded but
+// not applied before the restart. It deletes the stored changes of unknown jobs, except for the jobs with the sequence
+// numbers in later, which will be restored from their replicated logs.
 func (f *Files) restoreStaged(jobs []*home.Job, later []uint64) {
 	if f.resultsDir == "" {
 		return
@@ -323,7 +326,8 @@ func (f *Files) restoreStaged(jobs []*home.Job, later []uint64) {
 	}
 }
 
-// restoreJob does the work of restoreStaged for one job.
+// restoreJob reopens the directory of one restored job, and applies those stored file changes that belong to a recorded
+// outcome.
 func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 	open := j.Ended().IsZero()
 	if !open && len(staged) == 0 {
@@ -340,7 +344,7 @@ func (f *Files) restoreJob(j *home.Job, staged []stagedResult) {
 	for _, s := range staged {
 		u := unplacedResult{file: s.file, carry: c, job: j, succeeded: s.state == task.Done, taskName: fmt.Sprint(s.index)}
 		switch o, err := j.Outcome(int(s.index)); {
-		case err != nil || o.State == 0 || o.Attempt != s.attempt: // not recorded, so the task runs again
+		case err != nil || o.State == 0 || o.Attempt != s.attempt: // no such outcome, so the task runs again
 			os.Remove(s.file)
 		case openErr == nil:
 			f.place(f.Folder(c.Key), u)

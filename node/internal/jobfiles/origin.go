@@ -24,14 +24,16 @@ import (
 // work from the cluster: it runs only commands that it submitted itself, and only at the request of the job's home
 // node.
 
-// originProtocol carries one forwarded command per stream. See command.Passed.
+// originProtocol lets a job's home node run a command on the machine that submitted the job, with one stream for each
+// command. See command.Passed.
 const originProtocol = "/filch/origin/1"
 
 const (
-	// maxForwardedCommands is how many forwarded commands may wait for their turn. Any further commands are forwarded
-	// again later.
+	// maxForwardedCommands is how many commands that home nodes have sent back to this machine may wait for their turn.
+	// Any further commands are sent again later.
 	maxForwardedCommands = 256
-	// forwardedCommandTimeout limits the total time that a forwarded command may wait and run.
+	// forwardedCommandTimeout limits the total time that a command which its home node has sent back to this machine
+	// may wait and run.
 	forwardedCommandTimeout = 30 * 24 * time.Hour
 )
 
@@ -45,7 +47,7 @@ func (l *RemoteJobs) ForwardToOrigin(ctx context.Context, t *core.Terms, to *com
 	if why := fit.KeepsFromOrigin(t, &members[i]); why != "" {
 		return &command.KeptAway{Why: fmt.Sprintf("the command cannot run on %s: %s", to.Name, why)}
 	}
-	if members[i].Self { // the origin has taken the job over
+	if members[i].Self { // the submitting machine has taken the job over
 		here, there := pipeStreams()
 		defer context.AfterFunc(ctx, func() { here.Reset() })()
 		answered := make(chan error, 1)
@@ -74,7 +76,8 @@ func (l *RemoteJobs) serveForwarded(ctx context.Context) {
 	steal.Serve(ctx, l.node.Network, originProtocol, maxForwardedCommands, forwardedCommandTimeout, l.handleForwarded)
 }
 
-// handleForwarded reads one forwarded command from s, runs it, and sends its outcome and file changes back.
+// handleForwarded reads from s one command that its home node has sent back to this machine, runs it, and replies with
+// its outcome and file changes.
 func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s steal.Stream) error {
 	defer s.Reset()
 	return command.AnswerPassed(ctx, s, func(ctx context.Context, p *command.Passed, changes io.Writer) (proc.Result, error) {
@@ -99,7 +102,8 @@ func (l *RemoteJobs) handleForwarded(ctx context.Context, from core.PeerID, s st
 	})
 }
 
-// runForwarded runs a forwarded command after verifying that this node submitted it. The caller must hold j.fetchMu.
+// runForwarded runs a command that its home node has sent back to this machine, after verifying that this node
+// submitted it. The caller must hold j.fetchMu.
 func (l *RemoteJobs) runForwarded(ctx context.Context, j *remoteJob, p *command.Passed, changes io.Writer) (res proc.Result, err error) {
 	b, err := command.DecodeBody(p.Body)
 	if err != nil {

@@ -22,10 +22,12 @@ import (
 // RemoteJobs tracks the jobs that this machine has sent to other nodes together with their files. It serves the files
 // that their snapshots lack, and fetches their results from each job's current home node.
 type RemoteJobs struct {
-	node    *Config
-	files   *Files
-	dir     string        // where the jobs are recorded; "" without a data directory
-	runSlot chan struct{} // admits one forwarded command at a time, so that file changes can be attributed to it
+	node  *Config
+	files *Files
+	dir   string // where the jobs are recorded; "" without a data directory
+	// runSlot is a semaphore for the commands that home nodes send back to this machine. It admits one command at a
+	// time, so that file changes can be attributed to that command.
+	runSlot chan struct{}
 
 	mu   sync.Mutex   // guards jobs, and the fields of remoteJob that mention it
 	jobs []*remoteJob // oldest first
@@ -35,18 +37,19 @@ type RemoteJobs struct {
 type remoteJob struct {
 	id string // the ID at submission, which names the job's files in RemoteJobs.dir
 
-	// fetchMu is held while results are fetched or a forwarded command runs. It guards the next four fields.
+	// fetchMu is held while results are fetched, or while a command of the job runs on this machine. It guards the next
+	// four fields.
 	fetchMu             sync.Mutex
 	fetchedIDs          map[uint64]bool  // IDs of fetched results and hashes of their paths; nil until loaded
 	commands            []storedCommands // the submitted commands; nil until loaded
 	replicaNodes        []string         // the nodes that have replicas of the job; nil if unknown
-	lastSuccessorSearch time.Time        // when findSuccessor last queried them
+	lastSuccessorSearch time.Time        // when members were last asked whether another node has taken the job over
 
 	// To write the fields below, hold both fetchMu and RemoteJobs.mu. To read them, hold either.
 	remoteRecord
-	header         *command.Header // nil once all results have been fetched
+	header         *command.Header // describes the job's files; nil once all results have been fetched
 	statuses       []control.Job   // the latest status of each job, as reported by its home node
-	runningLocally bool            // a forwarded command of the job is running on this machine
+	runningLocally bool            // the home node has sent back a command of the job, which is running on this machine
 	pollError      string          // why the last poll failed; "" if it succeeded
 }
 
@@ -151,8 +154,9 @@ func (l *RemoteJobs) homeClientFor(id string) (h homeClient, err error) {
 	return h, nil
 }
 
-// poll updates the status of a job from its home node and fetches any waiting results. If urgent is true, it searches
-// for a successor regardless of successorSearchInterval. The caller must hold j.fetchMu.
+// poll updates the status of a job from its home node and fetches any waiting results. If urgent is true, it may ask
+// whether another node has taken the job over even within successorSearchInterval of the last time. The caller must
+// hold j.fetchMu.
 func (l *RemoteJobs) poll(ctx context.Context, j *remoteJob, urgent bool) (err error) {
 	if j.header == nil {
 		return nil
@@ -296,8 +300,8 @@ func (l *RemoteJobs) fetchResults(ctx context.Context, j *remoteJob, home homeCl
 	return err
 }
 
-// recordFetched counts a fetched result and records its conflicts and refused files. It returns the entries to append
-// to the fetch log.
+// recordFetched counts the fetched file changes of one command, and records their conflicts and refused files. It
+// returns the entries to append to the job's log of fetched results.
 func (l *RemoteJobs) recordFetched(j *remoteJob, id uint64, t *carry.Taken) (entries []byte) {
 	if len(t.Conflict)+len(t.Refused) > 0 {
 		l.node.Log.Warn(`some of a job's result files were not written to this machine: "filch fetch" lists them`, "job", j.id, "changed here", t.Conflict, "refused", t.Refused)
@@ -333,7 +337,7 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 	if j == nil {
 		return f, &control.Error{Status: http.StatusNotFound, Message: "no results of job " + id + " are waiting for this machine", Reason: control.ReasonNotFound, Hint: "results can be fetched only on the machine that submitted the job with --carry and --home"}
 	}
-	// Skip the poll while a forwarded command runs, because that command may hold fetchMu for hours.
+	// Skip the poll while a command of the job runs on this machine, because that command may hold fetchMu for hours.
 	if l.find(func(o *remoteJob) bool { return o == j && j.runningLocally }) == nil {
 		j.fetchMu.Lock()
 		defer j.fetchMu.Unlock()
@@ -357,8 +361,7 @@ func (l *RemoteJobs) Fetch(ctx context.Context, id string) (f control.Fetched, e
 	return f, nil
 }
 
-// findBySuccessorID searches for the successors of all replicated jobs, and returns the job that now has the given ID,
-// or nil.
+// findBySuccessorID checks all replicated jobs for takeovers, and returns the job that now has the given ID, or nil.
 func (l *RemoteJobs) findBySuccessorID(ctx context.Context, id string) *remoteJob {
 	l.mu.Lock()
 	all := slices.DeleteFunc(slices.Clone(l.jobs), func(j *remoteJob) bool { return j.header == nil || j.Copies == 0 || j.runningLocally })

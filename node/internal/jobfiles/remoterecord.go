@@ -45,8 +45,8 @@ const (
 // A remoteRecord is the stored status of a remote job.
 type remoteRecord struct {
 	Format int `json:"format"`
-	// Names has the IDs of the jobs that were submitted together, followed by those of their successors. The last ID is
-	// the one to query.
+	// Names has the IDs of the jobs that were submitted together, followed by the new ID from each takeover. The last
+	// ID is the one to query.
 	Names     []string        `json:"names"`
 	Copies    int             `json:"copies,omitempty"`
 	Submitted time.Time       `json:"submitted"`
@@ -144,7 +144,7 @@ func (l *RemoteJobs) restore() {
 }
 
 // loadJob reads a job from its files. If the record is missing or damaged, loadJob uses the job's first ID and assumes
-// that the job has replicas, so that the members are asked for a successor.
+// that the job has replicas, so that the members are asked whether it was taken over.
 func (l *RemoteJobs) loadJob(id string) (*remoteJob, error) {
 	j := &remoteJob{id: id}
 	b, err := os.ReadFile(l.basePath(id) + suffixRecord)
@@ -210,11 +210,12 @@ func (l *RemoteJobs) finish(j *remoteJob) {
 	}
 }
 
-// An entry of the fetch log is one of these kind bytes, followed by an eight-byte result ID or path hash.
+// The fetch log is a file that lists the results that were applied on this machine, and their files. Each entry is one
+// of these kind bytes, followed by an eight-byte result ID or path hash.
 const entryResult, entryNewFile, entryChangedFile, fetchLogEntrySize = 'r', 'n', 'o', 9
 
-// openFetchLog loads j.fetchedIDs from the fetch log if necessary, and opens the log for appending. The caller must
-// hold j.fetchMu.
+// openFetchLog opens the job's log of fetched results for appending, and first loads j.fetchedIDs from it if necessary.
+// The caller must hold j.fetchMu.
 func (l *RemoteJobs) openFetchLog(j *remoteJob) (*os.File, error) {
 	name := l.basePath(j.id) + suffixFetched
 	if j.fetchedIDs == nil {
@@ -235,8 +236,8 @@ func (l *RemoteJobs) openFetchLog(j *remoteJob) (*os.File, error) {
 	return os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 }
 
-// markFetched counts a result or file unless it was counted before, and appends its fetch log entry to b. The caller
-// must hold j.fetchMu and RemoteJobs.mu.
+// markFetched counts a result or file unless it was counted before, and appends to b its entry for the log of fetched
+// results. The caller must hold j.fetchMu and RemoteJobs.mu.
 func (j *remoteJob) markFetched(b []byte, kind byte, id uint64) []byte {
 	if j.fetchedIDs[id] && id != 0 {
 		return b

@@ -34,16 +34,20 @@ import (
 
 // replicaState holds the fields of a storedSnapshot that only replicated jobs use. snapshotStore.mu guards it.
 type replicaState struct {
-	replicatedJob string      // the job's ID; the snapshot is dropped when another node takes it over
-	feed          *parts.Feed // sends parts to the members; nil until the job is read from its log
-	packedOffset  int64       // added files up to this offset are in parts; see snapshot.Snapshot.Grown
-	inheriting    bool        // this node is taking the job over
+	replicatedJob string // the job's ID; the snapshot is dropped when another node takes it over
+	// feed sends the snapshot to the members that store its replicas. It is nil until the job is read from its log.
+	feed *parts.Feed
+	// packedOffset is the offset, in the snapshot's list of files that were fetched later, up to which those files have
+	// been packed for the replicas. See snapshot.Snapshot.Grown.
+	packedOffset int64
+	inheriting   bool // this node is taking the job over
 }
 
-// A partRecord is the entry for a part in a job's log.
+// A partRecord is the entry in a job's log for one part of its replicated snapshot: an archive of files, or the file
+// changes of one command (a result).
 type partRecord struct {
 	Part  parts.Part `msgpack:"p"`
-	Grown int64      `msgpack:"g,omitempty"` // for added files, replicaState.packedOffset after this part
+	Grown int64      `msgpack:"g,omitempty"` // for files fetched later, replicaState.packedOffset after them
 
 	// The remaining fields are set only for a result, which has a nonzero Attempt. The result is valid if its task's
 	// outcome has the same attempt number and run time. The number alone is not enough, because a new home node reuses
@@ -59,8 +63,8 @@ func (p *partRecord) encode() home.KeptFile {
 	return home.KeptFile{Record: b}
 }
 
-// validParts returns the records and parts of a job in log order, without the results that match no recorded outcome.
-// grown is the highest offset of added files among them.
+// validParts returns the parts of a job's replicated snapshot and their records, in log order. It omits file changes
+// that match no recorded outcome. grown is the highest partRecord.Grown among the records.
 func validParts(j *home.Job) (named []partRecord, all []parts.Part, grown int64, err error) {
 	for _, f := range j.Files() {
 		var p partRecord
@@ -77,11 +81,11 @@ func validParts(j *home.Job) (named []partRecord, all []parts.Part, grown int64,
 	return named, all, grown, nil
 }
 
-// dirParts is the subdirectory of the data directory in which parts are stored.
+// dirParts is the subdirectory of the data directory that stores the parts of replicated snapshots.
 const dirParts = "parts"
 
-// UseReplicas opens the store of parts, which serves both this node's jobs and those of other nodes. A node that stores
-// the logs of replicated jobs calls it before Restore.
+// UseReplicas opens the store for the parts of replicated snapshots, which serves both this node's jobs and those of
+// other nodes. A node that stores the logs of replicated jobs calls it before Restore.
 func (f *Files) UseReplicas(logs *copies.Copies) {
 	n, s := f.node, f.snapshots
 	s.replicaLogs = logs
@@ -107,12 +111,12 @@ func (f *Files) UseReplicas(logs *copies.Copies) {
 	})
 }
 
-// orphanPartsTTL is how long parts without a log are retained when their home node does not answer. That happens if the
-// home node was lost during the submission, or if the log has expired.
+// orphanPartsTTL is how long the replica of a snapshot is retained if this node has no log of its job and its home node
+// does not answer. That happens if the home node was lost during the submission, or if the log has expired.
 const orphanPartsTTL = 24 * time.Hour
 
-// replicateNew sends a new snapshot to all keepers, and returns the records to put in the job's log. It periodically
-// calls report with the number of bytes sent.
+// replicateNew sends a new snapshot to keepers, the members that store the job's replicas, and returns the records to
+// put in the job's log. It periodically calls report with the number of bytes sent.
 func (s *snapshotStore) replicateNew(ctx context.Context, id string, keepers []string, report func(bytes int64)) ([]home.KeptFile, error) {
 	dir := filepath.Join(s.dir, id)
 	p, err := s.parts.Add(id, func(w io.Writer) error { return carry.PackSnapshot(dir, w) })
@@ -142,7 +146,7 @@ func (s *snapshotStore) startFeed(id string, members []string, all []parts.Part,
 	return feed
 }
 
-// feedOf returns the feed of a snapshot, or nil if it has none.
+// feedOf returns the parts.Feed that sends a snapshot to the members with its replicas, or nil if there is none.
 func (s *snapshotStore) feedOf(id string) *parts.Feed {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +172,8 @@ func (s *snapshotStore) underReplicatedReason(id string) string {
 	return ""
 }
 
-// publishPart queues a part for the members, and then adds its record to the job's log.
+// publishPart queues a new part of a snapshot for the members that store its replicas, and then adds the part's record
+// to the job's log.
 func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) {
 	if feed := s.feedOf(id); feed != nil {
 		feed.Add(p.Part)
@@ -176,8 +181,8 @@ func (s *snapshotStore) publishPart(j *home.Job, id string, p partRecord) {
 	j.NameFiles(p.encode())
 }
 
-// replicateAddedFiles publishes a part with the files that the snapshot has fetched from the submitting machine since
-// the last call. It must be called before a result can change these files.
+// replicateAddedFiles sends to the replicas the files that the snapshot has fetched from the submitting machine since
+// the last call. It must be called before a command's changes can modify these files.
 func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carry.Folder) error {
 	var from int64
 	s.update(id, func(k *storedSnapshot) { from = k.packedOffset })
@@ -196,7 +201,8 @@ func (s *snapshotStore) replicateAddedFiles(j *home.Job, id string, folder *carr
 	return nil
 }
 
-// replicateResult publishes a task's file changes as a part, and stages the result by hard-linking the part to file.
+// replicateResult sends a task's file changes to the replicas, as a new part of the snapshot. It also hard-links that
+// part to file, from which the changes are applied later.
 func (s *snapshotStore) replicateResult(j *home.Job, id string, o home.Outcome, changes steal.Blob, file string) error {
 	p, err := s.parts.Add(id, func(w io.Writer) error {
 		_, err := io.Copy(w, changes.Reader())
@@ -215,7 +221,7 @@ func (s *snapshotStore) replicateResult(j *home.Job, id string, o home.Outcome, 
 }
 
 // A partsFirstLog is the log of a replicated job with a snapshot. It writes a record only when a majority of the job's
-// nodes have all parts that the record may refer to.
+// nodes have all parts of the snapshot that the record may refer to.
 type partsFirstLog struct {
 	*copies.Log
 	snapshots *snapshotStore
@@ -258,8 +264,8 @@ func (s *snapshotStore) replicatedJobs() (logs map[string]string, later []uint64
 	return logs, later
 }
 
-// RestoreReplicated attaches a job that was read from its log to its snapshot, and resumes sending the parts to
-// members.
+// RestoreReplicated attaches a job that was read from its log to its snapshot, and resumes sending the snapshot to the
+// members that store its replicas.
 func (f *Files) RestoreReplicated(j *home.Job, c *command.Carry, members []string) {
 	s, id := f.snapshots, c.Away.Snapshot
 	exists := false
@@ -330,8 +336,9 @@ func (s *snapshotStore) replaceForTakeover(ctx context.Context, id string, k *st
 	return nil
 }
 
-// fileInherited is a marker file in a snapshot that was rebuilt from parts. It is removed when the job starts on this
-// node. While it exists, the snapshot's results can safely be deleted, because other nodes have them too.
+// fileInherited is a marker file in a snapshot that was rebuilt from replicas during a takeover. It is removed when the
+// job starts on this node. While it exists, the snapshot's results can safely be deleted, because other nodes have them
+// too.
 const fileInherited = "inherited"
 
 func isInherited(dir string) bool {
@@ -339,9 +346,9 @@ func isInherited(dir string) bool {
 	return err == nil
 }
 
-// Inherit rebuilds the snapshot of a job that this node is taking over. It gathers the parts from other nodes, and
-// replicates them until a majority of the job's new group has them. The caller must call done after it has created the
-// job's log, or has failed to.
+// Inherit rebuilds the snapshot of a job that this node is taking over. It gathers the snapshot's parts from other
+// nodes, and sends them to keepers, the job's new replica nodes, until a majority has them. The caller must call done
+// after it has created the job's log, or has failed to.
 func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry, from *copies.Taking, keepers []string) (done func(), err error) {
 	n, s, id, terms := f.node, f.snapshots, c.Away.Snapshot, oldJob.Terms()
 	if err := fit.MayKeepFiles(&terms, n.Members()); err != nil && c.Away.Node != n.ID {
@@ -383,7 +390,7 @@ func (f *Files) Inherit(ctx context.Context, oldJob *home.Job, c *command.Carry,
 	return done, nil
 }
 
-// rebuildSnapshot creates a snapshot from its parts, which must already be in the local store.
+// rebuildSnapshot creates a snapshot from the parts of its replica, which must already be on this node.
 func (f *Files) rebuildSnapshot(oldJob *home.Job, c *command.Carry, named []partRecord, grown int64) error {
 	s, id := f.snapshots, c.Away.Snapshot
 	dir, size := filepath.Join(s.dir, id), int64(0)

@@ -26,7 +26,8 @@ import (
 
 // This file stores the results of jobs that run from a snapshot, and serves them to the submitting machine.
 
-// resultFileName returns the file name NUMBER-TASK-DONE-ID for a result. DONE is 1 if the command succeeded.
+// resultFileName returns the name NUMBER-TASK-DONE-ID of the file that stores one command's file changes until they are
+// fetched. DONE is 1 if the command succeeded.
 func resultFileName(number uint64, u *unplacedResult) string {
 	done := 0
 	if u.succeeded {
@@ -43,8 +44,8 @@ func parseResultFileName(name string) (r control.Result, ok bool) {
 	return r, n >= 3 // the ID is optional
 }
 
-// storeResult moves a result that was applied to its snapshot into the queue of results to be fetched. The caller must
-// hold the snapshot's placeLock.
+// storeResult moves a command's file changes, which were applied to its snapshot, into the queue of results for the
+// submitting machine to fetch. The caller must hold the snapshot's placeLock.
 func (s *snapshotStore) storeResult(u *unplacedResult) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,7 +27,7 @@ import (
 type Received struct {
 	command.Away
 	Keepers []string        // the members that store replicas of the files; nil without replicas
-	Parts   []home.KeptFile // the records of the replicated parts, for the job's log
+	Parts   []home.KeptFile // the records of the snapshot's replicated parts, for the job's log
 }
 
 // Send submits jobs to the node home together with their files, and passes its progress to report. Nothing is submitted

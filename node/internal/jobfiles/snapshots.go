@@ -41,7 +41,7 @@ type snapshotStore struct {
 	log             *slog.Logger
 	waitsChanged    func()         // called when noSpaceReason may return a different answer
 	replicaLogs     *copies.Copies // logs of replicated jobs; nil if this node stores none
-	parts           *parts.Store   // file parts of replicated jobs of any node; nil if replicaLogs is nil
+	parts           *parts.Store   // stores the replicated snapshots of any node's jobs; nil if replicaLogs is nil
 
 	mu             sync.Mutex // guards the fields below
 	byID           map[string]*storedSnapshot
@@ -50,15 +50,17 @@ type snapshotStore struct {
 
 // A storedSnapshot is the in-memory state of one snapshot on disk. snapshotStore.mu guards all fields but placeMu.
 type storedSnapshot struct {
-	placeMu sync.Mutex // held while a result is applied, so that results are numbered in the order of application
+	// placeMu is held while a command's file changes are applied to the snapshot, so that results are numbered in the
+	// order of application.
+	placeMu sync.Mutex
 
-	jobs          []*home.Job // the jobs that use the snapshot; they are pinned in the table while it exists
+	jobs          []*home.Job // the jobs that use the snapshot; the job table does not forget them while it exists
 	folder        *carry.Folder
-	refs          int                // references that release has yet to drop; folder is closed at 0
-	unplacedCount int                // results that could not be applied to the snapshot yet
+	refs          int                // references to the snapshot; release closes folder at 0
+	unplacedCount int                // commands with file changes that could not be applied to the snapshot yet
 	size          int64              // bytes on disk, including the results
-	resultFiles   []string           // results that await fetching, oldest first; see resultFileName
-	nextResult    uint64             // the number of the next result
+	resultFiles   []string           // the names of the result files that await fetching, oldest first
+	nextResult    uint64             // the sequence number for the next entry of resultFiles
 	cancelled     map[*home.Job]bool // jobs that were cancelled
 
 	replicaState
@@ -145,8 +147,8 @@ func (f *Files) FreeSpace() int64 {
 }
 
 // create copies the files of jobs from the submitting machine into a new snapshot, and returns the snapshot's ID. If
-// replicated is true, the job has replicas, and the snapshot needs twice the space. The caller must call stock (see
-// carry.Sandboxes.Snapshot) and then release.
+// replicated is true, the job has replicas, and the snapshot needs twice the space. The caller must call stock, which
+// caches the snapshot's small files in the store, and then release.
 func (s *snapshotStore) create(ctx context.Context, jobs []control.Submission, from carry.Place, replicated bool, report func(carry.Copying)) (id string, stock func(), err error) {
 	id = rand.Text()
 	var programs []string
@@ -268,7 +270,7 @@ func (k *storedSnapshot) hasUnfinishedJob() bool {
 	return slices.ContainsFunc(k.jobs, func(j *home.Job) bool { return j.Ended().IsZero() })
 }
 
-// release drops one reference to a snapshot, and closes its folder after the last one.
+// release drops one reference to a snapshot, and closes its Folder after the last reference.
 func (s *snapshotStore) release(id string) {
 	s.update(id, func(k *storedSnapshot) {
 		if k.refs--; k.refs == 0 && k.folder != nil {
@@ -295,7 +297,7 @@ func (s *snapshotStore) attachJob(id string, j *home.Job) {
 	}
 }
 
-// placeLock returns the lock that must be held while a result is applied to a snapshot.
+// placeLock returns the lock that must be held while a command's file changes are applied to a snapshot.
 func (s *snapshotStore) placeLock(id string) sync.Locker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -307,7 +309,7 @@ func (s *snapshotStore) placeLock(id string) sync.Locker {
 
 // restore loads the snapshots that earlier processes stored. logs maps snapshot IDs to the IDs of their replicated
 // jobs. A snapshot without a job is deleted unless it has unfetched results. The remaining snapshots are retained at
-// least until done is called, because staged results may still have to be applied to them.
+// least until done is called, because stored file changes may still have to be applied to them.
 func (s *snapshotStore) restore(jobs []*home.Job, logs map[string]string) (done func()) {
 	of := make(map[string][]*home.Job)
 	for _, j := range jobs {

@@ -17,26 +17,26 @@ import (
 	"github.com/filchsched/filch/node/internal/apiview"
 )
 
-// An unplacedResult is a staged result that still has to be written to its job's directory. The outcome of its task is
-// already recorded.
+// An unplacedResult is the file changes of one command, which are stored in the data directory and still have to be
+// written to the job's directory. The outcome of the command's task is already recorded.
 type unplacedResult struct {
 	file      string
 	carry     *command.Carry
 	job       *home.Job
 	succeeded bool
 	taskName  string // the task's index in decimal
-	lastErr   error  // why the last attempt to place the result failed
+	lastErr   error  // why the last attempt to write the changes failed
 }
 
-// These delays bound the backoff between attempts to place results. An attempt can fail because the disk is full or the
-// directory is missing.
+// These delays bound the backoff between attempts to write a command's file changes to the job's directory. An attempt
+// can fail because the disk is full or the directory is missing.
 const (
 	minPlaceRetryDelay = time.Second
 	maxPlaceRetryDelay = time.Minute
 )
 
-// place writes a result to its job's directory. If that fails, retryLoop tries again, and so does the next start of the
-// node.
+// place writes a command's file changes to its job's directory. If that fails, retryLoop tries again, and so does the
+// next start of the node.
 func (f *Files) place(folder *carry.Folder, u unplacedResult) {
 	if err := f.tryPlace(folder, u); err != nil {
 		f.log.Warn("cannot write a command's result files to its directory: this node will keep trying", "folder", u.carry.Root, "kept", u.file, "err", err)
@@ -44,8 +44,8 @@ func (f *Files) place(folder *carry.Folder, u unplacedResult) {
 	}
 }
 
-// queueRetry hands a result to retryLoop. It pins the job in the table until the result is placed, because after a
-// restart the node needs the job to know where the result belongs.
+// queueRetry hands a command's file changes to retryLoop. It keeps the job table from forgetting the job until they are
+// written, because after a restart the node needs the job to know where they belong.
 func (f *Files) queueRetry(u unplacedResult, why error) {
 	u.lastErr = why
 	u.job.Hold(1)
@@ -87,7 +87,7 @@ func (f *Files) tryPlace(folder *carry.Folder, u unplacedResult) error {
 	return err
 }
 
-// retryLoop retries unplaced results with exponential backoff until ctx is done.
+// retryLoop retries writing the queued file changes of commands, with exponential backoff, until ctx is done.
 func (f *Files) retryLoop(ctx context.Context) {
 	for pause := minPlaceRetryDelay; ; {
 		f.mu.Lock()
@@ -113,7 +113,8 @@ func (f *Files) retryLoop(ctx context.Context) {
 	}
 }
 
-// retryUnplaced tries to place all queued results in order, and returns how many remain.
+// retryUnplaced tries to write all queued file changes to their jobs' directories, in order, and returns how many
+// commands' changes remain.
 func (f *Files) retryUnplaced() int {
 	f.mu.Lock()
 	all := f.unplaced
@@ -145,8 +146,8 @@ func (f *Files) retryUnplaced() int {
 	return waiting
 }
 
-// Waits returns why the job's tasks must not start now, or "" if they may. For example, a command that started while
-// results are unplaced would not find the output files of earlier commands. Waits implements home.Stage.
+// Waits returns why the job's tasks must not start now, or "" if they may. For example, a command that started before
+// the file changes of earlier commands are written would not find their output files. Waits implements home.Stage.
 func (f *Files) Waits(j *home.Job) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -180,7 +181,8 @@ func (f *Files) unplacedReason(j *home.Job) string {
 	return fmt.Sprintf("the job's result files could not be written to %s yet, and this node will keep trying: %v", f.unplaced[k].carry.Root, f.unplaced[k].lastErr)
 }
 
-// problem returns a message for filch doctor if there are unplaced results, and "" otherwise.
+// problem returns a message for filch doctor if the file changes of some commands could not be written yet, and ""
+// otherwise.
 func (f *Files) problem() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
