@@ -18,4 +18,6 @@
 // Three designs were rejected. If nodes sent output as it is printed, they would work for readers that may not exist,
 // and the home node would have a queue to bound. A stream for each reader would keep positions on the node, where a
 // restart loses them. Waking readers on each write would add a cost to every line that a command prints.
+//
+// This package is internal and is not stable API.
 package liveoutput

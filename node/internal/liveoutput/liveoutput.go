@@ -82,7 +82,7 @@ func (l *Reader) Read(ctx context.Context, j *home.Job, wanted control.Tasks, se
 type holderRequest struct {
 	node    string
 	tasks   []control.Task
-	seen    control.Seen // the read positions of tasks
+	seen    control.Seen // how much of each task's output the client has already read
 	printed []control.Output
 }
 
