@@ -1,4 +1,6 @@
 // Package problem records what is currently wrong with a node, for the control API and filch doctor.
+//
+// This package is internal and is not stable API.
 package problem
 
 import (
