@@ -17,12 +17,13 @@ import (
 // This file records each piece that ends on this node, whichever node is its home. The records provide the history of
 // the last day, the usage by tenant, and the node's speed.
 
-// A ledger accumulates the work that a node has executed. Tally.mu guards it.
+// A ledger accumulates the work that a node has executed: its history, its usage by tenant and its speed. Tally.mu
+// guards it.
 type ledger struct {
 	day         history.Day
 	accounts    history.Accounts
 	timer       gauge.Timer
-	coreSeconds float64 // the total that this process has charged
+	coreSeconds float64 // the core time that all pieces have used since this process started
 }
 
 // sinceUnixEpoch converts a time to the representation that package history uses.
@@ -42,7 +43,8 @@ func (p *ledger) charge(r *history.Running, now, wall time.Duration, tasks, fail
 	r.Charged, p.coreSeconds = now, p.coreSeconds+u.Cores
 }
 
-// spanOf returns the history span of a piece from its start until now. It omits the task index for a private job.
+// spanOf returns the history entry (a span) for a piece from its start until now. It omits the task index for a private
+// job.
 func spanOf(r *history.Running, now, wall time.Duration) history.Span {
 	took := now - r.Start
 	s := history.Span{Task: r.Tasks.Lo, Tasks: r.Tasks.Len(), Start: wall - took, End: wall, Held: took.Seconds() * r.Cores, State: history.Unfinished}
@@ -52,8 +54,8 @@ func spanOf(r *history.Running, now, wall time.Duration) history.Span {
 	return s
 }
 
-// recordEnd records the end of a piece. If only some tasks failed, they get a separate span with their share of the
-// core time.
+// recordEnd records the end of a piece. If only some tasks failed, they get a separate history entry with their share
+// of the core time.
 func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Duration) {
 	s := spanOf(r, now, wall)
 	s.Tasks, s.State = e.Piece.Len(), history.Done
@@ -84,14 +86,14 @@ func (p *ledger) recordEnd(r *history.Running, e *steal.End, now, wall time.Dura
 
 func exitByte(exit int32) uint8 { return uint8(min(max(exit, 0), math.MaxUint8)) }
 
-// chargeRunning charges all running pieces up to now, so that a long task is counted on each day that it runs, and a
-// crash loses little. The caller must hold x.mu.
+// chargeRunning adds the resources that running pieces have used up to now to their tenants' usage, so that a long task
+// is counted on each day that it runs, and a crash loses little. The caller must hold x.mu.
 func (x *Tally) chargeRunning() {
 	at := time.Now()
 	x.recent.Each(func(r *history.Running) { x.ledger.charge(r, at.Sub(x.epoch), sinceUnixEpoch(at), 0, 0) })
 }
 
-// runningSheet returns the spans of all running pieces. The caller must hold x.mu.
+// runningSheet returns a history entry for each running piece. The caller must hold x.mu.
 func (x *Tally) runningSheet() *history.Sheet {
 	at, all := time.Now(), new(history.Sheet)
 	x.recent.Each(func(r *history.Running) { all.Add(&r.Job, spanOf(r, at.Sub(x.epoch), sinceUnixEpoch(at))) })
@@ -136,8 +138,8 @@ func viewUses(rows []history.Use) []control.Used {
 	return all
 }
 
-// History returns the spans that a query selects, and the jobs that the spans refer to by index. If q.Job is a job ID,
-// id is its parsed form. The caller fills in the node and the jobs of the answer.
+// History returns the history entries (spans) that a query selects, and the jobs that the spans refer to by index. If
+// q.Job is a job ID, id is its parsed form. The caller fills in the node and the jobs of the answer.
 func (r *Recorder) History(q control.HistoryQuery, id core.JobID) (control.History, []history.Job) {
 	x, from := r.node.Tally, time.Duration(0)
 	if q.From.After(fromUnixEpoch(0)) {

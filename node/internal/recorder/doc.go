@@ -7,4 +7,6 @@
 // gossip announces (gauges.go). It also collects the jobs that had failures (failures.go), and stores both the history
 // and the list of former members (roster.go) in the data directory. The pure packages history and gauge define the
 // data, and package shelf writes the files.
+//
+// This package is internal and is not stable API.
 package recorder

@@ -22,7 +22,7 @@ import (
 
 const (
 	failureTTL       = 24 * time.Hour
-	maxDescribedJobs = 100  // only the latest failed jobs have a View
+	maxDescribedJobs = 100  // how many of the latest failed jobs are stored with their details
 	maxFailedJobs    = 4096 // how many failed jobs are counted
 	maxReasonBytes   = 200
 )
@@ -31,16 +31,17 @@ const (
 type failedJobs struct {
 	mu      sync.Mutex
 	byKey   map[string]*FailedJob // by the ID of the job or run; guarded by mu, like changed
-	changed bool                  // since the last call of takeChanges
+	changed bool                  // whether byKey has changed since the last call of takeChanges
 }
 
 // A FailedJob is the record of a job or run with failed tasks. It is stored as JSON.
 type FailedJob struct {
-	Key  string             `json:"key"`
-	Seq  uint64             `json:"seq"`
-	Last time.Time          `json:"last"`
-	By   string             `json:"by,omitempty"`  // the user that submitted the job
-	View *control.FailedJob `json:"job,omitempty"` // replaced, never modified; nil if the job is only counted
+	Key  string    `json:"key"`
+	Seq  uint64    `json:"seq"`
+	Last time.Time `json:"last"`
+	By   string    `json:"by,omitempty"` // the user that submitted the job
+	// View has the job's details, or is nil if the job is only counted. It is replaced, never modified.
+	View *control.FailedJob `json:"job,omitempty"`
 
 	restoredView *control.FailedJob // View as it was loaded from disk
 }

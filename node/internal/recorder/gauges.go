@@ -17,23 +17,25 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file measures the gauge that a node announces, and decodes the gauges of other members. See package gauge.
+// This file measures the gauge, a summary of the node's load that gossip announces, and decodes the gauges of other
+// members. See package gauge.
 
-// A gaugeMeter measures the gauge of a node. Only the Recorder's goroutine uses it, except for the field latest.
+// A gaugeMeter measures the summary of a node's load that gossip announces (the gauge). Only the Recorder's goroutine
+// uses it, except for the field latest.
 type gaugeMeter struct {
-	latest atomic.Pointer[timedReading] // nil until the first measurement
+	latest atomic.Pointer[timedReading] // the latest measurement; nil until the first
 
 	cpus            proc.CPUMeter
 	loads           gauge.Loads
-	disks           map[string]*gauge.Disk // by path
+	disks           map[string]*gauge.Disk // the trend of each disk's free space, by path
 	lastSample      time.Duration          // when sampleCoreUse last ran, relative to Tally.epoch
-	lastCoreSeconds float64                // ledger.coreSeconds at that time
+	lastCoreSeconds float64                // ledger.coreSeconds when sampleCoreUse last ran
 	devices         map[pieceKey][]string  // the devices of the pieces that ran at the last measurement
 
 	announced timedReading
 }
 
-// A timedReading is a gauge reading with the time at which it was taken.
+// A timedReading is a measurement of a node's load, with the time at which it was taken.
 type timedReading struct {
 	gauge.Reading
 	at time.Time
@@ -62,7 +64,7 @@ func (m *gaugeMeter) sampleCoreUse(n *Config) (share float64) {
 	return share
 }
 
-// measure takes a new reading, and announces it to the cluster if an announcement is due.
+// measure measures the node's load, and announces the reading to the cluster if an announcement is due.
 func (m *gaugeMeter) measure(ctx context.Context, n *Config, failed []FailedJob) {
 	x := n.Tally
 	r := gauge.Reading{Busy: int(math.Round(100 * m.sampleCoreUse(n))), Past: m.loads.Past(), CPU: -1, Held: m.deviceHolders(n)}
@@ -222,7 +224,8 @@ func (r *Recorder) AddGauges(members []control.Member) {
 	}
 }
 
-// OwnGauges returns the gauges of this node, or nil if it has not measured yet. It also calls AddGauges on members.
+// OwnGauges returns this node's figures for load and speed, or nil if it has not measured yet. It also calls AddGauges
+// on members.
 func (r *Recorder) OwnGauges(members []control.Member) *control.Gauges {
 	k := slices.IndexFunc(members, func(m control.Member) bool { return m.Self })
 	if k < 0 {

@@ -33,23 +33,23 @@ const (
 	minStoreInterval = 3 * time.Second
 )
 
-// The history is stored in the subdirectory dirHistory of the data directory, with one file per page.
+// The history is stored in the subdirectory dirHistory of the data directory. Each of its files is called a page.
 const (
 	dirHistory     = "history"
 	historyVersion = 1
 
 	pageBegun    = "begun"    // the time at which the node's history begins
 	pageRunning  = "running"  // the tasks that were running at the last write
-	pageFailures = "failures" // see failures.go
-	pageMembers  = "members"  // see roster.go
-	pageHour     = "hour"     // a history.Sheet; the suffix "-N" counts hours since 1970
-	pageDay      = "day"      // a history.Tab; the suffix "-N" counts days since 1970
+	pageFailures = "failures" // the jobs with recent failures; see failures.go
+	pageMembers  = "members"  // the members that the node has seen; see roster.go
+	pageHour     = "hour"     // the attempts of one hour (history.Sheet); the suffix "-N" counts hours since 1970
+	pageDay      = "day"      // the usage of one day (history.Tab); the suffix "-N" counts days since 1970
 )
 
 // A Recorder measures a node's load, and stores its history, failed jobs and known members.
 type Recorder struct {
 	signal Signal
-	cpus   proc.CPUMeter // for MachineUse
+	cpus   proc.CPUMeter // measures the machine's CPU use for MachineUse
 	failed failedJobs
 	roster roster
 	meter  gaugeMeter
@@ -58,12 +58,12 @@ type Recorder struct {
 	node         *Config
 	historyStart time.Time
 	loadProblem  string       // why the stored history cannot be used; "" if it can
-	shelf        *shelf.Shelf // nil if nothing is stored
+	shelf        *shelf.Shelf // writes the history's files; nil if nothing is stored
 
 	// Only Run uses these fields, and Close after Run has returned.
-	pendingPages   map[string]any // pages that are to be written; nil: removed
+	pendingPages   map[string]any // the history files to write, by name; a nil value deletes the file
 	lastStored     time.Time
-	hasRunningPage bool // whether the page pageRunning has any spans
+	hasRunningPage bool // whether the stored list of running tasks (pageRunning) has any entries
 }
 
 // Config lists what a Recorder needs from its node.
@@ -72,7 +72,7 @@ type Config struct {
 	Dir       string // the data directory, or "" if nothing is stored
 	Supplies  []task.Supply
 	InMemory  bool // the node is simulated, so there is no machine to measure
-	HideNames bool // omit the names of the node's jobs from the gauge
+	HideNames bool // omit the names of the node's jobs from the load summary that it announces
 	Log       *slog.Logger
 
 	Tally    *Tally
@@ -135,7 +135,7 @@ func (r *Recorder) Restore() {
 	for _, page := range pages {
 		if err := r.restorePage(p, page, &running); err != nil {
 			n.Log.Warn("skipping a damaged part of the node's task history", "file", page.Path, "err", err)
-			if !strings.HasPrefix(page.Name, pageDay) { // a damaged day is retained, to mark the totals as incomplete
+			if !strings.HasPrefix(page.Name, pageDay) { // keep a damaged day, to mark the totals as incomplete
 				r.pendingPages[page.Name] = nil
 			}
 		}
@@ -204,8 +204,8 @@ func (r *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// storeIfDue writes the pages that are due. If the node is idle, all changes are due. It returns false if the last
-// write was too recent, so that the caller has to try again soon.
+// storeIfDue writes the history files that are due. If the node is idle, all changes are due. It returns false if the
+// last write was too recent, so that the caller has to try again soon.
 func (r *Recorder) storeIfDue(idle bool) bool {
 	ago := time.Since(r.lastStored)
 	if r.shelf == nil || ago < minStoreInterval {
@@ -215,8 +215,8 @@ func (r *Recorder) storeIfDue(idle bool) bool {
 	return true
 }
 
-// writeChanges writes the changed pages. If all is false, it writes only if the failures or the members have changed.
-// Pages that cannot be written remain pending.
+// writeChanges writes the history files that have changed. If all is false, it writes only if the failures or the
+// members have changed. Files that cannot be written remain pending.
 func (r *Recorder) writeChanges(all bool) {
 	if failed, ok := r.failed.takeChanges(); ok {
 		r.pendingPages[pageFailures], all = failed, true

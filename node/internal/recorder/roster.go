@@ -21,7 +21,7 @@ import (
 
 const (
 	maxFormerMembers = 4096 // departed members to remember; the earliest to depart are dropped first
-	maxLostNodes     = 1024 // failures of members in the last day; the latest are retained
+	maxLostNodes     = 1024 // records of members that failed in the last day; the latest are retained
 	formerMemberTTL  = history.Days * 24 * time.Hour
 )
 
@@ -29,18 +29,18 @@ const (
 type roster struct {
 	mu      sync.Mutex
 	byID    map[string]control.Acquaintance // guarded by mu, like the fields below
-	lost    []control.LostNode              // oldest first
-	changed bool                            // since the last call of takeChanges
+	lost    []control.LostNode              // the members that have failed in the last day, oldest first
+	changed bool                            // whether byID or lost has changed since the last call of takeChanges
 }
 
-// A storedRoster is the JSON form of a roster.
+// A storedRoster is the JSON form of the list of members that a node has seen.
 type storedRoster struct {
 	Members []control.Acquaintance `json:"members"`
 	Lost    []control.LostNode     `json:"lost"`
 }
 
-// restore loads the roster that an earlier process stored. Members that were present then count as departed from now
-// on, until they are seen again.
+// restore loads the list of members that an earlier process stored. Members that were present then count as departed
+// from now on, until they are seen again.
 func (r *roster) restore(s storedRoster, now time.Time) {
 	r.byID, r.lost = make(map[string]control.Acquaintance), s.Lost
 	for _, m := range s.Members {
@@ -86,7 +86,8 @@ func (r *roster) observe(m *gossip.Member, now time.Time) {
 	}
 	if m.State == gossipcore.Left {
 		reading, ok := gauge.Decode(m.Gauge)
-		// A node without a gauge was a member only for seconds or for one run, so it has no failures to report.
+		// A node that has announced no load summary was a member only for seconds or for one run, so it has no failures
+		// to report.
 		is.Clean = len(m.Gauge) == 0 || ok && reading.Failed == 0
 	}
 	if r.byID == nil {
@@ -109,7 +110,7 @@ func (r *roster) observe(m *gossip.Member, now time.Time) {
 // lostNode describes a member that has failed, with the jobs that it announced last.
 func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.LostNode {
 	l := control.LostNode{Node: cmp.Or(is.Name, is.ID), NodeID: is.ID, At: now.Add(-m.Since), Jobs: []control.Job{}}
-	reading, _ := gauge.Decode(m.Gauge) // without a gauge, the reading lists no jobs
+	reading, _ := gauge.Decode(m.Gauge) // if the member announced no load summary, reading lists no jobs
 	for _, j := range reading.Jobs {
 		v := control.Job{ID: core.JobID{Home: core.PeerID(is.ID), Seq: j.Seq}.String(), Name: j.Name, State: control.JobRunning, Tasks: j.Tasks, Done: j.Done, Failed: j.Failed}
 		if j.Ended {
@@ -118,12 +119,14 @@ func lostNode(m *gossip.Member, is control.Acquaintance, now time.Time) control.
 		l.Jobs = append(l.Jobs, v)
 	}
 	if l.MoreJobs = reading.More; reading.Open == 0 && m.Marks&gossipcore.Working != 0 {
-		l.MoreJobs++ // the Working mark spreads faster than the gauge, so a job may be missing from it
+		// The flag for unfinished jobs (Working) spreads faster than the load summary, which may therefore lack a job.
+		l.MoreJobs++
 	}
 	return l
 }
 
-// forgetOld removes old entries to keep the roster within its limits. The caller must hold r.mu.
+// forgetOld removes old entries about departed and failed members, to keep both lists within their limits. The caller
+// must hold r.mu.
 func (r *roster) forgetOld(now time.Time) {
 	r.lost = slices.DeleteFunc(r.lost, func(l control.LostNode) bool { return now.Sub(*cmp.Or(l.Back, &l.At)) >= failureTTL })
 	r.lost = r.lost[max(0, len(r.lost)-maxLostNodes):]
@@ -152,14 +155,15 @@ func (r *roster) name(id string) string {
 	return r.byID[id].Name
 }
 
-// snapshot returns a copy of the roster.
+// snapshot returns a copy of the lists of known and of failed members.
 func (r *roster) snapshot() storedRoster {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return storedRoster{slices.Collect(maps.Values(r.byID)), slices.Clone(r.lost)}
 }
 
-// takeChanges returns a copy of the roster if it has changed since the last call. Otherwise ok is false.
+// takeChanges returns a copy of the lists of known and of failed members if they have changed since the last call.
+// Otherwise ok is false.
 func (r *roster) takeChanges() (s storedRoster, ok bool) {
 	r.mu.Lock()
 	ok, r.changed = r.changed, false
@@ -170,7 +174,8 @@ func (r *roster) takeChanges() (s storedRoster, ok bool) {
 	return s, ok
 }
 
-// FollowMembers keeps the roster up to date until ctx is done. Only a node with a cluster calls it.
+// FollowMembers keeps the list of the members that the node has seen up to date until ctx is done. Only a node with a
+// cluster calls it.
 func (r *Recorder) FollowMembers(ctx context.Context) error {
 	return r.roster.follow(ctx, r.node.Cluster, r.Stir)
 }

@@ -32,16 +32,18 @@ type Tally struct {
 	NodeCores     func() int                 // returns the node's cores; set before the first Start
 	Runs          *runlist.List              // the node's runs; set before the first Start
 	OwnJob        func(core.JobID) *home.Job // returns a job of this node, or nil; set before the first Start
-	epoch         time.Time                  // the zero of the times in recent
+	epoch         time.Time                  // the instant from which the times in recent are measured
 
 	mu            sync.Mutex
-	nextStart     chan struct{}       // see NextStart; nil if nothing is waiting; guarded by mu
-	recent        history.Log         // guarded by mu
-	ledger        ledger              // guarded by mu
+	nextStart     chan struct{}       // closed when the node next becomes busy; nil if nothing waits; guarded by mu
+	recent        history.Log         // the running and recently ended attempts; guarded by mu
+	ledger        ledger              // the history and the usage by tenant; guarded by mu
 	runningByKind map[task.Kind]int64 // the number of running tasks; guarded by mu
-	endCounts     map[EndKey]uint64   // guarded by mu
-	stolen        map[Source]*Stolen  // at most maxSources entries and overflowSource; guarded by mu
-	stolenSeq     uint64              // counts the updates of stolen; guarded by mu
+	endCounts     map[EndKey]uint64   // the number of ended tasks by kind and state; guarded by mu
+	// stolen has the totals of the tasks that this node ran for other nodes, in at most maxSources entries plus
+	// overflowSource. It is guarded by mu.
+	stolen    map[Source]*Stolen
+	stolenSeq uint64 // counts the updates of stolen; guarded by mu
 }
 
 // An EndKey groups the tasks that ended on this node by their kind and final state, whichever node is their home.
@@ -60,12 +62,12 @@ type Stolen struct {
 	Ran           time.Duration
 	lastSeq       uint64     // Tally.stolenSeq at the last update, which orders entries for eviction
 	lastJob       core.JobID // the job of the most recent task
-	Job, Runs     string     // that job's name, and the command or function that it runs
+	Job, Runs     string     // the name of the most recent task's job, and the command or function that it runs
 	Direct        bool       // the grantor was the home itself, or the node of the run that is the home
 }
 
-// maxSources limits how many sources are counted separately. A limit is needed because each filch run can be a home of
-// its own. The least recently used sources are merged into overflowSource.
+// maxSources limits how many pairs of home node and grantor have their stolen tasks counted separately. A limit is
+// needed because each filch run can be a home of its own. The least recently used pairs are merged into overflowSource.
 const maxSources = 256
 
 var overflowSource = Source{}
@@ -161,8 +163,8 @@ func jobName(r *steal.Run) string {
 	return h.Job
 }
 
-// touchSource returns the entry for a source, creating it if necessary, and marks it as recently used. The caller must
-// hold x.mu.
+// touchSource returns the totals of the tasks stolen from one home node and grantor, creating them if necessary, and
+// marks them as recently used. The caller must hold x.mu.
 func (x *Tally) touchSource(k Source) *Stolen {
 	t := x.stolen[k]
 	if t == nil {
@@ -177,7 +179,8 @@ func (x *Tally) touchSource(k Source) *Stolen {
 	return t
 }
 
-// evictOldestSource merges the least recently used source into overflowSource. The caller must hold x.mu.
+// evictOldestSource merges the least recently used entry of x.stolen into the entry for overflowSource. The caller must
+// hold x.mu.
 func (x *Tally) evictOldestSource() {
 	oldest := overflowSource
 	for k, t := range x.stolen {
@@ -264,7 +267,8 @@ func (x *Tally) describeJob(r *steal.Run, runs string) history.Job {
 	return j
 }
 
-// recordEnd adds the end of a piece to the ledger and the recent history. The caller must hold x.mu.
+// recordEnd adds the end of a piece to the day's history, the usage by tenant and the recent attempts. The caller must
+// hold x.mu.
 func (x *Tally) recordEnd(running *history.Running, e *steal.End) {
 	state, exit := e.State, int(e.Exit)
 	for _, one := range e.Exceptions {
