@@ -12,23 +12,25 @@ import (
 type Claim interface {
 	// Wanted reports whether the program can still ask for the result. It must not block.
 	Wanted() bool
-	// TakeOver copies the result to this node, because its keeper is shutting down. It reports whether it succeeded.
+	// TakeOver copies the result to this node, because the node that stores it is shutting down. It reports whether it
+	// succeeded.
 	TakeOver(ctx context.Context) bool
 }
 
 type claimEntry struct {
 	Claim
 	size      int64
-	takenOver bool // counted in claimTable.takenOverBytes
+	takenOver bool // the result's size is counted in claimTable.takenOverBytes
 }
 
 type claimTable struct {
 	mu             sync.Mutex // guards the fields below and claimEntry.takenOver
 	byKey          map[Key]*claimEntry
-	takenOverBytes int64 // bytes of the wanted results that were taken over
+	takenOverBytes int64 // bytes of the wanted results that were copied from nodes that shut down
 }
 
-// Claim records this node's interest in the result of a receipt. It lasts until c.Wanted returns false.
+// Claim records this node's interest in the result that r describes, which another node stores. The interest lasts
+// until c.Wanted returns false.
 func (x Exchange) Claim(r Receipt, c Claim) {
 	x.claims.mu.Lock()
 	defer x.claims.mu.Unlock()
@@ -38,7 +40,7 @@ func (x Exchange) Claim(r Receipt, c Claim) {
 	x.claims.byKey[r.Key] = &claimEntry{Claim: c, size: r.Digest.Size}
 }
 
-// dropUnwanted deletes the claims to results that are no longer wanted.
+// dropUnwanted forgets the results on other nodes that the program can no longer ask for.
 func (s *claimTable) dropUnwanted() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -51,7 +53,7 @@ func (s *claimTable) dropUnwanted() {
 	})
 }
 
-// findWanted returns the claim for a key, or nil if the result is not wanted.
+// findWanted returns this node's record of the result with the given key, or nil if the result is not wanted.
 func (s *claimTable) findWanted(key Key) *claimEntry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +63,8 @@ func (s *claimTable) findWanted(key Key) *claimEntry {
 	return nil
 }
 
-// reserveTakeover counts a result as taken over. It returns false if that would exceed limit bytes.
+// reserveTakeover counts a result among those that this node copies from nodes that shut down. It returns false if
+// their total would exceed limit bytes.
 func (s *claimTable) reserveTakeover(key Key, limit int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,10 +77,11 @@ func (s *claimTable) reserveTakeover(key Key, limit int64) bool {
 }
 
 const (
-	// gcBeforeTakeoverBytes is the size in bytes above which a handover begins with a garbage collection. A result
-	// counts as wanted until its future has been collected, so the collection can save most of the transfer.
+	// gcBeforeTakeoverBytes is the size in bytes above which this node runs a garbage collection before it copies
+	// results from a node that shuts down. A result counts as wanted until its future has been collected, so the
+	// collection can save most of the transfer.
 	gcBeforeTakeoverBytes = 16 << 20
-	// maxConcurrentTakeovers is the number of results that are fetched concurrently in a handover.
+	// maxConcurrentTakeovers is the number of results that are fetched concurrently from a node that shuts down.
 	maxConcurrentTakeovers = 8
 )
 

@@ -26,6 +26,8 @@
 //   - Two copies of each result. Every result would have to be transferred.
 //   - Handing results over to a third node. That node could be the next to leave, and the home node would have to follow
 //     the moves.
+//
+// This package is internal and is not stable API.
 package retained
 
 import (
@@ -57,8 +59,8 @@ type State struct {
 	unreachableSince map[string]time.Time // when a node last failed to answer; guarded by mu
 }
 
-// An Exchange is one node's part in keeping results, both as a keeper and as a home node. It is safe for concurrent
-// use.
+// An Exchange is one node's part in retaining results. It stores results for other nodes, and tracks the results that
+// other nodes store for this node. It is safe for concurrent use.
 type Exchange struct {
 	*State
 	Host Host
@@ -67,7 +69,7 @@ type Exchange struct {
 // Limits on the requests that a node serves.
 const (
 	maxConcurrentRequests = 1024           // concurrent requests for each protocol
-	requestTimeout        = 24 * time.Hour // duration of a request that keeps making progress
+	requestTimeout        = 24 * time.Hour // the longest that a request may take, even if it keeps making progress
 )
 
 // Run serves other nodes and drops the results that are no longer needed, until ctx is done.

@@ -12,7 +12,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// keysProtocol asks one question about a list of keys:
+// keysProtocol asks a node one question about each of a list of retained results, which are named by their keys:
 //
 //	request  a frame (steal.WriteFrame) with the question's byte, followed by the keys
 //	answer   one byte for each key: 1 for yes and 0 for no
@@ -22,7 +22,7 @@ const keysProtocol = "/filch/held-keys/1"
 const (
 	askWanted   = 'w' // to a home node: do you still want this result?
 	askTakeOver = 't' // to a home node: fetch this result now; did you get it?
-	askHas      = 'h' // to a keeper: do you have this result?
+	askHas      = 'h' // to the node that stores a result: do you still have it?
 )
 
 // maxKeysPerRequest is the maximum number of keys in one request.
@@ -30,7 +30,7 @@ const maxKeysPerRequest = 4096
 
 var errMalformedQuestion = errors.New("another node sent a malformed question about stored results")
 
-// Has asks a keeper which of the results it still has. A keeper that does not answer has none.
+// Has asks a node which of the results it still stores. A node that does not answer counts as having none.
 func (x Exchange) Has(ctx context.Context, node string, keys []Key) []bool {
 	has, _ := x.askAboutKeys(ctx, node, askHas, keys)
 	return append(has, make([]bool, len(keys)-len(has))...)
@@ -41,13 +41,14 @@ func (x Exchange) Probe(ctx context.Context, node string, timeout time.Duration)
 	soon, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, err := x.askAboutKeys(soon, node, askHas, []Key{{}})
-	if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "protocols not supported") { // an earlier release
+	// An earlier release lacks this protocol, but its refusal shows that it is alive.
+	if err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), "protocols not supported") {
 		x.markUnreachable(node)
 	}
 }
 
-// askAboutKeys asks a question about keys. If it fails, it returns the answers for the leading keys that it has
-// received.
+// askAboutKeys asks a node one question of keysProtocol about each key. If it fails, it returns the answers that it has
+// received, which are for the first keys.
 func (x Exchange) askAboutKeys(ctx context.Context, node string, question byte, keys []Key) (answers []bool, err error) {
 	for some := range slices.Chunk(keys, maxKeysPerRequest) {
 		b, err := x.askAboutBatch(ctx, node, question, some)

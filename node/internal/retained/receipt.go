@@ -11,7 +11,7 @@ type Key [16]byte
 // A Digest identifies the encoding of a result. It detects accidental differences, not forged ones. The zero value
 // means that the digest is unknown.
 type Digest struct {
-	Size int64 // bytes
+	Size int64 // the length of the encoding in bytes
 	Sum  uint64
 }
 
@@ -33,13 +33,14 @@ type Receipt struct {
 	Digest Digest
 }
 
-// Encode returns the answer to the call with the given ticket.
+// Encode returns the receipt as the answer to a call. ticket is the random value that the home node sent with the call.
 func (r Receipt) Encode(ticket Key) []byte {
 	b := binary.BigEndian.AppendUint64(append(ticket[:], r.Key[:]...), uint64(r.Digest.Size))
 	return binary.BigEndian.AppendUint64(b, r.Digest.Sum)
 }
 
-// ParseReceipt parses the answer to the call with the given ticket. It returns false if the answer is a result.
+// ParseReceipt parses the answer to a call. ticket is the random value that the home node sent with the call. It
+// returns false if the answer is the result itself.
 func ParseReceipt(ticket Key, answer []byte) (Receipt, bool) {
 	const keyLen = len(Key{})
 	if ticket == (Key{}) || len(answer) < keyLen || Key(answer) != ticket {

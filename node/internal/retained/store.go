@@ -11,29 +11,31 @@ const (
 	// resultTTL is how long a result is kept after its last use, or after its home node last confirmed that it is
 	// wanted.
 	resultTTL = 10 * time.Minute
-	// usedResultTTL replaces resultTTL for a result of an earlier release, once it has been used. The call that used it
-	// may be retried meanwhile. It is also the time after which a home node is first asked about a result.
+	// usedResultTTL replaces resultTTL for a result that has been used, if its home node runs an earlier release. The
+	// call that used it may be retried meanwhile. It is also the time after which a home node is first asked whether it
+	// still wants a result.
 	usedResultTTL = 10 * time.Second
-	// confirmInterval is the interval at which a home node is asked again.
+	// confirmInterval is how often a home node is asked again whether it still wants a result.
 	confirmInterval = time.Minute
 )
 
-// A Result is the result of a call, as its keeper stores it. It must not be changed after Put.
+// A Result is the result of a call, as the node that computed it stores it. It must not be changed after Put.
 type Result struct {
-	Value   any
-	Encode  func() ([]byte, error) // encodes Value as a result of its function
-	Size    int64                  // bytes of that encoding
-	Home    string                 // the caller's node
-	Claimed bool                   // the home node records claims; false for an earlier release
+	Value  any
+	Encode func() ([]byte, error) // encodes Value as a result of its function
+	Size   int64                  // the size of the encoded result in bytes
+	Home   string                 // the peer ID of the caller's node
+	// Claimed is true if the home node can say whether it still wants the result. An earlier release cannot.
+	Claimed bool
 }
 
 type storedResult struct {
 	Result
 	key           Key
-	lastUsed      time.Time     // when the result was last stored, used or confirmed
-	nextConfirmAt time.Time     // when its home node is asked whether it is still wanted
-	evictableElem *list.Element // its place in resultStore.evictable; nil if it has not been used
-	handedOver    bool          // its home node has taken it over
+	lastUsed      time.Time     // when the result was last stored or used, or its home node last said that it wants it
+	nextConfirmAt time.Time     // when the home node is next asked whether it still wants the result
+	evictableElem *list.Element // the result's place in resultStore.evictable; nil if it has not been used
+	handedOver    bool          // the home node has copied the result, because this node is shutting down
 }
 
 // A resultStore holds the results that this node keeps for other nodes.
@@ -63,7 +65,7 @@ func (x Exchange) Drop(key Key) {
 func (s *resultStore) put(key Key, r Result, limit int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.dropLocked(key) // under an earlier release, all attempts at a call share their key
+	s.dropLocked(key) // if the home node runs an earlier release, all attempts at a call share their key
 	if s.closed || s.unusedBytes+r.Size > limit {
 		return false
 	}
@@ -117,8 +119,8 @@ func (s *resultStore) has(key Key) bool {
 	return s.byKey[key] != nil
 }
 
-// dropExpired drops the results that have expired or whose home node is gone. It returns the keys that are due to be
-// confirmed, by home node.
+// dropExpired drops the results that have expired or whose home node is gone. It returns, by home node, the keys of the
+// results for which it is time to ask whether they are still wanted.
 func (s *resultStore) dropExpired(now time.Time, present func(home string) bool) map[string][]Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,8 +137,8 @@ func (s *resultStore) dropExpired(now time.Time, present func(home string) bool)
 	return due
 }
 
-// applyConfirmations applies a home node's answers about the leading keys: it renews the wanted results and drops the
-// others.
+// applyConfirmations renews the results that a home node still wants, and drops those that it does not want. wanted has
+// its answers for the first len(wanted) keys.
 func (s *resultStore) applyConfirmations(now time.Time, keys []Key, wanted []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,8 +151,9 @@ func (s *resultStore) applyConfirmations(now time.Time, keys []Key, wanted []boo
 	}
 }
 
-// closeForHandover makes put fail, and returns the keys of the results that have yet to be handed over, by home node.
-// The most recently used results come first, because there may not be enough time for all.
+// closeForHandover makes put fail, and returns the keys of the results that their home nodes have yet to copy before
+// this node shuts down, by home node. The most recently used results come first, because there may not be enough time
+// for all.
 func (s *resultStore) closeForHandover() map[string][]Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,8 +172,8 @@ func (s *resultStore) closeForHandover() map[string][]Key {
 	return keys
 }
 
-// markHandedOver records which of the leading keys their home node has taken. The results stay for calls that are under
-// way.
+// markHandedOver records which results their home node has copied. taken has its answers for the first len(taken) keys.
+// The results stay in the store for calls that are under way.
 func (s *resultStore) markHandedOver(keys []Key, taken []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

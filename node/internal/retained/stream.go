@@ -22,7 +22,7 @@ const (
 	writeChunkBytes = 16 << 10
 )
 
-// ErrGone is the error for a result that its keeper does not have or cannot be asked for.
+// ErrGone is the error for a retained result if the node that stored it no longer has it, or cannot be reached.
 var ErrGone = errors.New("the result of the call is no longer available from the node that stored it")
 
 // Reachable reports whether a node is in the cluster and has not recently failed to answer.
