@@ -64,7 +64,7 @@ type Rotator struct {
 	cluster Cluster
 
 	mu       sync.Mutex
-	turnover identity.Turnover // guarded by mu
+	turnover identity.Turnover // the keyring, and the schedule for switching to a new secret; guarded by mu
 
 	keysChanged   chan struct{} // wakes Run when the keys may have changed
 	newSecret     chan struct{} // wakes Distribute when members may lack the current secret
@@ -134,7 +134,8 @@ func (r *Rotator) applyKeys() (next time.Duration, err error) {
 }
 
 // updateKeyring replaces the keyring with the result of change, saves it, and applies its keys. It reports whether the
-// cluster's current secret has changed. For settled, see identity.Turnover.Take.
+// cluster's current secret has changed. If settled is true, the sender already encrypts with the new secret, and this
+// node does so at once too.
 func (r *Rotator) updateKeyring(settled bool, change func(*identity.Keyring) (*identity.Keyring, error)) (bool, error) {
 	r.mu.Lock()
 	before := r.turnover.Ring()
@@ -306,7 +307,7 @@ func (r *Rotator) answerExchange(s gossip.Stream) error {
 	return err
 }
 
-// reply returns the answer to a letter from a member.
+// reply returns the answer to a member's message in an exchange of secrets.
 func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -315,7 +316,8 @@ func (r *Rotator) reply(to peer.ID, got identity.Letter) identity.Letter {
 	return l
 }
 
-// receive merges the secrets in a letter into the keyring, and reports whether the current secret has changed.
+// receive merges the secrets in a member's message into the keyring, and reports whether the current secret has
+// changed.
 func (r *Rotator) receive(from peer.ID, got identity.Letter) (bool, error) {
 	return r.updateKeyring(got.Settled, func(k *identity.Keyring) (*identity.Keyring, error) { return k.Receive(from, got, time.Now()) })
 }
