@@ -18,7 +18,7 @@ type List struct {
 	mu              sync.Mutex
 	byID            map[core.PeerID]*Run
 	order           []*Run // oldest first
-	endedWithEvents int    // how many ended runs still have their Stream
+	endedWithEvents int    // how many ended runs still have their Stream, and so their events for filch explain
 }
 
 // A Run is a node's record of one "filch run" process.
@@ -26,7 +26,7 @@ type Run struct {
 	control.Run
 	JobID         core.JobID
 	Stream        *home.Stream    // the run's job; nil once its events have been discarded
-	finalOutcomes Outcomes        // saved from Stream when it was discarded
+	finalOutcomes Outcomes        // the summary of the outcomes, saved when Stream was discarded
 	report        *session.Report // the details that the run has sent on its latest connection
 }
 
