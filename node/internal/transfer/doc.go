@@ -3,4 +3,6 @@
 // It serves two protocols. The first gives commands on other nodes access to the directory of a job or run (folders.go,
 // and package carry). The second exchanges the contents of files by hash, and prefers the nearest member that has them
 // (pieces.go, and package pieces). The speed of transfers from a directory is reported to the scheduler (speed.go).
+//
+// This package is internal and is not stable API.
 package transfer

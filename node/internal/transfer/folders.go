@@ -31,17 +31,19 @@ import (
 // run serves its directory itself, because it has its user's permissions. The run keeps a spare connection to its node
 // open, and the node hands the next stream from a peer over to that connection.
 
-// filesProtocol carries requests for the files of a carry.Folder. A stream begins with the folder's key.
+// filesProtocol carries requests for the files of a job's directory. A stream begins with the key of the carry.Folder.
 const filesProtocol protocol.ID = "/filch/files/1"
 
 const (
-	// handoverTimeout is how long a peer's stream waits for a spare connection from the run.
+	// handoverTimeout is how long a peer's request for a run's files waits for that run to open a connection to serve
+	// it.
 	handoverTimeout = 5 * time.Second
-	// keyReadTimeout is how long a peer or run may take to send the folder's key.
+	// keyReadTimeout is how long a peer or run may take to send the key that identifies a job's directory.
 	keyReadTimeout = 5 * time.Second
 )
 
-// A handoverTable matches streams from peers with connections from runs, by the key of the folder.
+// A handoverTable matches peers' streams that request files with the connections from the runs that serve those files,
+// by the key of the directory.
 type handoverTable struct {
 	mu    sync.Mutex
 	byKey map[carry.Key]*handover
@@ -51,10 +53,11 @@ type handoverTable struct {
 
 type handover struct {
 	streams chan io.ReadWriteCloser
-	refs    int // goroutines that use this handover; guarded by handoverTable.mu
+	refs    int // the goroutines that are using this entry; guarded by handoverTable.mu
 }
 
-// acquire returns the handover for a key, and creates it if necessary. The caller must call leave when it is done.
+// acquire returns the entry at which a peer's stream and a run's connection for one directory meet, and creates it if
+// necessary. The caller must call leave when it is done.
 func (h *handoverTable) acquire(key carry.Key) (x *handover, leave func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -127,7 +130,8 @@ func proxy(a, b io.ReadWriteCloser) {
 	<-done
 }
 
-// Serve answers requests from members for the directories of jobs and runs, and for pieces of files, until ctx is done.
+// Serve answers requests from members for the directories of jobs and runs, and for the contents of files by hash,
+// until ctx is done.
 func (t *Transfers) Serve(ctx context.Context) error {
 	t.node.Network.HandleStreams(piecesProtocol, t.Pieces.Serve)
 	defer t.node.Network.HandleStreams(piecesProtocol, nil)
@@ -166,7 +170,7 @@ func (t *Transfers) Serve(ctx context.Context) error {
 type filesStream struct {
 	gossip.Stream
 	traffic *byteCounters
-	meter   *speedMeter // nil if the peer is the side that sends files
+	meter   *speedMeter // measures the sending speed; nil if the peer is the side that sends files
 }
 
 // byteCounters counts the bytes received and sent on all streams of filesProtocol.
@@ -203,7 +207,7 @@ func (s filesStream) Write(b []byte) (int, error) {
 	return size, err
 }
 
-// dialFiles opens a stream to the folder with the given key on the node home.
+// dialFiles opens a stream to the job directory with the given key on the node home.
 func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (io.ReadWriteCloser, error) {
 	if home == t.node.ID { // this node is the home of a job that another machine has sent
 		return t.dialLocalFiles(key)
@@ -226,7 +230,7 @@ func (t *Transfers) dialFiles(ctx context.Context, home string, key carry.Key) (
 	return filesStream{Stream: s, traffic: &t.handovers.traffic}, nil
 }
 
-// dialLocalFiles is like dialFiles for a folder on this node, which it serves over an in-memory pipe.
+// dialLocalFiles is like dialFiles for a directory on this node, which it serves over an in-memory pipe.
 func (t *Transfers) dialLocalFiles(key carry.Key) (io.ReadWriteCloser, error) {
 	folder := t.node.Folder(key)
 	if folder == nil {
@@ -262,7 +266,7 @@ func (t *Transfers) fetchFromNearby(ctx context.Context, home string, key carry.
 			return err
 		})
 	})
-	// An error is ignored. The pieces that did arrive stay in the store, and the home node sends the rest.
+	// An error is ignored. The parts of the file that did arrive stay in the store, and the home node sends the rest.
 	if pin, err := t.fetchFile(ctx, pieces.Key(key), f, near); err == nil {
 		pin.Release()
 	}

@@ -18,7 +18,8 @@ import (
 	"github.com/filchsched/filch/node/store"
 )
 
-// piecesProtocol carries pieces of files: see package pieces.
+// piecesProtocol transfers the contents of files between stores, in chunks that are named by their hash. See package
+// pieces.
 const piecesProtocol protocol.ID = "/filch/pieces/1"
 
 // fetchFile fetches a file into the store from the nearest member that has it. from lists the peer IDs of the
@@ -78,8 +79,8 @@ const (
 	maxFallbackSources = 8
 )
 
-// SourcesOf returns the members to ask, in order, for a file that the member known is known to have. Nearer members
-// come first, then known, and then some fallbacks. If known has left or failed, it comes last.
+// SourcesOf returns the members to ask, in order, for a file. known is the peer ID of a member that has the file.
+// Nearer members come first, then known, and then some fallbacks. If known has left or failed, it comes last.
 func (t *Transfers) SourcesOf(known string) []pieces.Member {
 	if t.node.Network == nil {
 		return nil

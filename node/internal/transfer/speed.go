@@ -18,7 +18,8 @@ type speedMeter struct {
 const (
 	// maxWriteGap is the longest pause between two writes of the same sample.
 	maxWriteGap = 20 * time.Millisecond
-	// A sample is reported only if it has minSampleBytes. A new sample begins after maxSampleBytes.
+	// A measurement of the speed is reported only if it covers minSampleBytes. A new measurement begins after
+	// maxSampleBytes.
 	minSampleBytes = 1 << 20
 	maxSampleBytes = 16 << 20
 )

@@ -23,7 +23,7 @@ type Config struct {
 	Members   func() []control.Member // returns the members with their names
 
 	OpenStore func() (*store.Store, error)
-	Folder    func(carry.Key) *carry.Folder // returns the open folder of a submitted job, or nil
+	Folder    func(carry.Key) *carry.Folder // returns the open directory of a submitted job, or nil
 	Tell      func(...core.Event) error     // passes events to the scheduler
 }
 
