@@ -5,6 +5,8 @@
 // their timeouts. A peer that has been killed causes neither, so it is detected as quickly as without this package.
 //
 // The package has no clock. Callers pass the time as an argument.
+//
+// This package is internal and is not stable API.
 package lag
 
 import (
