@@ -6,21 +6,24 @@ import (
 	"time"
 )
 
-// AnnounceGap is the minimum time between two announcements of this node's record. Each announcement costs every member
-// a broadcast tag (about 2 KB) and a record fetch, so addresses that flap must not become a load on the cluster.
+// AnnounceGap is the minimum time between two announcements of this node's Record, its description of itself. Each
+// announcement costs every member the broadcast of the record's signed hash (about 2 KB of traffic) and a record fetch,
+// so addresses that flap must not become a load on the cluster.
 const AnnounceGap = 5 * time.Second
 
 // selfState holds this node's own record as last announced, and any change that is waiting to be announced.
 type selfState struct {
-	id              ID
-	shortID         shortID
-	record          Record // the record as last announced
-	encodedRecord   []byte // the encoding of record
-	tag             Tag    // the tag that names encodedRecord
-	pendingRecord   *Record
-	lastAnnounced   time.Duration // the time of the last announcement
-	announceAt      time.Duration // the time of the next announcement, or Never
-	lostIncarnation uint64        // the incarnation in the last RaiseIncarnation effect
+	id            ID
+	shortID       shortID
+	record        Record // this node's description of itself, as last announced
+	encodedRecord []byte // the encoding of record
+	tag           Tag    // the hash and version of encodedRecord, which Serf broadcasts
+	pendingRecord *Record
+	lastAnnounced time.Duration // when this node last announced its record
+	announceAt    time.Duration // when pendingRecord will be announced, or Never
+	// lostIncarnation is the highest incarnation (start number) that other members remember for this node but the node
+	// itself does not. The driver has already been asked to raise the incarnation above it.
+	lostIncarnation uint64
 }
 
 func (o *selfState) init(r Record, incarnation uint64, now time.Duration) error {
@@ -57,7 +60,7 @@ func (m *Machine) handleRecordChanged(r Record) {
 	r = r.Clone()
 	r.ID, r.Incarnation, r.Sequence = m.self.id, m.self.record.Incarnation, m.self.record.Sequence
 	if reflect.DeepEqual(r, m.self.record) {
-		m.self.pendingRecord, m.self.announceAt = nil, Never // a pending change was reverted
+		m.self.pendingRecord, m.self.announceAt = nil, Never // the record is back to its announced value
 		return
 	}
 	m.self.pendingRecord = &r
@@ -92,9 +95,9 @@ func (m *Machine) announce(r Record, incarnation, sequence uint64) {
 	m.speedUpNews()
 }
 
-// checkOwnTag compares the tag that other members have for this node with the node's current tag, and asks the driver
-// for a higher incarnation if theirs is newer. Older tags circulate for a while after each announcement and are
-// ignored.
+// checkOwnTag compares the tag (signed record version) that other members have for this node with the node's current
+// tag. If theirs is newer, it asks the driver for a higher incarnation (start number). Older tags circulate for a while
+// after each announcement and are ignored.
 func (m *Machine) checkOwnTag(t Tag) {
 	if Follow(t, m.self.tag) == nil || t.Incarnation <= m.self.lostIncarnation {
 		return

@@ -22,24 +22,24 @@ const (
 	newsHeaderLen = 1 + 1 + 8
 	entryLen      = 8 + 2 + 4 + 1 + 2 + 2 + 2
 
-	// MaxEntries is the most entries that a received datagram can hold. Nodes send fewer.
+	// MaxEntries is the most load entries, one per member, that a received datagram can hold. Nodes send fewer.
 	MaxEntries = (MaxDatagramLen - newsHeaderLen) / entryLen
 )
 
-// These are the units of the durations in news. They can be coarse, because thieves use news only to find candidates.
-// The messages of the stealing protocol carry the exact load.
+// These are the units in which load reports (news) encode their age and the amount of queued work. They can be coarse,
+// because thieves use the reports only to find candidates. The messages of the stealing protocol carry the exact load.
 const (
 	ageUnit    = 10 * time.Millisecond
 	queuedUnit = time.Millisecond
 )
 
-// ErrNews is wrapped by every error from decoding a news datagram.
+// ErrNews is wrapped by every error from decoding a datagram of load reports (news).
 var ErrNews = errors.New("core: the packet is not a valid load report")
 
-// A datagram is one decoded message of load news.
+// A datagram is one decoded message of load reports (news), which a node sends to a peer about once a second.
 type datagram struct {
 	digest  uint64
-	entries []Entry // the first entry describes the sender
+	entries []Entry // one load report per member; the first describes the sender
 	uses    []useEntry
 	marks   []markEntry
 	gauges  gaugeSection
@@ -67,7 +67,8 @@ func (d datagram) encode() []byte {
 	return appendGauges(b, d.gauges)
 }
 
-// decodeNews decodes a news datagram. It rejects a datagram that is too short for its declared number of entries.
+// decodeNews decodes a datagram of load reports (news). It rejects a datagram that is too short for its declared number
+// of entries.
 func decodeNews(b []byte) (datagram, error) {
 	if len(b) < newsHeaderLen+entryLen || len(b) > MaxDatagramLen {
 		return datagram{}, fmt.Errorf("%w: the packet is too short or too long (%d bytes)", ErrNews, len(b))
@@ -140,7 +141,7 @@ const (
 // bytes. The version changes only when a field changes its meaning.
 const recordVersion = 1
 
-// maxExtraFields limits the unknown fields that a later release may append to a record.
+// maxExtraFields limits the unknown fields that a later release may append to an encoded Record.
 const maxExtraFields = 64
 
 // ErrRecord is wrapped by every error of DecodeRecord.
@@ -181,8 +182,8 @@ func (r *Record) Encode() ([]byte, error) {
 }
 
 // DecodeRecord decodes a record. It rejects one that is too large, has too many elements, is truncated, or is followed
-// by anything but well-formed fields of a later release. It does not check that the record is authentic; the hash in
-// the member's signed tag proves that.
+// by anything but well-formed fields of a later release. It does not check that the record is authentic; the hash that
+// the member has signed (its Tag) proves that.
 func DecodeRecord(b []byte) (Record, error) {
 	r, err := decodeRecord(b)
 	if err != nil {

@@ -12,18 +12,22 @@ import (
 // last batch. It first asks peers to which it is already connected. Only if those fail does it dial a random member, or
 // the record's origin, which is the member that the record describes.
 const (
-	MaxFetch                = 128                    // hashes per request, for about 50 KB of records
-	FetchDelay              = 100 * time.Millisecond // delays the first fetch, so that a batch can form
-	FetchGap                = 50 * time.Millisecond  // the minimum time between two fetches
-	FetchAgain              = 200 * time.Millisecond // the retry delay after a partial answer, ± 50 %
-	FetchTimeout            = 5 * time.Second        // ends a fetch that is never answered in full
-	FetchRetry              = time.Second            // the retry delay after an empty answer, ± 50 %
-	maxFetchRetryDelay      = time.Minute            // the upper limit of the retry backoff
-	fetchTriesBeforeBackoff = 8                      // failed fetches before the retry delay starts to double
+	MaxFetch = 128 // the most records that one request asks for, about 50 KB
+	// FetchDelay is the wait before fetching a missing record, so that a batch can form.
+	FetchDelay = 100 * time.Millisecond
+	FetchGap   = 50 * time.Millisecond // the minimum time between two requests for records
+	// FetchAgain is the delay, ± 50 %, before records are requested again after a peer has sent only some of them.
+	FetchAgain   = 200 * time.Millisecond
+	FetchTimeout = 5 * time.Second // how long to wait for a peer to finish sending records
+	// FetchRetry is the delay, ± 50 %, before records are requested again after a peer has sent none of them.
+	FetchRetry         = time.Second
+	maxFetchRetryDelay = time.Minute // the longest wait between two requests for the same record
+	// fetchTriesBeforeBackoff is how many requests for a record must fail before the retry delay starts to double.
+	fetchTriesBeforeBackoff = 8
 )
 
-// expectedOriginFetchers is how many members, on average, ask the origin of a new record for it on their first try. The
-// number doubles with each retry.
+// expectedOriginFetchers is how many members, on average, make their first request for a new record to the member that
+// it describes (its origin). The number doubles with each retry.
 const expectedOriginFetchers = 8
 
 // fetchTriesBeforeDial is how many fetches of a record must fail before a node opens a new connection to get it.
@@ -36,18 +40,18 @@ const MaxCached = 32 << 20
 // A missingRecord tracks the attempts to fetch the record of one present member.
 type missingRecord struct {
 	isMissing     bool
-	failedFetches int           // fetches that returned no missing record at all
-	retryAt       time.Duration // the earliest time of the next fetch
+	failedFetches int           // requests for this record that returned none of the missing records
+	retryAt       time.Duration // the earliest time at which the record is requested again
 	inFlight      bool          // the fetch in progress asks for this record
 	index         int           // the peer's index in fetchState.missing
 }
 
 type fetchState struct {
 	missing         []*peer
-	fetchAt         time.Duration // when the next fetch starts or the current one times out, or Never
-	server          *peer         // the peer that serves the fetch in progress, or nil
-	preferredServer *peer         // the peer that delivered at least half of the last batch, or nil
-	receivedCount   int           // missing records that server has delivered in this fetch
+	fetchAt         time.Duration // when the next request for records starts or the current one times out, or Never
+	server          *peer         // the peer that is being asked for records now, or nil
+	preferredServer *peer         // the peer that delivered at least half of the records last requested, or nil
+	receivedCount   int           // how many missing records the current request has delivered
 	cachedBytes     int           // the total size of all cached encoded records
 }
 
@@ -128,9 +132,9 @@ func (m *Machine) nextFetchBatch() (batch []*peer) {
 	return batch
 }
 
-// chooseFetchServer chooses the peer to ask for a batch of records. A record's origin certainly has that record, but
-// another peer may have more of the batch. A small batch is the exception: its records are new, and only their origins
-// have them. The record with the most failed fetches determines the choice.
+// chooseFetchServer chooses the peer to ask for a batch of records. The member that a record describes (its origin)
+// certainly has it, but another peer may have more of the batch. A small batch is the exception: its records are new,
+// and only their origins have them. The record with the most failed fetches determines the choice.
 func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 	most := slices.MaxFunc(batch, func(a, b *peer) int { return cmp.Compare(a.missingRecord.failedFetches, b.missingRecord.failedFetches) })
 	tries := most.missingRecord.failedFetches
@@ -151,8 +155,8 @@ func (m *Machine) chooseFetchServer(batch []*peer) *peer {
 }
 
 // bestConnectedPeer returns a present member that can be asked without a handshake, or nil if there is none. It prefers
-// owner, the origin of a missing record, and then the peer that served the last batch well. Otherwise it picks at
-// random.
+// owner, the member that a missing record describes, and then the peer that delivered at least half of the records last
+// requested. Otherwise it picks at random.
 func (m *Machine) bestConnectedPeer(owner *peer) *peer {
 	if m.connectedPeers == nil {
 		return nil
@@ -183,13 +187,14 @@ func (m *Machine) handleRecordArrived(e RecordArrived) {
 	if m.fetch.server != nil && m.fetch.server.id == e.From {
 		m.fetch.receivedCount++
 	}
-	if first { // the member has not introduced itself, so it probably does not know this node
+	if first { // the member did not send its record itself, so it probably does not know this node
 		m.queueIntroduction(p, tagAndRecord)
 	}
 }
 
-// acceptRecord stores a record if it is missing and matches its member's tag. It returns that member, or nil if it did
-// not store the record, and whether this is the first record of the member's current incarnation.
+// acceptRecord stores a record if it is missing and matches the hash that its member has signed (the tag). It returns
+// that member, or nil if it did not store the record, and whether this is the first record since the member last
+// started.
 func (m *Machine) acceptRecord(encoded []byte) (owner *peer, first bool) {
 	r, err := DecodeRecord(encoded)
 	p := m.roster.byID[r.ID]
@@ -212,7 +217,7 @@ func (m *Machine) finishFetch(from ID) {
 		return
 	}
 	asked := 0
-	luck := m.jitter(time.Second, 50) // shared, so that records that failed together are retried together
+	luck := m.jitter(time.Second, 50) // one jitter for all records, so that they are retried together
 	for _, p := range m.fetch.missing {
 		w := &p.missingRecord
 		if !w.inFlight {

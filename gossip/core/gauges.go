@@ -18,47 +18,52 @@ import (
 // catches up.
 
 const (
-	// MaxGaugeLen is the maximum size of a gauge, in bytes.
+	// MaxGaugeLen is the maximum size, in bytes, of the data that a member publishes to all others (a Gauge).
 	MaxGaugeLen = math.MaxUint8
 
-	gaugeHeaderLen       = 8 + 2 + 4 + 2 + 1
-	gaugeSectionOverhead = 1 + 1 + 2 + 1 // the counts of uses, marks, known gauges and included gauges
+	gaugeHeaderLen = 8 + 2 + 4 + 2 + 1
+	// gaugeSectionOverhead is how many bytes a datagram needs before its first Gauge. They hold four counts: of quota
+	// uses, of marks (the Cordoned and Working bits), of the gauges that the sender has, and of those that follow.
+	gaugeSectionOverhead = 1 + 1 + 2 + 1
 
-	gaugeReplyInterval = 2 * time.Second // the long-term minimum time between replies to members that lack gauges
+	// gaugeReplyInterval is the long-term minimum time between two replies that send gauges (data that members publish)
+	// to a member that lacks some.
+	gaugeReplyInterval = 2 * time.Second
 	gaugeReplyBurst    = 4
 )
 
-// A Gauge is the opaque data that a member last published. Data is shared and must not be changed.
+// A Gauge is the opaque data that a member last published to all other members. Data is shared and must not be changed.
 type Gauge struct {
-	Data []byte        // nil if no gauge has arrived
-	At   time.Duration // when the member published it, by this node's clock
+	Data []byte        // nil if nothing that the member published has arrived
+	At   time.Duration // when the member published Data, by this node's clock
 }
 
-// GaugeChanged replaces this node's gauge. It is ignored if Data is empty or longer than MaxGaugeLen.
+// GaugeChanged replaces the data that this node publishes to all members (its Gauge). It is ignored if Data is empty or
+// longer than MaxGaugeLen.
 type GaugeChanged struct{ Data []byte }
 
 func (GaugeChanged) event() {}
 
-// A storedGauge is the latest gauge of a member or of this node, with its version.
+// A storedGauge is the latest data (Gauge) that a member or this node has published, with its version.
 type storedGauge struct {
 	Gauge
-	incarnation uint16 // the low 16 bits, as in an Entry
+	incarnation uint16 // the low 16 bits of the publishing member's start number
 	sequence    uint32
 	timesSent   int // how often this node has sent the gauge to a peer
 }
 
-// A gaugeEntry is a gauge as it appears in a datagram.
+// A gaugeEntry is a member's published data (Gauge) as it appears in a datagram.
 type gaugeEntry struct {
 	member      shortID
 	incarnation uint16
 	sequence    uint32
-	age         time.Duration // sent in whole seconds
+	age         time.Duration // the time since the member published data; sent in whole seconds
 	data        []byte
 }
 
-// gaugeSection is the part of a datagram that carries gauges. It follows the marks.
+// gaugeSection is the last part of a datagram, which carries the data that members have published (gauges).
 type gaugeSection struct {
-	senderGaugeCount uint16 // how many gauges the sender has; 0 if the section is absent
+	senderGaugeCount uint16 // how many members' Gauges the sender has; 0 if the datagram lacks this section
 	entries          []gaugeEntry
 }
 
@@ -68,7 +73,7 @@ func (m *Machine) setOwnGauge(data []byte) {
 	}
 }
 
-// hasGauge reports whether this node has a gauge from the member's current incarnation.
+// hasGauge reports whether this node has a Gauge that the member has published since its latest start.
 func (p *peer) hasGauge() bool {
 	return p.gauge.Data != nil && p.gauge.incarnation == uint16(p.tag.Incarnation)
 }
@@ -88,14 +93,14 @@ func (m *Machine) countGauges() uint16 {
 	return uint16(min(n, math.MaxUint16))
 }
 
-// A pendingGauge is a gauge that is a candidate for the next datagram.
+// A pendingGauge is a member's published data (Gauge) that is a candidate for the next datagram.
 type pendingGauge struct {
 	member shortID
 	*storedGauge
 }
 
-// gaugesFor returns the gauges to send to a peer. If all is set, it returns every gauge. Otherwise it returns those
-// that have not been forwarded often enough, the least often sent first.
+// gaugesFor returns the members' published data (gauges) to send to a peer. If all is set, it returns every gauge.
+// Otherwise it returns those that have not been forwarded often enough, the least often sent first.
 func (m *Machine) gaugesFor(to *peer, all bool) (due []pendingGauge) {
 	if m.news.gauge.Data == nil || !to.supportsGauges {
 		return nil
@@ -140,9 +145,9 @@ func (m *Machine) packGauges(due []pendingGauge, room int) (lines []gaugeEntry) 
 	return lines
 }
 
-// addGauges adds the gauge section to a datagram that has size bytes so far. If the pending gauges do not all fit, it
-// returns them for a separate datagram. It adds nothing for members that run the first filch release, which would
-// reject the datagram.
+// addGauges adds the members' published data (gauges) to a datagram that has size bytes so far. If the pending gauges
+// do not all fit, it returns them for a separate datagram. It adds nothing for members that run the first filch
+// release, which would reject the datagram.
 func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGauge) {
 	if to.record == nil || to.record.Stealing == (VersionRange{}) {
 		return nil
@@ -158,14 +163,15 @@ func (m *Machine) addGauges(d *datagram, size int, to *peer) (left []pendingGaug
 	return nil
 }
 
-// shouldDeferGauges reports whether to skip the extra datagrams for gauges for now. That is the case in a large cluster
-// while this node lags or members keep joining. The gauges catch up afterwards.
+// shouldDeferGauges reports whether to skip the extra datagrams that carry members' published data (gauges) for now.
+// That is the case in a large cluster while this node is overloaded or members keep joining. The gauges catch up
+// afterwards.
 func (m *Machine) shouldDeferGauges() bool {
 	const large = 16
 	return len(m.roster.present) > large && (m.lagDelay > 0 || m.sync.isChanging(m.now))
 }
 
-// sendGauges sends a datagram with this node's load entry and as many of the given gauges as fit.
+// sendGauges sends a datagram with this node's load report and as many of the given gauges as fit.
 func (m *Machine) sendGauges(to *peer, due []pendingGauge) {
 	m.news.sequence++
 	d := datagram{digest: m.Digest(), entries: []Entry{m.ownEntry()}}
@@ -176,8 +182,8 @@ func (m *Machine) sendGauges(to *peer, due []pendingGauge) {
 	m.sendDatagram(to, d.encode())
 }
 
-// receiveGauges stores the received gauges that are newer than the stored ones. If the sender has fewer gauges than
-// this node, it replies with some.
+// receiveGauges stores the members' published data (gauges) from a datagram, where it is newer than the stored data. If
+// the sender has fewer gauges than this node, it replies with some.
 func (m *Machine) receiveGauges(from *peer, g gaugeSection) {
 	if g.senderGaugeCount == 0 {
 		return
@@ -190,7 +196,7 @@ func (m *Machine) receiveGauges(from *peer, g gaugeSection) {
 		}
 		switch {
 		case !p.hasGauge():
-			m.speedUpNews() // this node may lack other gauges too
+			m.speedUpNews() // this node may lack the gauges of other members too
 		case isNewerSequence(l.sequence, p.gauge.sequence):
 		case p == from && l.sequence != p.gauge.sequence: // the stored sequence number was forged
 		default:
@@ -218,8 +224,8 @@ func appendGauges(b []byte, g gaugeSection) []byte {
 	return b
 }
 
-// decodeGauges decodes the section that follows the marks of a datagram. The entries share memory with b. It ignores
-// any further bytes, which later releases may append.
+// decodeGauges decodes the last section of a datagram, which holds the members' published data (gauges). The entries
+// share memory with b. It ignores any further bytes, which later releases may append.
 func decodeGauges(b []byte) (g gaugeSection, err error) {
 	if len(b) < 3 || binary.BigEndian.Uint16(b) == 0 {
 		return g, nil

@@ -13,25 +13,26 @@ import (
 // itself to the members that they describe. An introduction is not acknowledged or repeated: a member that misses it
 // fetches the record.
 const (
-	// MaxIntroductionLen is the length of the longest record that fits into a datagram, in bytes. Longer ones are only
-	// fetched.
+	// MaxIntroductionLen is the length of the longest record that fits into a datagram, in bytes. A member does not
+	// send a longer record unasked; the other members fetch it.
 	MaxIntroductionLen = 1199 - SealLen
 
-	// A node sends introductionBatchSize introductions every introductionInterval, so it reaches 10,000 members in 16
-	// seconds.
+	// A node sends its own record to introductionBatchSize members every introductionInterval, so it reaches 10,000
+	// members in 16 seconds.
 	introductionBatchSize = 64
 	introductionInterval  = 100 * time.Millisecond
 
-	// maxEarlyRecords limits the records that have arrived before their tags. At the limit, the oldest is dropped.
+	// maxEarlyRecords limits the stored records that have arrived before their signed hashes (tags). At the limit, the
+	// oldest record is dropped.
 	maxEarlyRecords = 256
 )
 
-// introductions holds the introductions that this node has yet to send, and the received records whose tags have not
-// arrived yet.
+// introductions holds the members to which this node has yet to send its own record, and the received records that
+// cannot be checked because their signed hashes (tags) have not arrived yet.
 type introductions struct {
 	queue        []*peer       // members that are to get this node's record
-	sendAt       time.Duration // when the next batch is sent, or Never
-	earlyRecords []earlyRecord // records that match no known tag yet, oldest first
+	sendAt       time.Duration // when the record is sent to the next batch of members in queue, or Never
+	earlyRecords []earlyRecord // records that match no known signed hash (Tag) yet, oldest first
 }
 
 type earlyRecord struct {
@@ -39,7 +40,8 @@ type earlyRecord struct {
 	encoded []byte
 }
 
-// A pendingIntroduction says what this node has yet to send to a member: nothing, its record, or its tag and record.
+// A pendingIntroduction says what this node has yet to send to a member: nothing, its record, or both its record and
+// the record's signed hash (Tag).
 type pendingIntroduction uint8
 
 const (
@@ -48,7 +50,7 @@ const (
 	tagAndRecord
 )
 
-// queueIntroduction queues an introduction for a member.
+// queueIntroduction queues the sending of this node's own record to a member.
 func (m *Machine) queueIntroduction(p *peer, what pendingIntroduction) {
 	in := &m.introductions
 	if p.introduction == notQueued {
@@ -79,8 +81,8 @@ func (m *Machine) introduceIfDue() {
 	}
 }
 
-// handleIntroduced stores a record that a member sent about itself. If the matching tag has not arrived yet, it sets
-// the record aside until then.
+// handleIntroduced stores a record that a member sent about itself. If the record's signed hash (tag) has not arrived
+// yet, it sets the record aside until then.
 func (m *Machine) handleIntroduced(encoded []byte) {
 	r, err := DecodeRecord(encoded)
 	if err != nil || len(encoded) > MaxIntroductionLen {
@@ -99,7 +101,7 @@ func (m *Machine) handleIntroduced(encoded []byte) {
 	}
 }
 
-// acceptEarlyRecord stores the record that matches p's tag, if that record arrived before the tag.
+// acceptEarlyRecord stores the record that matches p's signed hash (tag), if that record arrived before the tag.
 func (m *Machine) acceptEarlyRecord(p *peer) {
 	in := &m.introductions
 	if i := in.earlyRecordIndex(p.tag.Hash); i >= 0 {

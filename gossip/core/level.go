@@ -38,11 +38,11 @@ type LevelReason uint8
 // These are the reasons for a level, the most certain first.
 const (
 	BySelf    LevelReason = iota + 1 // the member is this node
-	ByBoot                           // equal boot IDs show that both run on the same kernel
-	ByMachine                        // the machine IDs are equal, and a boot ID is missing
-	ByLabels                         // the host, rack and zone labels decided
-	ByRTT                            // the measured round-trip time decided
-	ByNothing                        // the labels do not decide, and there is no measurement
+	ByBoot                           // equal boot IDs show that both members run on the same kernel
+	ByMachine                        // both members have the same machine ID, and one lacks a boot ID
+	ByLabels                         // the level follows from the members' host, rack and zone labels
+	ByRTT                            // the level follows from the measured round-trip time
+	ByNothing                        // the labels do not determine the level, and no round trip has been measured
 )
 
 // String returns the reason in a word or two, for display.

@@ -13,9 +13,10 @@ const Never = time.Duration(math.MaxInt64)
 // A Config is the initial state of a Machine.
 type Config struct {
 	Record      Record // this node's own record, which also supplies the node's ID
-	Incarnation uint64 // the number of this start, which the driver has already saved
+	Incarnation uint64 // the number of this start of the node, which the driver has already saved
 	Rand        *rand.Rand
-	// Connected returns the peers that can be asked for records without a handshake. If it is nil, all can.
+	// Connected returns the peers that can be asked for records without a handshake. If it is nil, every peer counts as
+	// connected.
 	Connected func() []ID
 }
 
@@ -26,9 +27,9 @@ type Machine struct {
 	now            time.Duration
 	rand           *rand.Rand
 	connectedPeers func() []ID
-	lagDelay       time.Duration // the extra wait of an overloaded node; see Lagging
+	lagDelay       time.Duration // how much longer this node waits between messages while it is overloaded
 	isLeaving      bool
-	effects        []Effect // collected during the current Step
+	effects        []Effect // the instructions for the driver that the current Step will return
 
 	self          selfState
 	roster        roster
@@ -138,16 +139,18 @@ func (m *Machine) jitter(d time.Duration, percent int) time.Duration {
 // Leaving reports whether this node is about to leave.
 func (m *Machine) Leaving() bool { return m.isLeaving }
 
-// Own returns this node's tag, without a signature, and its encoded record, as last announced.
+// Own returns this node's encoded record as last announced, and the record's hash and version (tag) without a
+// signature.
 func (m *Machine) Own() (Tag, []byte) { return m.self.tag, m.self.encodedRecord }
 
 // An Event is an input to the Machine. All event types are declared in this package. The Machine takes ownership of an
 // event's contents.
 type Event interface{ event() }
 
-// MemberSeen reports that the failure detector lists a member as present. The driver has already verified the tag's
-// signature. It sends this event for every join, update and change between Alive and Suspect, and repeating it is
-// harmless. If the event is about this node and has a newer tag than the node's own, the node has lost its incarnation.
+// MemberSeen reports that the failure detector lists a member as present. The driver has already verified the signature
+// of Tag, which identifies the member's current record. It sends this event for every join, update and change between
+// Alive and Suspect, and repeating it is harmless. If the event is about this node and has a newer tag than the node's
+// own, the node has lost its count of starts (incarnation).
 type MemberSeen struct {
 	ID    ID
 	State State // Alive or Suspect
@@ -176,15 +179,15 @@ type RecordArrived struct {
 	Encoded []byte
 }
 
-// Introduced reports that a member has sent its record in a datagram. The record is accepted once a matching tag is
-// known.
+// Introduced reports that a member has sent its record in a datagram. The record is accepted once the member's signed
+// hash of it (Tag) is known.
 type Introduced struct{ Encoded []byte }
 
 // FetchEnded reports that a FetchRecords has completed or failed. All its RecordArrived events precede this event.
 type FetchEnded struct{ From ID }
 
-// NewsArrived delivers a datagram that the driver has decrypted with the cluster's news key, and that was addressed to
-// this node (see SendNews).
+// NewsArrived delivers a datagram of load reports (news) that was addressed to this node, and that the driver has
+// decrypted (see SendNews).
 type NewsArrived struct {
 	From     ID // the authenticated sender, or empty if only an address is known
 	Datagram []byte
@@ -197,14 +200,14 @@ type LoadChanged struct{ Load Load }
 // Every announcement costs each member some traffic, so changes in quick succession are announced together.
 type RecordChanged struct{ Record Record }
 
-// IncarnationRaised answers RaiseIncarnation once the new incarnation has been saved to disk.
+// IncarnationRaised answers RaiseIncarnation once the node's new start number (incarnation) has been saved to disk.
 type IncarnationRaised struct{ Incarnation uint64 }
 
 // Probed reports that the failure detector of another node has probed this one, so that node lists this one as a
 // member. The driver may leave out the probes of present members.
 type Probed struct{ By ID }
 
-// SyncEnded reports that the exchange started by Sync has completed or failed.
+// SyncEnded reports that the exchange of member lists that Sync started has completed or failed.
 type SyncEnded struct{ With ID }
 
 // SeedLearned adds a peer to dial when no other member is left. Seeds come from a join string, the address book or
@@ -212,10 +215,12 @@ type SyncEnded struct{ With ID }
 type SeedLearned struct{ Seed Seed }
 
 // Lagging reports how much longer than usual this node waits for answers, because it is short of CPU time. Until the
-// next such event, the Machine waits that much longer between rounds of news and between fetches, and defers gauges.
+// next such event, the Machine waits that much longer between load reports and between requests for records, and
+// postpones the extra datagrams for Gauges.
 type Lagging struct{ Patience time.Duration }
 
-// maxLagDelay limits the effect of Lagging, so that news still arrives well within MaxAge.
+// maxLagDelay limits the extra wait between the messages of an overloaded node (see Lagging), so that its load reports
+// still arrive well within MaxAge.
 const maxLagDelay = 2 * time.Second
 
 // Leaving reports that this node is about to leave the cluster. The Machine sends nothing after it.
@@ -246,8 +251,8 @@ func (Tick) event()              {}
 // of an effect's contents. It carries effects out in order, and none of them may block the next event.
 type Effect interface{ effect() }
 
-// SendNews tells the driver to encrypt Datagram with the cluster's news key and send it to To. The driver uses To as
-// associated data, so that the datagram cannot be replayed to another member. Losing the datagram does no harm.
+// SendNews tells the driver to encrypt Datagram, which holds load reports (news), and send it to To. The driver uses To
+// as associated data, so that the datagram cannot be replayed to another member. Losing the datagram does no harm.
 type SendNews struct {
 	To       ID
 	Datagram []byte // at most MaxDatagramLen bytes
@@ -264,15 +269,17 @@ type FetchRecords struct {
 // Introduce tells the driver to encrypt this node's record for a member and to send it in one datagram. The driver must
 // not change Encoded.
 type Introduce struct {
-	To       ID
-	Encoded  []byte // nil if the record is longer than MaxIntroductionLen
-	Announce bool   // the member may not know this node at all, so the driver sends it the tag, too
+	To      ID
+	Encoded []byte // nil if the record is longer than MaxIntroductionLen
+	// Announce says that the receiver may not know this node at all, so the driver also sends it the record's signed
+	// hash (Tag).
+	Announce bool
 }
 
 // Announce tells the driver to sign Tag and make it this node's Serf tag. Encoded is the matching record, which Records
 // already serves.
 type Announce struct {
-	Tag     Tag // without a signature
+	Tag     Tag // the hash and version of this node's record, not yet signed
 	Encoded []byte
 }
 
@@ -284,8 +291,8 @@ type Sync struct{ With ID }
 // needs no answer.
 type Redial struct{ Seeds []Seed }
 
-// RaiseIncarnation reports that other members have seen this node with an incarnation that it does not remember. The
-// driver saves an incarnation higher than Above to disk, and then answers with IncarnationRaised.
+// RaiseIncarnation reports that other members have seen this node with a start number (incarnation) that the node does
+// not remember. The driver saves an incarnation higher than Above to disk, and then answers with IncarnationRaised.
 type RaiseIncarnation struct{ Above uint64 }
 
 // Changed reports that the result of Member for ID has changed in the parts listed in What.
@@ -299,11 +306,12 @@ type Change uint8
 
 // These are the bits of a Change.
 const (
-	ChangedState    Change = 1 << iota // it became alive, suspect, left or failed, or was forgotten
-	ChangedRecord                      // its record arrived
-	ChangedLevel                       // its level or reason changed, or its RTT was first measured
-	ChangedStanding                    // its Standing changed, not merely its load figures
-	ChangedUses                        // its use of a cluster-wide quota changed
+	ChangedState  Change = 1 << iota // the member became alive, suspect, left or failed, or was forgotten
+	ChangedRecord                    // the member's record arrived
+	// ChangedLevel means that the member's Level or its reason changed, or that its round-trip time was first measured.
+	ChangedLevel
+	ChangedStanding // the member's Standing bits changed, not merely its load figures
+	ChangedUses     // the member's use of a cluster-wide quota changed
 )
 
 func (SendNews) effect()         {}
@@ -317,31 +325,31 @@ func (Changed) effect()          {}
 
 // Stats counts what a Machine has done and refused since it was created. The driver turns the counts into metrics.
 type Stats struct {
-	NewsSent      uint64 // datagrams sent
-	NewsSentBytes uint64 // bytes of those datagrams, before encryption
-	NewsUrgent    uint64 // datagrams that were sent at once, outside the regular rounds
-	NewsReceived  uint64 // datagrams accepted
+	NewsSent      uint64 // datagrams of load reports (news) that were sent
+	NewsSentBytes uint64 // the total size of the sent load datagrams, before encryption
+	NewsUrgent    uint64 // load datagrams sent ahead of schedule, because a member has spare tasks
+	NewsReceived  uint64 // datagrams of load reports that were accepted
 
-	EntriesTaken   uint64 // entries that were newer than the stored ones
-	EntriesKnown   uint64 // entries that were not newer than the stored ones
-	EntriesUnknown uint64 // entries about nodes that are not present members
-	EntriesExpired uint64 // entries older than MaxAge
-	EntriesRefused uint64 // entries with another incarnation than the member's tag
+	EntriesTaken   uint64 // received load reports that were newer than the stored ones
+	EntriesKnown   uint64 // received load reports that were not newer than the stored ones
+	EntriesUnknown uint64 // load reports about nodes that are not alive or suspect members
+	EntriesExpired uint64 // load reports that were older than MaxAge
+	EntriesRefused uint64 // load reports from another start of the member than its current one
 
 	RefusedMalformed uint64 // datagrams that could not be decoded
-	RefusedStranger  uint64 // datagrams from senders that are not present members
+	RefusedStranger  uint64 // datagrams from senders that are not alive or suspect members
 	RefusedForged    uint64 // datagrams sent in another member's name
-	RefusedReplay    uint64 // datagrams with an old sequence number or the wrong incarnation
-	Refuted          uint64 // entries about this node that it never sent
+	RefusedReplay    uint64 // datagrams with an old sequence number, or from another start of the sender
+	Refuted          uint64 // load reports about this node that it never sent
 
-	TagsRolledBack uint64 // MemberSeen events with an older tag than the stored one
-	TagsForked     uint64 // MemberSeen events with a second tag for the same position
-	MembersRefused uint64 // members refused because of MaxMembers or a short ID collision
+	TagsRolledBack uint64 // MemberSeen events with an older record version than the stored one
+	TagsForked     uint64 // MemberSeen events with a second record hash for the same version
+	MembersRefused uint64 // members refused at MaxMembers, or because the hashes of two IDs collide
 
 	RecordsTaken   uint64
-	RecordsRefused uint64 // records that were malformed, not missing, or did not match the tag
+	RecordsRefused uint64 // records that were malformed, not needed, or did not match the signed hash
 	Fetches        uint64
-	FetchesFailed  uint64 // fetches that returned no missing record
+	FetchesFailed  uint64 // requests for records that returned none of the missing ones
 
 	DigestsEqual    uint64
 	DigestsDiffered uint64

@@ -6,42 +6,44 @@ import (
 	"time"
 )
 
-// This file spreads marks, which say whether a member is cordoned and whether it is the home node of jobs. Load entries
-// are not enough for that: a member without surplus tells its state to only one peer at a time, so in a cluster of 30
-// nodes half of them would not know it. Marks follow the uses in a datagram. A datagram has as many as fit, and none
-// while no member is marked.
+// This file spreads marks, which say whether a member is cordoned and whether it is the home node of jobs. Load reports
+// are not enough for that: a member without spare tasks tells its state to only one peer at a time, so in a cluster of
+// 30 nodes half of them would not know it. Marks follow the quota uses (uses.go) in a datagram. A datagram has as many
+// as fit, and none while no member is marked.
 //
 // A mark that has been cleared is forwarded too, for as long as other nodes may still have the old value.
 
 const (
 	markBits = Cordoned | Working
-	// markTTL is how long a mark stays valid after the member that it describes sent it.
+	// markTTL is how long a member's Cordoned and Working bits (its mark) stay valid after the member sent them.
 	markTTL = 5 * time.Minute
-	// maxMarksPerDatagram limits the marks in one datagram. If there are more, each datagram has a random selection.
+	// maxMarksPerDatagram limits the members for which one datagram carries the Cordoned and Working bits (marks). If
+	// there are more, each datagram has a random selection.
 	maxMarksPerDatagram = 24
 	markLen             = 8 + 1 + 2
-	// markTimeTolerance is how wrong the time of a forwarded mark may be, because nodes round its age and do not count
-	// its time in transit.
+	// markTimeTolerance is how wrong the sending time of a member's forwarded Cordoned and Working bits (mark) may be,
+	// because nodes round their age and do not count the time in transit.
 	markTimeTolerance = 200 * time.Millisecond
 )
 
-// A markEntry is a member's mark as it appears in a datagram.
+// A markEntry holds a member's Cordoned and Working bits (its mark) as they appear in a datagram.
 type markEntry struct {
 	member   shortID
 	standing Standing
 	age      time.Duration
 }
 
-// A storedMark is the latest mark received for a member.
+// A storedMark holds the latest Cordoned and Working bits (the mark) that were received for a member.
 type storedMark struct {
 	isKnown    bool
 	standing   Standing
-	sentAt     time.Duration // when the member sent the mark, by this node's clock
-	clearedAt  time.Duration // when standing became zero
+	sentAt     time.Duration // when the member sent these bits, by this node's clock
+	clearedAt  time.Duration // when the member was last seen to become neither Cordoned nor Working
 	wasCleared bool          // clearedAt is valid
 }
 
-// shouldForward reports whether the mark has not expired, and is either set or was cleared recently.
+// shouldForward reports whether to pass the member's Cordoned and Working bits on to other members. That is the case if
+// they have not expired, and are either set or were cleared recently.
 func (b *storedMark) shouldForward(now time.Duration) bool {
 	return b.isKnown && now-b.sentAt < markTTL && (b.standing != 0 || b.wasCleared && now-b.clearedAt < markTTL)
 }
@@ -54,7 +56,7 @@ func (p *peer) marks(now time.Duration) Standing {
 	return 0
 }
 
-// receiveMark stores a mark if it is newer than the member's stored mark by more than slack.
+// receiveMark stores a member's Cordoned and Working bits if they are newer than the stored ones by more than slack.
 func (m *Machine) receiveMark(k markEntry, slack time.Duration) {
 	p := m.roster.byShortID[k.member]
 	if p == nil || !p.state.Present() || k.age >= markTTL {
@@ -75,8 +77,8 @@ func (m *Machine) receiveMark(k markEntry, slack time.Duration) {
 	m.emit(Changed{p.id, ChangedStanding})
 }
 
-// marksFor returns the marks to send to a peer in a datagram that has room bytes left. It returns none for members that
-// run the first filch release, which would reject the datagram.
+// marksFor returns the members' Cordoned and Working bits (marks) to send to a peer in a datagram that has room bytes
+// left. It returns none for members that run the first filch release, which would reject the datagram.
 func (m *Machine) marksFor(to *peer, room int) (marks []markEntry) {
 	most := min(maxMarksPerDatagram, (room-2)/markLen)
 	if to.record == nil || to.record.Stealing == (VersionRange{}) || most <= 0 {
@@ -101,7 +103,8 @@ func appendMarks(b []byte, marks []markEntry) []byte {
 	return b
 }
 
-// decodeMarks decodes the section that follows the uses of a datagram, and returns the remaining bytes.
+// decodeMarks decodes the section of a datagram that holds members' Cordoned and Working bits (marks), and returns the
+// remaining bytes.
 func decodeMarks(b []byte) (marks []markEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil

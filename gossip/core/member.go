@@ -15,10 +15,10 @@ type ID string
 // MaxIDLen is the maximum length of an ID, in bytes. An Ed25519 peer ID has 38.
 const MaxIDLen = 64
 
-// A shortID is a 64-bit hash that stands for a member in load news, where a whole ID would triple the size of an entry.
-// Only the short IDs of members are accepted, so an invented one has no effect. To get the short ID of another member,
-// an attacker needs a second preimage of 64 bits. Two of 10,000 honest members share one with a chance of about 3 in
-// 10^12.
+// A shortID is a 64-bit hash that stands for a member in load reports, where a whole ID would triple the size of a
+// report. Only the short IDs of members are accepted, so an invented one has no effect. To get the short ID of another
+// member, an attacker needs a second preimage of 64 bits. Two of 10,000 honest members share one with a chance of about
+// 3 in 10^12.
 type shortID uint64
 
 // shortIDOf returns the short ID of a member. The hash has its own prefix, so that no other hash of a peer ID can be
@@ -31,13 +31,13 @@ func shortIDOf(id ID) shortID {
 // A State is the failure detector's verdict on a member.
 type State uint8
 
-// These are the states of a member. Alive and Suspect members are called present: they count in the digest, and get
-// news and requests for work.
+// These are the states of a member. Alive and Suspect members are called present: they count in the hash of the member
+// list (digest), and get load reports and requests for work.
 const (
-	Alive   State = iota + 1 // it answers probes
-	Suspect                  // it has missed probes, but may still refute the suspicion
-	Left                     // it has left the cluster gracefully
-	Failed                   // it was declared dead
+	Alive   State = iota + 1 // the member answers probes
+	Suspect                  // the member has missed probes, but may still refute the suspicion
+	Left                     // the member has left the cluster gracefully
+	Failed                   // the member was declared dead
 )
 
 // String returns the state's lower-case name.
@@ -55,7 +55,7 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// Present reports whether a member in this state counts as present.
+// Present reports whether s is Alive or Suspect.
 func (s State) Present() bool { return s == Alive || s == Suspect }
 
 // A Load describes how busy a node is, as reported by its scheduler.
@@ -82,15 +82,17 @@ const (
 	surplusOrStarved = Surplus | Starved
 )
 
-// A node announces a surplus when its waiting work reaches SurplusOn, and withdraws it below SurplusOff. The work
-// should outlast a steal, which takes a few round trips; less than SurplusOff would be gone before a thief arrives. The
-// gap between the two keeps a node near the limit from changing its announcement with every task.
+// A node announces that it has tasks for thieves (Surplus) when the estimated core time of its waiting tasks reaches
+// SurplusOn, and withdraws that below SurplusOff. The work should outlast a steal, which takes a few round trips; less
+// than SurplusOff would be gone before a thief arrives. The gap between the two keeps a node near the limit from
+// changing its announcement with every task.
 const (
-	SurplusOn  = 100 * time.Millisecond // in core time of waiting tasks
+	SurplusOn  = 100 * time.Millisecond // the waiting core time at which a node announces tasks for thieves
 	SurplusOff = 20 * time.Millisecond
 )
 
-// Standing returns the standing to announce for this load. The argument was is the standing announced last.
+// Standing returns the summary of this load to announce to other members, such as Surplus or Starved. The argument was
+// is the summary that was announced last.
 func (l Load) Standing(was Standing) Standing {
 	enough, is := SurplusOn, Standing(0)
 	if was&Surplus != 0 {
@@ -117,15 +119,15 @@ type Member struct {
 	ID     ID
 	State  State
 	Tag    Tag
-	Record *Record // nil until it has been fetched
+	Record *Record // the member's description of itself; nil until it has been fetched
 	Level  Level
 	Reason LevelReason
-	RTT    time.Duration // 0 if it has not been measured
+	RTT    time.Duration // the round-trip time to the member; 0 if it has not been measured
 	Since  time.Duration // when the member entered State
 	News   News
-	Heard  bool     // News is valid, and younger than MaxAge
-	Marks  Standing // the Cordoned and Working bits, as far as they are known; see marks.go
-	Gauge  Gauge    // from the member's current incarnation; retained after the member departs
+	Heard  bool     // the field News holds a load report that is younger than MaxAge
+	Marks  Standing // the member's Cordoned and Working bits, as far as they are known
+	Gauge  Gauge    // what the member has published since its latest start; retained after it departs
 }
 
 // News is the latest load that a member has announced.
@@ -133,7 +135,7 @@ type News struct {
 	Standing  Standing
 	FreeCores int
 	Queued    time.Duration // the estimated core time of the waiting tasks
-	Age       time.Duration // the time since the member sent this news
+	Age       time.Duration // the time since the member sent this load report
 }
 
 func (m *Machine) snapshot(p *peer) Member {
@@ -159,9 +161,10 @@ func (m *Machine) selfAsMember() Member {
 	}
 }
 
-// Candidates returns members that last announced the given standing, and that are no further away than within. The
-// argument most limits their number. The nearest come first, and within a level those with the freshest news. Only the
-// steal itself finds out whether a candidate still has the work, or the free cores.
+// Candidates returns members that last announced the given standing, such as Surplus or Starved, and that are no
+// further away than within. The argument most limits their number. The nearest come first, and within a level those
+// with the freshest load reports. Only the steal itself finds out whether a candidate still has the work, or the free
+// cores.
 func (m *Machine) Candidates(standing Standing, within Level, most int) []Member {
 	var found []*peer
 	for _, p := range m.roster.present {

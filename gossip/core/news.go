@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// These constants set when news is sent. In each round, a node sends news to one random peer. Rounds come every
-// NewsInterval while anything changes, and every QuietInterval after a while without a change.
+// These constants set when load reports (news) are sent. In each round, a node sends news to one random peer. Rounds
+// come every NewsInterval while anything changes, and every QuietInterval after a while without a change.
 //
 // One datagram per second spreads news to 50 nodes in about eight seconds, but thieves need it in two. So a new surplus
 // is urgent if fewer than enoughSurplusPeers members are known to have one. Urgent news goes to urgentFanout peers at
@@ -15,41 +15,49 @@ import (
 // broadcast, so it is only for the first surplus after a quiet time. A token bucket bounds its rate, however the load
 // changes and whatever members forge.
 const (
-	NewsInterval      = time.Second
-	QuietInterval     = 3 * time.Second
-	quietDelay        = 10 * time.Second // the time without a change after which rounds slow down
+	NewsInterval  = time.Second
+	QuietInterval = 3 * time.Second
+	// quietDelay is the time without a change after which a node sends its load reports only every QuietInterval.
+	quietDelay        = 10 * time.Second
 	newsJitterPercent = 20
 
-	enoughSurplusPeers = 2 // a thief needs two good candidates
+	// enoughSurplusPeers is how many members must be known to have spare tasks for the report of another such member
+	// not to be urgent. A thief needs two good candidates.
+	enoughSurplusPeers = 2
 	urgentFanout       = 4
-	maxUrgentAge       = 2 * time.Second // older news is not forwarded as urgent
-	UrgentEvery        = 2 * time.Second // the token bucket gains one urgent datagram in this time
-	UrgentBurst        = 8
+	// maxUrgentAge is the greatest age at which a report of spare tasks is still forwarded at once.
+	maxUrgentAge = 2 * time.Second
+	// UrgentEvery is the long-term minimum time between two datagrams that report spare tasks ahead of the regular
+	// schedule. It is the refill interval of a token bucket of size UrgentBurst.
+	UrgentEvery = 2 * time.Second
+	UrgentBurst = 8
 )
 
-// These constants limit the entries of each kind that a datagram carries besides the sender's own. The freshest entries
-// are chosen.
+// These constants limit the load reports that a datagram carries besides the sender's own. They apply to members that
+// have spare tasks, that had some until recently, and that have free cores but no tasks. The freshest reports are
+// chosen.
 const (
 	maxSurplusEntries      = 3
 	maxSurplusEndedEntries = 2
 	maxStarvedEntries      = 2
 )
 
-// nearPeerPercent is how often news goes to a peer on the same machine or rack, if there is one. Half keeps the news
-// within a rack fresh, and still mixes news across the cluster.
+// nearPeerPercent is how often a datagram of load reports (news) goes to a peer on the same machine or rack, if there
+// is one. Half keeps the news within a rack fresh, and still mixes news across the cluster.
 const nearPeerPercent = 50
 
-// newsState holds the load that this node announces, and the schedule of its news datagrams.
+// newsState holds the load that this node announces, and the schedule of the datagrams in which it sends load reports
+// (news).
 type newsState struct {
 	load            Load
 	standing        Standing
 	sequence        uint32        // the sequence number of the last datagram sent
-	sendAt          time.Duration // the time of the next round, or Never if there are no peers
-	lastChange      time.Duration // when speedUpNews was last called
+	sendAt          time.Duration // when load reports are next sent, or Never if there are no peers
+	lastChange      time.Duration // the time of the last change that other members should hear of soon
 	urgentLimit     tokenBucket
-	uses            []storedUse // this node's own uses
-	gauge           storedGauge // this node's own gauge
-	gaugeReplyLimit tokenBucket // limits replies to members that lack gauges
+	uses            []storedUse // this node's own use of cluster-wide quotas
+	gauge           storedGauge // the data that this node publishes to all members
+	gaugeReplyLimit tokenBucket // limits replies to members that lack some members' Gauges
 }
 
 func (n *newsState) init(now time.Duration) {
@@ -58,13 +66,15 @@ func (n *newsState) init(now time.Duration) {
 	n.gaugeReplyLimit = tokenBucket{tokens: gaugeReplyBurst, refilledAt: now}
 }
 
-// speedUpNews records that something has changed, so that rounds of news come at the fast interval for a while.
+// speedUpNews records that something has changed, so that for a while this node sends its load reports (news) every
+// NewsInterval instead of every QuietInterval.
 func (m *Machine) speedUpNews() {
 	m.news.lastChange = m.now
 	m.scheduleNews(NewsInterval)
 }
 
-// scheduleNews schedules the next round of news after about interval, unless an earlier round is already scheduled.
+// scheduleNews schedules the next datagram of load reports (news) after about interval, unless an earlier one is
+// already scheduled.
 func (m *Machine) scheduleNews(interval time.Duration) {
 	if len(m.roster.present) == 0 {
 		m.news.sendAt = Never
@@ -149,7 +159,8 @@ func (m *Machine) checkSender(from ID, own Entry) *peer {
 	return nil
 }
 
-// receiveEntry processes one load entry, and forwards it at once if it is urgent.
+// receiveEntry processes one member's load report. It forwards a fresh report of new spare tasks at once, if few other
+// members are known to have any.
 func (m *Machine) receiveEntry(e Entry, from *peer) {
 	p := m.roster.byShortID[e.member]
 	had := p != nil && p.load.hasSurplus(m.now)
@@ -160,8 +171,8 @@ func (m *Machine) receiveEntry(e Entry, from *peer) {
 	}
 }
 
-// sendUrgentNews sends news to up to urgentFanout peers at once, as far as the token bucket allows. It skips the peer
-// not, from which the news came.
+// sendUrgentNews sends load reports (news) to up to urgentFanout peers at once, as far as the token bucket allows. The
+// argument not is the peer from which the news came, which is skipped.
 func (m *Machine) sendUrgentNews(not *peer) {
 	told := [urgentFanout + 1]*peer{not}
 	for i := range urgentFanout {
@@ -188,7 +199,8 @@ func (m *Machine) randomPeerExcept(some []*peer) *peer {
 	return nil
 }
 
-// sendNews sends a news datagram to a peer, and a second one if the pending gauges do not fit into the first.
+// sendNews sends a datagram of load reports (news) to a peer. It sends a second datagram if the members' published data
+// (gauges) that is due does not fit into the first.
 func (m *Machine) sendNews(to *peer) {
 	m.news.sequence++
 	d := datagram{digest: m.Digest(), entries: append([]Entry{m.ownEntry()}, m.entriesFor(to)...), uses: m.useEntriesFor(to)}
@@ -242,19 +254,21 @@ const SealLen = 28
 
 // A NewsLoad describes a steady state of a cluster. It is the input of the cost model NewsCost.
 type NewsLoad struct {
-	Members  int           // present members, including the node itself
-	Surplus  int           // members that have surplus tasks
-	Settled  int           // members that had surplus until recently
-	Starved  int           // members that are starved
-	Interval time.Duration // the time between rounds: NewsInterval or QuietInterval
-	Urgent   float64       // urgent datagrams per second and node; at most 1/UrgentEvery in the long run
+	Members  int           // alive and suspect members, including the node itself
+	Surplus  int           // members that have spare tasks for thieves
+	Settled  int           // members that had spare tasks until recently
+	Starved  int           // members that have free cores and no waiting tasks
+	Interval time.Duration // the time between regular datagrams: NewsInterval or QuietInterval
+	// Urgent is how many datagrams each node sends per second ahead of the regular schedule. In the long run it is at
+	// most 1/UrgentEvery.
+	Urgent float64
 }
 
-// NewsCost estimates the news traffic that one node sends and receives, in bytes per second. It includes encryption but
-// not the UDP and IP headers, and assumes that the node has news of all members. Members only limits the entries of
-// each kind, so the cost is constant beyond a handful of members.
+// NewsCost estimates the traffic of load reports (news) that one node sends and receives, in bytes per second. It
+// includes encryption but not the UDP and IP headers, and assumes that the node has news of all members. Members only
+// limits the entries of each kind, so the cost is constant beyond a handful of members.
 func NewsCost(l NewsLoad) float64 {
-	others := max(l.Members-2, 0) // all but the sender, which has its own entry, and the receiver
+	others := max(l.Members-2, 0) // all members but the sender, which has its own entry, and the receiver
 	entries := 1 + min(maxSurplusEntries, l.Surplus, others) + min(maxSurplusEndedEntries, l.Settled, others) + min(maxStarvedEntries, l.Starved, others)
 	size := float64(SealLen + newsHeaderLen + entries*entryLen)
 	return 2 * size * (1/l.Interval.Seconds() + l.Urgent)

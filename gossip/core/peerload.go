@@ -2,27 +2,27 @@ package core
 
 import "time"
 
-// MaxAge is how long load news stays valid after the member that it describes sent it. News takes log2 N + ln N rounds
-// to reach every member: 15 s at 300 nodes and 23 s at 10,000, in the worst case of one datagram per round. Older news
-// comes from a node that has fallen silent.
+// MaxAge is how long a load report (news) stays valid after the member that it describes sent it. News takes log2 N +
+// ln N rounds to reach every member: 15 s at 300 nodes and 23 s at 10,000, in the worst case of one datagram per round.
+// Older news comes from a node that has fallen silent.
 const MaxAge = 30 * time.Second
 
 // surplusEndedTTL is how long a node forwards the news that a member no longer has surplus tasks, to correct the
 // members that still list the surplus.
 const surplusEndedTTL = 10 * time.Second
 
-// A peerLoad holds the latest load news about one member.
+// A peerLoad holds the latest load report about one member.
 type peerLoad struct {
 	hasEntry       bool
 	sequence       uint32
 	standing       Standing
 	freeCores      uint16
 	queuedWork     time.Duration
-	sentAt         time.Duration // when the member sent the news, by this node's clock
-	surplusEndedAt time.Duration // when the member last stopped having surplus tasks
+	sentAt         time.Duration // when the member sent the load report, by this node's clock
+	surplusEndedAt time.Duration // when the member last stopped having spare tasks for thieves
 	hadSurplus     bool          // surplusEndedAt is valid
-	uses           []storedUse   // at most MaxUses; each expires independently of the load
-	mark           storedMark    // also expires independently of the load
+	uses           []storedUse   // the member's use of up to MaxUses quotas; each expires on its own
+	mark           storedMark    // the member's Cordoned and Working bits, which expire on their own
 }
 
 func (b *peerLoad) isFresh(now time.Duration) bool { return b.hasEntry && now-b.sentAt < MaxAge }
@@ -35,12 +35,13 @@ func (b *peerLoad) surplusJustEnded(now time.Duration) bool {
 	return b.hadSurplus && now-b.surplusEndedAt < surplusEndedTTL && b.standing&Surplus == 0 && b.isFresh(now)
 }
 
-// isNewerSequence reports whether a is later than b, for sequence numbers of one incarnation. It uses serial number
-// arithmetic (RFC 1982), so that a forged number near the maximum cannot block the member's real news.
+// isNewerSequence reports whether a is later than b, for sequence numbers from the same start of a member. It uses
+// serial number arithmetic (RFC 1982), so that a forged number near the maximum cannot block the member's real load
+// reports.
 func isNewerSequence(a, b uint32) bool { return int32(a-b) > 0 }
 
 // acceptEntry stores a load entry if it is newer than the one stored for that member. It ignores entries about nodes
-// that are not present members. Any node with the news key can send a false entry, which lasts until the affected
+// that are not present members. Any node with the cluster's key can send a false entry, which lasts until the affected
 // member refutes it or MaxAge has passed.
 func (m *Machine) acceptEntry(e Entry) (p *peer, taken bool) {
 	if e.member == m.self.shortID {
@@ -65,9 +66,9 @@ func (m *Machine) acceptEntry(e Entry) (p *peer, taken bool) {
 	return p, false
 }
 
-// storeEntry replaces the stored load of p. It speeds up this node's news only when a surplus or a mark begins or ends.
-// In a large cluster, news of starved members keeps arriving for hours, and must not keep the cluster from becoming
-// quiet.
+// storeEntry replaces the stored load of p. It makes this node send load reports more often only when p begins or
+// ceases to have spare tasks, to be cordoned, or to be the home node of jobs. In a large cluster, reports of idle
+// members keep arriving for hours, and must not keep the cluster at the higher rate.
 func (m *Machine) storeEntry(p *peer, e Entry) {
 	b := &p.load
 	had, has := b.hasSurplus(m.now), e.standing&Surplus != 0
@@ -90,8 +91,8 @@ func (m *Machine) storeEntry(p *peer, e Entry) {
 	m.receiveMark(markEntry{p.shortID, e.standing, e.age}, slack)
 }
 
-// refuteOwnEntry handles an entry about this node that the node never sent, or sent before a restart. The node
-// continues its sequence numbers above that entry's, as memberlist does with incarnations.
+// refuteOwnEntry handles a load report (entry) about this node that the node never sent, or sent before a restart. The
+// node continues its sequence numbers above that entry's, as memberlist does with incarnations.
 func (m *Machine) refuteOwnEntry(e Entry) {
 	if e.incarnation == uint16(m.self.tag.Incarnation) && isNewerSequence(e.sequence, m.news.sequence) {
 		m.stats.Refuted++
@@ -100,8 +101,8 @@ func (m *Machine) refuteOwnEntry(e Entry) {
 	}
 }
 
-// countSurplusPeers counts the members that have surplus tasks according to their latest news. It skips the peer not,
-// and stops counting at most.
+// countSurplusPeers counts the members that have spare tasks according to their latest load reports. The argument not
+// is a peer to skip, and most is the count at which to stop.
 func (m *Machine) countSurplusPeers(not *peer, most int) (n int) {
 	for _, p := range m.roster.present {
 		if p != not && p.load.hasSurplus(m.now) {
@@ -113,18 +114,18 @@ func (m *Machine) countSurplusPeers(not *peer, most int) (n int) {
 	return n
 }
 
-// An Entry is one item of load news. It says how busy one member is, and how old that information is.
+// An Entry is the load report of one member. It says how busy the member is, and how old that information is.
 type Entry struct {
 	member      shortID
-	incarnation uint16 // the low 16 bits; the member's signed tag has the full number
-	sequence    uint32 // numbers the news of one incarnation; compared as in RFC 1982
+	incarnation uint16 // the low 16 bits of the member's start number
+	sequence    uint32 // numbers the member's reports since its start; compared as in RFC 1982
 	standing    Standing
 	freeCores   uint16
-	queuedWork  time.Duration // sent in units of queuedUnit, rounded down
-	age         time.Duration // sent in units of ageUnit, rounded down
+	queuedWork  time.Duration // the core time of the member's waiting tasks; rounded down to queuedUnit
+	age         time.Duration // the time since the member sent the report; rounded down to ageUnit
 }
 
-// MaxDatagramLen is the maximum size of a news datagram before encryption, in bytes.
+// MaxDatagramLen is the maximum size of a datagram of load reports before encryption, in bytes.
 const MaxDatagramLen = 512
 
 // freshestPeers collects the peers with the most recent load news, newest first. It holds at most cap(list) peers.
@@ -146,7 +147,7 @@ func (f *freshestPeers) add(p *peer) {
 }
 
 // entriesFor returns the load entries to forward to a peer: the freshest ones of members that have surplus tasks,
-// members that had some until recently, and starved members.
+// members that had some until recently, and members with free cores but no tasks.
 func (m *Machine) entriesFor(to *peer) []Entry {
 	var store [maxSurplusEntries + maxSurplusEndedEntries + maxStarvedEntries]*peer
 	surplus := freshestPeers{store[0:0:maxSurplusEntries]}

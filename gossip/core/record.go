@@ -12,7 +12,7 @@ import (
 type Record struct {
 	ID          ID                // the member that the record describes
 	Incarnation uint64            // counts the member's starts; set by the Machine
-	Sequence    uint64            // numbers the records of one incarnation from 1; set by the Machine
+	Sequence    uint64            // numbers the member's records since its start, from 1; set by the Machine
 	Name        string            // the node's name, for display
 	Addrs       []string          // multiaddrs at which the node can be dialled
 	Labels      map[string]string // "rack", "zone" and any others
@@ -20,15 +20,17 @@ type Record struct {
 	Arch        string            // as in GOARCH
 	OS          string            // as in GOOS
 	Cores       int               // the number of workers that the node offers to tasks
-	Memory      int64             // in bytes; 0 if unknown
+	Memory      int64             // the node's memory, in bytes; 0 if unknown
 	Kinds       []string          // the kinds of tasks that the node runs for its peers
 	Functions   uint64            // a digest of the registered Go functions
-	Version     string            // the version of the program
+	Version     string            // the version of the program that the node runs
 	Certificate []byte            // the membership certificate; opaque to this package
-	Coordinate  []byte            // the network coordinate when announced; opaque, may be empty
-	Speed       int               // per core, in thousandths of a reference core's speed; 0 if unknown
-	Stealing    VersionRange      // supported versions of the stealing protocol; zero in the first release
-	Has         []string          // other resources for tasks, in the notation of exec/task
+	// Coordinate is the node's position in Serf's model of round-trip times when the record was announced. It is opaque
+	// to this package, and may be empty.
+	Coordinate []byte
+	Speed      int          // the speed of one core, in thousandths of a reference core's; 0 if unknown
+	Stealing   VersionRange // supported versions of the stealing protocol; zero in the first release
+	Has        []string     // resources besides cores and memory, in the notation of exec/task
 }
 
 // A VersionRange holds the oldest and the newest version of a protocol that a member supports.
@@ -47,14 +49,16 @@ type HostID struct {
 // These are the size limits of a record. They apply when encoding as well as when decoding, because every member would
 // refuse a larger record.
 const (
-	MaxRecordLen      = 8 << 10 // in bytes; 200 typical records fit into a stream's first window
+	// MaxRecordLen is the maximum size of an encoded Record, in bytes. 200 typical records fit into a stream's first
+	// flow-control window.
+	MaxRecordLen      = 8 << 10
 	MaxNameLen        = 128
 	MaxAddrs          = 32
 	MaxAddrLen        = 256
 	MaxLabels         = 32
 	MaxLabelKeyLen    = 64
 	MaxLabelValueLen  = 128
-	MaxWordLen        = 64 // applies to Arch, OS, Version and each of Kinds
+	MaxWordLen        = 64 // the most bytes in a Record's Arch, OS, Version and each of its Kinds
 	MaxKinds          = 16
 	MaxHas            = 16
 	MaxCertificateLen = 1 << 10

@@ -11,8 +11,8 @@ import (
 // only a few megabytes. It is twice the cluster size that filch is designed for.
 const MaxMembers = 20_000
 
-// MaxGone limits the members that have left or failed and are retained for their last tag. At the limit, the member
-// that departed first is dropped.
+// MaxGone limits the members that have left or failed and are retained so that replays of their older announcements are
+// refused. At the limit, the member that departed first is dropped.
 const MaxGone = 2_000
 
 // A peer holds all that this node knows about one other member.
@@ -23,8 +23,8 @@ type peer struct {
 	stateSince time.Duration
 	tag        Tag
 
-	record        *Record // matches tag, or is an earlier record while the new one is fetched
-	encodedRecord []byte  // matches tag; nil until it has arrived, and after the peer departs
+	record        *Record // the member's description of itself; outdated while a newer one is fetched
+	encodedRecord []byte  // the encoding of the current record; nil until it arrives, and after the peer departs
 	missingRecord missingRecord
 	introduction  pendingIntroduction
 
@@ -34,7 +34,7 @@ type peer struct {
 
 	load            peerLoad
 	gauge           storedGauge
-	supportsGauges  bool   // the peer runs a release that understands gauges
+	supportsGauges  bool   // the peer runs a release that accepts Gauges in datagrams
 	lastSequence    uint32 // the sequence number of the last datagram from the peer itself
 	hasLastSequence bool
 	presentIndex    int // index in roster.present, or -1
@@ -112,7 +112,8 @@ func (m *Machine) checkTagOrder(p *peer, offered Tag) bool {
 	return false
 }
 
-// markPresent gives p a present state and a tag, updates the digest, and schedules a fetch if the record is missing.
+// markPresent makes p alive or suspect, with the record version t. It updates the hash of the member list, and
+// schedules a fetch if the record is missing.
 func (m *Machine) markPresent(p *peer, s State, t Tag) {
 	back := !p.state.Present()
 	if back {
@@ -241,8 +242,8 @@ func removeIndexed(all []*peer, p *peer, at func(*peer) *int) []*peer {
 	return all[:len(all)-1]
 }
 
-// Some returns up to n random members, chosen from those that are present and those that failed within the duration
-// lost.
+// Some returns up to n random members, chosen from those that are present and those that failed no longer ago than the
+// argument lost.
 func (m *Machine) Some(n int, lost time.Duration) (some []ID) {
 	present, gone := m.roster.present, m.roster.departed
 	all := len(present) + len(gone)

@@ -11,24 +11,28 @@ type Seed struct {
 	Addrs []string
 }
 
-// These constants set when seeds are dialled. A node without present members dials a few seeds at a time, indefinitely
-// and with exponential backoff. Jitter keeps the nodes of a restarted rack from dialling in step. A node with present
-// members still dials an absent seed occasionally, because after a partition both halves have members. It begins with
-// short intervals, because nodes that restart together may at first form separate groups.
+// These constants set when a node dials the peers through which it can join the cluster (seeds). A node without present
+// members dials a few seeds at a time, indefinitely and with exponential backoff. Jitter keeps the nodes of a restarted
+// rack from dialling in step. A node with present members still dials an absent seed occasionally, because after a
+// partition both halves have members. It begins with short intervals, because nodes that restart together may at first
+// form separate groups.
 const (
-	MaxSeeds               = 256
-	redialBatchSize        = 3
-	firstRedialDelayAlone  = time.Second
-	maxRedialDelayAlone    = time.Minute
-	firstRedialDelayJoined = 4 * time.Second  // counted from the arrival of the first member
-	maxRedialDelayJoined   = 90 * time.Second // applies while there are present members
-	redialJitterPercent    = 50
+	MaxSeeds              = 256
+	redialBatchSize       = 3
+	firstRedialDelayAlone = time.Second
+	maxRedialDelayAlone   = time.Minute
+	// firstRedialDelayJoined is the time from the arrival of a node's first member until the node dials a Seed that is
+	// not a member.
+	firstRedialDelayJoined = 4 * time.Second
+	// maxRedialDelayJoined is the longest interval between dials of Seeds while the node has other members.
+	maxRedialDelayJoined = 90 * time.Second
+	redialJitterPercent  = 50
 )
 
 type seedState struct {
 	all      []Seed
 	redialAt time.Duration
-	backoff  time.Duration // the current interval between redials
+	backoff  time.Duration // the current interval between two attempts to join through a Seed
 	isAlone  bool
 }
 
@@ -55,8 +59,8 @@ func (m *Machine) addSeed(s Seed) {
 	m.scheduleRedial()
 }
 
-// scheduleRedial resets the backoff and schedules the next redial when the node gets its first seed, gets its first
-// present member, or loses its last one.
+// scheduleRedial resets the backoff and schedules the next attempt to join through a known peer (seed) when the node
+// gets its first seed, gets its first present member, or loses its last one.
 func (m *Machine) scheduleRedial() {
 	s := &m.seeds
 	alone := len(m.roster.present) == 0
@@ -93,8 +97,9 @@ func (m *Machine) redialIfDue() {
 	}
 }
 
-// absentSeeds picks random seeds that are not present members, up to the given number. It skips members that have left
-// gracefully. A seed without an ID could be any peer, so it is picked only while this node is alone.
+// absentSeeds picks random peers to join through (seeds) that are not present members, up to the given number. It skips
+// members that have left gracefully. A seed without an ID could be any peer, so it is picked only while this node is
+// alone.
 func (m *Machine) absentSeeds(most int) (chosen []Seed) {
 	for _, i := range m.rand.Perm(len(m.seeds.all)) {
 		s := m.seeds.all[i]

@@ -32,12 +32,12 @@ const SignatureLen = 64
 // sequence, the hash, the signature, and any appended extension.
 const MaxTagLen = 1 + 2*binary.MaxVarintLen64 + HashLen + SignatureLen + maxTagExtensionLen
 
-// maxTagExtensionLen limits the bytes that a later release may append to a tag. memberlist has room for 512 bytes in
-// all.
+// maxTagExtensionLen limits the bytes that a later release may append to an encoded Tag. memberlist has room for 512
+// bytes in all.
 const maxTagExtensionLen = 256
 
-// tagVersion is the first byte of every tag. It is not a printable character, so that a tag that was typed by hand is
-// refused at once.
+// tagVersion is the first byte of every encoded Tag. It is not a printable character, so that a tag that was typed by
+// hand is refused at once.
 const tagVersion = 1
 
 // A Tag is a member's signed reference to its latest record, which Serf spreads with the member's name. The pair
@@ -78,8 +78,7 @@ func (t Tag) Encode() []byte {
 // ErrTag is wrapped by every error of DecodeTag.
 var ErrTag = errors.New("core: a node sent a malformed membership message")
 
-// DecodeTag reads a tag and refuses everything that Encode does not write. It
-// does not verify the signature.
+// DecodeTag decodes a Tag, and refuses everything that Encode does not write. It does not verify the signature.
 func DecodeTag(b []byte) (Tag, error) {
 	if len(b) == 0 || len(b) > MaxTagLen || b[0] != tagVersion {
 		return Tag{}, fmt.Errorf("%w: the message (%d bytes) has the wrong length or an unknown format version", ErrTag, len(b))
@@ -115,20 +114,21 @@ func (t Tag) Before(u Tag) bool {
 	return t.Sequence < u.Sequence
 }
 
-// A RollbackError reports a tag that is older than one already seen from the same member. It is a replay, or the node's
-// data directory was restored from a backup.
+// A RollbackError reports an announced record version (Tag) that is older than one already seen from the same member.
+// It is a replay, or the node's data directory was restored from a backup.
 type RollbackError struct{ Known, Offered Tag }
 
-// Error returns a message with the positions of both tags.
+// Error returns a message with the incarnation and sequence numbers of both tags.
 func (e *RollbackError) Error() string {
 	return fmt.Sprintf("it announced an older state than before, so its data directory may be a copy or a restored backup: start %d, record %d, after start %d, record %d",
 		e.Offered.Incarnation, e.Offered.Sequence, e.Known.Incarnation, e.Known.Sequence)
 }
 
-// A ForkError reports two different tags for the same position, which means that two nodes run with one identity.
+// A ForkError reports that a member announced two different records under the same version, which means that two nodes
+// run with one identity.
 type ForkError struct{ Known, Offered Tag }
 
-// Error returns a message with the position and both hashes.
+// Error returns a message with the record version and both hashes.
 func (e *ForkError) Error() string {
 	return fmt.Sprintf("it announced two conflicting records, so another node is running with its identity: start %d, record %d: %s and %s",
 		e.Known.Incarnation, e.Known.Sequence, e.Known.Hash, e.Offered.Hash)

@@ -16,13 +16,13 @@ import (
 // A use that has ended is announced as zero for as long as other nodes may still have the old value.
 
 const (
-	// MaxUses is the most quotas for which one member can report a use.
+	// MaxUses is the most cluster-wide quotas for which one member can report a use.
 	MaxUses = 8
-	// useTTL is how long a use stays valid after its member sent it. It is longer than MaxAge, because forgetting a use
-	// too soon does more harm than remembering it for too long.
+	// useTTL is how long a report of a quota's Use stays valid after its member sent it. It is longer than MaxAge,
+	// because forgetting a use too soon does more harm than remembering it for too long.
 	useTTL = time.Minute
-	// maxUsesPerDatagram limits the uses in one datagram, and maxOwnUsesPerDatagram the sender's own among them. If the
-	// sender has more, it rotates through them.
+	// maxUsesPerDatagram limits the reports of quota use in one datagram, and maxOwnUsesPerDatagram the sender's own
+	// among them. If the sender has more, it rotates through them.
 	maxUsesPerDatagram    = 8
 	maxOwnUsesPerDatagram = 4
 
@@ -34,26 +34,26 @@ type Use struct {
 	Of   uint32        // identifies the quota; 0 marks an empty slot
 	Held uint64        // how much the member has taken, in the quota's unit
 	Next uint64        // how much the member would take next; 0 if it is not waiting
-	Idle time.Duration // the time since the member last took any; sent in units of ageUnit
+	Idle time.Duration // the time since the member last took some of the quota; sent in units of ageUnit
 }
 
 // A useEntry is a Use as it appears in a datagram.
 type useEntry struct {
 	member      shortID
-	incarnation uint16 // the low 16 bits, as in an Entry
+	incarnation uint16 // the low 16 bits of the member's start number
 	sequence    uint32
 	age         time.Duration
 	Use
 }
 
-// A storedUse is the latest use received for a member, or one of this node's own.
+// A storedUse is the latest report of how much of a cluster-wide quota a member or this node takes.
 type storedUse struct {
 	Use
 	sequence uint32
-	sentAt   time.Duration // when the member sent it; for an ended use of this node, when it ended
+	sentAt   time.Duration // when the member sent the report; if this node's own use has ended, when it ended
 }
 
-// setOwnUses replaces this node's own uses. A use that is no longer listed is set to zero.
+// setOwnUses replaces this node's own uses of cluster-wide quotas. A use that is no longer listed is set to zero.
 func (m *Machine) setOwnUses(now [MaxUses]Use) {
 	own, changed := m.news.uses, false
 	for k := range own {
@@ -77,8 +77,8 @@ func (m *Machine) setOwnUses(now [MaxUses]Use) {
 	}
 }
 
-// useEntriesFor returns the uses to send to a peer: some of this node's own, and then the freshest of other members. It
-// returns none for members that run the first filch release, which would reject the datagram.
+// useEntriesFor returns the reports of quota use to send to a peer: some of this node's own, and then the freshest of
+// other members. It returns none for members that run the first filch release, which would reject the datagram.
 func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
 	if to.record == nil || to.record.Stealing == (VersionRange{}) {
 		return nil
@@ -101,7 +101,7 @@ func (m *Machine) useEntriesFor(to *peer) (lines []useEntry) {
 	return lines[:min(len(lines), maxUsesPerDatagram)]
 }
 
-// receiveUse stores a use if it is newer than the one stored for that member and quota.
+// receiveUse stores a report of quota use if it is newer than the one stored for that member and quota.
 func (m *Machine) receiveUse(l useEntry) {
 	p := m.roster.byShortID[l.member]
 	if p == nil || !p.state.Present() || l.incarnation != uint16(p.tag.Incarnation) || l.age >= useTTL {
@@ -129,14 +129,15 @@ func (m *Machine) receiveUse(l useEntry) {
 	}
 }
 
-// hasActiveUses reports whether any member has an unexpired use. News stays at the fast interval while that is so.
+// hasActiveUses reports whether any member has an unexpired report of quota use. While that is so, load reports are
+// sent every NewsInterval.
 func (m *Machine) hasActiveUses() bool {
 	return len(m.news.uses) > 0 || slices.ContainsFunc(m.roster.present, func(p *peer) bool {
 		return slices.ContainsFunc(p.load.uses, func(t storedUse) bool { return m.now-t.sentAt < useTTL })
 	})
 }
 
-// A MemberUse is the Use of another member, with Idle brought up to the current time.
+// A MemberUse is another member's Use of a cluster-wide quota, with Idle brought up to the current time.
 type MemberUse struct {
 	ID ID
 	Use
@@ -170,8 +171,8 @@ func appendUses(b []byte, lines []useEntry) []byte {
 	return b
 }
 
-// decodeUses decodes the section that follows the load entries of a datagram, and returns the remaining bytes. Earlier
-// releases omit the section.
+// decodeUses decodes the reports of quota use, which follow the load entries of a datagram, and returns the remaining
+// bytes. Earlier releases omit the section.
 func decodeUses(b []byte) (lines []useEntry, rest []byte, err error) {
 	if len(b) == 0 {
 		return nil, nil, nil
