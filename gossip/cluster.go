@@ -36,15 +36,15 @@ type Config struct {
 	// Strange, if not nil, is called with the sender of each message that cannot be decrypted. The sender is "" for a
 	// datagram, which any machine can send. Strange must not block, and may be called concurrently.
 	Strange func(peer.ID)
-	// Record describes this node to the other members. The ID, incarnation and sequence are filled in, and so is a
-	// certificate if there is none.
+	// Record describes this node to the other members. Its fields ID, Incarnation and Sequence are filled in, and so is
+	// a certificate if there is none.
 	Record core.Record
 	// Incarnation numbers this start of the node. It must be higher than at any earlier start, and already saved to
 	// disk.
 	Incarnation uint64
-	// RaiseIncarnation is called when other members know a higher incarnation of this node, which means that the node
-	// has lost its saved state. It must durably store an incarnation higher than above, and return it. If it is nil,
-	// the node picks a higher incarnation without storing it.
+	// RaiseIncarnation is called when other members know a higher start number (incarnation) of this node, which means
+	// that the node has lost its saved state. It must durably store an incarnation higher than above, and return it. If
+	// it is nil, the node picks a higher incarnation without storing it.
 	RaiseIncarnation func(above uint64) (uint64, error)
 	// Seeds are peers to dial when no member is left. Learn adds more.
 	Seeds []peer.AddrInfo
@@ -72,12 +72,12 @@ type Cluster struct {
 	id          peer.ID
 	log         *slog.Logger
 	startedAt   time.Time       // the zero point of the state machine's times
-	newsSeal    *transport.Seal // encrypts news datagrams
-	recordSeal  *transport.Seal // encrypts records that are sent as datagrams
+	newsSeal    *transport.Seal // encrypts the datagrams that carry load reports (news)
+	recordSeal  *transport.Seal // encrypts the datagrams in which members send their descriptions (records)
 	lag         *lag.Meter
 	keys        atomic.Pointer[identity.Keys]
 	tagVerifier *tagVerifier
-	serveSlots  chan struct{} // a semaphore that limits served fetches to maxServedFetches
+	serveSlots  chan struct{} // a semaphore that limits concurrent requests for records to maxServedFetches
 
 	serfReady chan struct{} // closed when Serf has started, or has failed to start
 	stopped   chan struct{} // closed when Run has returned
@@ -90,24 +90,25 @@ type Cluster struct {
 	ctx       context.Context // the context of the goroutines that Run starts
 	// leaveDelay is how long Leave waits after announcing the departure, so that the node still answers probes.
 	leaveDelay time.Duration
-	// These fields drive the rounds of gossip; see rounds.go.
+	// These fields drive the rounds in which memberlist's queued messages are sent to random members; see rounds.go.
 	drawer        *transport.Drawer
 	roundInterval time.Duration
 
-	pendingTag       chan announcement // holds the newest tag that has not been passed to Serf
-	resetTimer       chan struct{}     // tells eventLoop that the next tick is earlier than before
-	wakeRounds       chan struct{}     // tells gossipLoop that memberlist may have messages queued
-	wakeSuspectCheck chan struct{}     // tells recheckLoop that a member may be suspect or leaving
-	fatalErr         chan error        // receives an error that ends Run
-	joinLock         chan struct{}     // a cancellable mutex, held while Serf joins
-	shutdownLock     chan struct{}     // held during Serf's Leave and Shutdown, which panic if they overlap
-	goroutines       sync.WaitGroup    // the goroutines that Run waits for
+	// pendingTag holds the newest hash and version (tag) of this node's record until announceLoop passes it to Serf.
+	pendingTag       chan announcement
+	resetTimer       chan struct{}  // tells eventLoop that the next tick is earlier than before
+	wakeRounds       chan struct{}  // tells gossipLoop that memberlist may have messages queued
+	wakeSuspectCheck chan struct{}  // tells recheckLoop that a member may be suspect or leaving
+	fatalErr         chan error     // receives an error that ends Run
+	joinLock         chan struct{}  // a cancellable mutex, held while Serf joins
+	shutdownLock     chan struct{}  // held during Serf's Leave and Shutdown, which panic if they overlap
+	goroutines       sync.WaitGroup // the goroutines that Run waits for
 
 	mu                sync.Mutex
 	machine           *core.Machine
 	watchers          map[*watcher]bool
 	liveness          livenessTable
-	rttByPeer         map[peer.ID]*rttSamples // for the present members that have been measured
+	rttByPeer         map[peer.ID]*rttSamples // recent round-trip times to the alive and suspect members
 	hasJoined         bool                    // the node has joined through some peer since it started
 	isStopping        bool                    // no more goroutines may be started
 	nextTick          time.Duration
@@ -202,8 +203,8 @@ func New(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// certificateLifetime is how long the certificate in a record is valid. Its expiry is never enforced: connections are
-// admitted with a different certificate, which the host renews.
+// certificateLifetime is how long the certificate in this node's record (its description of itself) is valid. Its
+// expiry is never enforced: connections are admitted with a different certificate, which the host renews.
 const certificateLifetime = 90 * 24 * time.Hour
 
 // now returns the current time on the state machine's clock.
@@ -264,7 +265,7 @@ const (
 	incarnationsPerStart = 1 << 12
 	maxRangedStarts      = 1 << 18
 	minClockBasedStart   = 1 << 30
-	maxIncarnation       = math.MaxUint32 - 1<<20 // well below the level at which members refuse suspicions
+	maxIncarnation       = math.MaxUint32 - 1<<20 // well below the value at which members refuse suspicions
 )
 
 // firstIncarnation returns the memberlist incarnation above which the given start of the node begins to count.
@@ -290,7 +291,8 @@ func (c *Cluster) eventLoop(ctx context.Context, events <-chan serf.Event) error
 		case err := <-c.fatalErr:
 			return fmt.Errorf("gossip: %w", err)
 		case e := <-events:
-			if e.EventType() != serf.EventMemberJoin { // for a join, observeMessage has decided whether to gossip
+			// For a join, observeMessage has already decided whether to start a round of gossip.
+			if e.EventType() != serf.EventMemberJoin {
 				c.wakeGossip() // the outcome of a suspicion must be gossiped too
 			}
 			c.handleSerfEvent(e)
@@ -320,7 +322,7 @@ func (c *Cluster) timeToNextTick() time.Duration {
 
 // step feeds an event to the state machine and starts the resulting effects.
 func (c *Cluster) step(e core.Event) {
-	var owner peer.ID // the subject of a new record; an event delivers at most one
+	var owner peer.ID // the member that a newly arrived record describes; an event delivers at most one
 	var name string
 	c.mu.Lock()
 	if _, leaves := e.(core.Leaving); leaves {
@@ -402,8 +404,8 @@ func (c *Cluster) SetLoad(l core.Load) { c.step(core.LoadChanged{Load: l}) }
 // member several hundred bytes of traffic, so the caller must limit the rate. It may be called concurrently.
 func (c *Cluster) SetGauge(data []byte) { c.step(core.GaugeChanged{Data: data}) }
 
-// SetRecord changes this node's record by calling f on a copy of it. Every member is told of the change, so it should
-// be rare. Changes in quick succession are announced together.
+// SetRecord changes this node's record, its description of itself, by calling f on a copy of it. Every member is told
+// of the change, so it should be rare. Changes in quick succession are announced together.
 func (c *Cluster) SetRecord(f func(*core.Record)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -52,7 +52,7 @@ func (c *Cluster) isRunning() bool {
 	}
 }
 
-// sendNews encrypts a news datagram for its receiver and sends it.
+// sendNews encrypts a datagram of load reports (news) for its receiver and sends it.
 func (c *Cluster) sendNews(e core.SendNews) {
 	to := peer.ID(e.To)
 	sealed := c.newsSeal.Seal(make([]byte, 0, len(e.Datagram)+transport.Overhead), to, e.Datagram)
@@ -61,8 +61,8 @@ func (c *Cluster) sendNews(e core.SendNews) {
 	}
 }
 
-// handleNewsPacket decrypts a news datagram and feeds it to the state machine. It runs on the goroutine that reads the
-// socket.
+// handleNewsPacket decrypts a datagram of load reports (news) and feeds it to the state machine. It runs on the
+// goroutine that reads the socket.
 func (c *Cluster) handleNewsPacket(from Source, b []byte) {
 	plain, err := c.newsSeal.Open(c.id, b)
 	if err != nil {
@@ -75,10 +75,11 @@ func (c *Cluster) handleNewsPacket(from Source, b []byte) {
 	c.step(core.NewsArrived{From: core.ID(from.ID), Datagram: plain})
 }
 
-// An announcement is a tag that is waiting to be broadcast by Serf.
+// An announcement holds the hash and version (tag) of this node's record while they wait to be broadcast by Serf.
 type announcement struct{ tag core.Tag }
 
-// queueAnnouncement queues a tag for announceLoop, replacing any tag that is still queued. c.mu must be held.
+// queueAnnouncement queues the hash and version (tag) of this node's record for announceLoop, replacing any tag that is
+// still queued. c.mu must be held.
 func (c *Cluster) queueAnnouncement(t core.Tag) {
 	select {
 	case <-c.pendingTag:
@@ -87,8 +88,9 @@ func (c *Cluster) queueAnnouncement(t core.Tag) {
 	c.pendingTag <- announcement{t}
 }
 
-// announceLoop passes queued tags to Serf, one at a time, because SetTags must not be called concurrently. SetTags
-// blocks until the tag has been sent or broadcastTimeout has passed, which does no harm on this goroutine.
+// announceLoop passes the queued versions (tags) of this node's record to Serf, one at a time, because SetTags must not
+// be called concurrently. SetTags blocks until the tag has been sent or broadcastTimeout has passed, which does no harm
+// on this goroutine.
 func (c *Cluster) announceLoop(ctx context.Context) {
 	for {
 		select {
@@ -100,9 +102,9 @@ func (c *Cluster) announceLoop(ctx context.Context) {
 	}
 }
 
-// announceTag makes Serf announce a tag, and retries until memberlist has accepted it. memberlist numbers an update
-// before it locks its state. If it refutes a claim about this node at that moment, which is likely just after a start,
-// the update has the lower number and memberlist drops it.
+// announceTag makes Serf announce the signed hash (tag) of this node's record, and retries until memberlist has
+// accepted it. memberlist numbers an update before it locks its state. If it refutes a claim about this node at that
+// moment, which is likely just after a start, the update has the lower number and memberlist drops it.
 func (c *Cluster) announceTag(ctx context.Context, tag core.Tag) {
 	c.tagVerifier.setOwnTag(tag)
 	for ctx.Err() == nil {
@@ -135,12 +137,13 @@ func (c *Cluster) exchangeState(with peer.ID) {
 	}
 }
 
-// redialTimeout limits one round of dialling seeds. The state machine schedules the next round.
+// redialTimeout limits one round of dialling the peers through which this node can rejoin (seeds). The state machine
+// schedules the next round.
 const redialTimeout = 20 * time.Second
 
-// redial joins through all of the seeds, not just the first that answers. Otherwise nodes that start at the same time
-// would form small groups, which take long to merge. If this node is alone, it also tries the addresses that the seeds
-// would have if the whole network had been renumbered.
+// redial joins through all of the given peers (seeds), not just the first that answers. Otherwise nodes that start at
+// the same time would form small groups, which take long to merge. If this node is alone, it also tries the addresses
+// that the seeds would have if the whole network had been renumbered.
 func (c *Cluster) redial(seeds []core.Seed) {
 	ctx, cancel := context.WithTimeout(c.ctx, redialTimeout)
 	defer cancel()

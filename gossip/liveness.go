@@ -24,11 +24,11 @@ type memberLiveness struct {
 	tag                core.Tag
 	incarnation        uint32 // the highest memberlist incarnation in which the member was alive
 	isSuspect          bool
-	suspectIncarnation uint32    // the incarnation in which the member was suspected
-	recheckAt          time.Time // when to exchange state with the suspect directly
+	suspectIncarnation uint32    // the memberlist incarnation in which the member was suspected
+	recheckAt          time.Time // when to exchange state with the member, if it is still suspect
 	announcedLeave     bool      // the member itself has announced that it is leaving
-	expectsProbes      bool      // it has probed this node, and has not been reported missing since
-	unsentProbes       int       // probes to it that could not be sent since its last probe
+	expectsProbes      bool      // the member has probed this node, and has not been reported missing since
+	unsentProbes       int       // probes that could not be sent to the member since it last probed this node
 }
 
 // A livenessTable holds the state of each present member, keyed by its Serf name.
@@ -261,7 +261,7 @@ func (c *Cluster) handleProbe(name string) {
 	c.liveness.noteProbeFrom(name)
 	present := c.liveness[name] != nil
 	c.mu.Unlock()
-	// A sync that is requested before Serf runs would be dropped, and would delay the next one.
+	// An exchange of member lists that is requested before Serf runs would be dropped, and would delay the next one.
 	if present || !c.isRunning() {
 		return
 	}

@@ -54,7 +54,7 @@ type libraryLogWriter struct {
 	log *slog.Logger
 
 	mu         sync.Mutex
-	lastLogged map[string]time.Time // keyed by the first words of the line
+	lastLogged map[string]time.Time // when each kind of line was last logged, keyed by its first four words
 }
 
 func libraryLogger(l *slog.Logger) *log.Logger {

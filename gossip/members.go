@@ -15,19 +15,19 @@ import (
 // Member is a snapshot of a member as this node sees it.
 type Member struct {
 	ID     peer.ID
-	Name   string     // empty until the member's record has been fetched
+	Name   string     // the member's name; empty until its Record has been fetched
 	State  core.State // alive, suspect, left, failed
 	Self   bool       // the member is this node
 	Addrs  []string   // multiaddrs at which the member can be dialled
 	Labels map[string]string
 	Level  core.Level       // how far away the member is
 	Reason core.LevelReason // the evidence for Level
-	RTT    time.Duration    // 0 if it has not been measured
+	RTT    time.Duration    // the round-trip time to the member; 0 if it has not been measured
 	Since  time.Duration    // how long the member has been in State
-	Record *core.Record     // nil until fetched; shared, so it must not be changed
+	Record *core.Record     // the member's description of itself, or nil until fetched; must not be changed
 	News   core.News        // the member's load; valid only if Heard is set
-	Heard  bool             // there is recent load news of the member
-	Marks  core.Standing    // the Cordoned and Working bits
+	Heard  bool             // the field News holds a recent load report of the member
+	Marks  core.Standing    // whether the member is cordoned, and whether it is the home node of jobs
 
 	Gauge    []byte // the member's last SetGauge data, or nil; shared, so it must not be changed
 	GaugeAge time.Duration
@@ -54,7 +54,7 @@ func (c *Cluster) Members() []Member {
 	return all
 }
 
-// Uses returns the other members' use of cluster-wide quotas, according to their latest news. It may be called
+// Uses returns the other members' use of cluster-wide quotas, according to their latest reports. It may be called
 // concurrently.
 func (c *Cluster) Uses() []core.MemberUse {
 	c.mu.Lock()
@@ -129,7 +129,7 @@ func (c *Cluster) Watch(ctx context.Context) <-chan Change {
 
 // A watcher holds the undelivered changes for one call of Watch. Its fields are guarded by Cluster.mu.
 type watcher struct {
-	pending map[core.ID]core.Change // one merged change per member
+	pending map[core.ID]core.Change // the undelivered changes, merged into one value per member
 	order   []core.ID               // the keys of pending, oldest first
 	wake    chan struct{}
 }
@@ -173,10 +173,10 @@ type Stats struct {
 	Transport transport.Stats
 
 	TagsRefused    uint64 // announcements of members that were refused
-	TagsVerified   uint64 // tag signatures that were checked
-	NewsUnsent     uint64 // datagrams that the network did not accept
+	TagsVerified   uint64 // signatures of members' announcements (tags) that were checked
+	NewsUnsent     uint64 // datagrams of load reports (news) that the network did not accept
 	NewsRefused    uint64 // datagrams that were not encrypted for this node with the cluster's key
-	RecordsRefused uint64 // records without a valid membership certificate
+	RecordsRefused uint64 // members' descriptions (records) without a valid membership certificate
 
 	Suspicions uint64 // how often this node saw a member become suspect
 	Failures   uint64 // members that were declared failed
@@ -185,7 +185,7 @@ type Stats struct {
 	Present int    // members that are alive or suspect, this node included
 	Digest  uint64 // a hash of the member list, equal on nodes with equal lists
 
-	Redials error // the errors of the last attempt to rejoin through seeds
+	Redials error // the errors of the last attempt to rejoin the cluster through known peers
 }
 
 // counts holds the part of Stats that this package counts itself. It is guarded by Cluster.mu.

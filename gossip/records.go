@@ -23,14 +23,15 @@ import (
 // ends with the stream. Every length is checked before memory is allocated.
 
 const (
-	// recordTimeout limits the duration of a fetch, on both the client and the server.
+	// recordTimeout limits the duration of a request for members' records, on both the client and the server.
 	recordTimeout = 10 * time.Second
-	// maxServedFetches is how many fetches a node serves at a time. Together with MaxFetch and MaxRecordLen, it bounds
-	// their cost. A peer that is refused asks another member.
+	// maxServedFetches is how many requests for members' records a node serves at a time. Together with MaxFetch and
+	// MaxRecordLen, it bounds their cost. A peer that is refused asks another member.
 	maxServedFetches = 16
 )
 
-// sendIntroduction sends this node's record to a member, and its tag too if e asks for that. c.mu must be held.
+// sendIntroduction sends this node's record to a member, and the record's signed hash (tag) too if e asks for that.
+// c.mu must be held.
 func (c *Cluster) sendIntroduction(e core.Introduce) {
 	to := peer.ID(e.To)
 	if e.Announce {
@@ -102,7 +103,7 @@ func (c *Cluster) reachableServer(chosen peer.ID) peer.ID {
 // errNoReachablePeer is returned when a fetch cannot open a stream to the peer.
 var errNoReachablePeer = errors.New("no peer could be reached")
 
-// reachableMemberExcept returns a random reachable member that is neither this node nor besides.
+// reachableMemberExcept returns a random reachable member other than this node and the argument besides.
 func (c *Cluster) reachableMemberExcept(besides peer.ID) (peer.ID, bool) {
 	c.mu.Lock()
 	var present []peer.ID

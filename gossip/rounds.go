@@ -53,11 +53,12 @@ func (c *Cluster) gossipLoop(ctx context.Context) {
 	}
 }
 
-// maxRoundDelay bounds roundDelay, so that a change still reaches all members within some seconds.
+// maxRoundDelay limits how much an overloaded node delays a round of gossip, so that a change still reaches all members
+// within some seconds.
 const maxRoundDelay = time.Second
 
-// roundDelay returns how much later than usual the next round begins. A node that lags sends fewer packets, unless it
-// is leaving or a refutation may be waiting.
+// roundDelay returns how much later than usual the next round of gossip begins. An overloaded node sends fewer packets,
+// unless it is leaving or the refutation of a suspicion may be waiting.
 func (c *Cluster) roundDelay() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 // from this node.
 
 const (
-	// measureInterval is how often the network coordinates are read.
+	// measureInterval is how often round-trip times are estimated from Serf's network coordinates.
 	measureInterval = 10 * time.Second
 	// maxCoordinateError is the highest relative error at which a network coordinate is trusted. The error starts above
 	// it and falls as Serf takes measurements.
@@ -32,7 +32,7 @@ const (
 type rttSamples struct {
 	samples      [rttWindow]time.Duration
 	next         int
-	lastReported time.Duration // the last value given to the state machine
+	lastReported time.Duration // the round-trip time that was last given to the state machine
 }
 
 // add stores a sample. It returns the shortest stored sample and true if that differs from the last reported value by

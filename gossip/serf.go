@@ -71,7 +71,7 @@ func (c *Cluster) stopSerf(events <-chan serf.Event) {
 	}
 }
 
-// signTag returns the tag with this node's signature.
+// signTag adds this node's signature to the hash and version (tag) of its record.
 func (c *Cluster) signTag(t core.Tag) core.Tag {
 	copy(t.Signature[:], c.cfg.Identity.Sign(t.Signed(core.ID(c.id))))
 	return t
@@ -352,7 +352,7 @@ func (c *Cluster) serfConfig(t *transport.Transport, events chan<- serf.Event) *
 	if c.cfg.InMemory {
 		c.roundInterval, propagate = minGossipInterval, propagate/5
 	}
-	m.PushPullInterval = 0 // digests trigger exchanges instead
+	m.PushPullInterval = 0 // state is exchanged only when the hashes of member lists differ
 	m.TCPTimeout = transport.ExchangeTimeout
 	m.UDPBufferSize = transport.PacketBudget
 	m.EnableCompression = false // the transport refuses compressed messages

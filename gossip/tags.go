@@ -22,14 +22,14 @@ import (
 // entry, and any other form is refused.
 const tagName = "t"
 
-// metaPrefix is the part of a member's metadata that precedes the tag's length: Serf's marker byte, the header of a map
-// with one entry, the key, and the type byte of a string of up to 64 KiB.
+// metaPrefix is the part of a member's metadata that precedes the length of its encoded core.Tag: Serf's marker byte,
+// the header of a map with one entry, the key, and the type byte of a string of up to 64 KiB.
 var metaPrefix = []byte{0xff, 0x81, 0xa0 | byte(len(tagName)), tagName[0], 0xda}
 
 // errMalformedMeta is returned for member metadata that does not consist of metaPrefix, a length and a tag.
 var errMalformedMeta = errors.New("the other node's membership message is malformed")
 
-// tagOf reads the tag out of memberlist's metadata of a member.
+// tagOf decodes the signed hash (tag) of a member's record from memberlist's metadata of that member.
 func tagOf(meta []byte) (core.Tag, error) {
 	rest, ok := bytes.CutPrefix(meta, metaPrefix)
 	if !ok || len(rest) < 2 || int(rest[0])<<8|int(rest[1]) != len(rest)-2 {
@@ -43,7 +43,7 @@ func serfTags(t core.Tag) map[string]string {
 	return map[string]string{tagName: string(t.Encode())}
 }
 
-// A verifiedTag is the last tag that was accepted from a member.
+// A verifiedTag is the last signed record hash (tag) that was accepted from a member.
 type verifiedTag struct {
 	id          peer.ID
 	meta        []byte
@@ -52,9 +52,10 @@ type verifiedTag struct {
 }
 
 const (
-	// maxCachedRefusals is how many refused tags are cached, so that a forgery that circulates is verified only once.
+	// maxCachedRefusals is how many refused announcements of members (tags) are cached, so that a forgery that
+	// circulates is verified only once.
 	maxCachedRefusals = 256
-	// refusalLogInterval is the minimum time between two log lines about refused tags.
+	// refusalLogInterval is the minimum time between two log lines about refused announcements of members (tags).
 	refusalLogInterval = time.Minute
 )
 
@@ -64,11 +65,13 @@ type tagVerifier struct {
 	log        *slog.Logger
 	isExpelled func(peer.ID) bool // must be safe for concurrent use
 
-	mu           sync.Mutex
-	byName       map[string]*verifiedTag // at most transport.MaxMembers entries
-	refusalCache map[string]error        // keyed by name and metadata; at most maxCachedRefusals entries
-	refusalCount uint64                  // announcements refused so far
-	verifyCount  uint64                  // signatures checked so far
+	mu     sync.Mutex
+	byName map[string]*verifiedTag // each member's last accepted tag; at most transport.MaxMembers entries
+	// refusalCache holds the reasons for up to maxCachedRefusals refused announcements, keyed by the member's name and
+	// metadata.
+	refusalCache map[string]error
+	refusalCount uint64 // announcements refused so far
+	verifyCount  uint64 // signatures checked so far
 	own          ownTag
 	lastLogged   time.Time
 }
@@ -89,8 +92,8 @@ func (t *tagVerifier) NotifyAlive(n *memberlist.Node) error {
 		return nil
 	}
 	t.refusalCount++
-	// After a restart, other members forward the tag of the previous start until they hear of the new one. That is
-	// harmless, so an older tag is logged only when the member presents it itself (see newerKnownTag).
+	// After a restart, other members forward the announcement (tag) of the node's previous start until they hear of the
+	// new one. That is harmless, so an older tag is logged only when the member presents it itself (see newerKnownTag).
 	if _, older := errors.AsType[*core.RollbackError](err); !older {
 		t.logRefusal(n.Name, err)
 	}
@@ -160,7 +163,8 @@ func checkAddress(id peer.ID, n *memberlist.Node) error {
 	return nil
 }
 
-// verify decodes a tag that differs from the member's last accepted one, and checks its order and signature.
+// verify decodes a signed record hash (tag) that differs from the member's last accepted one, and checks its order and
+// signature.
 func (t *tagVerifier) verify(v *verifiedTag, meta []byte) (core.Tag, error) {
 	tag, err := tagOf(meta)
 	if err != nil {
@@ -197,8 +201,8 @@ func (t *tagVerifier) evictIfFull() error {
 	return nil
 }
 
-// markForgotten records that Serf has forgotten a member. The member's last tag is retained while there is room, so
-// that an older one is still refused.
+// markForgotten records that Serf has forgotten a member. The member's last announcement (tag) is retained while there
+// is room, so that an older one is still refused.
 func (t *tagVerifier) markForgotten(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -218,30 +222,33 @@ func (t *tagVerifier) counts() (refused, verified uint64) {
 // new tag with a higher incarnation. So this node's old tags must be accepted. A tag that is newer than its own comes
 // from a start that its disk does not remember, or from another node with the same identity.
 
-// ownTag holds the state for checking this node's own tags. Its fields are guarded by tagVerifier.mu.
+// ownTag holds the state for checking announcements (tags) that other members forward about this node. Its fields are
+// guarded by tagVerifier.mu.
 type ownTag struct {
 	id               peer.ID
 	name             string
-	current          core.Tag      // the tag that is announced, or is about to be
-	lastVerifiedMeta string        // the last other tag that had this node's valid signature
-	conflicts        chan core.Tag // receives a valid tag that is newer than current or forks it
+	current          core.Tag // the signed hash of this node's record that is announced, or is about to be
+	lastVerifiedMeta string   // the last encoded tag, other than current, that had this node's valid signature
+	// conflicts receives a tag that this node's key has signed, but that is newer than current or has the same version
+	// and another hash.
+	conflicts chan core.Tag
 }
 
 func newOwnTag(id peer.ID) ownTag {
 	return ownTag{id: id, name: id.String(), conflicts: make(chan core.Tag, 1)}
 }
 
-// setOwnTag records the tag that this node announces from now on.
+// setOwnTag records the signed record hash (tag) that this node announces from now on.
 func (t *tagVerifier) setOwnTag(tag core.Tag) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.own.current = tag
 }
 
-// checkTagRollback checks the tags for which memberlist calls NotifyAlive too late or not at all. These are this node's
-// own tag in the state of a peer that lists the node as departed, and the tag that a peer presents as its own. If a
-// node's current tag is older than one that the cluster knows, the node has lost its count of starts. It must find that
-// out, or all members would refuse it without its noticing.
+// checkTagRollback checks the announcements (tags) for which memberlist calls NotifyAlive too late or not at all. These
+// are this node's own tag in the state of a peer that lists the node as departed, and the tag that a peer presents as
+// its own. If a node's current tag is older than one that the cluster knows, the node has lost its count of starts. It
+// must find that out, or all members would refuse it without its noticing.
 func (c *Cluster) checkTagRollback(p transport.Passing) {
 	switch {
 	case p.Meta == "":
@@ -262,8 +269,8 @@ func (c *Cluster) checkTagRollback(p transport.Passing) {
 	}
 }
 
-// newerKnownTag checks the tag that a member presents as its own. If that conflicts with the last accepted tag, it logs
-// the refusal and returns the accepted tag's metadata and true.
+// newerKnownTag checks the announcement (tag) that a member presents as its own. If that conflicts with the last
+// accepted tag, it logs the refusal and returns the accepted tag's metadata and true.
 func (t *tagVerifier) newerKnownTag(name string, meta []byte) (id peer.ID, known []byte, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -282,8 +289,9 @@ func (t *tagVerifier) newerKnownTag(name string, meta []byte) (id peer.ID, known
 	return v.id, bytes.Clone(v.meta), true
 }
 
-// checkOwn returns an error unless meta holds a tag that this node has signed. It reports a tag that conflicts with the
-// current one on own.conflicts. After a nil result, memberlist compares the tag with its own announcement.
+// checkOwn returns an error unless meta holds an announcement (tag) that this node has signed. It reports a tag that
+// conflicts with the current one on own.conflicts. After a nil result, memberlist compares the tag with its own
+// announcement.
 func (t *tagVerifier) checkOwn(meta []byte) error {
 	tag, err := tagOf(meta)
 	if err != nil {
@@ -317,16 +325,17 @@ func (t *tagVerifier) checkOwn(meta []byte) error {
 const (
 	maxRaises     = 3
 	raiseCountTTL = 10 * time.Minute
-	// tieBreakRange is the range of the random number of extra raises that a node allows before it exits, if both nodes
-	// have the same seniority.
+	// tieBreakRange breaks the tie between two nodes with the same identity and about the same age. Each raises its
+	// start number (incarnation) a random number of extra times, below tieBreakRange, before it exits.
 	tieBreakRange = 4
-	// minSeniorityAge is the age at which seniority begins to grow. It grows by seniorityStep each time the age
-	// doubles.
+	// minSeniorityAge is the uptime at which a node's seniority begins to grow, by seniorityStep each time the uptime
+	// doubles. Of two nodes with the same identity, the one with less seniority exits.
 	minSeniorityAge = 10 * time.Second
 	seniorityStep   = 4
 )
 
-// seniority returns a small number that grows with the age of a node: 86 after a year.
+// seniority returns a small number that grows with the age of a node: 86 after a year. Of two nodes with the same
+// identity, the one with the smaller number exits.
 func seniority(age time.Duration) uint64 {
 	return uint64(seniorityStep * math.Log2(max(1, age.Seconds()/minSeniorityAge.Seconds())))
 }
@@ -335,8 +344,8 @@ func seniority(age time.Duration) uint64 {
 var ErrTwice = errors.New("another node with the same identity is already running")
 
 // duplicateMustExit reports whether this node is the one that must exit, of two nodes with the same identity. The node
-// has raised its incarnation raises times in a row, own and other are the two seniorities, and lucky is the node's
-// random number below tieBreakRange.
+// has raised its start number (incarnation) raises times in a row, own and other are the two nodes' ages as returned by
+// seniority, and lucky is the node's random number below tieBreakRange.
 func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	if own == other {
 		return raises > maxRaises+lucky
@@ -344,8 +353,8 @@ func duplicateMustExit(raises int, own, other uint64, lucky int) bool {
 	return raises > maxRaises && own < other
 }
 
-// countRaise records that this node must raise its incarnation past above. It returns the node's seniority, and whether
-// the node must exit as a duplicate. It is called by one goroutine at a time.
+// countRaise records that this node must raise its start number (incarnation) past above. It returns the node's
+// seniority, and whether the node must exit as a duplicate. It is called by one goroutine at a time.
 func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -362,15 +371,16 @@ func (c *Cluster) countRaise(now time.Time, above uint64) (own uint64, ends bool
 	return own, duplicateMustExit(c.incarnationRaises.count, own, other, c.incarnationRaises.tieBreak)
 }
 
-// raiseHistory counts how often this node has recently had to raise its incarnation above one that other members
-// remember.
+// raiseHistory counts how often this node has recently had to raise its start number (incarnation) above one that other
+// members remember.
 type raiseHistory struct {
 	count       int
 	tieBreak    int // a random number below tieBreakRange; see duplicateMustExit
 	lastRaiseAt time.Time
 }
 
-// raiseIncarnation makes this node announce itself above the incarnation that members remember.
+// raiseIncarnation makes this node announce itself with a higher start number (incarnation) than the one that members
+// remember.
 func (c *Cluster) raiseIncarnation(above uint64) {
 	own, ends := c.countRaise(time.Now(), above)
 	if ends {
