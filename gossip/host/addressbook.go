@@ -34,21 +34,21 @@ const (
 // restart. It is safe for concurrent use.
 type addressBook struct {
 	mu       sync.Mutex
-	file     string // "" if the book is not saved
+	file     string // the path at which the address book is saved, or "" if it is not saved
 	dirty    bool
 	peers    map[peer.ID]*bookEntry
-	saveSoon chan struct{} // signals that a new address is not on disk yet
+	saveSoon chan struct{} // wakes saveBookLoop when a new address is not on disk yet
 }
 
 type bookEntry struct {
-	addrs       []ma.Multiaddr // the address that worked most recently comes first
+	addrs       []ma.Multiaddr // the peer's addresses; the one that worked most recently comes first
 	lastContact time.Time
 }
 
 // bookFile is the JSON form of an address book. Unknown fields are ignored.
 type bookFile struct {
 	Version int        `json:"version"`
-	Peers   []bookPeer `json:"peers"` // the most recently contacted first
+	Peers   []bookPeer `json:"peers"` // the most recently contacted peer comes first
 }
 
 type bookPeer struct {
@@ -147,8 +147,8 @@ func (b *addressBook) recordInbound(id peer.ID, addrs []ma.Multiaddr, now time.T
 	p.addrs = all
 }
 
-// requestSaveLocked asks saveBookLoop to save the book soon. It is called for new addresses, but not for each contact
-// with a known peer.
+// requestSaveLocked asks saveBookLoop to save the address book soon. It is called for new addresses, but not for each
+// contact with a known peer.
 func (b *addressBook) requestSaveLocked() {
 	select {
 	case b.saveSoon <- struct{}{}:
@@ -194,7 +194,7 @@ func (b *addressBook) removeAddr(id peer.ID, from ma.Multiaddr) {
 	}
 }
 
-// forget drops a peer.
+// forget removes a peer from the address book.
 func (b *addressBook) forget(id peer.ID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -204,7 +204,7 @@ func (b *addressBook) forget(id peer.ID) {
 	}
 }
 
-// list returns copies of all entries, the most recently contacted peer first.
+// list returns copies of all entries of the address book, the most recently contacted peer first.
 func (b *addressBook) list() []peer.AddrInfo {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -225,8 +225,8 @@ func (b *addressBook) listLocked() []peer.AddrInfo {
 	return infos
 }
 
-// save writes the file if the book has changed. It replaces the file atomically, so a crash leaves either the old or
-// the new version.
+// save writes the address book to its file if it has changed. It replaces the file atomically, so a crash leaves either
+// the old or the new version.
 func (b *addressBook) save() error {
 	b.mu.Lock()
 	if !b.dirty || b.file == "" {
@@ -258,13 +258,13 @@ func (b *addressBook) save() error {
 
 // A peer's address is stale if a different node has answered there, because the peer has moved or has been replaced.
 // Members that have tasks of that peer, or an old member list, would dial the address every other second. So a stale
-// address is dialled with exponential backoff, until a hello, a record or a join names it again. This does not apply to
-// a peer that does not answer at all, which may return at any moment.
+// address is dialled with exponential backoff, until the peer announces it again or it is given for a join. This does
+// not apply to a peer that does not answer at all, which may return at any moment.
 const (
 	minStaleAddrBackoff = 10 * time.Second
 	maxStaleAddrBackoff = 10 * time.Minute
-	// maxStaleAddrPeers limits the peers with stale addresses. At the limit, all are forgotten, so each of their
-	// addresses is dialled once more.
+	// maxStaleAddrPeers limits the peers for which the host remembers addresses at which a different node answered. At
+	// the limit, all are forgotten, so each of these addresses is dialled once more.
 	maxStaleAddrPeers = 1024
 )
 
@@ -274,10 +274,10 @@ var errStaleAddr = errors.New("a different node now answers at the peer's old ad
 // implements libp2p's ConnectionGater, and is safe for concurrent use.
 type staleAddrs struct {
 	mu    sync.Mutex
-	peers map[peer.ID]map[string]addrBackoff // the inner key is the address in binary form
+	peers map[peer.ID]map[string]addrBackoff // each peer's blocked addresses, keyed by their binary form
 }
 
-// An addrBackoff is the period during which a stale address is not dialled.
+// An addrBackoff is the period during which a peer's address is not dialled, because a different node answered there.
 type addrBackoff struct {
 	until time.Time
 	delay time.Duration // the length of the latest backoff
@@ -315,8 +315,8 @@ func (t *staleAddrs) recordMismatches(id peer.ID, err error, now time.Time) (oth
 	return others
 }
 
-// allowRedial ends the backoff of addresses that have been reported for the peer again. If they are still stale, the
-// next backoff is longer than the last.
+// allowRedial ends the backoff of addresses that have been reported for the peer again. If a different node still
+// answers there, the next backoff is longer than the last.
 func (t *staleAddrs) allowRedial(id peer.ID, addrs []ma.Multiaddr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

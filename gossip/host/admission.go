@@ -63,10 +63,10 @@ type admission struct {
 
 	mu                   sync.Mutex // guards the fields below
 	ring                 *identity.Keyring
-	peersWithOtherSecret map[peer.ID]bool    // admitted peers with a different current secret
-	tlsIdentity          *libp2ptls.Identity // holds the current certificate; replaced, never modified
-	validFrom            time.Time           // when the current certificate became valid
-	renewAt              time.Time           // when to issue the next certificate
+	peersWithOtherSecret map[peer.ID]bool    // the admitted peers that have a different current cluster secret
+	tlsIdentity          *libp2ptls.Identity // holds this node's current certificate; replaced, never modified
+	validFrom            time.Time           // when this node's current membership certificate became valid
+	renewAt              time.Time           // when to issue this node's next membership certificate
 }
 
 func newAdmission(cfg Config, r *refusalLog) *admission {
@@ -124,7 +124,7 @@ func certificateTemplate(cert identity.Certificate, older ...identity.Certificat
 	return t
 }
 
-// rekey replaces the keyring. New handshakes use it.
+// rekey replaces the keyring, which holds the cluster's current and older secrets. New handshakes use the new keyring.
 func (a *admission) rekey(k *identity.Keyring) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -157,7 +157,7 @@ func (v *handshakeResult) result() (crypto.PubKey, error) {
 // An inboundPeer is a peer that has dialled this node and is still in the handshake.
 type inboundPeer struct {
 	addr      net.Addr
-	onRefused func() // called when the peer is refused, so that it is not counted twice
+	onRefused func() // called when the peer's certificate is refused, so that the failure is counted once
 }
 
 // tlsConfig returns the configuration for one handshake, and the place where its result will be stored. When dialling,
@@ -179,7 +179,7 @@ func (a *admission) tlsConfig(remote peer.ID, from *inboundPeer) (*tls.Config, *
 		member := notKey
 		var key crypto.PubKey
 		if notKey == nil {
-			key = <-keys // checkKey has sent the key, since it succeeded
+			key = <-keys // checkKey has succeeded, so it has put the peer's key into the channel
 			member = a.verifyPeer(raw[0], key)
 		}
 		v.mu.Lock()
@@ -261,7 +261,7 @@ const maxPeerCerts = 32
 // A Reason says why a connection was refused. Reasons are used as metric labels, so there are few of them.
 type Reason string
 
-// The reasons for refusals.
+// These are the reasons for refusing a connection.
 const (
 	WrongCluster  Reason = "wrong-cluster"  // the peer was started with another secret
 	NoCertificate Reason = "no-certificate" // the peer is a libp2p node, but not a filch node
@@ -269,14 +269,14 @@ const (
 	NotForPeer    Reason = "not-for-peer"   // the peer showed another peer's certificate
 	Forged        Reason = "forged"         // the certificate is malformed or has a wrong signature
 	NotFilch      Reason = "not-filch"      // the peer used another protocol
-	Abandoned     Reason = "abandoned"      // the peer closed during an otherwise valid handshake
+	Abandoned     Reason = "abandoned"      // the peer closed the connection during an otherwise valid handshake
 	Silent        Reason = "silent"         // the handshake timed out
-	Crowded       Reason = "crowded"        // too many handshakes were in progress
+	Crowded       Reason = "crowded"        // this node had too many handshakes in progress
 	TooMany       Reason = "too-many"       // an admitted peer had too many connections
 	Expelled      Reason = "expelled"       // the cluster's operator has expelled the peer
 )
 
-// reasonOf returns the reason for an error of admission.
+// reasonOf classifies an error from the check of a peer's membership certificate.
 func reasonOf(err error) Reason {
 	var wrong *identity.WrongClusterError
 	var expired *identity.ExpiredError
@@ -298,8 +298,8 @@ func reasonOf(err error) Reason {
 	return NotFilch
 }
 
-// refusalLogInterval is the minimum time between two log lines for the same reason. A port scanner, or a node with an
-// old secret that retries forever, must not fill the disk.
+// refusalLogInterval is the minimum time between two log lines about connections that were refused for the same reason.
+// A port scanner, or a node with an old secret that retries forever, must not fill the disk.
 const refusalLogInterval = time.Minute
 
 // A refusalLog counts refused connections. For each reason, it logs one refusal per [refusalLogInterval], with the
@@ -313,7 +313,7 @@ type refusalLog struct {
 	lastLogged map[refusalLogKey]refusalLogState
 }
 
-// A refusalLogKey identifies a kind of log line that is rate-limited separately.
+// A refusalLogKey identifies a kind of log line about refused connections. Each kind has its own rate limit.
 type refusalLogKey struct {
 	reason Reason
 	level  slog.Level
@@ -321,15 +321,15 @@ type refusalLogKey struct {
 
 type refusalLogState struct {
 	loggedAt   time.Time
-	suppressed uint64 // refusals that were not logged since loggedAt
+	suppressed uint64 // how many refused connections were not logged since loggedAt
 }
 
 func newRefusalLog(log *slog.Logger, now func() time.Time) *refusalLog {
 	return &refusalLog{log: log, now: now, counts: make(map[Reason]uint64), lastLogged: make(map[refusalLogKey]refusalLogState)}
 }
 
-// recordRefusal counts a refusal, and logs a warning if from is not nil. Outbound connections pass nil, because the
-// code that dialled gets the error instead.
+// recordRefusal counts a refused connection, and logs a warning if from is not nil. Outbound connections pass nil,
+// because the code that dialled gets the error instead.
 func (r *refusalLog) recordRefusal(why Reason, from net.Addr, err error) {
 	r.record(slog.LevelWarn, why, from, err)
 }

@@ -14,7 +14,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// announcedAddrs holds the result of Addrs. refreshAddrs replaces the whole slice, and never modifies it.
+// announcedAddrs holds the addresses at which other nodes can reach this one, as Host.Addrs returns them. refreshAddrs
+// replaces the whole slice, and never modifies it.
 type announcedAddrs struct{ atomic.Pointer[[]ma.Multiaddr] }
 
 // Addrs returns the addresses at which other nodes can reach this one: the interface addresses on which it listens, and
@@ -27,7 +28,8 @@ func (h *Host) Addrs() []ma.Multiaddr {
 	return nil
 }
 
-// refreshAddrs reads the interfaces again and reports whether anything changed.
+// refreshAddrs reads the machine's network interfaces again, and reports whether the node's announced addresses have
+// changed.
 func (h *Host) refreshAddrs() bool {
 	h.refreshMu.Lock()
 	defer h.refreshMu.Unlock()
@@ -129,7 +131,8 @@ const (
 	minObservers = 2
 	// observationTTL is how long a peer's report of this node's address stays valid.
 	observationTTL = time.Hour
-	// maxObservedAddrs limits the stored addresses, and maxObservers the peers recorded for each of them.
+	// maxObservedAddrs limits the stored addresses at which peers have seen this node, and maxObservers the peers
+	// recorded for each address.
 	maxObservedAddrs, maxObservers = 16, 16
 )
 
@@ -146,7 +149,8 @@ func newObservedAddrs() *observedAddrs {
 	return &observedAddrs{observers: make(map[string]map[peer.ID]time.Time)}
 }
 
-// setListenPorts records the UDP ports in addrs as those for which observations are accepted.
+// setListenPorts records the UDP ports in addrs. A peer's report of this node's address counts only if it has one of
+// these ports.
 func (o *observedAddrs) setListenPorts(addrs []ma.Multiaddr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -186,7 +190,7 @@ func (o *observedAddrs) record(by peer.ID, at ma.Multiaddr, now time.Time) {
 	}
 }
 
-// confirmed returns the addresses that at least minObservers peers have reported.
+// confirmed returns the addresses at which at least minObservers peers have seen this node.
 func (o *observedAddrs) confirmed(now time.Time) (addrs []ma.Multiaddr) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

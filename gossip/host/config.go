@@ -83,7 +83,7 @@ type Stats struct {
 	Admitted    uint64            // connections admitted, inbound and outbound
 	Refused     map[Reason]uint64 // connections refused, inbound and outbound
 	Connections int               // connections that are open now
-	Pending     int               // inbound connections that are in the handshake now
+	Pending     int               // inbound connections that are in the TLS handshake now
 
 	// These fields count packets and their bytes. The bytes include the packet's kind and framing, but not the headers
 	// of IP, UDP or streams.
@@ -91,19 +91,20 @@ type Stats struct {
 	GotDatagrams, GotOnStreams   uint64
 	SentBytes, GotBytes          uint64
 	ProbesSent, ProbesAnswered   uint64
-	Summoned, Called             uint64 // dial-backs that this node requested, and that it made for peers
+	// Summoned counts how often this node asked a peer to dial it, and Called how often it dialled at a peer's request.
+	Summoned, Called uint64
 
 	Dropped Drops
 }
 
 // Drops counts packets that were dropped, by reason.
 type Drops struct {
-	Limited   uint64 // received above the rate limit of their source
-	Unknown   uint64 // received with a kind that has no handler
-	Oversized uint64 // longer than MaxPacket, or empty
-	BadProbe  uint64 // probes from non-members or for another node, and late answers
-	QueueFull uint64 // not sent because the send queue was full
-	NoPath    uint64 // not sent because there was no path to the peer
+	Limited   uint64 // packets received above the rate limit of their source
+	Unknown   uint64 // packets received with a kind that has no handler
+	Oversized uint64 // packets that were longer than MaxPacket, or empty
+	BadProbe  uint64 // tests of the UDP path from non-members or for another node, and late answers
+	QueueFull uint64 // packets not sent because the peer's send queue was full
+	NoPath    uint64 // packets not sent because the peer could not be reached
 }
 
 // Stats returns the current counts. The caller may modify the returned map.

@@ -27,7 +27,8 @@ type counter struct{ atomic.Uint64 }
 func (h *Host) handleConnected(_ network.Network, c network.Conn) {
 	h.admittedCount.Add(1)
 	h.conns.add(c, time.Now())
-	h.packets.addAddrs(c.RemotePeer(), nil) // register the peer, so that dial-back works even without an address
+	// Register the peer even without an address, so that its requests to be dialled back are recognised.
+	h.packets.addAddrs(c.RemotePeer(), nil)
 	if c.Stat().Direction != network.DirInbound {
 		return
 	}
@@ -71,13 +72,14 @@ func (h *Host) handleDisconnected(_ network.Network, c network.Conn) {
 	h.conns.remove(c)
 }
 
-// usableConns returns the open connections to a peer that have completed a hello, the best first. Other connections are
-// not usable, because a peer dials several addresses at once, over QUIC and TCP, and closes the slower connections.
+// usableConns returns the open connections to a peer that have completed a hello (the first exchange on a connection),
+// the best first. Other connections are not usable, because a peer dials several addresses at once, over QUIC and TCP,
+// and closes the slower connections.
 func (h *Host) usableConns(id peer.ID) []network.Conn {
 	all := h.swarm.ConnsToPeer(id)
 	slices.Reverse(all) // the newest first
 	all = slices.DeleteFunc(all, func(c network.Conn) bool { return c.IsClosed() || !h.conns.hasHello(c) })
-	// Prefer the connection that already has streams, so that the others can become idle.
+	// Prefer the connection that already has streams, so that the peer's other connections can become idle.
 	slices.SortStableFunc(all, func(x, y network.Conn) int { return cmp.Compare(y.Stat().NumStreams, x.Stat().NumStreams) })
 	return all
 }
@@ -100,19 +102,21 @@ func (h *Host) isMemberAddr(a net.Addr) bool {
 const (
 	// connIdleTimeout is how long a connection without streams stays open, in case it is needed again.
 	connIdleTimeout = time.Minute
-	// A host with more than targetConns connections closes the excess after surplusIdleTimeout, the longest unused
-	// first. Stealing keeps streams open on up to twelve connections of an idle node.
+	// A host with more than targetConns connections closes the excess ones after surplusIdleTimeout without streams,
+	// the longest unused first. Stealing keeps streams open on up to twelve connections of an idle node.
 	targetConns        = 14
 	surplusIdleTimeout = 5 * time.Second
 )
 
 // A connTracker records how long each connection has been without streams, and which connections have completed a
-// hello. It is safe for concurrent use.
+// hello, the first exchange on a connection. It is safe for concurrent use.
 type connTracker struct {
-	mu         sync.Mutex
-	idleSince  map[network.Conn]time.Time
-	helloRTTs  map[network.Conn]time.Duration // one entry per completed hello; 0 if the peer sent it
-	overTarget chan struct{}                  // signals that there may be more than targetConns connections
+	mu        sync.Mutex
+	idleSince map[network.Conn]time.Time
+	// helloRTTs has an entry for each connection that has completed its first exchange (hello). The value is the
+	// round-trip time, or 0 if the peer began the exchange.
+	helloRTTs  map[network.Conn]time.Duration
+	overTarget chan struct{} // wakes closeSurplusLoop when there are more than targetConns connections
 }
 
 func newConnTracker() *connTracker {
@@ -152,9 +156,9 @@ func (i *connTracker) remove(c network.Conn) {
 	delete(i.helloRTTs, c)
 }
 
-// recordHello records that a hello has completed on a connection, with its round-trip time if this node sent it. It may
-// run before add, because libp2p returns a connection before it announces it. remove runs only after the connection is
-// closed, so a closed connection is not recorded.
+// recordHello records that the first exchange (hello) has completed on a connection, with its round-trip time if this
+// node began it. It may run before add, because libp2p returns a connection before it announces it. remove runs only
+// after the connection is closed, so a closed connection is not recorded.
 func (i *connTracker) recordHello(c network.Conn, took time.Duration) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -177,7 +181,8 @@ func (i *connTracker) helloRTT(c network.Conn) time.Duration {
 }
 
 // RTT returns the shortest round-trip time on any connection to the peer. QUIC measures it continuously, and on TCP it
-// is that of the hello. RTT returns 0 if there is no connection, or only one that the peer dialled over TCP.
+// is that of the connection's first exchange (hello). RTT returns 0 if there is no connection, or only one that the
+// peer dialled over TCP.
 func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	for _, c := range h.swarm.ConnsToPeer(id) {
 		rtt := h.conns.helloRTT(c)
@@ -192,8 +197,8 @@ func (h *Host) RTT(id peer.ID) (shortest time.Duration) {
 	return shortest
 }
 
-// expired returns the connections that have been idle for too long. An overloaded node adds patience to the short
-// timeout for excess connections, because streams that time out are soon opened again.
+// expired returns the connections that have been idle for too long. An overloaded node adds the duration patience to
+// the short timeout for excess connections, because streams that time out are soon opened again.
 func (i *connTracker) expired(now time.Time, patience time.Duration) (idle []network.Conn) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

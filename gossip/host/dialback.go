@@ -25,17 +25,19 @@ import (
 // A request proves only that some member created it at some time. Its only effect is that the receiver tests its
 // connection to the named peer, and dials the peer if there is none, at most once per minDialBackInterval.
 const (
-	// dialBackDelay is how long a dial may take before the peer is asked to dial back. Dials over most links are
-	// faster.
+	// dialBackDelay is how long a dial may take before the peer is asked to dial this node instead. Dials over most
+	// links are faster.
 	dialBackDelay = 250 * time.Millisecond
-	// dialBackTimeout is how long a node waits for a peer to dial back. It allows four round trips of half a second.
+	// dialBackTimeout is how long a node waits for a peer to dial it on request (a dial-back). It allows four round
+	// trips of half a second.
 	dialBackTimeout = 2 * time.Second
-	// minDialBackInterval is the minimum time between two dial-backs to the same peer.
+	// minDialBackInterval is the minimum time between two dials that this node makes at the request of the same peer.
 	minDialBackInterval = time.Second
-	// maxDialBackRelays is how many members are asked to relay a dial-back request. Whether any of them is connected to
-	// the peer depends on the cluster, so a caller that still needs the peer retries.
+	// maxDialBackRelays is how many members are asked to pass on a request that an unreachable peer dial this node.
+	// Whether any of these members is connected to the peer depends on the cluster, so a caller that still needs the
+	// peer retries.
 	maxDialBackRelays = 4
-	// maxConcurrentDialBacks limits the peers that this node dials back at one time.
+	// maxConcurrentDialBacks limits the peers that this node dials at their request (dials back) at one time.
 	maxConcurrentDialBacks = 32
 )
 
@@ -86,7 +88,7 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 		return fmt.Errorf("connecting to %s: %w", id, err)
 	}
 	defer release()
-	if len(h.usableConns(id)) > 0 { // the peer connected while this call waited for a slot
+	if len(h.usableConns(id)) > 0 { // the peer connected while this call waited for its turn to dial
 		return nil
 	}
 	timer := time.NewTimer(h.extendForLag(h.packets.dialBackDelayFor(id)))
@@ -134,7 +136,8 @@ func (h *Host) dialOrRequestDialBack(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// errPeerAbandonedDial is returned when the peer closed a connection that it had dialled, before any hello.
+// errPeerAbandonedDial is returned when the peer closed a connection that it had dialled, before the first exchange on
+// it (hello).
 var errPeerAbandonedDial = errors.New("the peer connected to this node, but disconnected before the handshake was complete")
 
 // dial dials a peer and returns when both sides have admitted each other. It retries if the peer's accept queue was
@@ -185,8 +188,8 @@ func (h *Host) dialOnce(ctx context.Context, id peer.ID) error {
 	return fmt.Errorf("cannot connect to %s: %w", id, err)
 }
 
-// dialBackRelays returns members that might be connected to the peer id, and could relay a dial-back request. It
-// prefers members that are connected to this node, and adds members that UDP reaches.
+// dialBackRelays returns members that might be connected to the peer id, and could pass on a request that it dial this
+// node. It prefers members that are connected to this node, and adds members that UDP reaches.
 func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
 	some = slices.DeleteFunc(h.swarm.Peers(), func(p peer.ID) bool { return p == id })
 	rand.Shuffle(len(some), func(i, k int) { some[i], some[k] = some[k], some[i] })
@@ -196,11 +199,11 @@ func (h *Host) dialBackRelays(id peer.ID) (some []peer.ID) {
 	return some[:min(len(some), maxDialBackRelays)]
 }
 
-// queueDialBack queues a peer for dialBackLoop. It does not block.
+// queueDialBack queues a peer that dialBackLoop is to connect to. It does not block.
 func (h *Host) queueDialBack(by peer.ID) {
 	select {
 	case h.dialBackRequests <- by:
-	default: // the peer will repeat its request
+	default: // the queue is full; the peer will repeat its request
 	}
 }
 
@@ -274,8 +277,8 @@ func (p *packetMux) dialBackDelayFor(id peer.ID) time.Duration {
 	return dialBackDelay
 }
 
-// requestDialBack sends a dial-back request directly to a peer, and through the members in over. It reports whether any
-// request could be sent.
+// requestDialBack asks a peer to dial this node, both directly and through the members in the argument over. It reports
+// whether any request could be sent.
 func (p *packetMux) requestDialBack(id peer.ID, over []peer.ID) (asked bool) {
 	q := probe{kind: dialBackType, nonce: newNonce(), from: p.selfShortID, to: shortID(id)}
 	asked = p.sendDialBackDatagram(id, q.marshal(p.currentProbeKey()))
@@ -290,7 +293,8 @@ func (p *packetMux) requestDialBack(id peer.ID, over []peer.ID) (asked bool) {
 	return asked
 }
 
-// sendDialBackDatagram sends the request b to the addresses from which the peer has most recently sent datagrams.
+// sendDialBackDatagram sends b, a request to dial the node that it names, to the addresses from which the peer id has
+// most recently sent datagrams.
 func (p *packetMux) sendDialBackDatagram(id peer.ID, b []byte) (sent bool) {
 	p.mu.Lock()
 	var at []netip.AddrPort
@@ -307,8 +311,8 @@ func (p *packetMux) sendDialBackDatagram(id peer.ID, b []byte) (sent bool) {
 	return sent
 }
 
-// maxDialBackAddrs is how many addresses of a peer get a dial-back request: the source of its last datagram, and the
-// address before that.
+// maxDialBackAddrs is how many addresses of a peer get a request to dial this node: the source of its last datagram,
+// and the address before that.
 const maxDialBackAddrs = 2
 
 // sendControlPacket sends an encoded message in the probe format to a peer, as a datagram or on a stream, as the peer's
@@ -330,7 +334,8 @@ func (p *packetMux) sendControlPacket(to peer.ID, b []byte) error {
 	return p.streams.send(to, b)
 }
 
-// handleDialBack processes a dial-back request for this node, or relays one that is meant for another peer.
+// handleDialBack processes a peer's request that this node dial it (dial-back), or relays such a request that is meant
+// for another peer.
 func (p *packetMux) handleDialBack(q probe) {
 	p.mu.Lock()
 	from, known := p.byShortID[q.from]
@@ -351,8 +356,8 @@ func (p *packetMux) handleDialBack(q probe) {
 	}
 }
 
-// handleDialBackFrame processes a dial-back request that arrived on a stream. Probes and their answers are refused
-// there.
+// handleDialBackFrame processes a request to dial a peer (dial-back) that arrived on a stream. Probes of the UDP path
+// and their answers have the same format, but are refused on streams.
 func (p *packetMux) handleDialBackFrame(b []byte) {
 	q, err := p.parseProbe(b)
 	if err != nil || q.kind < dialBackType {
@@ -363,7 +368,7 @@ func (p *packetMux) handleDialBackFrame(b []byte) {
 	p.handleDialBack(q)
 }
 
-// directPeers returns up to n arbitrary peers that UDP reaches, other than those in without.
+// directPeers returns up to n arbitrary peers that UDP reaches, other than those in the argument without.
 func (p *packetMux) directPeers(n int, without []peer.ID) (some []peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

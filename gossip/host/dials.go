@@ -42,7 +42,7 @@ type dialLimiter struct {
 	slots chan struct{} // a semaphore with one element for each dial in flight
 
 	mu       sync.Mutex
-	backoffs map[peer.ID]dialBackoff // for peers after a dial timed out; at most maxPeers
+	backoffs map[peer.ID]dialBackoff // the peers that are not dialled for now, after a timeout; at most maxPeers
 }
 
 type dialBackoff struct {
@@ -85,8 +85,8 @@ func (d *dialLimiter) waitForBackoff(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// recordFailure records that a dial that started at begun has failed. If it timed out, the peer's backoff starts or
-// doubles.
+// recordFailure records that a dial that started at the time begun has failed. If it timed out, the peer's backoff
+// starts or doubles.
 func (d *dialLimiter) recordFailure(id peer.ID, begun time.Time) {
 	now := time.Now()
 	d.mu.Lock()
@@ -103,7 +103,7 @@ func (d *dialLimiter) recordFailure(id peer.ID, begun time.Time) {
 	d.backoffs[id] = dialBackoff{length, now.Add(length + min(d.lag.Patience(now), maxDialBackoff))}
 }
 
-// resetBackoff ends the backoff of a peer that has shown a sign of life, or has been forgotten.
+// resetBackoff ends the pause between dials to a peer that has shown a sign of life, or has been forgotten.
 func (d *dialLimiter) resetBackoff(id peer.ID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -144,7 +144,7 @@ func (p *packetMux) quicHeadStart(addrs []ma.Multiaddr) time.Duration {
 		case len(path.addrs) == 0 || !slices.Contains(udp, path.addrs[0]):
 		case path.state == pathStream || entry.mtu.isSmall:
 			return 0
-		case path.state == pathDirect: // confirmed, or assumed because UDP works with other peers
+		case path.state == pathDirect: // UDP reaches this peer, or is assumed to because it reaches others
 			return quicHeadStartIfUDP
 		}
 	}

@@ -90,7 +90,7 @@ func (h *Host) tcpListenAddrsAt(id peer.ID, at netip.Addr) (all []string) {
 func (h *Host) Down(ctx context.Context, id peer.ID) bool {
 	now := time.Now()
 	at, ok := h.departed.lastAddr(id, now)
-	for _, c := range h.usableConns(id) { // these may be dead without showing it yet
+	for _, c := range h.usableConns(id) { // these connections may be dead without showing it yet
 		if at, ok = remoteIP(c); ok {
 			break
 		}

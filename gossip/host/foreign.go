@@ -45,7 +45,7 @@ type Foreign struct {
 
 	protected struct {
 		sync.Mutex
-		members map[peer.ID]struct{} // peers with protected connections; nil after Close
+		members map[peer.ID]struct{} // members with connections that the host must not close; nil after Close
 	}
 }
 
@@ -88,7 +88,7 @@ func NewForeign(h libp2phost.Host, id identity.Identity, secret identity.Secret,
 	}
 	f := &Foreign{host: h}
 	f.admitter = newStreamAdmitter(h, id, secret, newRefusalLog(log, time.Now))
-	unusedKey := make([]byte, 32) // this host sends no datagrams, and so no probes
+	unusedKey := make([]byte, 32) // this host sends no datagrams, so it never uses the key of UDP probes
 	rand.Read(unusedKey)          // never fails
 	f.packets = newPacketMux(id.ID(), unusedKey, true, nil)
 	f.readers = &packetReaders{packets: f.packets, streamCounts: make(map[peer.ID]int), buckets: make(map[peer.ID]*tokenBucket)}
@@ -151,7 +151,8 @@ func (f *Foreign) Gone(id peer.ID) {
 	f.host.ConnManager().Unprotect(id, protectTag)
 }
 
-// unprotectAll undoes all calls of Present, and makes later calls do nothing.
+// unprotectAll lets the host's connection manager close the connections to members again, and makes later calls of
+// Present do nothing.
 func (f *Foreign) unprotectAll() {
 	f.protected.Lock()
 	defer f.protected.Unlock()
@@ -247,7 +248,7 @@ func (f *Foreign) Handle(p protocol.ID, g func(network.Stream)) {
 // RTT returns the round-trip time to a peer as libp2p has measured it, or 0 if it is unknown.
 func (f *Foreign) RTT(id peer.ID) time.Duration { return f.host.Peerstore().LatencyEWMA(id) }
 
-// Stats returns counts. Only connections of members are included.
+// Stats returns the counts of connections and packets. Only connections of members are included.
 func (f *Foreign) Stats() Stats {
 	s := Stats{Admitted: f.admitter.admittedCount.Load(), Connections: f.admitter.count(), Refused: f.admitter.refusals.snapshot()}
 	c := &f.packets.counts

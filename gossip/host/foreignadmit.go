@@ -29,8 +29,9 @@ import (
 const admitProtocol protocol.ID = "/filch/admit/1"
 
 const (
-	admitTimeout        = 5 * time.Second // limits the whole exchange of certificates
-	maxConcurrentAdmits = 64              // limits the streams served, which non-members can open too
+	admitTimeout = 5 * time.Second // limits the whole exchange of certificates
+	// maxConcurrentAdmits is the most certificate exchanges served at once; non-members can start them too.
+	maxConcurrentAdmits = 64
 	admittedOK          = 1
 )
 
@@ -44,15 +45,17 @@ type streamAdmitter struct {
 	self       identity.Identity
 	secret     identity.Secret
 	refusals   *refusalLog
-	serveSlots chan struct{} // a semaphore with one element for each stream being served
+	serveSlots chan struct{} // a semaphore with one element for each certificate exchange being served
 	ctx        context.Context
 	stop       context.CancelFunc
 	running    sync.WaitGroup
 
-	mu            sync.Mutex
-	members       map[peer.ID]struct{}      // guarded by mu
-	pendingByPeer map[peer.ID]chan struct{} // closed when the exchange with the peer ends; guarded by mu
-	isClosed      bool                      // guarded by mu
+	mu      sync.Mutex
+	members map[peer.ID]struct{} // the connected peers that have shown a valid certificate; guarded by mu
+	// pendingByPeer has a channel for each exchange of certificates in progress, which is closed when the exchange
+	// ends. It is guarded by mu.
+	pendingByPeer map[peer.ID]chan struct{}
+	isClosed      bool // guarded by mu
 	admittedCount atomic.Uint64
 }
 
@@ -153,7 +156,7 @@ func (a *streamAdmitter) ensureAdmitted(ctx context.Context, id peer.ID) error {
 	}
 }
 
-// requestAdmission runs the dialling side of admitProtocol.
+// requestAdmission exchanges membership certificates with a peer, as the side that opens the stream.
 func (a *streamAdmitter) requestAdmission(ctx context.Context, id peer.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
@@ -190,7 +193,7 @@ func (a *streamAdmitter) requestAdmission(ctx context.Context, id peer.ID) error
 	return nil
 }
 
-// serve runs the accepting side of admitProtocol. The peer may not be a member.
+// serve exchanges membership certificates on a stream that a peer has opened. The peer may not be a member.
 func (a *streamAdmitter) serve(s network.Stream) {
 	a.mu.Lock()
 	if a.isClosed {

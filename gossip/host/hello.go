@@ -28,10 +28,10 @@ const helloProtocol protocol.ID = "/filch/hello/1"
 
 const (
 	helloTimeout = 5 * time.Second
-	maxHelloLen  = 4 << 10 // in bytes
+	maxHelloLen  = 4 << 10 // the maximum size of a connection's first message (hello), in bytes
 )
 
-// A hello is the message that each side sends on helloProtocol.
+// A hello is the first message that each side sends on a new connection; see helloProtocol.
 type hello struct {
 	observedAddr ma.Multiaddr   // the address at which the sender sees the receiver
 	listenAddrs  []ma.Multiaddr // the sender's addresses, at most maxAddrsPerPeer
@@ -93,7 +93,7 @@ func parseHello(b []byte) (hello, error) {
 	return h, nil
 }
 
-// sendHello sends a hello on a connection and processes the peer's answer.
+// sendHello sends this node's addresses in the first message (hello) on a connection, and processes the peer's answer.
 func (h *Host) sendHello(ctx context.Context, c network.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, h.extendForLag(helloTimeout))
 	defer cancel()
@@ -128,8 +128,8 @@ func (h *Host) sendHello(ctx context.Context, c network.Conn) error {
 	return nil
 }
 
-// explainClose returns the error for a connection that the peer closed during the hello. It is a RefusedError if the
-// peer refused this node's certificate.
+// explainClose returns the error for a connection that the peer closed during the first exchange (hello). It is a
+// RefusedError if the peer refused this node's certificate.
 func (h *Host) explainClose(c network.Conn, err error) error {
 	id := c.RemotePeer()
 	if refused := wrapTLSAlert(id, err); refused != err {
@@ -142,7 +142,7 @@ func (h *Host) explainClose(c network.Conn, err error) error {
 	return fmt.Errorf("%s closed the connection: %w", id, err)
 }
 
-// serveHello reads a peer's hello and answers it.
+// serveHello reads the first message (hello) of a peer that has connected, and answers it.
 func (h *Host) serveHello(s network.Stream) {
 	s.SetDeadline(time.Now().Add(h.extendForLag(helloTimeout)))
 	b, err := io.ReadAll(io.LimitReader(s, maxHelloLen))
@@ -155,7 +155,7 @@ func (h *Host) serveHello(s network.Stream) {
 		s.Reset()
 		return
 	}
-	h.applyHello(s.Conn(), said, 0) // before answering, because the peer then uses the connection
+	h.applyHello(s.Conn(), said, 0) // this precedes the answer, after which the peer uses the connection
 	h.connWaiters.notify(s.Conn().RemotePeer())
 	if _, err := s.Write(h.marshalHello(s.Conn())); err != nil {
 		s.Reset()
@@ -168,8 +168,8 @@ func (h *Host) marshalHello(c network.Conn) []byte {
 	return hello{observedAddr: c.RemoteMultiaddr(), listenAddrs: h.Addrs()}.marshal()
 }
 
-// applyHello marks a connection as usable, and stores the addresses in the peer's hello. They need no verification,
-// because any node that is dialled there must prove that it has the peer's key.
+// applyHello marks a connection as usable, and stores the addresses in the peer's first message (hello). They need no
+// verification, because any node that is dialled there must prove that it has the peer's key.
 func (h *Host) applyHello(c network.Conn, said hello, took time.Duration) {
 	id := c.RemotePeer()
 	h.conns.recordHello(c, took)

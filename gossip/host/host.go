@@ -48,13 +48,15 @@ type Host struct {
 	conns             *connTracker
 	departed          departedPeers
 	staleAddrs        *staleAddrs
-	lag               *lag.Meter // points to packets.lag
+	lag               *lag.Meter // measures how overloaded this node is; points to packets.lag
 	dialLimiter       *dialLimiter
 	admittedCount     counter
 	connWaiters       connWaiters
 	dialBackRequests  chan peer.ID // peers that have asked this node to dial them
 
-	privatePort uint16 // the port used for Private, or 0 if unused; set by New
+	// privatePort is the port on which the host listens at the machine's private addresses, or 0 if Config.Listen does
+	// not use Private. New sets it.
+	privatePort uint16
 
 	swarm     *swarm.Swarm
 	blankHost *blankhost.BlankHost
@@ -388,7 +390,8 @@ func (h *Host) learnAddrs(id peer.ID, addrs []ma.Multiaddr, on network.Conn) {
 	}
 }
 
-// Forget drops a peer's addresses, its packet path and its entry in the address book. It does not close connections.
+// Forget drops a peer's addresses, what is known about sending packets to it, and its entry in the address book. It
+// does not close connections.
 func (h *Host) Forget(id peer.ID) {
 	h.packets.forget(id)
 	h.packets.streams.recordResult(id, nil)

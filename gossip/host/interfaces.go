@@ -30,7 +30,7 @@ func ownAddrs() ([]ownAddr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read this machine's addresses: %w", err)
 	}
-	text, _ := os.ReadFile("/proc/net/if_inet6") // other systems do not mark temporary addresses
+	text, _ := os.ReadFile("/proc/net/if_inet6") // only Linux reports which addresses are temporary
 	temporary := temporaryAddrs(string(text))
 	var all []ownAddr
 	for _, i := range interfaces {

@@ -11,10 +11,12 @@ import (
 // These constants limit the connections that have not shown a certificate yet. Connections from members' known
 // addresses are counted separately from those of strangers, so that strangers cannot exhaust the members' limit.
 const (
-	// maxHandshakesPerAddr must be high enough for a whole rack that starts at once behind one address. IPv6 addresses
-	// are grouped by /64, the usual allocation of one site.
+	// maxHandshakesPerAddr limits the inbound handshakes in progress from one address. It must be high enough for a
+	// whole rack that starts at once behind one address. IPv6 addresses are grouped by /64, the usual allocation of one
+	// site.
 	maxHandshakesPerAddr = 128
-	// maxHandshakes bounds memory use, because a handshake in progress takes 50 to 100 KB.
+	// maxHandshakes limits the inbound handshakes in progress, separately for members' addresses and for unknown ones.
+	// It bounds memory use, because a handshake takes 50 to 100 KB.
 	maxHandshakes = 512
 	// quicRetryThreshold is the number of QUIC handshakes in progress at which new diallers must prove their address.
 	// That takes a Retry packet and one more round trip.
@@ -28,7 +30,7 @@ type handshakeLimiter struct {
 	isMemberAddr func(netip.Addr) bool // reports whether a member has this address
 
 	mu    sync.Mutex       // guards the pools and their pendingHandshakes
-	pools [2]handshakePool // index 0 is for strangers, index 1 for members' addresses
+	pools [2]handshakePool // the handshakes in progress: [0] from unknown addresses, [1] from members'
 }
 
 // A handshakePool holds pending handshakes by remote address, each list in order of arrival.
@@ -57,8 +59,9 @@ func newHandshakeLimiter(known func(netip.Addr) bool) *handshakeLimiter {
 	return d
 }
 
-// acquire registers a new handshake from addr. At the limit, it aborts an older handshake to make room. If giveUp is
-// nil, handshakes cannot be aborted, and it returns nil to refuse the new one.
+// acquire registers a new handshake from addr. At the limit, it aborts an older handshake to make room. The function
+// giveUp aborts the new handshake. If it is nil, handshakes cannot be aborted, and at the limit acquire returns nil to
+// refuse the new one.
 func (d *handshakeLimiter) acquire(addr netip.Addr, giveUp func()) *pendingHandshake {
 	r, addr := d.poolFor(addr)
 	d.mu.Lock()
@@ -85,8 +88,8 @@ func (d *handshakeLimiter) acquire(addr netip.Addr, giveUp func()) *pendingHands
 	return k
 }
 
-// poolFor returns the pool for an address, and the key under which the pool counts it: the address itself, or its /64
-// prefix for IPv6.
+// poolFor returns the pool of handshakes for an address, which depends on whether a member has it, and the key under
+// which the pool counts it: the address itself, or its /64 prefix for IPv6.
 func (d *handshakeLimiter) poolFor(addr netip.Addr) (*handshakePool, netip.Addr) {
 	addr = addr.Unmap().WithZone("")
 	r := &d.pools[0]
@@ -100,7 +103,8 @@ func (d *handshakeLimiter) poolFor(addr netip.Addr) (*handshakePool, netip.Addr)
 	return r, addr
 }
 
-// isCrowded reports whether the pool for an address is so full that QUIC diallers should prove their address.
+// isCrowded reports whether so many handshakes are in progress from addresses of this kind (members' or unknown ones)
+// that QUIC diallers should prove their address.
 func (d *handshakeLimiter) isCrowded(addr netip.Addr) bool {
 	r, _ := d.poolFor(addr)
 	d.mu.Lock()
@@ -174,19 +178,21 @@ func addrOf(a net.Addr) netip.Addr {
 // These constants limit incoming packets. Rates are in packets per second, and bursts in packets. In a cluster of 300
 // nodes, a node receives about 5 packets per second in total, and a few hundred at once when all nodes restart.
 const (
-	memberRate, memberBurst     = 500, 1000 // for each known address of a member
-	strangerRate, strangerBurst = 20, 40    // for each other IPv4 address or IPv6 /64
-	allStrangersRate            = 400       // for all other addresses together
+	memberRate, memberBurst     = 500, 1000 // the limit on datagrams from each known address of a member
+	strangerRate, strangerBurst = 20, 40    // the limit on datagrams from each non-member IPv4 address or IPv6 /64
+	allStrangersRate            = 400       // datagrams per second from all non-member addresses together
 	allStrangersBurst           = 800
-	streamRate, streamBurst     = 2000, 4000 // for each peer's packets on streams
-	maxStrangerBuckets          = 4096       // further addresses are subject only to the shared limit
-	strangerBucketTTL           = time.Minute
+	streamRate, streamBurst     = 2000, 4000 // the limit on the packets that each peer sends on streams
+	// maxStrangerBuckets is how many non-member addresses get a rate limit of their own. Further addresses are subject
+	// only to the limit that all non-members share.
+	maxStrangerBuckets = 4096
+	strangerBucketTTL  = time.Minute
 )
 
 // A tokenBucket limits a rate. The zero value is a full bucket.
 type tokenBucket struct {
 	updatedAt time.Time
-	spent     float64 // how many tokens were missing at updatedAt
+	spent     float64 // how many tokens the bucket lacked at updatedAt
 }
 
 // take removes one token from the bucket and reports whether there was one.
@@ -208,7 +214,7 @@ func (b *tokenBucket) take(now time.Time, rate, burst float64) bool {
 // does not depend on the number of sources. Each address of a member has its own bucket, so that strangers cannot
 // exhaust the members' limits. It is not safe for concurrent use.
 type datagramLimiter struct {
-	members      map[netip.AddrPort]*tokenBucket // one bucket for each known address of a member
+	members      map[netip.AddrPort]*tokenBucket // the rate limit of each known address of a member
 	strangers    map[netip.Addr]*tokenBucket
 	allStrangers tokenBucket
 	lastSweep    time.Time
@@ -242,7 +248,7 @@ func (s *datagramLimiter) allow(now time.Time, from netip.AddrPort) bool {
 	return s.allStrangers.take(now, allStrangersRate, allStrangersBurst)
 }
 
-// sweep drops the buckets of strangers that have sent nothing for strangerBucketTTL.
+// sweep drops the rate limits of non-member addresses that have sent nothing for strangerBucketTTL.
 func (s *datagramLimiter) sweep(now time.Time) {
 	s.lastSweep = now
 	for addr, b := range s.strangers {
@@ -252,12 +258,12 @@ func (s *datagramLimiter) sweep(now time.Time) {
 	}
 }
 
-// addMember gives the address of a member a bucket of its own.
+// addMember gives the address of a member a datagram rate limit of its own.
 func (s *datagramLimiter) addMember(at netip.AddrPort) {
 	if s.members[at] == nil {
 		s.members[at] = &tokenBucket{}
 	}
 }
 
-// removeMember treats the address as a stranger's from now on.
+// removeMember applies the datagram rate limits of non-members to the address from now on.
 func (s *datagramLimiter) removeMember(at netip.AddrPort) { delete(s.members, at) }

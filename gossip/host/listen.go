@@ -29,7 +29,7 @@ type endpoint struct {
 	port uint16
 	// optional means that failing to listen is not an error, as for the IPv6 half of ":7447" on a machine without IPv6.
 	optional bool
-	private  bool // the endpoint comes from Private
+	private  bool // the endpoint comes from the special host name Private in Config.Listen
 }
 
 // parseListen parses Config.Listen. An empty host stands for all addresses.
@@ -175,7 +175,8 @@ func (h *Host) listenAt(all []endpoint, free uint16) error {
 	return nil
 }
 
-// recordPrivatePort stores the port of the endpoints that come from Private, if there are any, for listenOnNewAddrs.
+// recordPrivatePort stores the port on which the host listens at the machine's private addresses (see Private), so that
+// listenOnNewAddrs can use it for addresses that are added later.
 func (h *Host) recordPrivatePort(all []endpoint, free uint16) {
 	for _, e := range all {
 		if e.private {

@@ -54,7 +54,7 @@ func (h *Host) closeSurplusLoop() {
 	}
 }
 
-// logPathChanges logs lasting switches of a peer's packet path between UDP and a stream.
+// logPathChanges logs the peers to which packets have lastingly switched from UDP to a stream, or back.
 func (h *Host) logPathChanges() {
 	for id, stream := range h.packets.pathChanges(time.Now(), h.swarm.Peers()) {
 		if stream {
@@ -97,7 +97,8 @@ func (h *Host) saveBook() {
 	}
 }
 
-// pathProbeLoop repeats UDP probes while any packet path is being probed, until the host is closed.
+// pathProbeLoop repeats the probes that test whether UDP reaches a peer while any are unanswered, until the host is
+// closed.
 func (h *Host) pathProbeLoop() {
 	timer := time.NewTimer(probeInterval)
 	timer.Stop()

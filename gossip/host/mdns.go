@@ -31,7 +31,7 @@ type mdnsDiscovery struct {
 
 	mu       sync.Mutex
 	closed   bool
-	services []mdns.Service // empty while there is no address to announce
+	services []mdns.Service // the running mDNS announcements; empty while the node has no address
 }
 
 func newDiscovery(h *Host) *mdnsDiscovery {
@@ -56,8 +56,8 @@ func (d *mdnsDiscovery) restart() {
 	if len(d.host.Addrs()) == 0 {
 		return
 	}
-	// Members that missed a rotation search for the service name of the first secret, and new members for that of the
-	// current secret.
+	// Members that missed a rotation of the cluster's secret search for the service name of the first secret, and new
+	// members for that of the current secret.
 	ring := d.host.admission.keyring()
 	names := []string{serviceName(ring.Cluster().ID())}
 	if first := serviceName(ring.Root().ID()); first != names[0] {

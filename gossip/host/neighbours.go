@@ -38,7 +38,7 @@ func Neighbours(ctx context.Context) (machines []netip.Addr) {
 	interfaces, _ := net.Interfaces()
 	for _, i := range interfaces {
 		if i.Flags&(net.FlagUp|net.FlagMulticast) == net.FlagUp|net.FlagMulticast && ipv4.NewPacketConn(conn).SetMulticastInterface(&i) == nil {
-			// Another interface may work.
+			// An error is ignored, because another interface may work.
 			_, _ = conn.WriteToUDPAddrPort(packed, netip.MustParseAddrPort("224.0.0.251:5353"))
 		}
 	}

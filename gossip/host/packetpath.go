@@ -30,30 +30,30 @@ import (
 type packetPath struct {
 	state             pathState
 	addrs             []netip.AddrPort // the peer's possible addresses, the last working one first
-	unansweredSends   int              // datagrams sent since the last one from the peer
-	firstUnansweredAt time.Time        // when the first of those datagrams was sent
-	unansweredProbes  int              // consecutive probes without an answer
-	nextProbeAt       time.Time        // zero if no probe is scheduled
+	unansweredSends   int              // datagrams sent to the peer since the last one that came from it
+	firstUnansweredAt time.Time        // when the first datagram that unansweredSends counts was sent
+	unansweredProbes  int              // consecutive tests of the UDP path (probes) without an answer
+	nextProbeAt       time.Time        // when to test again whether UDP reaches the peer; zero if no test is scheduled
 	retryDelay        time.Duration    // how long to stay on the stream before UDP is tried again
 
 	everReceived bool // an authenticated datagram has arrived from the peer at some time
 
-	lastSuspicion time.Time // when suspectBlocked or retryEarly last caused a probe
+	lastSuspicion time.Time // when a sign of a broken or repaired UDP path last caused a probe
 }
 
 type pathState uint8
 
 const (
-	pathUntested pathState = iota // nothing has been sent or received yet
-	pathDirect                    // UDP works
-	pathProbing                   // waiting for answers to probes
-	pathStream                    // UDP does not get through
+	pathUntested pathState = iota // no datagram has been sent to the peer or received from it yet
+	pathDirect                    // datagrams reach the peer over UDP
+	pathProbing                   // the host is waiting for answers to its tests of the UDP path
+	pathStream                    // UDP does not reach the peer, so packets go on a stream
 )
 
 const (
-	// A direct path is probed again after more than maxUnansweredSends datagrams without one from the peer, if the
-	// first was sent at least unansweredTimeout ago. Gossip is often not answered at all, so this is not rare, but a
-	// probe costs no more than a packet.
+	// A working UDP path to a peer is probed again after more than maxUnansweredSends datagrams without one from the
+	// peer, if the first was sent at least unansweredTimeout ago. Gossip is often not answered at all, so this is not
+	// rare, but a probe costs no more than a packet.
 	maxUnansweredSends = 3
 	unansweredTimeout  = 2 * time.Second
 	// UDP counts as blocked after maxProbes unanswered probes, sent probeInterval apart. This must be decided well
@@ -61,9 +61,11 @@ const (
 	// use a stream.
 	maxProbes     = 4
 	probeInterval = 250 * time.Millisecond
-	// minSuspicionInterval is the minimum time between two rounds of probes that suspectBlocked starts.
+	// minSuspicionInterval is the minimum time between two tests of the UDP path to a peer that are caused by signs of
+	// trouble (see suspectBlocked).
 	minSuspicionInterval = 2 * time.Second
-	// A blocked path retries UDP after minUDPRetryDelay. The delay doubles with each retry, up to maxUDPRetryDelay.
+	// If UDP does not reach a peer, it is tried again after minUDPRetryDelay. The delay doubles with each retry, up to
+	// maxUDPRetryDelay.
 	minUDPRetryDelay = 10 * time.Second
 	maxUDPRetryDelay = 10 * time.Minute
 	// maxAddrsPerPeer limits the addresses that are stored for one peer, and that a node announces.
@@ -73,7 +75,7 @@ const (
 // A route says how to send one packet. The zero route means on a stream.
 type route struct {
 	to        netip.AddrPort // if valid, send the packet as a datagram to this address
-	sendProbe bool           // also send a probe now
+	sendProbe bool           // also send a datagram that tests whether UDP reaches the peer
 }
 
 // nextRoute returns the route for a packet that is sent now, and updates the path's state.
@@ -105,21 +107,24 @@ func (p *packetPath) nextRoute(now time.Time) route {
 	return route{to: p.addrs[0], sendProbe: probe}
 }
 
-// assumeDirect skips the first round of probes, unless that has to choose between several addresses.
+// assumeDirect treats an untested UDP path to the peer as working, and so skips the first probes. It does nothing if
+// the probes are needed to choose between several addresses.
 func (p *packetPath) assumeDirect() {
 	if p.state == pathUntested && len(p.addrs) == 1 {
 		p.state = pathDirect
 	}
 }
 
-// startProbing begins a round of probes. It always returns true, to tell the caller to send the first probe now.
+// startProbing begins a round of probes, which test whether UDP reaches the peer. It always returns true, to tell the
+// caller to send the first probe now.
 func (p *packetPath) startProbing(now time.Time) bool {
 	p.state, p.unansweredProbes, p.nextProbeAt = pathProbing, 1, now.Add(probeInterval)
 	return true
 }
 
-// tick reports whether another probe is due, and switches the path to a stream once maxProbes are unanswered. It is
-// called periodically. An overloaded node waits longer for each answer, by the duration patience.
+// tick reports whether another test of the UDP path (probe) is due, and switches the peer's packets to a stream once
+// maxProbes are unanswered. It is called periodically. An overloaded node waits longer for each answer, by the duration
+// patience.
 func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
 	if p.state != pathProbing || now.Before(p.nextProbeAt.Add(patience)) {
 		return false
@@ -134,7 +139,7 @@ func (p *packetPath) tick(now time.Time, patience time.Duration) (probe bool) {
 	return false
 }
 
-// isProbing reports whether a round of probes is in progress, so that tick must be called again.
+// isProbing reports whether the UDP path to the peer is being tested, so that tick must be called again.
 func (p *packetPath) isProbing() bool { return p.state == pathProbing }
 
 // suspectBlocked records a sign that UDP does not reach the peer, and reports whether to send a probe now. The signs
@@ -169,18 +174,18 @@ func (p *packetPath) addCandidate(at netip.AddrPort, now time.Time) (probe bool)
 	return p.startProbing(now)
 }
 
-// isFirstProbe reports whether the probe that is sent now begins a round. All probes of a round share one nonce, so
-// that an answer to any of them counts, however late it is.
+// isFirstProbe reports whether the test of the UDP path (probe) that is sent now begins a round. All probes of a round
+// share one nonce, so that an answer to any of them counts, however late it is.
 func (p *packetPath) isFirstProbe() bool { return p.state == pathStream || p.unansweredProbes <= 1 }
 
-// confirm records an authenticated datagram from the given address, which makes the path direct.
+// confirm records an authenticated datagram from the given address, so that packets to the peer go there over UDP.
 func (p *packetPath) confirm(from netip.AddrPort) {
 	p.state, p.unansweredSends, p.unansweredProbes, p.nextProbeAt, p.retryDelay = pathDirect, 0, 0, time.Time{}, 0
 	p.everReceived = true
 	p.moveToFront(from)
 }
 
-// moveToFront makes at the peer's first address, and adds it if it is new.
+// moveToFront makes the address at the peer's first address, and adds it if it is new.
 func (p *packetPath) moveToFront(at netip.AddrPort) {
 	if i := slices.Index(p.addrs, at); i >= 0 {
 		p.addrs = slices.Delete(p.addrs, i, i+1)
@@ -207,17 +212,20 @@ func (p *packetPath) addAddrs(addrs []netip.AddrPort) {
 // pathLogState decides when to log that a peer's packets have switched between UDP and a stream. Only lasting changes
 // are logged. Every path starts out as UDP.
 type pathLogState struct {
-	loggedStream bool      // the last logged state was a stream
-	changedAt    time.Time // since when the path has differed from that state, or zero
+	loggedStream bool      // the last log line said that the peer's packets go on a stream
+	changedAt    time.Time // since when the peer's packets have gone another way than last logged, or zero
 	loggedAt     time.Time // the time of the last log line
 }
 
 const (
-	pathLogDelay    = time.Minute
-	pathLogInterval = 10 * time.Minute // the minimum time between two log lines about one peer
+	pathLogDelay = time.Minute
+	// pathLogInterval is the minimum time between two log lines that say that one peer's packets have switched between
+	// UDP and a stream.
+	pathLogInterval = 10 * time.Minute
 )
 
-// shouldLog reports whether to log the path's current state now. It is called periodically.
+// shouldLog reports whether to log now that the peer's packets have switched between UDP and a stream. It is called
+// periodically.
 func (w *pathLogState) shouldLog(now time.Time, stream bool) bool {
 	switch {
 	case stream == w.loggedStream:
@@ -241,7 +249,7 @@ func (w *pathLogState) shouldLog(now time.Time, stream bool) bool {
 // although machines in separate networks may have the same address, such as Docker's 172.17.0.1. Dial-back requests use
 // the same format; see dialback.go.
 type probe struct {
-	kind         byte // one of the …Type constants; 0 is sent as probeRequestType
+	kind         byte // the message type, such as probeReplyType; 0 is sent as probeRequestType
 	nonce        uint64
 	from, to     [8]byte
 	observedAddr netip.AddrPort // in an answer: the source address of the probe
@@ -255,16 +263,16 @@ const (
 	probeRequestType       = 1
 	probeReplyType         = 2
 	dialBackType           = 3 // asks the receiver to dial the sender
-	relayDialBackType      = 4 // asks a member to forward a dial-back request
+	relayDialBackType      = 4 // asks a member to pass on a request that a peer dial the sender
 )
 
-// probeLabel separates the key of probes from all others that are derived from
-// the news key.
+// probeLabel is the label with which the key of UDP probes is derived from the cluster's key for datagrams. It keeps
+// that key distinct from all others that are derived from the same key.
 const probeLabel = "filch 1 path probe"
 
 var errBadProbe = errors.New("a packet that tests UDP connectivity is malformed, or does not come from a node of this cluster")
 
-// shortID returns the truncated hash that identifies a peer in probes.
+// shortID returns the truncated hash that identifies a peer in the datagrams that test UDP paths (probes).
 func shortID(id peer.ID) [8]byte {
 	h := sha256.Sum256([]byte(id))
 	return [8]byte(h[:8])

@@ -12,7 +12,7 @@ import (
 
 type packetPeer struct {
 	path     packetPath
-	nonce    uint64 // the nonce of the current round of probes
+	nonce    uint64 // the random number in the latest UDP probes to the peer, which answers must repeat
 	mtu      pathMTU
 	logState pathLogState
 }
@@ -21,9 +21,9 @@ type packetPeer struct {
 // because QUIC begins with long packets, but a busy machine causes that as well. So the host sends a padded probe, and
 // sends long packets on a stream until that is answered. Earlier releases never answer padded probes.
 type pathMTU struct {
-	isSmall bool      // the last padded probe is unanswered
-	nonce   uint64    // the nonce of that probe
-	retryAt time.Time // the earliest time at which a long packet triggers another probe
+	isSmall bool      // the last long test datagram is unanswered, so the path may drop long ones
+	nonce   uint64    // the random number in the last long test datagram
+	retryAt time.Time // the earliest time at which another long test datagram may be sent
 }
 
 // hasPeer reports whether the packetMux has an entry for a peer.
@@ -60,7 +60,7 @@ func (p *packetMux) addAddrs(id peer.ID, addrs []ma.Multiaddr) (fresh bool) {
 	return fresh
 }
 
-// forget drops a peer.
+// forget drops a peer's UDP addresses and the state of the path to it.
 func (p *packetMux) forget(id peer.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

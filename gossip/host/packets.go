@@ -56,12 +56,12 @@ const maxPeers = 20_000
 type packetMux struct {
 	self            peer.ID
 	selfShortID     [8]byte
-	probeKeys       atomic.Pointer[[][]byte] // the first authenticates outgoing probes; all are accepted
+	probeKeys       atomic.Pointer[[][]byte] // the keys of UDP probes: the first is for sending, and all are accepted
 	noUDP           bool
-	limitedAtSocket bool // the sockets have already applied the rate limits
+	limitedAtSocket bool // the sockets already rate-limit incoming datagrams, as they do on Linux
 	sockets         *udpSockets
 	streams         *packetStreams
-	onUDPBlocked    func(id peer.ID) // called when a path switches to a stream; must not block
+	onUDPBlocked    func(id peer.ID) // called when a peer's packets switch from UDP to a stream; must not block
 
 	onDialBackRequest func(by peer.ID) // called when a peer asks this node to dial it; must not block
 	isConnected       func(id peer.ID) bool
@@ -73,10 +73,10 @@ type packetMux struct {
 	peers         map[peer.ID]*packetPeer
 	byShortID     map[[8]byte]peer.ID
 	addrRefs      map[netip.AddrPort]int // how many peers have each address
-	ipRefs        map[netip.Addr]int     // how many of those addresses have each IP
-	wakeProbeLoop chan struct{}          // signals pathProbeLoop that a path is being probed
+	ipRefs        map[netip.Addr]int     // how many of the peers' UDP addresses have each IP address
+	wakeProbeLoop chan struct{}          // wakes pathProbeLoop when a test of the UDP path to a peer begins
 
-	lastReceivedAt time.Time // when a datagram from any peer last confirmed a path
+	lastReceivedAt time.Time // when a datagram last proved that UDP works with some peer
 
 	counts packetCounts
 	lag    lag.Meter
@@ -102,8 +102,8 @@ func newPacketMux(self peer.ID, newsKey []byte, noUDP bool, s *udpSockets) *pack
 	return p
 }
 
-// rekey derives the key of outgoing probes from newsKey. Incoming probes are also accepted with keys derived from the
-// others.
+// rekey derives the key of outgoing UDP probes from newsKey, the cluster's key for datagrams. Incoming probes are also
+// accepted with keys derived from the keys in others.
 func (p *packetMux) rekey(newsKey []byte, others ...[]byte) {
 	keys := [][]byte{probeKey(newsKey)}
 	for _, k := range others {
@@ -132,13 +132,13 @@ func (p *packetMux) setHandler(kind byte, f func(Source, []byte)) {
 	p.handlers[kind].Store(&f)
 }
 
-// maxPeersProbeAll is the number of peers up to which the first packet to each peer is accompanied by a probe. In a
-// larger cluster most packets are first packets, so a node with working UDP probes a peer only if it has a reason to
-// doubt the path.
+// maxPeersProbeAll is the number of peers up to which the first packet to each peer is accompanied by a probe, which
+// tests whether UDP reaches the peer. In a larger cluster most packets are first packets, so a node with working UDP
+// probes a peer only if it has a reason to doubt the path.
 const maxPeersProbeAll = 16
 
-// assumeDirectLocked treats a path that has not been tried as direct, if the cluster is large and UDP has worked
-// lately.
+// assumeDirectLocked assumes without a test that UDP reaches a peer that has not been tried yet, if the cluster is
+// large and UDP has worked lately.
 func (p *packetMux) assumeDirectLocked(entry *packetPeer, now time.Time) {
 	if len(p.peers) > maxPeersProbeAll && now.Sub(p.lastReceivedAt) < minUDPRetryDelay {
 		entry.path.assumeDirect()
@@ -175,8 +175,8 @@ func (p *packetMux) send(to peer.ID, kind byte, b []byte) error {
 	return p.streams.send(to, frame)
 }
 
-// probeLocked sends a probe to all addresses of the peer. Writing to a UDP socket
-// does not block for longer than the copy takes.
+// probeLocked sends a test datagram (probe) to all addresses of the peer. Writing to a UDP socket does not block for
+// longer than the copy takes.
 func (p *packetMux) probeLocked(id peer.ID, entry *packetPeer) {
 	if entry.path.isFirstProbe() {
 		entry.nonce = newNonce()
@@ -194,8 +194,8 @@ func (p *packetMux) probeLocked(id peer.ID, entry *packetPeer) {
 	}
 }
 
-// probeMTULocked sends a probe that is padded to maxDatagramLen. The path's MTU counts as small until the probe is
-// answered.
+// probeMTULocked sends a test datagram (probe) that is padded to maxDatagramLen. The path's MTU counts as small until
+// the probe is answered.
 func (p *packetMux) probeMTULocked(id peer.ID, entry *packetPeer) {
 	entry.mtu = pathMTU{isSmall: true, nonce: newNonce(), retryAt: time.Now().Add(minUDPRetryDelay)}
 	b := make([]byte, maxDatagramLen)
@@ -259,7 +259,8 @@ func (p *packetMux) deliver(b []byte, from Source, count *atomic.Uint64) {
 	(*f)(from, b[1:])
 }
 
-// handleProbe processes a datagram in the probe format: a request, an answer, or a dial-back request.
+// handleProbe processes a datagram in the probe format: a test of the UDP path, the answer to such a test, or a request
+// to dial a peer.
 func (p *packetMux) handleProbe(b []byte, from netip.AddrPort) {
 	size := len(b)
 	if size == maxDatagramLen {
@@ -297,8 +298,8 @@ func (p *packetMux) handleProbe(b []byte, from netip.AddrPort) {
 	}
 }
 
-// retryUDPAfterProbe retries UDP to a peer whose packets use a stream, after that peer has sent a probe. Most likely
-// the peer was down and has come back.
+// retryUDPAfterProbe tries UDP again for a peer that gets its packets on a stream, after a UDP probe from that peer has
+// arrived. Most likely the peer was down and has come back.
 func (p *packetMux) retryUDPAfterProbe(short [8]byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -366,7 +367,7 @@ func (p *packetMux) suspectBlocked(id peer.ID) {
 	}
 }
 
-// tick sends the probes that are due, and reports whether any path is still being probed.
+// tick sends the tests of UDP paths (probes) that are due, and reports whether any path is still being probed.
 func (p *packetMux) tick(now time.Time) (more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -392,8 +393,8 @@ func (p *packetMux) tick(now time.Time) (more bool) {
 	return more
 }
 
-// pathChanges returns the connected peers with a lasting change of packet path that should be logged. The value is
-// true if the path now uses a stream. Each change is returned once.
+// pathChanges returns the connected peers to which packets have lastingly switched between UDP and a stream, for the
+// log. The value is true if the path now uses a stream. Each change is returned once.
 func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -406,11 +407,12 @@ func (p *packetMux) pathChanges(now time.Time, connected []peer.ID) map[peer.ID]
 	return changed
 }
 
-// maxPathsProbedAtOnce limits how many peers one call of probeAllLocked probes.
+// maxPathsProbedAtOnce limits how many peers' UDP paths are tested at once, when UDP seems to be blocked at this node.
 const maxPathsProbedAtOnce = 64
 
-// probeAllLocked starts probing the other peers, after one peer has not answered and no datagram has come from any
-// other either. UDP may be blocked at this node, and the other paths should not have to discover that one by one.
+// probeAllLocked starts testing the UDP paths to the other peers, after one peer has not answered and no datagram has
+// come from any other either. UDP may be blocked at this node, and the other paths should not have to discover that one
+// by one.
 func (p *packetMux) probeAllLocked(now time.Time) (probed bool) {
 	left := maxPathsProbedAtOnce
 	for id, entry := range p.peers {

@@ -46,7 +46,7 @@ type packetStreams struct {
 	wg             sync.WaitGroup
 
 	mu     sync.Mutex
-	queues map[peer.ID]chan []byte // filled by send, and drained by each peer's writeLoop
+	queues map[peer.ID]chan []byte // the packets that wait to be written to each peer's stream
 
 	failedPeers map[peer.ID]struct{} // peers to which the last write failed; guarded by mu
 }
@@ -193,10 +193,10 @@ type packetReaders struct {
 	packets      *packetMux
 	mu           sync.Mutex
 	streamCounts map[peer.ID]int
-	buckets      map[peer.ID]*tokenBucket // rate limits for the peers that have open streams
+	buckets      map[peer.ID]*tokenBucket // rate limits on the packets of each peer that has open streams
 }
 
-// serve reads one stream until it ends.
+// serve reads packets from one stream and delivers them, until the stream ends.
 func (r *packetReaders) serve(s network.Stream) {
 	id := s.Conn().RemotePeer()
 	if !r.acquire(id) {
@@ -284,7 +284,7 @@ const lazyCloseTimeout = 2 * time.Second
 // Close closes both directions, and bytes already written still arrive. It sets a deadline first, because a dead peer
 // never accepts the protocol, and must not keep this node from shutting down.
 func (s *lazyStream) Close() error {
-	// Fails only on a stream that cannot be read any more.
+	// Setting the deadline fails only on a stream that cannot be read any more.
 	_ = s.Stream.SetReadDeadline(time.Now().Add(lazyCloseTimeout))
 	return s.rw.Close()
 }

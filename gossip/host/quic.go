@@ -93,7 +93,7 @@ func (t *quicTransport) Listen(addr ma.Multiaddr) (transport.Listener, error) {
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			k, ok := hello.Context().Value(handshakeKey{}).(*pendingHandshake)
 			if !ok {
-				// This would be a bug.
+				// beginHandshake stores a pendingHandshake for every connection, so this would be a bug.
 				return nil, errors.New("internal error: a connection was set up without the check that its peer belongs to the cluster")
 			}
 			from := &inboundPeer{addr: hello.Conn.RemoteAddr(), onRefused: func() { k.refusalCounted.Store(true) }}

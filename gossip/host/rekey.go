@@ -13,7 +13,8 @@ import (
 )
 
 // Rekey switches the host to new keys during a rotation of the cluster's secret. If the current secret has changed, it
-// closes the connections to peers that the keyring does not list. It must not be called concurrently with itself.
+// closes the connections to peers that are not listed as receivers of the new secret. It must not be called
+// concurrently with itself.
 func (h *Host) Rekey(k identity.Keys) {
 	before := h.admission.keyring()
 	h.admission.rekey(k.Ring)
@@ -28,7 +29,8 @@ func (h *Host) Rekey(k identity.Keys) {
 	if k.Ring.Cluster() == before.Cluster() {
 		return
 	}
-	// A peer that no rotation lists may still have the new secret, and is then admitted again when it reconnects.
+	// A peer that is not listed as a receiver of the new secret may still have it, and is then admitted again when it
+	// reconnects.
 	for _, c := range h.swarm.Conns() {
 		if id := c.RemotePeer(); !k.Ring.Listed(id) {
 			h.log.Info("the cluster's secret was changed; disconnecting a peer that is not on the list of nodes that receive the new secret", "peer", id)
@@ -43,7 +45,7 @@ func (h *Host) Rekey(k identity.Keys) {
 // RotatedError reports that the peer refused this node because the cluster's secret was rotated without it.
 type RotatedError struct {
 	Peer  peer.ID
-	Cause error // a [RefusedError]
+	Cause error // the [RefusedError] with which the connection failed
 }
 
 // Error explains the refusal and advises getting a new join string.
@@ -54,8 +56,8 @@ func (e *RotatedError) Error() string {
 // Unwrap returns the cause.
 func (e *RotatedError) Unwrap() error { return e.Cause }
 
-// maxPeersWithOtherSecret limits the peers that are remembered as having a different current secret. At the limit, all
-// are forgotten.
+// maxPeersWithOtherSecret limits the peers that are remembered as having a different current cluster secret than this
+// node. At the limit, all are forgotten.
 const maxPeersWithOtherSecret = 1024
 
 // noteOtherSecret records whether an admitted peer's current secret differs from this node's.
@@ -99,7 +101,7 @@ func (h *Host) Speaks(ctx context.Context, id peer.ID, p protocol.ID) (bool, err
 	return true, s.Reset()
 }
 
-// expelledPeers returns the peers in the book that the keyring expels.
+// expelledPeers returns the peers in the address book that a rotation of the cluster's secret has expelled.
 func (h *Host) expelledPeers(k *identity.Keyring) (all []peer.ID) {
 	for _, p := range h.book.list() {
 		if k.Expelled(p.ID) {

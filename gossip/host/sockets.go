@@ -17,14 +17,14 @@ const readBufferLen = 2048
 // udpSockets holds the UDP sockets on which the node listens, which packets share with QUIC.
 type udpSockets struct {
 	mu          sync.RWMutex
-	conns       []net.PacketConn          // emptied by close
+	conns       []net.PacketConn          // the open sockets; close empties the list
 	sourceCache map[netip.Addr]netip.Addr // the local address to send from, by remote IP
 	wg          sync.WaitGroup
 }
 
 var errNoSocket = errors.New("this node has no UDP socket for the IP version (IPv4 or IPv6) of the peer's address")
 
-// share adds the QUIC socket at local, and starts a goroutine that passes its non-QUIC datagrams to got.
+// share adds the QUIC socket at local, and starts a goroutine that passes its non-QUIC datagrams to the function got.
 func (s *udpSockets) share(cm *quicreuse.ConnManager, local *net.UDPAddr, got func([]byte, netip.AddrPort)) error {
 	if err := enableNonQUICReads(cm, local); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (s *udpSockets) socketFor(to netip.Addr) net.PacketConn {
 	return fits[0]
 }
 
-// maxCachedSources limits the entries in sourceCache.
+// maxCachedSources limits the remote IP addresses for which the local address to send from is cached.
 const maxCachedSources = 4096
 
 // sourceFor returns the local address from which the system would send to an address, and caches it. It consults the

@@ -60,7 +60,7 @@ type tcpUpgrader struct {
 	isMemberAddr func(net.Addr) bool // reports whether a member has the address
 
 	mu      sync.Mutex
-	pending map[net.Conn]*tcpScope // accepted but not yet admitted; bounded by the limiter
+	pending map[net.Conn]*tcpScope // accepted connections that are not admitted yet; handshakes limits their number
 }
 
 // GateMaListener is called by libp2p for each listener.
@@ -126,7 +126,7 @@ type tcpScope struct {
 
 	// These fields are guarded by upgrader.mu.
 	refusalCounted  bool // the peer's certificate was refused, and that has been counted
-	wasEvicted      bool // the limiter closed the connection to make room for a newer one
+	wasEvicted      bool // the connection was closed to make room for a newer handshake
 	sentInvalidData bool // the peer sent data that was not valid TLS
 }
 
@@ -335,8 +335,8 @@ type tcpSocket interface {
 // A preambleChecker wraps a connection and compares the first received bytes with tcpPreamble.
 type preambleChecker struct {
 	tcpSocket
-	checkedLen int         // the bytes of tcpPreamble compared so far; used only by Read
-	mismatch   atomic.Bool // the received bytes differed from tcpPreamble
+	checkedLen int         // how many received bytes were compared with tcpPreamble; used only by Read
+	mismatch   atomic.Bool // the first received bytes were not those that a filch node sends
 }
 
 // Read reads from the connection, and checks the bytes that belong to the preamble.
