@@ -45,22 +45,22 @@ type Passing struct {
 	Kind        PassingKind
 	Node        string // the name of the member that the message is about
 	From        string // the member that reports a suspicion or death; otherwise empty
-	Incarnation uint32 // Node's incarnation in memberlist
-	Meta        string // Node's encoded tags; set only in an exchange of state
+	Incarnation uint32 // the version of Node's state in memberlist, which Node raises to refute a claim
+	Meta        string // Node's encoded Serf tags; set only when whole member lists are exchanged
 	Itself      bool   // Node itself sent the message, on an authenticated stream
-	Spread      bool   // the message is an announcement that this node does not repeat
+	Spread      bool   // the message says that Node is alive, and this node does not gossip it further
 }
 
-// PassingKind says what a Passing claims about the member.
+// PassingKind says what a message about a member's state (a Passing) claims.
 type PassingKind byte
 
-// The kinds of Passing.
+// These are the claims that a message can make about the member Passing.Node.
 const (
-	Suspected PassingKind = iota + 1 // From got no answer from Node
-	Alive                            // Node announces that it is alive
-	Dead                             // From declared Node dead; if From is Node, it has left
-	Left                             // a peer's member list says that Node has left
-	Intent                           // a member is about to join or to leave; Node is empty
+	Suspected PassingKind = iota + 1 // the member Passing.From got no answer from Passing.Node
+	Alive                            // the member Passing.Node announces that it is alive
+	Dead                             // Passing.From declared Passing.Node dead; if they are equal, the node has left
+	Left                             // a peer's member list says that Passing.Node has left
+	Intent                           // some member is about to join or to leave; Passing.Node is empty
 )
 
 // messageInfo collects the contents of a packet or frame that the rest of the transport needs. The check functions fill
@@ -68,9 +68,9 @@ const (
 type messageInfo struct {
 	stateMessages   []Passing
 	sender          string   // the sender's name, if the message has one, as pings do
-	pings           []uint32 // sequence numbers of pings
+	pings           []uint32 // the sequence numbers of the pings in the message
 	indirectPings   []uint32 // sequence numbers of requests to ping a third member
-	indirectTargets []string // the names of those third members
+	indirectTargets []string // the names of the members that the message asks the receiver to ping
 	acks            []uint32 // sequence numbers of answers to pings
 }
 
@@ -296,8 +296,8 @@ const (
 	memberLeft    = 3
 )
 
-// refusalLogInterval is the minimum time between two log lines for the same reason. Any machine can send garbage, and
-// must not be able to fill the log.
+// refusalLogInterval is the minimum time between two log lines about gossip messages that were refused for the same
+// reason. Any machine can send garbage, and must not be able to fill the log.
 const refusalLogInterval = time.Minute
 
 // A refusalLog counts and logs refused packets and streams, by reason. The reasons are constants of this package, so
@@ -311,11 +311,11 @@ type refusalLog struct {
 
 type refusalStats struct {
 	count          uint64
-	countAtLastLog uint64    // the value of count at the last log line
-	loggedAt       time.Time // the time of the last log line
+	countAtLastLog uint64    // how many refusals had been counted at the last log line
+	loggedAt       time.Time // when a refusal for this reason was last logged
 }
 
-// record counts a refusal, and logs it unless the same reason was logged recently. err may be nil.
+// record counts a refused gossip message, and logs it unless the same reason was logged recently. err may be nil.
 func (r *refusalLog) record(reason, from string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -7,12 +7,12 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// MaxIntent is the highest Lamport time at which Serf's intent to leave is accepted. The clock ticks a few times for
-// each member that joins or leaves, so no real clock reaches this value.
+// MaxIntent is the highest Lamport time at which Serf's intent to leave is accepted. Serf's logical clock ticks a few
+// times for each member that joins or leaves, so no real clock reaches this value.
 const MaxIntent = 1 << 62
 
-// maxLamportTime limits the Lamport time in all other Serf messages. It is above MaxIntent, because a member refutes a
-// false leave with a later join, and low enough that no clock overflows.
+// maxLamportTime limits the Lamport time in all Serf messages but the intent to leave. It is above MaxIntent, because a
+// member refutes a false leave with a later join, and low enough that no clock overflows.
 const maxLamportTime = MaxIntent + 1<<32
 
 var errLamportTime = errors.New("a peer sent an invalid membership message: its logical clock (Lamport time) is too large")
@@ -48,7 +48,7 @@ func checkSerfState(c *msgpackReader) error {
 		return fmt.Errorf("unexpected Serf message type %d", c.b[0])
 	}
 	c.b = c.b[1:]
-	var late, left map[string]bool // members with a time at or above MaxIntent; members that have left
+	var late, left map[string]bool // the members with a Lamport time of MaxIntent or more, and those that have left
 	err := c.forEachField(func(key string, t msgpackToken) (read bool, err error) {
 		switch key {
 		case "StatusLTimes":
@@ -68,7 +68,7 @@ func checkSerfState(c *msgpackReader) error {
 	})
 	for name := range late {
 		if left[name] && err == nil {
-			err = errLamportTime // Serf would treat it as a leave at that time
+			err = errLamportTime // Serf would treat the entry as a leave at that excessive time
 		}
 	}
 	if err == nil && len(c.b) != 0 {

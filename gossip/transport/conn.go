@@ -29,13 +29,13 @@ type conn struct {
 	Stream
 	t           *Transport
 	isOutbound  bool
-	releaseSlot func() // frees the slot of an inbound stream; nil for outbound streams
+	releaseSlot func() // lets another inbound stream be served; nil for outbound streams
 	closeOnce   sync.Once
 
 	sentState bool         // this side has sent its member list
-	frameRead bool         // the peer's frame has been read, or reading it has failed
-	unread    bytes.Reader // the part of the frame that Read has not returned yet
-	readErr   error        // what Read returns after the frame: io.EOF or the failure
+	frameRead bool         // the peer's only message has been read, or reading it has failed
+	unread    bytes.Reader // the part of the peer's message that Read has not returned yet
+	readErr   error        // what Read returns after the peer's message: io.EOF or the failure
 }
 
 // Write encrypts b and sends it as one frame.
@@ -128,9 +128,9 @@ func (c *conn) readFrame() (plain []byte, reason string, err error) {
 // mergeTimeout is how long Close waits for the peer to merge this node's state.
 const mergeTimeout = time.Second
 
-// Close closes the stream and frees its slot. It may be called more than once. If this node began an exchange of state,
-// Close first waits for the peer to close its side. memberlist does that after merging this node's state, so a node
-// that has joined is already in that peer's member list.
+// Close closes the stream and lets another inbound stream be served. It may be called more than once. If this node
+// began an exchange of state, Close first waits for the peer to close its side. memberlist does that after merging this
+// node's state, so a node that has joined is already in that peer's member list.
 func (c *conn) Close() error {
 	if c.isOutbound && c.sentState && c.readErr == io.EOF && c.SetReadDeadline(time.Now().Add(mergeTimeout)) == nil {
 		c.sentState = false
@@ -164,7 +164,7 @@ var ErrSeal = errors.New("cannot decrypt the message: it is damaged, is meant fo
 // recorded all traffic, a collision would reveal two gossip datagrams and the means to forge others. So important
 // contents are also signed, and streams run over TLS.
 type Seal struct {
-	aeads   atomic.Pointer[[]cipher.AEAD] // the first encrypts; all are tried for decryption
+	aeads   atomic.Pointer[[]cipher.AEAD] // the ciphers: the first encrypts, and all are tried for decryption
 	purpose string
 }
 
@@ -175,7 +175,7 @@ func NewSeal(key []byte, purpose string) (*Seal, error) {
 	return s, s.Rekey(key)
 }
 
-// Rekey makes the Seal encrypt with key from now on. It decrypts with key and with the others.
+// Rekey makes the Seal encrypt with key from now on. It decrypts with key and with the keys in others.
 func (s *Seal) Rekey(key []byte, others ...[]byte) error {
 	var aeads []cipher.AEAD
 	for _, k := range append([][]byte{key}, others...) {

@@ -16,7 +16,8 @@ import (
 // draws messages out of the queue: it injects a fake probe, strips the answer from the resulting packet, and sends the
 // rest as memberlist would have.
 
-// drawPort is the source port of a Drawer's fake probes, by which it recognises their answers. Real members have Port.
+// drawPort is the source port of the fake probes with which a Drawer takes queued messages out of memberlist. The
+// Drawer recognises their answers by this port, because real members have Port.
 const drawPort = Port + 1
 
 var drawSuffix = ":" + strconv.Itoa(drawPort)
@@ -25,17 +26,17 @@ var drawSuffix = ":" + strconv.Itoa(drawPort)
 type Drawer struct {
 	*Transport
 	onQueued func()          // called when an outgoing packet contained queued messages
-	results  chan drawResult // passes the result of a draw from WriteToAddress to drawOnce
-	mu       sync.Mutex      // held by Draw
+	results  chan drawResult // tells drawOnce what memberlist attached to its answer to a fake probe
+	mu       sync.Mutex      // held by Draw, so that only one fake probe is in progress
 }
 
-// A drawResult says what one draw took from memberlist's queue.
+// A drawResult says what one call of drawOnce took from memberlist's queue of messages to gossip.
 type drawResult uint8
 
 const (
-	drewNothing        drawResult = iota // the queue was empty
-	drewOnlySuppressed                   // only announcements that are not repeated; see introduce.go
-	drewMessages                         // messages that were sent
+	drewNothing        drawResult = iota // memberlist had no messages queued
+	drewOnlySuppressed                   // memberlist had only announcements that this node does not repeat
+	drewMessages                         // memberlist had messages queued, and they were sent
 )
 
 // NewDrawer wraps t for use by memberlist. The function queued is called when memberlist may have more messages queued,
@@ -56,7 +57,7 @@ func (d *Drawer) Draw(ctx context.Context, to peer.ID) bool {
 	}
 }
 
-// drawOnce makes memberlist take one packet's worth of messages from its queue. d.mu is held.
+// drawOnce makes memberlist take one packet's worth of messages from its queue. d.mu must be held.
 func (d *Drawer) drawOnce(ctx context.Context, to peer.ID) drawResult {
 	b := append(appendKey([]byte{typePing, 0x80 | 4}, "SeqNo"), 0)
 	b = appendRaw(appendKey(b, "SourceAddr"), IP(to))
@@ -97,7 +98,8 @@ func (d *Drawer) EndProbes(ctx context.Context) {
 }
 
 // WriteToAddress sends one of memberlist's packets, without the announcements that this node does not repeat. If the
-// packet answers a Draw's fake probe, the answer itself is removed too.
+// packet answers the fake probe with which Draw takes messages from memberlist's queue, the answer itself is removed
+// too.
 func (d *Drawer) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	messages := splitCompound(b)
 	queued := d.announcements.dropSuppressed(messages[1:])

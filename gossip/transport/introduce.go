@@ -18,27 +18,32 @@ import (
 // a member list. A newcomer of an earlier release repeats its own announcement, which then spreads as usual.
 // Suspicions, refutations and failures are always repeated.
 
-// maxMembersRepeatAll is the number of members up to which a node repeats all announcements, because that costs little.
+// maxMembersRepeatAll is the number of members up to which a node repeats all announcements that members are alive,
+// because that costs little.
 const maxMembersRepeatAll = 16
 
-// announcements holds this node's own announcement, and those that it does not repeat. It is safe for concurrent use.
+// announcements holds this node's own announcement that it is alive, and the announcements of members that it does not
+// gossip further. It is safe for concurrent use.
 type announcements struct {
 	mu              sync.Mutex
-	own             Passing // as in the last member list that this node sent; zero before that
+	own             Passing // this node's entry in the last member list that it sent; zero before the first
 	hasReceivedList bool
-	suppressed      map[string]uint32 // by member name, the incarnation not to repeat; at most MaxMembers
+	// suppressed maps a member's name to the memberlist incarnation of its announcement that this node does not gossip
+	// further. It has at most MaxMembers entries.
+	suppressed map[string]uint32
 }
 
-// Introduce sends this node's announcement directly to a member. The argument versions holds the protocol versions of
-// memberlist and Serf. Introduce does nothing until this node has sent its member list to some peer. It does not block,
-// calls none of Config's functions, and may be called concurrently.
+// Introduce sends this node's announcement that it is alive directly to a member. The argument versions holds the
+// protocol versions of memberlist and Serf. Introduce does nothing until this node has sent its member list to some
+// peer. It does not block, calls none of Config's functions, and may be called concurrently.
 func (t *Transport) Introduce(to peer.ID, versions [6]byte) {
 	t.announcements.mu.Lock()
 	own := t.announcements.own
 	t.announcements.mu.Unlock()
 	if own.Kind == Alive {
 		b := aliveMessage(t.net.ID(), own.Incarnation, []byte(own.Meta), versions)
-		_ = t.net.SendPacket(to, PacketKind, t.packetSeal.Seal(nil, to, b)) // gossip or a sync makes up for a loss
+		// Gossip or an exchange of lists makes up for a loss.
+		_ = t.net.SendPacket(to, PacketKind, t.packetSeal.Seal(nil, to, b))
 	}
 }
 
@@ -58,24 +63,24 @@ func (a *announcements) noteSentList(self string, list []byte) {
 	}
 }
 
-// noteReceivedList suppresses the announcements in a received member list that need no repeating. The argument asked
-// says whether this node began the exchange.
+// noteReceivedList records which entries of a received member list this node need not gossip further. The argument
+// asked says whether this node began the exchange.
 func (a *announcements) noteReceivedList(list []Passing, asked bool) {
 	a.mu.Lock()
 	first, own := !a.hasReceivedList, a.own
 	a.hasReceivedList = true
 	a.mu.Unlock()
 	switch {
-	case first && asked: // these members know each other, and this node will introduce itself to them
+	case first && asked: // the listed members know each other, and this node will announce itself to them
 		a.suppress(append(slices.Clip(list), own))
-	case !asked: // the sender will introduce itself to the members that are new to it
+	case !asked: // the sender will announce itself to the members that are new to it
 		if i := slices.IndexFunc(list, func(p Passing) bool { return p.Itself }); i >= 0 {
 			a.suppress(list[i : i+1])
 		}
 	}
 }
 
-// suppress records that the announcements among the messages need not be repeated.
+// suppress records that this node need not gossip further those of the messages that announce a member as alive.
 func (a *announcements) suppress(messages []Passing) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -89,14 +94,14 @@ func (a *announcements) suppress(messages []Passing) {
 	}
 }
 
-// isSuppressed reports whether a message is an announcement that is not repeated.
+// isSuppressed reports whether a message announces a member as alive and is not gossiped further by this node.
 func (a *announcements) isSuppressed(p Passing) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return p.Kind == Alive && len(a.suppressed) > maxMembersRepeatAll && a.suppressed[p.Node] == p.Incarnation
 }
 
-// dropSuppressed returns the messages without the announcements that are not repeated.
+// dropSuppressed returns the messages without the announcements of members that this node does not gossip further.
 func (a *announcements) dropSuppressed(messages [][]byte) (kept [][]byte) {
 	for _, b := range messages {
 		var s messageInfo

@@ -33,7 +33,8 @@ const (
 	ExchangeTimeout = 10 * time.Second
 )
 
-// ignoreSuspicionsLag is the value of lag.Meter.Patience at which a node starts to ignore other members' suspicions.
+// ignoreSuspicionsLag is how much longer than usual an overloaded node must be waiting for answers (lag.Meter.Patience)
+// before it ignores reports that other members are suspect.
 const ignoreSuspicionsLag = time.Second
 
 var errNoAnswer = errors.New("no answer to the probe, even after waiting longer")
@@ -46,9 +47,9 @@ func (t *Transport) shouldAwaitLateAck(sent time.Time) bool {
 	return t.lag.Patience(now) > 0
 }
 
-// dropSuspicionsIfLagging removes the suspicions of other members from a checked packet if this node lags badly, and
-// returns the packet. It also removes them from s, which describes the packet. Suspicions of this node stay, so that it
-// can refute them.
+// dropSuspicionsIfLagging removes the suspicions of other members from a checked packet if this node is badly
+// overloaded, and returns the packet. It also removes them from s, which describes the packet. Suspicions of this node
+// stay, so that it can refute them.
 func (t *Transport) dropSuspicionsIfLagging(packet []byte, s *messageInfo) []byte {
 	if packet[0] != typeCompound || t.lag.Patience(time.Now()) < ignoreSuspicionsLag {
 		return packet
@@ -63,12 +64,13 @@ func (t *Transport) dropSuspicionsIfLagging(packet []byte, s *messageInfo) []byt
 }
 
 // A lateAckConn stands in for the stream on which memberlist repeats a probe. It sends nothing, and delivers the answer
-// to the original probe if that arrives before the deadline, extended for this node's lag. One goroutine uses it.
+// to the original probe if that arrives before the deadline, which is extended while this node is overloaded. One
+// goroutine uses it.
 type lateAckConn struct {
 	t        *Transport
 	to       peer.ID
-	deadline time.Time // the deadline before it is extended for lag
-	probe    probe     // the original probe; set by Write
+	deadline time.Time // when to give up on the answer, unless this node is overloaded
+	probe    probe     // the probe that is waiting for its answer; set by Write
 	answer   *bytes.Reader
 }
 
@@ -96,7 +98,7 @@ func (c *lateAckConn) Read(b []byte) (int, error) {
 }
 
 // wait returns nil once the probe has been answered, or an error at the deadline. The deadline keeps moving while the
-// node's lag grows.
+// node's overload grows.
 func (c *lateAckConn) wait() error {
 	for {
 		now := time.Now()

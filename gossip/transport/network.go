@@ -23,7 +23,7 @@ const (
 	// MaxPacket is the largest packet, in bytes, that a Network has to carry in one piece.
 	MaxPacket = 1400
 	// EveryPath is the size of the largest packet that gets through wherever QUIC does: a UDP payload of 1200 bytes,
-	// less one byte for the packet's kind. A tunnel with a smaller MTU silently drops every larger packet.
+	// less one byte for the byte that names its kind. A tunnel with a smaller MTU silently drops every larger packet.
 	EveryPath = 1200 - 1
 )
 

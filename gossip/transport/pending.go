@@ -11,7 +11,7 @@ import (
 // memberlist sends each message to only a few members, and does not notice that a newcomer could not be reached. So
 // packets to a newcomer are buffered until its record arrives.
 const (
-	pendingPacketTTL  = 3 * time.Second // older messages are useless
+	pendingPacketTTL  = 3 * time.Second // how long a packet waits for its receiver's address before it is useless
 	maxPendingPeers   = 256
 	maxPendingPerPeer = 8
 )

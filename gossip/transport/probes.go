@@ -23,11 +23,11 @@ type probeHistory struct {
 
 type probe struct {
 	seq        uint32
-	to         peer.ID // "" if the entry was never used
+	to         peer.ID // the member that was probed; "" if this entry of the history was never used
 	sentAt     time.Time
-	isPending  bool          // no answer has arrived
+	isPending  bool          // no answer to the probe has arrived yet
 	wasRelayed bool          // other members were asked to probe too, and may have relayed the answer
-	answered   chan struct{} // closed by the first answer
+	answered   chan struct{} // closed when the first answer to the probe arrives
 }
 
 func (p *probeHistory) add(now time.Time, to peer.ID, seqs []uint32) {
@@ -88,11 +88,11 @@ func (p *probeHistory) markRelayed(seq uint32) {
 	})
 }
 
-// Remind sends a member the newer tag that this node knows for it, when the member announces an older one. memberlist
-// would not do that, because it forgets the tags of members that have been gone for a while. The packet is an
-// announcement of that member with the lowest possible incarnation. It changes nothing in the member's memberlist,
-// which still passes it to the Alive delegate. The argument versions holds the protocol versions of memberlist and
-// Serf. Remind may be called concurrently.
+// Remind sends a member the newer version (tag) of the member's own description that this node knows, when the member
+// announces an older one. memberlist would not do that, because it forgets the tags of members that have been gone for
+// a while. The packet is an announcement of that member with the lowest possible incarnation. It changes nothing in the
+// member's memberlist, which still passes it to the Alive delegate. The argument versions holds the protocol versions
+// of memberlist and Serf. Remind may be called concurrently.
 func (t *Transport) Remind(to peer.ID, meta []byte, versions [6]byte) error {
 	_, err := t.WriteToAddress(aliveMessage(to, 0, meta, versions), memberlist.Address{Name: to.String()})
 	return err
@@ -109,10 +109,10 @@ func aliveMessage(id peer.ID, incarnation uint32, meta []byte, versions [6]byte)
 	return appendRaw(appendKey(b, "Vsn"), versions[:])
 }
 
-// CountFrom makes memberlist continue this node's incarnations above the given one. memberlist starts at 1 in each
-// process, and members ignore an announcement that is not above the last one that they saw. A node that left and
-// started again would therefore stay departed at every member that does not prompt it to refute. memberlist raises its
-// incarnation only to refute a claim, so CountFrom injects a suspicion of this node.
+// CountFrom makes memberlist continue this node's incarnations, the version numbers of its state, above the given one.
+// memberlist starts at 1 in each process, and members ignore an announcement that is not above the last one that they
+// saw. A node that left and started again would therefore stay departed at every member that does not prompt it to
+// refute. memberlist raises its incarnation only to refute a claim, so CountFrom injects a suspicion of this node.
 func (t *Transport) CountFrom(incarnation uint32) {
 	self := t.net.ID().String()
 	b := []byte{typeSuspect, 0x80 | 3}

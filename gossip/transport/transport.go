@@ -72,14 +72,14 @@ const (
 	// memory that other members can make a node use.
 	maxInboundStreams = 16
 	maxStreamsPerPeer = 2
-	// streamSlotTimeout is how long an inbound stream waits for a free slot when maxInboundStreams are open.
+	// streamSlotTimeout is how long an inbound stream waits to be served while maxInboundStreams others are open.
 	streamSlotTimeout = 5 * time.Second
 )
 
 // Config is the configuration of a Transport.
 type Config struct {
 	Network Network
-	// Key is the gossip key, 32 bytes.
+	// Key is the key of 32 bytes that encrypts memberlist's messages.
 	Key []byte
 	// Observe, unless nil, is called for each message about a member's state, before it is sent
 	// or handed to memberlist. It must not block, and may be called concurrently.
@@ -123,10 +123,10 @@ type Transport struct {
 	shutdownOnce sync.Once
 
 	mu            sync.Mutex
-	streamsByPeer map[peer.ID]int // counts the inbound streams that are open or waiting for a slot
+	streamsByPeer map[peer.ID]int // each peer's inbound streams that are open or waiting to be served
 
 	probes         probeHistory
-	probesStopped  atomic.Bool // set by EndProbes; new probes then fail
+	probesStopped  atomic.Bool // set by EndProbes at shutdown; new probes of members then fail
 	pendingPackets pendingPackets
 	announcements  announcements
 	refusals       refusalLog
@@ -185,7 +185,7 @@ func New(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// Rekey makes the Transport encrypt with a new gossip key. It decrypts with that key and with the others.
+// Rekey makes the Transport encrypt with a new gossip key. It decrypts with that key and with the keys in others.
 func (t *Transport) Rekey(key []byte, others ...[]byte) error {
 	return errors.Join(t.packetSeal.Rekey(key, others...), t.streamSeal.Rekey(key, others...))
 }
@@ -249,7 +249,7 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	t.probes.add(now, to, s.pings)
 	if len(s.indirectPings) > 0 {
 		if p, ok := t.probes.findLatest(func(p *probe) bool { return p.seq == s.indirectPings[0] }); ok && t.shouldAwaitLateAck(p.sentAt) {
-			return now, nil // a lagging node sends no indirect probes; see lag.go
+			return now, nil // an overloaded node sends no indirect probes; see lag.go
 		}
 	}
 	t.noteIndirectPings(&s)
@@ -311,7 +311,7 @@ func (t *Transport) handlePacket(from Source, b []byte) {
 		return
 	}
 	plain = t.dropSuspicionsIfLagging(plain, &s)
-	if plain[0] == typeAlive { // an introduction: memberlist never sends a bare announcement
+	if plain[0] == typeAlive { // a newcomer sent this itself: memberlist never sends a bare announcement
 		t.announcements.suppress(s.stateMessages)
 	}
 	t.learnFromPacket(&s, from)
@@ -355,7 +355,7 @@ func (t *Transport) learnFromPacket(s *messageInfo, from Source) {
 		h.Hinted(id, from)
 		t.Reachable(id)
 	}
-	t.onProbe(s.sender) // after the hint, because the callback may dial the sender
+	t.onProbe(s.sender) // this follows Hinted, because the callback may need the sender's address
 }
 
 // noteIndirectPings handles this node's requests that other members probe a peer, which mean that the peer did not
