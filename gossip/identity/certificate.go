@@ -16,9 +16,9 @@ const Slack = 24 * time.Hour
 // Certificate proves that a peer is a member of a cluster for a time. The zero
 // Certificate is not valid for any peer.
 type Certificate struct {
-	cluster     Cluster // the cluster that claims to have signed it; Verify checks that
+	cluster     Cluster // the cluster that claims to have signed the certificate; Verify checks that
 	id          peer.ID
-	from, until int64 // Unix seconds
+	from, until int64 // the certificate's period of validity, in Unix seconds
 	signature   [ed25519.SignatureSize]byte
 }
 
@@ -43,7 +43,7 @@ var ErrMalformed = errors.New("malformed membership certificate")
 // WrongClusterError reports that a peer belongs to another cluster than this node:
 // the two were started with different secrets.
 type WrongClusterError struct {
-	Theirs, Ours string // cluster IDs; Theirs is empty if unknown
+	Theirs, Ours string // the IDs of the peer's cluster and of this node's; Theirs is empty if unknown
 }
 
 // Error describes the mismatch and how to fix it.

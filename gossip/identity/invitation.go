@@ -25,12 +25,12 @@ type Invitation struct {
 // keep the string short enough to paste.
 const (
 	MaxInvitedPeers   = 16
-	MaxInvitedAddrs   = 16  // for each peer
+	MaxInvitedAddrs   = 16  // the most addresses of each peer in a join string
 	maxInvitedAddrLen = 255 // the maximum size of an encoded multiaddr, in bytes
 )
 
-// Encode returns the join string. Peers and addresses beyond the bounds are left
-// out, the last ones first.
+// Encode returns the join string. Peers and addresses beyond MaxInvitedPeers and MaxInvitedAddrs are left out, the last
+// ones first.
 func (inv Invitation) Encode() string {
 	b := append([]byte(nil), inv.Secret[:]...)
 	peers := inv.Peers[:min(len(inv.Peers), MaxInvitedPeers)]
@@ -160,15 +160,17 @@ var (
 )
 
 const (
-	// checksumSize is how many bytes of SHA-256 form the checksum. One mistyped text in 4 billion goes undetected.
+	// checksumSize is how many bytes of SHA-256 form the checksum of a join string or of a key in text form. One
+	// mistyped text in 4 billion goes undetected.
 	checksumSize = 4
-	// maxTextLen limits the text that is decoded, so that passing a large file by mistake costs nothing.
+	// maxTextLen limits the length of a join string or key that is decoded, so that passing a large file by mistake
+	// costs nothing.
 	maxTextLen = 64 << 10
 )
 
 var base32Lower = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// These errors report a text that cannot be decoded. Test for them with errors.Is.
+// These errors report a join string or key in text form that cannot be decoded. Test for them with errors.Is.
 var (
 	// ErrTruncated means that the end of the text is missing, for example because only half a line was copied.
 	ErrTruncated = errors.New("the string is truncated; copy the whole string")

@@ -36,13 +36,14 @@ import (
 //
 // The model in keyring_test.go checks these rules with partitions, absent members and a hostile expelled node.
 type Keyring struct {
-	heads        []headRotation // sorted by ID
-	baseSecret   Secret         // the cluster's secret while there are no heads
+	heads        []headRotation // the secret rotations that no other has replaced, sorted by ID
+	baseSecret   Secret         // the cluster's secret until it is first rotated
 	current      cachedSecret
-	olderSecrets []cachedSecret // newest first; used to admit members that missed a rotation
+	olderSecrets []cachedSecret // earlier secrets, newest first; they admit members that missed a rotation
 }
 
-// A headRotation is a rotation that no other has replaced, together with its secret.
+// A headRotation is a replacement of the cluster's secret (a Rotation) that no later one has superseded, together with
+// the new secret.
 type headRotation struct {
 	Rotation
 	secret Secret
@@ -56,20 +57,21 @@ type cachedSecret struct {
 
 func newCachedSecret(s Secret) cachedSecret { return cachedSecret{s, s.Cluster()} }
 
-// maxOlderSecrets limits the older secrets in a keyring. A member that has missed more rotations needs a new join
-// string.
+// maxOlderSecrets limits the older secrets in a keyring. A member that has missed more rotations of the secret needs a
+// new join string.
 const maxOlderSecrets = 16
 
-// mergedSecretLabel is the HKDF label for deriving the cluster's secret from the secrets of several heads.
+// mergedSecretLabel is the HKDF label for deriving the cluster's secret from the secrets of several rotations that were
+// made without knowledge of each other.
 const mergedSecretLabel = "filch 1 merged rotations"
 
-// These errors concern rotations. Test for them with errors.Is.
+// These errors concern rotations of the cluster's secret. Test for them with errors.Is.
 var (
-	// ErrExpelled means that the operator has expelled the peer.
+	// ErrExpelled means that the cluster's operator has expelled the peer in a rotation of the secret.
 	ErrExpelled = errors.New("the peer was expelled from this cluster")
-	// ErrOperator means that the cluster has a different operator.
+	// ErrOperator means that the cluster's secret is rotated with a different operator key.
 	ErrOperator = errors.New("this is not the cluster's operator key")
-	// ErrStale means that the rotation was made without knowledge of another rotation that the node has.
+	// ErrStale means that a rotation of the secret was made without knowledge of another rotation that the node has.
 	ErrStale = errors.New("someone else rotated the cluster's secret while this rotation was being prepared")
 	// ErrOtherCluster means that a keyring or rotation has no secret in common with this keyring.
 	ErrOtherCluster = errors.New("the secrets that this node received belong to another cluster")
@@ -103,7 +105,8 @@ func (k *Keyring) Equal(other *Keyring) bool {
 		slices.EqualFunc(k.heads, other.heads, func(x, y headRotation) bool { return x.id == y.id })
 }
 
-// Operator returns the cluster's operator; ok is false if it has none yet.
+// Operator returns the public key that signs the rotations of the cluster's secret; ok is false if the cluster has no
+// such key yet.
 func (k *Keyring) Operator() (o OperatorKey, ok bool) {
 	if len(k.heads) == 0 {
 		return o, false
@@ -111,7 +114,7 @@ func (k *Keyring) Operator() (o OperatorKey, ok bool) {
 	return k.heads[0].operator, true
 }
 
-// Rotations returns the rotations that are in force, without their secrets.
+// Rotations returns the rotations of the cluster's secret that no other has replaced, without the secrets themselves.
 func (k *Keyring) Rotations() (all []Rotation) {
 	for _, h := range k.heads {
 		all = append(all, h.Rotation)
@@ -127,7 +130,7 @@ func (k *Keyring) Root() Cluster {
 	return k.heads[0].root
 }
 
-// Expelled reports whether a rotation that is in force expels the peer.
+// Expelled reports whether a rotation of the cluster's secret has expelled the peer.
 func (k *Keyring) Expelled(id peer.ID) bool {
 	return slices.ContainsFunc(k.heads, func(h headRotation) bool { return h.expels(id) })
 }
@@ -156,8 +159,9 @@ func (k *Keyring) Certificates(id peer.ID, from, until time.Time) []Certificate 
 }
 
 // Admit returns nil if the certificates prove that the peer is a member at the time now. One of them must have been
-// issued with the current secret, with an older secret if the peer is listed, or with a head's secret that no expelled
-// peer has. Otherwise Admit returns [ErrExpelled], or the error of [Certificate.Verify] for the first certificate.
+// issued with the current secret, with an older secret if a rotation lists the peer as a member, or with the secret of
+// a rotation that is in force if no expelled peer has that secret. Otherwise Admit returns [ErrExpelled], or the error
+// of [Certificate.Verify] for the first certificate.
 func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	if k.Expelled(id) {
 		return ErrExpelled
@@ -183,9 +187,9 @@ func (k *Keyring) Admit(id peer.ID, shown []Certificate, now time.Time) error {
 	return err
 }
 
-// isUncompromisedHead reports whether c belongs to the secret of a head, and no expelled peer has that secret. A node
-// that joined on one side of a partition, after a rotation on that side, has such a secret although no rotation lists
-// it.
+// isUncompromisedHead reports whether c belongs to the secret of a rotation that no other has replaced (a head), and no
+// expelled peer has that secret. A node that joined on one side of a partition, after a rotation on that side, has such
+// a secret although no rotation lists it.
 func (k *Keyring) isUncompromisedHead(c Cluster) bool {
 	at := slices.IndexFunc(k.heads, func(h headRotation) bool { return h.cluster == c })
 	return at >= 0 && !slices.ContainsFunc(k.heads, func(other headRotation) bool {
@@ -193,8 +197,9 @@ func (k *Keyring) isUncompromisedHead(c Cluster) bool {
 	})
 }
 
-// Rotate creates and signs a rotation to the secret to. The rotation lists members and the peers that are already
-// listed, except those that are expelled. The error is [ErrOperator] or [ErrTooLong].
+// Rotate creates and signs a rotation that makes the argument to the cluster's secret. As receivers of the new secret,
+// the rotation lists the given members and the peers that earlier rotations list, except those that are expelled. The
+// error is [ErrOperator] or [ErrTooLong].
 func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotation, error) {
 	if is, ok := k.Operator(); ok && is != o.Public() {
 		return Rotation{}, ErrOperator
@@ -202,8 +207,8 @@ func (k *Keyring) Rotate(o Operator, to Secret, members, expel []peer.ID) (Rotat
 	return RotateOver(o, k.Root(), k.Rotations(), to, members, expel)
 }
 
-// RotateOver is like Rotate, for a caller that has only the public part of a keyring: its root and the rotations in
-// force.
+// RotateOver is like Rotate, for a caller that has only the public part of a keyring: the public part of the first
+// secret (root), and the rotations in force.
 func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, expel []peer.ID) (Rotation, error) {
 	r := Rotation{root: root, cluster: to.Cluster(), members: slices.Clone(members), expelled: slices.Clone(expel)}
 	for _, h := range in {
@@ -218,7 +223,7 @@ func RotateOver(o Operator, root Cluster, in []Rotation, to Secret, members, exp
 	return o.signRotation(r)
 }
 
-// Adopt returns the keyring that results from applying r, which must replace all of k's heads. The error is
+// Adopt returns the keyring that results from applying r, which must replace all the rotations in k. The error is
 // [ErrOperator], [ErrOtherCluster], [ErrStale], or [ErrRotation] if to is not the secret that r names.
 func (k *Keyring) Adopt(r Rotation, to Secret) (*Keyring, error) {
 	switch o, ok := k.Operator(); {
@@ -254,7 +259,7 @@ func (k *Keyring) Merge(theirs *Keyring) (*Keyring, error) {
 	return k.mergedWith(theirs.heads, append([]cachedSecret{theirs.current}, theirs.olderSecrets...)), nil
 }
 
-// mergedWith returns a keyring that also has the given heads and older secrets, or k itself if they add nothing.
+// mergedWith returns a keyring that also has the given rotations and older secrets, or k itself if they add nothing.
 func (k *Keyring) mergedWith(heads []headRotation, older []cachedSecret) *Keyring {
 	all := slices.Concat(k.heads, heads)
 	slices.SortFunc(all, func(x, y headRotation) int { return bytes.Compare(x.id[:], y.id[:]) })
@@ -288,8 +293,8 @@ func trueFirst(first bool) int {
 	return 1
 }
 
-// effectiveSecret returns the cluster's secret: base if there are no heads, the secret of the only head, or a secret
-// derived from those of all heads.
+// effectiveSecret returns the cluster's secret: base if it was never rotated, the secret of the only rotation in force
+// (head), or a secret derived from those of all rotations in force.
 func effectiveSecret(heads []headRotation, base Secret) Secret {
 	switch len(heads) {
 	case 0:
@@ -303,7 +308,7 @@ func effectiveSecret(heads []headRotation, base Secret) Secret {
 	}
 	key, err := hkdf.Key(sha256.New, all, nil, mergedSecretLabel, KeySize)
 	if err != nil {
-		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // only for absurd lengths
+		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // hkdf.Key fails only for absurd lengths
 	}
 	return Secret(key)
 }

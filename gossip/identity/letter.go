@@ -10,7 +10,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// A Letter is one message of the exchange in which two peers synchronise their keyrings:
+// A Letter is one message of the exchange in which two peers synchronise their keyrings, which hold the cluster's
+// secrets:
 //
 //	a → b   Ask:   a's certificates and rotation IDs; nothing secret
 //	b → a   Reply: the same for b, and b's keyring if b admits a
@@ -21,16 +22,16 @@ import (
 // authenticated each other's IDs beforehand.
 type Letter struct {
 	Certificates []Certificate
-	Rotations    []RotationID // the heads of the sender's keyring
-	Keyring      *Keyring     // nil if the receiver has it already, or must not have it
-	Settled      bool         // the sender already encrypts with the current secret
+	Rotations    []RotationID // the secret rotations that are in force at the sender
+	Keyring      *Keyring     // the sender's secrets; nil if the receiver has them already, or must not have them
+	Settled      bool         // the sender already encrypts with its newest secret
 }
 
-// letterCertLifetime is how long the certificates in a letter are valid before and after their issue. An exchange takes
-// seconds, but clocks differ.
+// letterCertLifetime is how long the certificates that peers show when they exchange secrets (see Letter) are valid
+// before and after their issue. An exchange takes seconds, but clocks differ.
 const letterCertLifetime = time.Hour
 
-// Ask returns the letter with which the peer self begins an exchange.
+// Ask returns the letter with which the peer self begins to synchronise the cluster's secrets with another peer.
 func (k *Keyring) Ask(self peer.ID, now time.Time) Letter {
 	l := Letter{Certificates: k.Certificates(self, now.Add(-letterCertLifetime), now.Add(letterCertLifetime))}
 	for _, h := range k.heads {
@@ -39,8 +40,8 @@ func (k *Keyring) Ask(self peer.ID, now time.Time) Letter {
 	return l
 }
 
-// Reply returns the answer to a peer's letter. It includes the keyring only if the peer is admitted and its own keyring
-// differs.
+// Reply returns the answer to a peer's message in an exchange of secrets. It includes this keyring only if the peer is
+// admitted and its own keyring differs.
 func (k *Keyring) Reply(self, from peer.ID, got Letter, now time.Time) Letter {
 	l := k.Ask(self, now)
 	if k.Differs(got) && k.Admit(from, got.Certificates, now) == nil {

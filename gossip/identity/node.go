@@ -36,11 +36,11 @@ func New() Identity {
 func FromSeed(seed [ed25519.SeedSize]byte) Identity {
 	key, err := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(seed[:]))
 	if err != nil {
-		panic(fmt.Sprintf("identity: %v", err)) // only for a key of the wrong length
+		panic(fmt.Sprintf("identity: %v", err)) // this happens only for a key of the wrong length
 	}
 	id, err := peer.IDFromPrivateKey(key)
 	if err != nil {
-		panic(fmt.Sprintf("identity: %v", err)) // only for a key that cannot be marshalled
+		panic(fmt.Sprintf("identity: %v", err)) // this happens only for a key that cannot be marshalled
 	}
 	return Identity{seed: seed, key: key, id: id}
 }

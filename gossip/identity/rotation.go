@@ -69,7 +69,8 @@ func (o Operator) LogValue() slog.Value { return slog.StringValue(redactedOperat
 // MarshalText returns a placeholder. There is no UnmarshalText.
 func (o Operator) MarshalText() ([]byte, error) { return []byte(redactedOperator), nil }
 
-// A RotationID identifies a rotation. It is the first bytes of the SHA-256 of the rotation's encoding.
+// A RotationID identifies a rotation of the cluster's secret. It is the first bytes of the SHA-256 of the rotation's
+// encoding.
 type RotationID [16]byte
 
 // A Rotation is an operator's signed statement that a cluster has a new secret. It contains only the public part of
@@ -80,7 +81,7 @@ type Rotation struct {
 	operator OperatorKey
 	root     Cluster      // the public part of the cluster's first secret
 	cluster  Cluster      // the public part of the new secret
-	replaced []RotationID // the rotations that this one replaces, and those that they replaced
+	replaced []RotationID // the earlier rotations that this one replaces, directly or through others
 	members  []peer.ID    // the peers that may exchange an older secret for the new one
 	expelled []peer.ID    // the peers that never get the new secret
 	encoded  []byte
@@ -88,12 +89,12 @@ type Rotation struct {
 
 const (
 	rotationVersion = 1
-	// rotationLabel keeps signatures of rotations distinct from signatures of other data.
+	// rotationLabel keeps signatures of secret rotations distinct from signatures of other data.
 	rotationLabel = "filch 1 secret rotation:"
-	// maxReplacedRotations limits the rotations that one rotation replaces. maxListedPeers limits its members, and
-	// separately its expelled peers.
+	// maxReplacedRotations limits the earlier rotations of the cluster's secret that one rotation replaces.
+	// maxListedPeers limits the members that a rotation lists, and separately the peers that it expels.
 	maxReplacedRotations, maxListedPeers = 4096, 20_000
-	// MaxRotation bounds a rotation's encoding, in bytes.
+	// MaxRotation is the maximum size of an encoded Rotation, in bytes.
 	MaxRotation = 1 + 3*ed25519.PublicKeySize + 3*4 + maxReplacedRotations*len(RotationID{}) + 2*maxListedPeers*(1+maxPeerIDLen) + ed25519.SignatureSize
 )
 

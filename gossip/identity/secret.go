@@ -82,7 +82,7 @@ func (s Secret) signingKey() ed25519.PrivateKey {
 func (s Secret) deriveKey(label string) []byte {
 	key, err := hkdf.Key(sha256.New, s[:], nil, label, KeySize)
 	if err != nil {
-		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // only for absurd lengths
+		panic(fmt.Sprintf("identity: hkdf of %d bytes: %v", KeySize, err)) // hkdf.Key fails only for absurd lengths
 	}
 	return key
 }

@@ -4,10 +4,10 @@ import (
 	"time"
 )
 
-// Keys says which of a keyring's secrets a node uses at one moment. It is immutable.
+// Keys says which of the cluster's current and older secrets a node uses at one moment. It is immutable.
 type Keys struct {
 	Ring    *Keyring
-	Sealing Secret   // encrypts messages to other members
+	Sealing Secret   // the secret with which messages to other members are encrypted
 	Opening []Secret // further secrets with which received messages are decrypted
 }
 
@@ -30,11 +30,11 @@ const secretSpreadDelay = 5 * time.Second
 type Turnover struct {
 	ring          *Keyring
 	sealingSecret Secret
-	receivedAt    time.Time // when the node got the current secret
+	receivedAt    time.Time // when the node got the cluster's current secret
 }
 
-// NewTurnover returns the state of a node that starts at the time now. The node may have stopped while a secret was
-// spreading, so at first it also decrypts with older secrets.
+// NewTurnover returns the Turnover, which chooses the secret to encrypt with, for a node that starts at the time now.
+// The node may have stopped while a secret was spreading, so at first it also decrypts with older secrets.
 func NewTurnover(k *Keyring, now time.Time) Turnover {
 	return Turnover{ring: k, sealingSecret: k.Secret(), receivedAt: now}
 }
