@@ -12,7 +12,7 @@ const connectionIdleTimeout = time.Minute
 
 // A connection is one node's end of a simulated connection to a peer.
 type connection struct {
-	peer     *Node // the instance at the other end, which a restart replaces
+	peer     *Node // the Node at the other end; after a restart, that peer is a different Node
 	lastUsed time.Time
 }
 

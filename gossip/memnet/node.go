@@ -32,8 +32,8 @@ type Node struct {
 	streamHandlers map[protocol.ID]func(transport.Stream)
 	openStreams    map[*stream]bool
 
-	connections map[peer.ID]connection // guarded by mu
-	busyUntil   time.Time              // when the queued handshakes are done; guarded by mu
+	connections map[peer.ID]connection // the simulated connections to peers; guarded by mu
+	busyUntil   time.Time              // when the node's simulated processor finishes its handshakes; guarded by mu
 
 	packetsSent, packetBytesSent         atomic.Int64
 	packetsReceived, packetBytesReceived atomic.Int64
@@ -75,7 +75,7 @@ type Traffic struct {
 	PacketsSent, PacketBytesSent         int64
 	PacketsReceived, PacketBytesReceived int64
 	StreamsOpened                        int64 // streams that this node opened
-	Handshakes                           int64 // handshakes begun by either side
+	Handshakes                           int64 // handshakes that this node or its peers began
 	StreamBytesSent, StreamBytesReceived int64
 }
 
@@ -84,7 +84,7 @@ func (t Traffic) Bytes() int64 {
 	return t.PacketBytesSent + t.PacketBytesReceived + t.StreamBytesSent + t.StreamBytesReceived
 }
 
-// Minus returns the traffic since an earlier value of the same node.
+// Minus returns the traffic since an earlier result of the same node's Traffic method.
 func (t Traffic) Minus(earlier Traffic) Traffic {
 	return Traffic{
 		PacketsSent: t.PacketsSent - earlier.PacketsSent, PacketBytesSent: t.PacketBytesSent - earlier.PacketBytesSent,

@@ -22,7 +22,7 @@ var errReset = errors.New("stream reset")
 // A stream is one end of a simulated stream between two nodes.
 type stream struct {
 	node, remote                *Node
-	in, out                     *pipe // one end's in is the other end's out
+	in, out                     *pipe // the data that this end reads and writes; its in is the other end's out
 	readDeadline, writeDeadline deadline
 }
 
@@ -125,9 +125,9 @@ type pipe struct {
 	mu            sync.Mutex
 	segments      []segment
 	bytesInFlight int
-	lastArrival   time.Time     // when the last segment arrives; later ones never overtake it
+	lastArrival   time.Time     // when the last written data arrives; later data never overtakes it
 	writeClosed   bool          // the writer has sent the end of the stream
-	isCut         bool          // further data is dropped without an error
+	isCut         bool          // the path was cut, so further data is dropped without an error
 	err           error         // if set, reads and writes fail with it
 	changed       chan struct{} // closed and replaced to wake blocked readers and writers
 }
