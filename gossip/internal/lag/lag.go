@@ -14,21 +14,24 @@ import (
 )
 
 const (
-	// minDelay is the delay below which a node counts as healthy. It is a fifth of transport.ProbeTimeout.
+	// minDelay is the lateness of timers and answers below which a node counts as healthy. It is a fifth of
+	// transport.ProbeTimeout.
 	minDelay = 100 * time.Millisecond
-	// maxDelay bounds one observation, because a machine that wakes from sleep finds its timers hours late.
+	// maxDelay limits the lateness that one timer can record, because a machine that wakes from sleep finds its timers
+	// hours late.
 	maxDelay = 5 * time.Second
 	// maxAnswerDelay limits the delay that one late answer can record, because the slow node may be the peer and not
 	// this one.
 	maxAnswerDelay = time.Second
-	// halfLife is how quickly an observation fades. Gossip has a timer at least every three seconds, so lasting
-	// overload renews it.
+	// halfLife is the time in which the recorded lateness of a timer or answer halves. Gossip has a timer at least
+	// every three seconds, so lasting overload renews the record.
 	halfLife = 4 * time.Second
 	// delaysPerExchange is how often a request and its answer wait for the CPU: twice on each node.
 	delaysPerExchange = 4
 )
 
-// A Meter remembers the longest recent delay. The zero value is a healthy node. A Meter is safe for concurrent use.
+// A Meter remembers the longest recent delay of a timer or answer, as a measure of how overloaded the node is. The zero
+// value is a healthy node. A Meter is safe for concurrent use.
 type Meter struct {
 	mu        sync.Mutex
 	peakDelay time.Duration
@@ -61,7 +64,8 @@ func (m *Meter) observe(now time.Time, delay time.Duration) {
 	}
 }
 
-// delayLocked returns the peak delay after exponential decay, or zero once that is below minDelay. m.mu must be held.
+// delayLocked returns the longest recent delay of a timer or answer after exponential decay, or zero once that is below
+// minDelay. m.mu must be held.
 func (m *Meter) delayLocked(now time.Time) time.Duration {
 	if m.peakDelay == 0 {
 		return 0
