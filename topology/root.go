@@ -58,8 +58,8 @@ func openRoot(dir string) (fs.FS, func(), error) {
 	return regularFS{root.FS()}, func() { root.Close() }, nil
 }
 
-// regularFS opens regular files and directories only: opening a named pipe
-// would wait for a writer.
+// regularFS is a file system that opens regular files and directories only, because opening a named pipe would wait for
+// a writer.
 type regularFS struct{ fs.FS }
 
 func (p regularFS) Open(name string) (fs.File, error) {
@@ -84,11 +84,11 @@ const maxFileBytes = 16 << 20
 // archiveLimits bound an archive that is unpacked into memory.
 type archiveLimits struct {
 	files int
-	bytes int64 // size of the decompressed stream
+	bytes int64 // the maximum size of the archive after decompression
 }
 
-// dumpLimits are generous: a dump of a machine of 256 CPUs has some 30,000 files
-// and a few MB.
+// dumpLimits limit the archives of a machine's /sys and /proc. They are generous: a machine with 256 CPUs has some
+// 30,000 files there, of a few MB in total.
 var dumpLimits = archiveLimits{files: 1 << 20, bytes: 256 << 20}
 
 // isArchive reports whether name has the suffix of a tar archive.
@@ -125,7 +125,8 @@ func openArchive(name string) (*memfs.FS, error) {
 }
 
 // unpack loads the regular files and relative symbolic links of a tar stream. The links are needed because, for
-// example, cpu0/cpufreq points to cpufreq/policy0. Absolute links are skipped, since they would point outside the dump.
+// example, cpu0/cpufreq points to cpufreq/policy0. Absolute links are skipped, since they would point outside the
+// archive.
 func unpack(r io.Reader, most archiveLimits) (*memfs.FS, error) {
 	limited := &io.LimitedReader{R: r, N: most.bytes + 1}
 	in, m := tar.NewReader(limited), memfs.New()

@@ -39,7 +39,7 @@ type KindSummary = machine.KindSummary
 // A CoreKind is the class of a core in a hybrid processor.
 type CoreKind = machine.CoreKind
 
-// The kinds of core. On a machine with equal cores, every one is KindUniform.
+// These are the kinds of core. On a machine with equal cores, every core is KindUniform.
 const (
 	KindUniform     = machine.KindUniform     // all cores of the machine are alike
 	KindPerformance = machine.KindPerformance // the fastest cores of a hybrid machine
@@ -50,41 +50,41 @@ const (
 // A CacheType distinguishes data, instruction and unified caches.
 type CacheType = machine.CacheType
 
-// The types of cache.
+// These are the types of CPU cache.
 const (
-	CacheUnified     = machine.CacheUnified     // data and instructions
-	CacheData        = machine.CacheData        // data
-	CacheInstruction = machine.CacheInstruction // instructions
+	CacheUnified     = machine.CacheUnified     // the cache holds data and instructions
+	CacheData        = machine.CacheData        // the cache holds only data
+	CacheInstruction = machine.CacheInstruction // the cache holds only instructions
 )
 
 // A Level is the distance between two places. Smaller levels are nearer.
 type Level = machine.Level
 
-// The levels, from the nearest to the farthest.
+// These are the distances between two places, from the nearest to the farthest.
 const (
-	LevelSelf   = machine.LevelSelf   // one and the same place
+	LevelSelf   = machine.LevelSelf   // both places are the same
 	LevelCore   = machine.LevelCore   // hardware threads (SMT siblings) of one core
 	LevelLLC    = machine.LevelLLC    // cores behind one last-level cache
 	LevelNUMA   = machine.LevelNUMA   // CPUs of one NUMA node
-	LevelSocket = machine.LevelSocket // CPUs of one package
-	LevelHost   = machine.LevelHost   // anything on one machine
+	LevelSocket = machine.LevelSocket // CPUs in one processor socket
+	LevelHost   = machine.LevelHost   // any two places on one machine
 	LevelRack   = machine.LevelRack   // machines in one rack
 	LevelZone   = machine.LevelZone   // machines in one zone
-	LevelRemote = machine.LevelRemote // nothing known to be shared
+	LevelRemote = machine.LevelRemote // machines that are not known to share a rack or zone
 
 	NumLevels = machine.NumLevels // the number of levels
 )
 
-// DefaultWidth is the width of a drawing for a terminal of unknown width.
+// DefaultWidth is the width of the output of Topology.Draw, in characters, for a terminal of unknown width.
 const DefaultWidth = machine.DefaultWidth
 
 // A Place is where something runs in a cluster.
 type Place = machine.Place
 
-// ErrNoMachine is returned for a tree that describes no CPU.
+// ErrNoMachine is returned if the files in sys and proc describe no CPU.
 var ErrNoMachine = machine.ErrNoMachine
 
-// ErrNoCPU is returned for a tree with a cpuset that grants no existing CPU.
+// ErrNoCPU is returned if the process's cpuset grants none of the machine's CPUs.
 var ErrNoCPU = machine.ErrNoCPU
 
 // Read describes the part of the current machine that this process may use. It always returns a usable Topology. If the

@@ -5,20 +5,20 @@ import (
 	"slices"
 )
 
-// A machine holds everything that was read, before it becomes a Topology.
+// A machine holds everything that was read from sys and proc, before it becomes a Topology.
 type machine struct {
 	census      cpuCensus
 	regions     *regionFamily
 	nodes       []*numaNode
-	grantedMems cpuSet // nodes that the cpuset grants; nil for all
+	grantedMems cpuSet // the NUMA nodes that the process may allocate from; nil for all
 	usable      cpuSet
 	kinds       map[int]CoreKind
 	memory      int64
-	noCache     bool // no cache is described at all
+	noCache     bool // the machine's files describe no CPU cache at all
 }
 
-// assemble builds the Topology. It numbers the components that the usable CPUs share, and lists the packages, nodes and
-// caches.
+// assemble builds the Topology. It numbers the components that the usable CPUs share, and lists the packages (sockets),
+// NUMA nodes and caches.
 func (m *machine) assemble() *Topology {
 	t := &Topology{Memory: m.memory}
 	all := m.census.described
@@ -66,8 +66,8 @@ func isKind(k regionKind) func(*region) bool {
 	return func(r *region) bool { return r.kind == k }
 }
 
-// grantedNodes returns the nodes that the cpuset grants. A machine without NUMA is
-// one node; a cpuset that grants no existing node is ignored as invalid.
+// grantedNodes returns the NUMA nodes from which the process's cpuset lets it allocate memory. A machine without NUMA
+// is one node. A cpuset that grants no existing node is invalid, and is ignored.
 func (m *machine) grantedNodes() []*numaNode {
 	if len(m.nodes) == 0 {
 		m.nodes = []*numaNode{{ownCPUs: m.census.described, localCPUs: m.census.described, memory: m.memory}}
@@ -82,8 +82,8 @@ func (m *machine) grantedNodes() []*numaNode {
 	return kept
 }
 
-// nodeOf returns the number of the smallest node that has this CPU,
-// granted or not: a restriction on allocation does not change distances.
+// nodeOf returns the number of the smallest NUMA node that has this CPU. It ignores whether the process may use that
+// node's memory, because a restriction on allocation does not change distances.
 func (m *machine) nodeOf(cpu int) int {
 	best := -1
 	var set cpuSet
@@ -95,10 +95,9 @@ func (m *machine) nodeOf(cpu int) int {
 	return best
 }
 
-// labelByLLC labels CPUs by their last-level cache. Where no cache of the whole
-// machine is described, the smaller of node and package stands in, as in the
-// Linux scheduler (cpu_coregroup_mask); where only some CPUs lack one, they
-// share it with their core alone.
+// labelByLLC returns a number for each CPU that identifies its last-level cache. If the machine describes no cache at
+// all, the smaller of NUMA node and package stands in, as in the Linux scheduler (cpu_coregroup_mask). If only some
+// CPUs lack a cache, each of them counts as sharing one with its own core only.
 func (m *machine) labelByLLC(cpus, core, pkg, numa []int, id func(*region) int) []int {
 	llc := make([]int, len(cpus))
 	if m.noCache {
@@ -106,7 +105,7 @@ func (m *machine) labelByLLC(cpus, core, pkg, numa []int, id func(*region) int) 
 		return llc
 	}
 	for i, cpu := range cpus {
-		llc[i] = -1 - (core[i]+maxCPUs)*2 // unique per core, and distinct from every region's id
+		llc[i] = -1 - (core[i]+maxCPUs)*2 // unique per core, and distinct from the number of every real cache
 		if r := m.regions.lastLevelCache(cpu); r != nil {
 			llc[i] = id(r)
 		}
@@ -114,9 +113,9 @@ func (m *machine) labelByLLC(cpus, core, pkg, numa []int, id func(*region) int) 
 	return llc
 }
 
-// splitCrossing splits the classes of labels that cross a class of other (overlap it,
-// without one holding the other), and returns the new labels. Distances are an
-// ultrametric only if all classes nest; correct tables nest already.
+// splitCrossing takes two groupings of the CPUs, labels and other, each with one group number per CPU. It splits each
+// group of labels that partially overlaps a group of other, and returns the new group numbers. Distances are an
+// ultrametric only if all groups nest, which they already do on a machine that is described correctly.
 func splitCrossing(labels, other []int) []int {
 	type pair struct{ a, b int }
 	size, otherSize, joint := map[int]int{}, map[int]int{}, map[pair]int{}
@@ -140,7 +139,8 @@ func splitCrossing(labels, other []int) []int {
 	return out
 }
 
-// finerLabels labels each position with whichever of its classes in a and b is smaller.
+// finerLabels takes two groupings of the CPUs, each with one group number per CPU. It returns a grouping in which each
+// CPU gets the smaller of its two groups.
 func finerLabels(a, b []int) []int {
 	sizeA, sizeB := map[int]int{}, map[int]int{}
 	for i := range a {
@@ -191,7 +191,7 @@ func renumberDensely(cpus []CPU) {
 	}
 }
 
-// listComponents fills in packages, nodes and caches.
+// listComponents fills in the packages (sockets), NUMA nodes and caches of t.
 func (m *machine) listComponents(t *Topology, nodes []*numaNode, all cpuSet) {
 	attached := make([]cpuSet, len(nodes))
 	for i, n := range nodes {
@@ -228,8 +228,9 @@ func (m *machine) listComponents(t *Topology, nodes []*numaNode, all cpuSet) {
 	}
 }
 
-// usableLocalCPUs returns the usable CPUs to which a node's memory is local. These are the CPUs that the node lists or,
-// if that list splits a package or cache, the CPUs of the smallest region that contains it.
+// usableLocalCPUs returns the usable CPUs to which a NUMA node's memory is local. These are the CPUs that the node
+// lists or, if that list splits a package or cache, the CPUs of the smallest component of the machine that contains the
+// list.
 func (m *machine) usableLocalCPUs(local, attached cpuSet) []int {
 	if local.empty() {
 		return []int{}
@@ -237,8 +238,9 @@ func (m *machine) usableLocalCPUs(local, attached cpuSet) []int {
 	return attached.and(m.usable).slice()
 }
 
-// isVisible reports whether a region is visible to this process, because it has a usable CPU or holds the memory of a
-// granted node. If several regions have exactly the node's CPUs, the outermost of them holds the memory.
+// isVisible reports whether a component of the machine, such as a cache or package, is visible to this process. It is
+// if it has a usable CPU, or holds the memory of a NUMA node that the process may use. If several components have
+// exactly the node's CPUs, the outermost of them holds the memory.
 func (m *machine) isVisible(r *region, attached []cpuSet) bool {
 	if r.set.intersects(m.usable) {
 		return true
@@ -263,7 +265,8 @@ func (m *machine) isOutermost(r *region) bool {
 	return true
 }
 
-// sortedRegions returns the regions sorted by first CPU, and then from outer to inner.
+// sortedRegions returns the machine's cores, caches and other groups of CPUs (regions), sorted by first CPU, and then
+// from outer to inner.
 func (m *machine) sortedRegions() []*region {
 	return slices.SortedStableFunc(slices.Values(m.regions.regions), func(a, b *region) int {
 		return cmp.Or(cmp.Compare(a.set.first(), b.set.first()), cmp.Compare(a.kind, b.kind))

@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// maxCgroupDepth bounds the ancestors that are read; systemd and
-// Kubernetes together come to about ten.
+// maxCgroupDepth limits how many ancestors of the process's cgroup are read. systemd and Kubernetes together nest about
+// ten.
 const maxCgroupDepth = 64
 
 // A cgroupMembership is the cgroup of the process, per hierarchy, from the
 // lines "number:controllers:path" of /proc/self/cgroup.
 type cgroupMembership struct {
-	unified string            // path in cgroup v2; "" if v2 is not in use
-	byName  map[string]string // paths in cgroup v1, by controller
-	cpuset  string            // /proc/self/cpuset
+	unified string            // the process's cgroup in cgroup v2; "" if v2 is not in use
+	byName  map[string]string // the process's cgroups in cgroup v1, by controller
+	cpuset  string            // the path of the process's cpuset, from /proc/self/cpuset
 }
 
 func (t machineFS) readMembership() cgroupMembership {
@@ -80,7 +80,8 @@ func cgroupAncestors(mount cgroupMount, cgroup string) []string {
 	return dirs
 }
 
-// cpusetMount finds the hierarchy that holds cpusets. Like hwloc, it tries the usual locations before the mount table.
+// cpusetMount finds the cgroup hierarchy that holds cpusets. Like hwloc, it tries the usual locations before the mount
+// table.
 func (t machineFS) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 	for _, usual := range []struct {
 		point, file string
@@ -113,7 +114,7 @@ func (t machineFS) cpusetMount(mounts []cgroupMount) (cgroupMount, bool) {
 	return cgroupMount{}, false
 }
 
-// cpusetGrant is the set of CPUs and nodes that the process's cpuset grants. A nil set is no restriction.
+// cpusetGrant holds the CPUs and NUMA nodes that the process's cpuset grants. A nil set means no restriction.
 type cpusetGrant struct {
 	cpus, mems cpuSet
 	sourceFile string // the file that cpus was read from
@@ -145,8 +146,8 @@ func (t machineFS) readCpuset(mounts []cgroupMount, m cgroupMembership) cpusetGr
 	return a
 }
 
-// innermostList reads the list of the innermost cgroup that has one: a cgroup
-// without the controller is bound by the next one above.
+// innermostList reads a list of CPUs or NUMA nodes from the innermost of the cgroup directories that has the file, and
+// also returns the file's path. A cgroup without the cpuset controller is bound by the next one above.
 func (t machineFS) innermostList(dirs []string, file string) (cpuSet, string) {
 	for _, dir := range dirs {
 		if s, ok := t.readList(dir, file); ok && !s.empty() {
@@ -207,15 +208,15 @@ func (t machineFS) groupQuota(dir string, version int) (float64, string) {
 	return q, path.Join(dir, "cpu.cfs_quota_us")
 }
 
-// maxBandwidthMicros bounds quota and period; the kernel allows a period of
-// one second, and a quota of that times the CPUs.
+// maxBandwidthMicros limits a cgroup's CPU quota and its period, in microseconds. The kernel allows a period of one
+// second, and a quota of that times the number of CPUs.
 const maxBandwidthMicros = 1_000_000 * maxCPUs
 
-// defaultPeriodMicros is the period of a cpu.max without one.
+// defaultPeriodMicros is the period of a cgroup's CPU quota, in microseconds, if its file cpu.max names none.
 const defaultPeriodMicros = 100_000
 
-// parseCPUMax reads version 2's "quota period" or "max period", both in
-// microseconds, as CPUs; 0 for max.
+// parseCPUMax converts the file cpu.max of cgroup v2 to a number of CPUs. The file holds "quota period" in
+// microseconds, or "max period" for no limit, which yields 0.
 func parseCPUMax(text string) (float64, error) {
 	fields := strings.Fields(text)
 	if len(fields) == 0 || len(fields) > 2 {
@@ -268,10 +269,10 @@ const maxMounts = 256
 
 // A cgroupMount is one mounted cgroup hierarchy.
 type cgroupMount struct {
-	point   string // where it is mounted, without the leading slash
-	root    string // which cgroup of the hierarchy appears there
-	version int    // 1 or 2; 0 is the cpuset filesystem from before cgroups
-	// controllers of a version-1 hierarchy.
+	point   string // the mount point of the hierarchy, without the leading slash
+	root    string // the cgroup that appears at the mount point
+	version int    // the cgroup version, 1 or 2; 0 is the cpuset filesystem from before cgroups
+	// controllers lists the controllers of a cgroup v1 hierarchy, such as "cpu".
 	controllers []string
 }
 
@@ -284,8 +285,8 @@ func (m cgroupMount) has(controller string) bool {
 	return false
 }
 
-// cgroupMounts lists the mounted hierarchies. mountinfo is the better source,
-// because it contains the cgroup that a container sees as its root.
+// cgroupMounts lists the mounted cgroup hierarchies. mountinfo is the better source, because it contains the cgroup
+// that a container sees as its root.
 func (t machineFS) cgroupMounts() []cgroupMount {
 	if text, ok := t.readText(maxTextFile, "proc/self/mountinfo"); ok {
 		if ms := parseMountInfo(text); len(ms) > 0 {

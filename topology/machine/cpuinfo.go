@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// maxProcessors bounds the entries of /proc/cpuinfo that are kept.
+// maxProcessors bounds the entries of /proc/cpuinfo that are stored.
 const maxProcessors = maxCPUs
 
 // A cpuinfo holds the used fields of /proc/cpuinfo. Its format differs per architecture;
@@ -15,7 +15,7 @@ type cpuinfo struct {
 	vendor     string
 	family     string
 	flags      []string
-	// implementer and part are ARM's codes, of the first core.
+	// implementer and part are ARM's codes for the maker and the model of the first core.
 	implementer, part string
 	board             string // the machine's name on ARM and POWER
 }
@@ -82,7 +82,7 @@ func (info *cpuinfo) updateLastProcessor(set func(*processor)) {
 	}
 }
 
-// parseNameField keeps the first value of the fields that name the processor.
+// parseNameField stores the first value of each field of /proc/cpuinfo that name the processor.
 func (info *cpuinfo) parseNameField(key, value string) {
 	keep := func(field *string) {
 		if *field == "" {
@@ -105,12 +105,13 @@ func (info *cpuinfo) parseNameField(key, value string) {
 	}
 }
 
-// hasComputeUnits recognises AMD's families 15h and 16h.
+// hasComputeUnits reports whether the processor is of AMD's family 15h or 16h, which may report two cores that share a
+// compute unit as threads of one core.
 func (info cpuinfo) hasComputeUnits() bool {
 	return info.vendor == "AuthenticAMD" && (info.family == "21" || info.family == "22")
 }
 
-// isPower reports whether the machine is a POWER one.
+// isPower reports whether the machine has an IBM POWER processor.
 func (t machineFS) isPower(info cpuinfo) bool {
 	if strings.HasPrefix(strings.ToUpper(info.brand), "POWER") {
 		return true
@@ -119,7 +120,8 @@ func (t machineFS) isPower(info cpuinfo) bool {
 	return strings.Contains(text, "Architecture: ppc")
 }
 
-// armNames names the most common cores: ARM kernels print only codes.
+// armNames maps ARM's "implementer/part" codes to the names of the most common cores, because ARM kernels print only
+// the codes.
 var armNames = map[string]string{
 	"0x41/0xb76": "ARM1176", "0x41/0xc07": "ARM Cortex-A7", "0x41/0xc08": "ARM Cortex-A8",
 	"0x41/0xc09": "ARM Cortex-A9", "0x41/0xc0f": "ARM Cortex-A15", "0x41/0xd03": "ARM Cortex-A53",

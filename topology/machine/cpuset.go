@@ -6,13 +6,12 @@ import (
 	"strings"
 )
 
-// maxCPUs bounds CPU and node numbers: twice the largest NR_CPUS that any
-// architecture of Linux can be built with (8192). Greater numbers in a file
-// are nonsense and are left out, so that "0-4294967295" costs nothing.
+// maxCPUs bounds the numbers of CPUs and NUMA nodes: twice the largest NR_CPUS that any architecture of Linux can be
+// built with (8192). Greater numbers in a file are nonsense and are left out, so that "0-4294967295" costs nothing.
 const maxCPUs = 1 << 14
 
-// A cpuSet is a set of small numbers (CPUs or nodes). The zero value is the
-// empty set. Sets of different lengths compare by their members.
+// A cpuSet is a set of small numbers (of CPUs or NUMA nodes). The zero value is the empty set. Sets of different
+// lengths compare by their members.
 type cpuSet []uint64
 
 func (s *cpuSet) add(n int) {
@@ -68,7 +67,7 @@ func (s cpuSet) without(t cpuSet) cpuSet {
 
 func (s cpuSet) empty() bool { return s.first() < 0 }
 
-// first returns the smallest member, or -1 if the set is empty.
+// first returns the smallest number in the set, or -1 if the set is empty.
 func (s cpuSet) first() int {
 	for i, w := range s {
 		if w != 0 {
@@ -106,7 +105,7 @@ func (s cpuSet) intersects(t cpuSet) bool {
 	return false
 }
 
-// members is an iterator over the members in ascending order.
+// members is an iterator over the numbers in the set, in ascending order.
 func (s cpuSet) members(yield func(int) bool) {
 	for i, w := range s {
 		for ; w != 0; w &= w - 1 {
@@ -117,7 +116,7 @@ func (s cpuSet) members(yield func(int) bool) {
 	}
 }
 
-// slice returns the members in ascending order. The result is never nil.
+// slice returns the numbers in the set, in ascending order. The result is never nil.
 func (s cpuSet) slice() []int {
 	out := make([]int, 0, s.count())
 	for n := range s.members {

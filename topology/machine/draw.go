@@ -8,10 +8,10 @@ import (
 	"unicode/utf8"
 )
 
-// DefaultWidth is the line length that Draw keeps to when it is given none.
+// DefaultWidth is the maximum line length of Draw, in characters, if the caller passes none.
 const DefaultWidth = 100
 
-// minWidth is the least line length that Draw can keep to.
+// minWidth is the smallest line length that Draw supports, in characters.
 const minWidth = 60
 
 // Draw writes a text description of the machine: a summary, the tree of shared components, and the matrix of distances.
@@ -39,7 +39,7 @@ type drawing struct {
 	b     strings.Builder
 }
 
-// line writes one line, cut at the width.
+// line writes one line of the drawing, and truncates it to the drawing's width.
 func (d *drawing) line(format string, args ...any) {
 	s := fmt.Sprintf(format, args...)
 	if utf8.RuneCountInString(s) > d.width {

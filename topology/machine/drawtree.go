@@ -10,8 +10,8 @@ import (
 // last-level cache, and identical siblings are drawn once.
 const maxFullTreeCPUs = 32
 
-// A branch is a line of the tree together with its children. Branches with equal shape differ only in their numbers and
-// sizes.
+// A branch is a line of the drawn tree of the machine's components, together with its children. Branches with equal
+// shape differ only in their numbers and sizes.
 type branch struct {
 	label    string
 	shape    string
@@ -26,7 +26,7 @@ func (d *drawing) tree() {
 	d.branches(root.children, 0)
 }
 
-// A treeLevel is a kind of component by which the tree groups CPUs.
+// A treeLevel is a kind of component, such as a core or a package, by which the drawing of the machine groups CPUs.
 type treeLevel struct {
 	noun       string
 	pluralNoun string
@@ -106,7 +106,7 @@ func shapes(bs []branch) string {
 	return s.String()
 }
 
-// coresBranch lists the cores of a group in one line.
+// coresBranch returns one line of the drawing that summarises all cores of the given CPUs.
 func coresBranch(cpus []CPU) branch {
 	cores := groupCPUs(cpus, func(c CPU) int { return c.Core })
 	label := plural(len(cores), "core")
@@ -129,8 +129,7 @@ func coreName(_ *Topology, c CPU) string {
 
 func packageName(*Topology, CPU) string { return "" }
 
-// nodeName names the node that the kernel puts the CPU in, and other memory
-// that is local to it.
+// nodeName describes the NUMA node that the kernel puts the CPU in, with the size of its memory.
 func nodeName(t *Topology, c CPU) string {
 	if c.Node < 0 {
 		return "no node"
@@ -174,9 +173,10 @@ func (d *drawing) memoryOnlyNodes() []branch {
 	return out
 }
 
-// branches draws siblings. On a large machine it draws only the first of a run of siblings with equal shape.
+// branches draws sibling components of the machine, with their children. On a large machine it draws only the first of
+// several consecutive siblings with the same structure.
 func (d *drawing) branches(bs []branch, depth int) {
-	const runs = 3 // shorter runs are drawn in full
+	const runs = 3 // fewer than this many equal siblings in a row are all drawn
 	indent := strings.Repeat("  ", depth)
 	for i := 0; i < len(bs); {
 		run := 1
@@ -206,15 +206,15 @@ func (d *drawing) branches(bs []branch, depth int) {
 	}
 }
 
-// maxMatrixSize is the maximum number of rows and columns in the matrix. At two characters per column, plus labels, it
-// fits in 80 columns.
+// maxMatrixSize is the maximum number of rows and columns in the drawn matrix of distances between CPUs. At two
+// characters per column, plus labels, it fits in 80 columns.
 const maxMatrixSize = 24
 
-// levelLetters stand for the levels within a machine.
+// levelLetters holds the letter that stands for each distance in the drawn matrix.
 var levelLetters = [...]byte{LevelSelf: '.', LevelCore: 'c', LevelLLC: 'l', LevelNUMA: 'n', LevelSocket: 's', LevelHost: 'h'}
 
-// matrix draws the distances. The rows are CPUs or, on a larger
-// machine, the smallest groups that are few enough.
+// matrix draws the matrix of distances. Its rows are CPUs or, on a larger machine, the smallest groups of CPUs of which
+// there are at most maxMatrixSize.
 func (d *drawing) matrix() {
 	t := d.t
 	noun, nouns, groups := "CPU", "CPUs", groupCPUs(t.CPUs, func(c CPU) int { return c.OS })

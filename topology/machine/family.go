@@ -1,11 +1,13 @@
 package machine
 
-// A regionKind is the type of a region. If two regions hold identical CPUs, the region with the smaller kind is the
-// outer one.
+// A regionKind says what the CPUs of a region share, such as a core, a cache or a package. If two regions hold
+// identical CPUs, the region with the smaller kind is the outer one.
 type regionKind uint8
 
 const (
-	regionGroup regionKind = iota // clusters, books and drawers; not reported, but they constrain other regions
+	// regionGroup is one of the kernel's other groups of CPUs: a cluster of cores, or a mainframe's book or drawer.
+	// Such groups are not reported, but other regions must not partially overlap them.
+	regionGroup regionKind = iota
 	regionPackage
 	regionDie
 	regionL5
@@ -19,14 +21,14 @@ const (
 	regionCore
 )
 
-// A region is a set of CPUs that share something. A regionFamily keeps its regions
-// laminar: any two are disjoint or one holds the other.
+// A region is a set of CPUs that share a component, such as a core, a cache or a package. Any two regions of a
+// regionFamily are disjoint, or one contains the other.
 type region struct {
 	kind regionKind
 	set  cpuSet
 	os   int // the component's number in sysfs, or -1
 
-	size     int64 // caches only
+	size     int64 // the size of a cache in bytes; 0 for other components
 	lineSize int
 	typ      CacheType
 }
@@ -39,16 +41,17 @@ func (r *region) dataCacheLevel() int {
 	return 0
 }
 
-// A regionFamily is a laminar set of regions. It drops a region that contradicts an earlier region: a machine's tables
-// come from several sources, and one wrong mask must not produce inconsistent distances.
+// A regionFamily holds sets of CPUs that share a component (regions), of which any two are disjoint or nested. It drops
+// a region that contradicts an earlier region: a machine's tables come from several sources, and one wrong mask must
+// not produce inconsistent distances.
 type regionFamily struct {
 	regions []*region
-	byCPU   [][]*region // by CPU number: the regions that hold it
+	byCPU   [][]*region // for each CPU number, the cores, caches and other groups that contain the CPU
 	checked map[*region]bool
 }
 
-// insert adds r unless it partially overlaps an existing region or duplicates a region of its kind. It reports whether
-// r was added.
+// insert adds the set of CPUs r unless it partially overlaps an existing region or duplicates a region of its kind. It
+// reports whether r was added.
 //
 // Only regions that share a CPU with r can overlap it, so insert examines only these. Its cost is linear in the size of
 // r times the depth of nesting.
@@ -89,8 +92,9 @@ func (f *regionFamily) markChecked(r *region) {
 	f.checked[r] = true
 }
 
-// outermost returns the largest region that holds cpu and satisfies is, or nil. Incorrect tables may nest regions of
-// one kind, in which case all CPUs of the larger region are taken to share it.
+// outermost returns the largest set of CPUs (region) that holds cpu and for which the function is returns true, or nil.
+// Incorrect firmware tables may nest regions of one kind, in which case all CPUs of the larger region are taken to
+// share it.
 func (f *regionFamily) outermost(cpu int, is func(*region) bool) *region {
 	var best *region
 	if cpu >= len(f.byCPU) {
@@ -119,7 +123,8 @@ func (f *regionFamily) lastLevelCache(cpu int) *region {
 	return f.outermost(cpu, func(r *region) bool { return r.dataCacheLevel() == best })
 }
 
-// smallestCover returns the smallest set in the family that contains s, or all if there is none.
+// smallestCover returns the CPUs of the smallest core, cache or other group that contains s, or the argument all if
+// there is none.
 func (f *regionFamily) smallestCover(s, all cpuSet) cpuSet {
 	best := all
 	if first := s.first(); first >= 0 && first < len(f.byCPU) {
@@ -132,7 +137,8 @@ func (f *regionFamily) smallestCover(s, all cpuSet) cpuSet {
 	return best
 }
 
-// crosses reports whether s partially overlaps a region, so that neither contains the other.
+// crosses reports whether s partially overlaps the CPUs of a core, cache or other group, so that neither contains the
+// other.
 func (f *regionFamily) crosses(s cpuSet) bool {
 	for cpu := range s.members {
 		if cpu >= len(f.byCPU) {

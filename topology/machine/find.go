@@ -6,8 +6,8 @@ import (
 	"path"
 )
 
-// maxRootDepth is how far below the given directory the machine's root may
-// be: archives tend to wrap it in a directory or two.
+// maxRootDepth is how many levels of directories Find searches for a copy of a machine's sys and proc, because archives
+// tend to wrap them in a directory or two.
 const maxRootDepth = 3
 
 // Find returns the root of the machine description in fsys. That is either fsys itself or the only subdirectory, at
@@ -40,8 +40,7 @@ func Find(fsys fs.FS) (fs.FS, error) {
 	return nil, fmt.Errorf("the directory contains no %s and no proc/cpuinfo", cpuDir)
 }
 
-// maxCandidates bounds the directories looked at per level, so that a wrong
-// directory is refused quickly.
+// maxCandidates limits the directories that Find examines at each depth, so that a wrong directory is refused quickly.
 const maxCandidates = 256
 
 func isMachine(fsys fs.FS, dir string) bool {

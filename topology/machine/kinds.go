@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// sameKindPercent is the minimum speed, as a percentage of the fastest core of a kind, at which a core still belongs to
-// that kind. Favoured cores within one kind boost a few percent higher than the rest.
+// sameKindPercent is the minimum speed, as a percentage of the fastest core of a kind (such as performance or
+// efficiency cores), at which a core still belongs to that kind. Favoured cores within one kind boost a few percent
+// higher than the rest.
 const sameKindPercent = 85
 
 // coreKinds classifies the cores, or returns nil if they are all alike. It uses the first of these sources that shows a
@@ -79,7 +80,8 @@ func (t machineFS) kindsByModel(cpus cpuSet) map[int]CoreKind {
 	return kindsBySpeed(speeds)
 }
 
-// readSpeeds reads one number per CPU; all must have one.
+// readSpeeds reads a capacity or frequency from the given sysfs file of each CPU. It returns false unless every CPU has
+// one.
 func (t machineFS) readSpeeds(cpus cpuSet, file string) (map[int]int64, bool) {
 	speeds := map[int]int64{}
 	for cpu := range cpus.members {

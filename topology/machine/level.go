@@ -14,15 +14,15 @@ type Level uint8
 // The levels, nearest first. Their values are part of the API: they are sent over the network and index arrays of
 // NumLevels elements.
 const (
-	LevelSelf   Level = iota // one and the same place
+	LevelSelf   Level = iota // both places are the same
 	LevelCore                // hardware threads (SMT siblings) of one core
 	LevelLLC                 // cores behind one last-level cache
 	LevelNUMA                // CPUs of one NUMA node
-	LevelSocket              // CPUs of one package
-	LevelHost                // anything on one machine
+	LevelSocket              // CPUs in one processor socket
+	LevelHost                // any two places on one machine
 	LevelRack                // machines in one rack
 	LevelZone                // machines in one zone
-	LevelRemote              // nothing known to be shared
+	LevelRemote              // machines that are not known to share a rack or zone
 
 	// NumLevels is how many levels there are, for arrays indexed by Level.
 	NumLevels = int(LevelRemote) + 1

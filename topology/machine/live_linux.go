@@ -17,7 +17,7 @@ func readLive() (*Topology, error) {
 	}
 	top, err := t.readTopology(mask)
 	if err != nil {
-		// The mask is exact even where the files are missing.
+		// The affinity mask names the usable CPUs even where the kernel's files are missing.
 		return flatTopology(mask, 1), err
 	}
 	return top, nil

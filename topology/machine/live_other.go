@@ -6,5 +6,5 @@ package machine
 // processor's own description.
 func readLive() (*Topology, error) { return nil, nil }
 
-// WorkersNow returns 0: this system does not report changes.
+// WorkersNow returns 0, because this system does not report changes in the number of usable CPUs.
 func WorkersNow() int { return 0 }

@@ -123,8 +123,8 @@ func nodePath(node int) string { return fmt.Sprintf("%s/node%d", nodeDir, node) 
 // any int64 that the kernel prints.
 const maxNumberDigits = 19
 
-// maxMaskDigits limits the length of a mask. Each digit holds four CPUs, and the limit allows as many digits again for
-// leading zeros, because the kernel pads masks to the size that it was built for.
+// maxMaskDigits limits the length of a hexadecimal CPU mask in sysfs. Each digit holds four CPUs, and the limit allows
+// as many digits again for leading zeros, because the kernel pads masks to the size that it was built for.
 const maxMaskDigits = 2 * maxCPUs / 4
 
 var errEmpty = errors.New("empty")
@@ -185,8 +185,8 @@ func parseMask(text string) (cpuSet, error) {
 	return s, nil
 }
 
-// maskDigits joins the words of a mask to one hexadecimal number. Every word
-// but the first stands for 32 bits however few digits it was printed with.
+// maskDigits joins the comma-separated words of a CPU mask into one hexadecimal number. Every word but the first stands
+// for 32 bits however few digits it was printed with.
 func maskDigits(text string) (string, error) {
 	const wordDigits = 8
 	var b strings.Builder

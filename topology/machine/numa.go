@@ -6,16 +6,15 @@ import (
 	"strings"
 )
 
-// maxDistanceNodes bounds the nodes between which distances are compared: beyond it
-// the table (a number per pair) is not worth reading. Linux's MAX_NUMNODES is
-// 1024.
+// maxDistanceNodes is the most NUMA nodes for which the table of distances between nodes is read. The table has a
+// number for each pair, so a larger one is not worth reading. Linux's MAX_NUMNODES is 1024.
 const maxDistanceNodes = 1024
 
-// A numaNode is a node while it is being read.
+// A numaNode is a NUMA node, a part of the machine's memory, while the machine is being read.
 type numaNode struct {
 	os        int
-	ownCPUs   cpuSet // the described CPUs that the kernel assigns to it
-	localCPUs cpuSet // the CPUs to which its memory is local
+	ownCPUs   cpuSet // the online CPUs that the kernel assigns to the NUMA node
+	localCPUs cpuSet // the CPUs to which the NUMA node's memory is local
 	memory    int64
 }
 
@@ -43,8 +42,8 @@ func (t machineFS) numaNodes(c cpuCensus, info cpuinfo) []*numaNode {
 	return nodes
 }
 
-// conflictsWithNodes reports whether a node's CPUs duplicate or partially overlap the CPUs of an earlier node. Some
-// firmware lists every CPU in every node. Duplicates are legitimate only if the kernel's command line enables NUMA
+// conflictsWithNodes reports whether a NUMA node's CPUs duplicate or partially overlap the CPUs of an earlier node.
+// Some firmware lists every CPU in every node. Duplicates are legitimate only if the kernel's command line enables NUMA
 // emulation.
 func (t machineFS) conflictsWithNodes(nodes []*numaNode, set cpuSet) bool {
 	for _, n := range nodes {
@@ -61,7 +60,7 @@ func (t machineFS) conflictsWithNodes(nodes []*numaNode, set cpuSet) bool {
 	return false
 }
 
-// emulatesNodes recognises "numa=fake=<N>U", which splits each node in N.
+// emulatesNodes reports whether the kernel's command line has "numa=fake=<N>U", which splits each NUMA node into N.
 func (t machineFS) emulatesNodes() bool {
 	line, _ := t.readSmall("proc/cmdline")
 	_, arg, ok := strings.Cut(line, "numa=fake=")
@@ -90,8 +89,7 @@ func memTotal(text string) int64 {
 	return kib << 10
 }
 
-// gpuNodes returns the nodes that POWER machines make of GPU memory. Programs cannot
-// allocate from them.
+// gpuNodes returns the NUMA nodes that POWER machines make of GPU memory. Programs cannot allocate from them.
 func (t machineFS) gpuNodes(info cpuinfo) cpuSet {
 	var s cpuSet
 	if !t.isPower(info) {
@@ -109,8 +107,8 @@ func (t machineFS) gpuNodes(info cpuinfo) cpuSet {
 	return s
 }
 
-// widenByInitiators applies the kernel's HMAT tables, by which a node's memory is also local to the CPUs of its
-// initiators. It prefers access1, which omits initiators that are not CPUs.
+// widenByInitiators applies the kernel's HMAT tables, by which a NUMA node's memory is also local to the CPUs of the
+// nodes that access it best (its initiators). It prefers access1, which omits initiators that are not CPUs.
 func (t machineFS) widenByInitiators(nodes []*numaNode) {
 	for _, n := range slices.Concat(withCPUs(nodes), withoutCPUs(nodes)) {
 		for _, access := range []string{"access1", "access0"} {
@@ -136,8 +134,9 @@ func withoutCPUs(nodes []*numaNode) []*numaNode {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *numaNode) bool { return !n.ownCPUs.empty() })
 }
 
-// widenByDistance makes memory that is not yet local to any CPU local to the nearest nodes in the distance table,
-// unless all nodes are equally far. The table has a column for every online node, including nodes that were dropped.
+// widenByDistance makes memory that is not yet local to any CPU local to the nearest NUMA nodes in the firmware's
+// distance table, unless all nodes are equally far. The table has a column for every online node, including nodes that
+// were dropped.
 func (t machineFS) widenByDistance(nodes []*numaNode, online []int) {
 	if len(online) > maxDistanceNodes || len(online) < 2 {
 		return

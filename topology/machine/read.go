@@ -9,10 +9,10 @@ import (
 	"github.com/klauspost/cpuid/v2"
 )
 
-// ErrNoMachine is returned for a tree that describes no CPU.
+// ErrNoMachine is returned if the files in sys and proc describe no CPU.
 var ErrNoMachine = errors.New("topology: no machine description found in sys or proc")
 
-// ErrNoCPU is returned for a tree with a cpuset that grants no existing CPU.
+// ErrNoCPU is returned if the process's cpuset grants none of the machine's CPUs.
 var ErrNoCPU = errors.New("topology: no usable CPU")
 
 // ReadFS reads a machine from the sys and proc directories of fsys. Any file may be missing. It returns ErrNoMachine if
@@ -23,8 +23,9 @@ func ReadFS(fsys fs.FS) (*Topology, error) {
 	return machineFS{fsys}.readTopology(nil)
 }
 
-// readTopology builds a Topology from the tree. affinity, if not nil, is the live process's affinity mask. The mask
-// already reflects the cpuset, so it then decides which CPUs are usable, and the cpuset only explains why.
+// readTopology builds a Topology from the files in sys and proc. affinity, if not nil, is the live process's affinity
+// mask. The mask already reflects the cpuset, so it then decides which CPUs are usable, and the cpuset only explains
+// why.
 func (t machineFS) readTopology(affinity cpuSet) (*Topology, error) {
 	info := t.cpuinfo()
 	census := t.census()
@@ -86,7 +87,7 @@ func (m *machine) restrictCPUs(grant cpusetGrant, affinity cpuSet) (Limits, erro
 		withheld = m.usable.without(grant.cpus)
 	}
 	if affinity != nil {
-		// The mask takes precedence. A cpuset file that disagrees with it belongs to another namespace.
+		// The affinity mask takes precedence. A cpuset file that disagrees with it belongs to another namespace.
 		withheld = withheld.without(affinity)
 		l.Affinity = m.usable.without(affinity).without(withheld).slice()
 		m.usable = m.usable.and(affinity)

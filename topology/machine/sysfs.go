@@ -12,10 +12,10 @@ import (
 // have four or five.
 const maxCacheIndexes = 10
 
-// cpuCensus is the set of CPUs of the machine.
+// cpuCensus lists the CPUs of the machine, usable or not.
 type cpuCensus struct {
-	all       cpuSet // all that have a directory or are found elsewhere
-	described cpuSet // online and described by a topology directory
+	all       cpuSet // the CPUs that sysfs or /proc/cpuinfo names, including offline ones
+	described cpuSet // the CPUs that are online and, if any CPU has one, have a topology directory
 }
 
 // census finds the CPUs. A CPU that is online but has no topology directory
@@ -47,8 +47,8 @@ func (t machineFS) isOffline(cpu int) bool {
 	return ok && n == 0
 }
 
-// topologyMask reads a CPU's mask under its present name or the one from
-// before Linux 5.2.
+// topologyMask reads a mask of related CPUs from a CPU's topology directory in sysfs, under the file's present name or
+// its name before Linux 5.2.
 func (t machineFS) topologyMask(cpu int, name, oldName string) (cpuSet, bool) {
 	if s, ok := t.readMask(cpuPath(cpu), "topology", name); ok {
 		return s, true
@@ -63,11 +63,12 @@ func (t machineFS) topologyID(cpu int, name string) int {
 	return -1
 }
 
-// A sysfsReader collects the regions of the described CPUs. Only the first CPU of a region inserts it, so a region that
-// all its CPUs describe appears once, and CPUs that contradict the first are ignored.
+// A sysfsReader collects from sysfs the sets of CPUs that share a core, cache or package (regions). Only the first CPU
+// of a region inserts it, so a region that all its CPUs describe appears once, and CPUs that contradict the first are
+// ignored.
 type sysfsReader struct {
 	machineFS
-	cpus   cpuSet // the described CPUs; masks are intersected with them
+	cpus   cpuSet // the online CPUs that sysfs describes; all other CPUs are removed from masks
 	family *regionFamily
 	// computeUnits is set for processors that report the two cores of a compute
 	// unit as thread siblings: AMD's Bulldozer and its successors. Some kernels give
@@ -107,7 +108,7 @@ func (r *sysfsReader) readCPU(cpu int) {
 	}
 }
 
-// readCore inserts the CPU's core and reports whether the CPU is the core's first.
+// readCore records which CPUs share this CPU's core, and reports whether the CPU is the core's first.
 func (r *sysfsReader) readCore(cpu int) bool {
 	set, ok := r.topologyMask(cpu, "core_cpus", "thread_siblings")
 	if !ok {
@@ -139,9 +140,9 @@ func (r *sysfsReader) siblingsHaveOwnIDs(cpu int, set cpuSet) bool {
 	return false
 }
 
-// readGroup reads the CPU's cluster or die. The set is nil unless the CPU is the first of several in the group; on
-// kernels without support for dies, each CPU is alone. first reports whether the CPU may still be the first of the next
-// larger region.
+// readGroup reads the CPUs that share this CPU's cluster of cores or its die. The set is nil unless the CPU is the
+// first of several in the group; on kernels without support for dies, each CPU is alone. first reports whether the CPU
+// may still be the first of the next larger group.
 func (r *sysfsReader) readGroup(cpu int, name string) (set cpuSet, first bool) {
 	set, ok := r.readMask(cpuPath(cpu), "topology", name)
 	if !ok {
@@ -168,7 +169,7 @@ func (r *sysfsReader) readPackage(cpu int) {
 	}
 }
 
-// readBooks inserts the books and drawers into which mainframes (s390) group their packages.
+// readBooks records the books and drawers into which mainframes (s390) group their packages.
 func (r *sysfsReader) readBooks(cpu int) {
 	for _, level := range []string{"book", "drawer"} {
 		set, ok := r.readMask(cpuPath(cpu), "topology", level+"_siblings")
@@ -181,7 +182,7 @@ func (r *sysfsReader) readBooks(cpu int) {
 	}
 }
 
-// readCache inserts the cache that the CPU's cache/indexN directory describes, if the CPU is the first to share it.
+// readCache records the cache that the CPU's cache/indexN directory describes, if the CPU is the first to share it.
 func (r *sysfsReader) readCache(cpu, index int) {
 	dir := fmt.Sprintf("%s/cache/index%d", cpuPath(cpu), index)
 	set, ok := r.readMask(dir, "shared_cpu_map")
@@ -226,8 +227,8 @@ func cacheType(name string) CacheType {
 	}
 }
 
-// cacheKind returns the region kind of a cache; levels beyond L5, or beyond L3 for
-// instructions, are invalid.
+// cacheKind returns the regionKind for a cache of the given level and type. It returns false for levels beyond L5, or
+// beyond L3 for instruction caches.
 func cacheKind(level int64, typ CacheType) (regionKind, bool) {
 	switch {
 	case typ == CacheInstruction && level >= 1 && level <= 3:
@@ -239,7 +240,7 @@ func cacheKind(level int64, typ CacheType) (regionKind, bool) {
 	}
 }
 
-// cacheLevel returns the level of any cache region, 0 for other regions.
+// cacheLevel returns the level of the cache that the region's CPUs share, or 0 if the region is not a cache.
 func (r *region) cacheLevel() int {
 	if r.kind >= regionL3i && r.kind <= regionL1i {
 		return int(regionL1i-r.kind) + 1

@@ -7,11 +7,10 @@ import (
 	"slices"
 )
 
-// A CPU is one logical processor (a hardware thread) that this process may
-// use. Core, LLC, NUMA and Package are dense numbers from 0, counted in order
-// of the first usable CPU; within one Topology two CPUs have the same number
-// exactly when they share the thing. They are not the operating system's
-// numbers, which may be sparse, repeated or missing.
+// A CPU is one logical processor (a hardware thread) that this process may use. Core, LLC, NUMA and Package are dense
+// numbers from 0, counted in order of the first usable CPU; within one Topology two CPUs have the same number exactly
+// when they share that component. They are not the operating system's numbers, which may be sparse, repeated or
+// missing.
 type CPU struct {
 	// OS is the operating system's number of the CPU, the one that taskset
 	// and sched_setaffinity take.
@@ -50,8 +49,7 @@ func (c CPU) Distance(d CPU) Level {
 // A CoreKind is the class of a core in a hybrid processor.
 type CoreKind uint8
 
-// The kinds of core. On a machine with equal cores, every one is
-// KindUniform.
+// These are the kinds of core. On a machine with equal cores, every core is KindUniform.
 const (
 	KindUniform     CoreKind = iota // all cores of the machine are alike
 	KindPerformance                 // the fastest cores of a hybrid machine
@@ -83,14 +81,14 @@ type Package struct {
 	// OS is the package's number in sysfs, or -1 where it has none. It may be
 	// repeated.
 	OS int `json:"os"`
-	// CPUs are the OS numbers of its usable CPUs, in ascending order. It is empty if the process may use only the
-	// package's memory.
+	// CPUs are the OS numbers of the package's usable CPUs, in ascending order. It is empty if the process may use only
+	// the package's memory.
 	CPUs []int `json:"cpus"`
 }
 
 // A Node is one NUMA node: memory, with or without CPUs.
 type Node struct {
-	// OS is the node's number, the one that numactl takes. It may be sparse.
+	// OS is the NUMA node's number, the one that numactl takes. It may be sparse.
 	OS int `json:"os"`
 	// CPUs are the OS numbers of the usable CPUs to which the memory is local, in ascending order. For a node without
 	// CPUs of its own (HBM, NVM, CXL), they are the nearest CPUs according to the firmware's tables, if any.
@@ -102,7 +100,7 @@ type Node struct {
 // A CacheType distinguishes data, instruction and unified caches.
 type CacheType uint8
 
-// The types of cache.
+// These are the types of CPU cache.
 const (
 	CacheUnified CacheType = iota
 	CacheData
@@ -126,10 +124,10 @@ func (t CacheType) MarshalText() ([]byte, error) { return []byte(t.String()), ni
 
 // A Cache is one cache of the machine.
 type Cache struct {
-	Level int       `json:"level"` // 1 for L1, ...
+	Level int       `json:"level"` // 1 for an L1 cache, 2 for L2, and so on
 	Type  CacheType `json:"type"`
-	Size  int64     `json:"size_bytes"` // 0 where it is unknown
-	Line  int       `json:"line_bytes"` // 0 where it is unknown
+	Size  int64     `json:"size_bytes"` // the cache's size in bytes; 0 if it is unknown
+	Line  int       `json:"line_bytes"` // the size of a cache line in bytes; 0 if it is unknown
 	// CPUs are the OS numbers of the usable CPUs that share the cache, in ascending order. It is nil for a cache that
 	// is known only from CPUID, which does not list them.
 	CPUs []int `json:"cpus"`
@@ -163,7 +161,7 @@ type Topology struct {
 	// Limits lists the machine's unusable CPUs by reason.
 	Limits Limits
 
-	index map[int]int // OS number -> index in CPUs
+	index map[int]int // maps the operating system's number of a CPU to its index in CPUs
 }
 
 // Limits lists the CPUs of a machine that this process cannot use. The lists hold OS numbers in ascending order, and do
@@ -204,7 +202,7 @@ func (t *Topology) CPU(os int) (CPU, bool) {
 	if i, ok := t.index[os]; ok {
 		return t.CPUs[i], true
 	}
-	if t.index == nil { // a Topology made by hand
+	if t.index == nil { // the caller built this Topology, so it has no index
 		for _, c := range t.CPUs {
 			if c.OS == os {
 				return c, true

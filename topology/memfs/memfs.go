@@ -16,9 +16,9 @@ import (
 
 // An FS is an in-memory file tree. Create one with New. Once it has been filled, it is safe for concurrent reads.
 type FS struct {
-	files map[string]string   // path -> content
-	dirs  map[string][]string // path -> entry names, in insertion order
-	links map[string]string   // path -> relative target; directories do not list them
+	files map[string]string   // the content of each file, by path
+	dirs  map[string][]string // the names in each directory, by path, in insertion order
+	links map[string]string   // the relative target of each symbolic link; dirs does not list links
 }
 
 // New returns an empty tree.
