@@ -30,13 +30,14 @@ type LostJob struct {
 	Tasks     int       `json:"tasks,omitempty"`
 	Submitted time.Time `json:"submitted,omitzero"`
 	Lost      time.Time `json:"lost,omitzero"`      // when the loss was noticed
-	Forgotten bool      `json:"forgotten,omitzero"` // the table dropped the job on purpose
+	Forgotten bool      `json:"forgotten,omitzero"` // the table dropped the job on purpose; it is not lost
 }
 
 const (
-	// lostJobTTL is how long a lost job is remembered.
+	// lostJobTTL is how long the node remembers a job that is missing from its journal.
 	lostJobTTL = 30 * 24 * time.Hour
-	// maxAcceptedSlack is how many lines the list may have, beyond two for each job, before it is rewritten.
+	// maxAcceptedSlack is how many lines the file of accepted jobs may have, beyond two for each job, before it is
+	// rewritten.
 	maxAcceptedSlack = 10_000
 )
 
@@ -46,7 +47,7 @@ type acceptedList struct {
 	path string
 
 	mu    sync.Mutex
-	jobs  map[uint64]LostJob // guarded by mu, like the fields below
+	jobs  map[uint64]LostJob // by sequence number; guarded by mu, like the fields below
 	file  *os.File           // nil if the list cannot be written
 	lines int
 }
@@ -101,7 +102,7 @@ func (a *acceptedList) reconcile(here map[uint64]LostJob, forgotten map[uint64]b
 	return lost, a.rewrite()
 }
 
-// rewrite replaces the file with one line for each job. a.mu must be held.
+// rewrite replaces the file of accepted jobs with one line for each job. a.mu must be held.
 func (a *acceptedList) rewrite() error {
 	var b bytes.Buffer
 	w := json.NewEncoder(&b)
@@ -153,7 +154,8 @@ func (a *acceptedList) close() {
 	}
 }
 
-// findLostJobs compares the accepted list with the jobs in the journal. It warns of each lost job and returns them all.
+// findLostJobs compares the list of accepted jobs with the jobs in the journal. It warns of each lost job and returns
+// them all.
 func (s *jobStore) findLostJobs(here map[uint64]LostJob, forgotten map[uint64]bool) []LostJob {
 	if s.Accepted == "" {
 		return nil
@@ -174,7 +176,7 @@ func (s *jobStore) findLostJobs(here map[uint64]LostJob, forgotten map[uint64]bo
 	return lost
 }
 
-// acceptedEntry returns the job's entry for the accepted list.
+// acceptedEntry returns the job's entry in the list of accepted jobs, which is used to detect lost jobs.
 func (j *Job) acceptedEntry() LostJob {
 	return LostJob{Seq: j.ID.Seq, Title: j.Title, Runs: j.terms.Name, Tasks: j.N, Submitted: j.Submitted}
 }

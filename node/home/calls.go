@@ -15,8 +15,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Calls is the set of calls of one function under one set of terms. It is a single job that keeps growing. Create it
-// with Table.Calls. Its methods may be called concurrently.
+// Calls is the set of calls of one function under one set of scheduling terms (core.Terms). It is a single job that
+// keeps growing. Create it with Table.Calls. Its methods may be called concurrently.
 type Calls struct {
 	ID      core.JobID
 	name    string
@@ -25,15 +25,15 @@ type Calls struct {
 	variant callsVariant
 
 	mu             sync.Mutex
-	pages          []*callPage // calls without an outcome; pages[0] has the number firstPage
+	pages          []*callPage // the calls without an outcome; pages[0] is page number firstPage
 	firstPage      uint64
 	nextIndex      uint64        // index of the next call
-	announced      uint64        // number of calls that the driver knows of
-	announceQueued bool          // the driver is going to call announceFunc
+	announced      uint64        // number of calls that have been announced to the scheduler's driver
+	announceQueued bool          // the driver has been asked to call announceFunc, and has not done so yet
 	announceFunc   func() uint64 // the method value of announceNew, allocated once
 	closed         bool          // the node has shut down
 	numPending     int           // number of calls without an outcome
-	recentlyUsed   bool          // a call was added since the last sweep
+	recentlyUsed   bool          // a call was added since the table last looked for idle Calls to forget
 	retired        bool          // the table forgot this Calls; new calls go to a replacement
 
 	// strandedSince is the time since which no known node may run the calls, or zero if one may. Only FailStranded uses
@@ -44,35 +44,37 @@ type Calls struct {
 // A callPage stores consecutive calls. It is freed when all of them have returned, so finished calls use no memory.
 type callPage struct {
 	calls     [callsPerPage]pendingCall
-	remaining int // calls that have not returned or have not been added yet
+	remaining int // number of the page's calls that have not returned or have not been added yet
 }
 
 const callsPerPage = 256
 
-// maxIdleCalls is the number of Calls at which the table begins to forget idle ones. The number of Calls with a pending
-// call is bounded by MaxInFlight.
+// maxIdleCalls is the number of Calls objects at which the table begins to forget those without a pending call.
+// MaxInFlight bounds the number of Calls objects that have one.
 const maxIdleCalls = 1024
 
-// sweepDescendantsEvery is the number of new Calls with a root job after which the idle ones are forgotten. Each root
-// job has its own Calls, and most are never used again after that job has ended.
+// sweepDescendantsEvery is how many Calls objects the table creates for calls spawned by other calls before it forgets
+// the idle objects of that kind. Each root job (the job that spawned calls descend from) has its own Calls, and most
+// are never used again after that job has ended.
 const sweepDescendantsEvery = 16
 
-// A callsVariant distinguishes Calls that have equal terms.
+// A callsVariant holds the settings that distinguish two Calls objects with equal scheduling terms.
 type callsVariant struct {
 	live bool // arguments and results are Go values, not encoded bytes
-	// fallback is set if the placement in the main terms is only a preference. It holds the terms that apply once no
-	// node can run a call under the main terms. If it is nil, such a call fails.
+	// fallback is set if the placement in Calls.terms is only a preference. It holds the terms that apply once no node
+	// can run a call under Calls.terms. If it is nil, such a call fails.
 	fallback *core.Terms
 }
 
-// A callsKey is a comparable summary of terms, used to look up Calls. Few Calls share a key.
+// A callsKey is a comparable summary of a job's scheduling terms, used to look up a Calls object. Few of them share a
+// key.
 type callsKey struct {
 	live  bool
 	name  string
 	nice  int8
 	root  core.JobID
-	on    core.PeerID // the first node of Where.On
-	label string      // the first label of Where.Require
+	on    core.PeerID // the first of the nodes that the calls are restricted to (Where.On)
+	label string      // the first of the labels that the calls require (Where.Require)
 }
 
 func callsKeyOf(terms *core.Terms, live bool) callsKey {
@@ -98,8 +100,8 @@ func (t *Table) findCalls(terms *core.Terms, kind callsVariant) *Calls {
 // A pendingCall is a call without an outcome. It holds the arguments and the receiver of the result.
 type pendingCall struct {
 	args     []byte
-	value    Live                // if set, replaces args, replyCh and callback
-	replyCh  chan<- reply        // buffered channel of a waiting caller
+	value    Live                // if set, the call uses Go values, and args, replyCh and callback are unused
+	replyCh  chan<- reply        // buffered channel on which a waiting caller receives the result
 	callback func([]byte, error) // receives the result if replyCh is nil
 	inUse    bool
 }
@@ -141,7 +143,8 @@ func (t *Table) findOrCreateCalls(ctx context.Context, terms core.Terms, kind ca
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c = t.findCalls(&terms, kind); c != nil || t.closed {
-		// Another caller was faster, or the table closed. The job that was just submitted will never have a task.
+		// Another caller created an equal Calls first, or the table closed. The job that was just submitted will never
+		// have a task.
 		forgotten = appendForgetEvents(forgotten, id)
 		if c == nil {
 			return nil, ErrEnded
@@ -169,9 +172,9 @@ func appendForgetEvents(events []core.Event, id core.JobID) []core.Event {
 	return append(events, core.CancelJob{Job: id}, core.Forget{Job: id})
 }
 
-// forgetIdleCalls makes room for another Calls by forgetting those without pending calls, starting with those that were
-// not used since the last sweep. Callers may go on using a forgotten Calls, which forwards to a replacement. t.mu must
-// be held.
+// forgetIdleCalls makes room for another Calls object by forgetting those without pending calls, starting with those
+// that were not used since the last call of sweepCalls. Callers may go on using a forgotten Calls, which forwards to a
+// replacement. t.mu must be held.
 func (t *Table) forgetIdleCalls() (forgotten []core.Event) {
 	for _, sparing := range []bool{true, false} {
 		if t.numCalls < maxIdleCalls {
@@ -205,8 +208,8 @@ func (t *Table) sweepCalls(forgotten []core.Event, sparing bool, match func(call
 	return forgotten
 }
 
-// retireIfIdle retires c if it has no pending calls, and reports whether it did. If sparing is set, it does not retire
-// a Calls that was used since the last sweep.
+// retireIfIdle marks c as forgotten by the table if it has no pending calls, and reports whether it did. If sparing is
+// set, it skips a Calls that was used since the last call of sweepCalls.
 func (c *Calls) retireIfIdle(sparing bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -317,7 +320,8 @@ func (c *Calls) body(b []byte, i uint64) ([]byte, error) {
 	if p.value != nil {
 		all, err := safeEncode(b, p.value.Encode)
 		if err != nil {
-			// The fallback is deferred because c.mu is held. After shutdown no caller waits for it.
+			// The call will run on this node instead. That is deferred because c.mu is held. After shutdown no caller
+			// waits for the call.
 			c.table.deferred.push(func() { c.fallBackToLocal(i, err) })
 		}
 		return all, err
@@ -364,8 +368,8 @@ func (c *Calls) handleCommit(m core.Commit, outputs []steal.Output) func() {
 	return c.settle(m, nil)
 }
 
-// settle delivers the outcomes of a commit to waiting callers and live calls. It returns a function that runs the
-// callbacks of the remaining calls, or nil if there are none.
+// settle delivers the outcomes of a commit to waiting callers and to the calls that use Go values (Live). It returns a
+// function that runs the callbacks of the remaining calls, or nil if there are none.
 func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 	var back []dueCallback
 	var settled []settledCall
@@ -411,7 +415,7 @@ func (c *Calls) settle(m core.Commit, outputs []steal.Output) func() {
 	}
 	c.table.counts.add(task.KindFunc, m.State, uint64(taken))
 	c.table.flight.Leave(taken - len(back))
-	for i := range settled { // outside the lock, because Settle may make new calls
+	for i := range settled { // outside the lock, because Live.Settle may make new calls
 		settled[i].call.Settle(settled[i].reply)
 	}
 	if len(back) == 0 {

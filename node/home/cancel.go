@@ -21,9 +21,9 @@ type Cancelled struct {
 // cancelState tracks the cancellation of a job. It is guarded by Job.mu.
 type cancelState struct {
 	status   Cancelled
-	changed  chan struct{} // closed at the next change; nil while no caller waits
-	answered bool          // the driver has reported Stopped or Unconfirmed
-	closed   bool          // the driver will report nothing more
+	changed  chan struct{} // closed when the cancellation's state next changes; nil while no caller waits
+	answered bool          // the driver has reported core.Stopped or core.Unconfirmed for the job
+	closed   bool          // the driver will report nothing more about the cancellation
 }
 
 func (c *cancelState) handleEffect(e core.Effect) {
@@ -130,7 +130,8 @@ func (j *Job) awaitCancel(ctx context.Context) (Cancelled, error) {
 	}
 }
 
-// Hold adds n to the job's pin count. While the count is positive, the table retains the job regardless of its limits.
+// Hold adds n to the job's pin count, which is the number of reasons not to forget the job. While the count is
+// positive, the table retains the job regardless of its limits.
 func (j *Job) Hold(n int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -138,7 +139,7 @@ func (j *Job) Hold(n int) {
 }
 
 // tryForget prepares the job for removal from the driver, which will then answer no more cancellations. It returns
-// false if the job is unfinished or pinned, or if a caller is waiting for the answer to a cancellation.
+// false if the job is unfinished or pinned by Hold, or if a caller is waiting for the answer to a cancellation.
 func (j *Job) tryForget() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -22,14 +22,14 @@ import (
 
 // A Link is a dependency of a job's tasks on another job.
 type Link struct {
-	Job   core.JobID // a job in the same table
-	Along bool       // each task waits only for the task with the same index, not for all
+	Job   core.JobID // the job that is depended on, which must be in the same table
+	Along bool       // each task waits only for the task of Job with the same index, not for all of them
 }
 
 // Again identifies the tasks of an older job that a new job retries.
 type Again struct {
 	Job   core.JobID
-	Tasks []core.Span // in order; their total length is the size of the new job
+	Tasks []core.Span // the retried tasks, in order; their total length is the size of the new job
 }
 
 // originalSpans maps a span of the new job's tasks to the corresponding spans of the older job.
@@ -51,18 +51,18 @@ func (a *Again) originalSpans(s core.Span) (old []core.Span) {
 type depGraph struct {
 	table   *Table
 	mu      sync.Mutex    // guards changed and every depNode
-	changed chan struct{} // closed at the next change; nil while no caller waits
+	changed chan struct{} // closed when the graph next changes; nil while no caller waits
 }
 
 // A depNode is a job in the dependency graph.
 type depNode struct {
 	job        atomic.Pointer[Job] // nil once the job is forgotten
-	name       string              // the name in messages
-	id         string              // the full ID, for hints that are also read on other nodes
+	name       string              // the job's name in messages
+	id         string              // the job's full ID, for hints that are also read on other nodes
 	numTasks   uint64
 	results    core.Spans[bool] // whether each ended task or its retry succeeded; unset during a retry
 	numDone    uint64           // number of successes in results
-	released   core.Spans[bool] // tasks that wait for no more dependencies
+	released   core.Spans[bool] // the tasks that have met all their dependencies
 	dependsOn  []depEdge
 	dependents []depEdge
 	retryOf    *Again // the tasks of origin that this job retries, or nil
@@ -94,7 +94,8 @@ func (x *depNode) clearResult(s core.Span) {
 	x.results.Clear(s)
 }
 
-// reopen clears the results of tasks that are being retried, including in the job that this job retries.
+// reopen clears the results of tasks that are being retried, and also those of the original tasks if this job is a
+// retry itself.
 func (x *depNode) reopen(s core.Span) {
 	x.clearResult(s)
 	if x.origin != nil {
@@ -104,7 +105,8 @@ func (x *depNode) reopen(s core.Span) {
 	}
 }
 
-// pin adds n to the pin count of the job and its retries, so that the table remembers them for their dependents.
+// pin adds n to the pin count of the job and its retries, so that the table does not forget them while other jobs
+// depend on them.
 func (x *depNode) pin(n int) {
 	if j := x.job.Load(); j != nil {
 		j.Hold(n)
@@ -274,7 +276,7 @@ func (l *depGraph) propagate(x *depNode, s core.Span, done bool) {
 				all = append(all, core.Release{Job: j.ID, Span: free})
 			}
 		}
-		if len(all) > 0 && l.table.driver != nil { // without a driver, Restored reports this later
+		if len(all) > 0 && l.table.driver != nil { // without a driver yet, Job.Restored reports these tasks later
 			_ = l.table.driver.Tell(all...) // a stopped driver starts nothing
 		}
 	}
@@ -301,12 +303,13 @@ func (l *depGraph) releaseReady(x *depNode, s core.Span) []core.Span {
 	return free
 }
 
-// linkRecords has the fields of a jobRecord that store dependencies, retries and a Series.
+// linkRecords has the fields of a jobRecord that store a job's dependencies, the tasks that it retries, and the Series
+// that generates its tasks.
 type linkRecords struct {
 	Series []byte       `msgpack:"r,omitempty"`
 	After  []linkRecord `msgpack:"w,omitempty"`
-	Again  uint64       `msgpack:"g,omitempty"` // the retried job, or 0
-	Tasks  []uint64     `msgpack:"i,omitempty"` // Again.Tasks, as pairs of start and end
+	Again  uint64       `msgpack:"g,omitempty"` // sequence number of the job that this job retries, or 0
+	Tasks  []uint64     `msgpack:"i,omitempty"` // the retried tasks (Again.Tasks), as pairs of start and end
 }
 
 type linkRecord struct {

@@ -25,8 +25,8 @@ import (
 // cancellation takes only a few spans.
 
 const (
-	// maxReservedOutput is how many bytes of the log's reserve may go to outcomes with output. The reserve is about
-	// twice as large.
+	// maxReservedOutput is how many bytes of the disk space that the journal reserves for a full disk may go to
+	// outcomes with output. The reserved space is about twice as large.
 	maxReservedOutput = 8 << 20
 	// minReserveSize is the size in bytes from which a new job reserves its disk space in advance. Otherwise a partly
 	// written job could keep the disk full.
@@ -41,7 +41,8 @@ func saveError(err error) error {
 	return fmt.Errorf("cannot save the job: %w", err)
 }
 
-// appendReserved is like append, but may use the log's reserve. It is for changes to accepted jobs.
+// appendReserved is like append, but may use the disk space that the journal has reserved for a full disk. It is for
+// changes to accepted jobs.
 func (s *jobStore) appendReserved(record []byte, apply func()) error {
 	s.logBytes.Add(int64(len(record)))
 	err := s.log.AppendReserved(record, apply)
@@ -52,8 +53,8 @@ func (s *jobStore) appendReserved(record []byte, apply func()) error {
 	return err
 }
 
-// checkSpace pauses the jobs while the log's reserve is in use, and resumes them once it is replenished. Call it only
-// if the last write succeeded.
+// checkSpace pauses the jobs while the journal is using the disk space that it reserved for a full disk, and resumes
+// them once that space is reserved again. Call it only if the last write succeeded.
 func (s *jobStore) checkSpace() {
 	if err := s.log.Reserve(0); err != nil {
 		s.pauseJobs(err)
@@ -89,8 +90,8 @@ func (s *jobStore) Full() string {
 	return s.fullReason
 }
 
-// Steer tells the driver for each unfinished job whether its tasks may start. Before Begin it does nothing, because
-// Job.Restored carries that state.
+// Steer tells the driver for each unfinished job whether its tasks may start. Before Table.Begin it does nothing,
+// because the driver then learns that from Job.Restored.
 func (t *Table) Steer() {
 	if t.driver == nil {
 		return

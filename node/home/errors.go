@@ -25,7 +25,7 @@ const reasonCrashLimit = "crash-limit"
 type TaskError struct {
 	Node     string // peer ID of the node that ran the last attempt; "" if none did
 	Function string // name and version of the function that was called; "" for a command
-	Attempt  uint32 // the number of the last attempt, counted per job
+	Attempt  uint32 // the number of the last attempt; attempts are numbered across the whole job
 	Exit     int    // the exit code of a command, or the call.Failure of a function
 	Signal   int    // the signal that ended a command, or 0
 	Reason   string // the text of the function's error, or why the task could not run
@@ -34,7 +34,7 @@ type TaskError struct {
 	NodeName string // the name of Node; "" if it is not known
 	Tries    int    // how many attempts at this call have failed or were lost, including the last; 0 if that is not known
 
-	wrapped error // the known errors that the function's error wraps, or nil
+	wrapped error // the standard or registered errors that the function's error wraps, or nil
 }
 
 // These errors are the kinds of function failure. Test for them with errors.Is.
@@ -75,10 +75,11 @@ func (e *TaskError) Is(target error) bool {
 	return false
 }
 
-// Unwrap returns the known errors that the function's error wraps, or nil.
+// Unwrap returns the standard or registered errors that the function's error wraps, or nil. See TaskError.
 func (e *TaskError) Unwrap() error { return e.wrapped }
 
-// Wrapping returns a copy of a *TaskError that wraps the known errors. It returns any other error unchanged.
+// Wrapping returns a copy of a *TaskError that wraps known, the standard or registered errors that were found in the
+// function's error. It returns any other error unchanged.
 func Wrapping(err error, known []error) error {
 	e, ok := err.(*TaskError)
 	if !ok || len(known) == 0 {
@@ -125,13 +126,14 @@ func (t *Table) failure(function string, c *core.Commit) error {
 	return err
 }
 
-// A RetryWatcher is a Live or LiveRange that wants to know of failures after which a call is tried again.
+// A RetryWatcher is a call (Live) or a set of calls (LiveRange) that wants to know of failures after which a call is
+// tried again.
 type RetryWatcher interface {
 	// Retried is called by the driver with the call's index and its failure. It must not block.
 	Retried(index uint64, r Reply)
 }
 
-// retried passes a failure that is not final to its call.
+// retried tells a call that implements RetryWatcher of a failure after which it is tried again.
 func (t *Table) retried(c *core.Commit) {
 	w, ok := t.WaitingCall(c.Piece.Job, c.Piece.Lo).(RetryWatcher)
 	record := t.entry(c.Piece.Job)

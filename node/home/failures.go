@@ -18,7 +18,7 @@ const FirstFailed = 3
 // triesOf computes Outcome.Tries from a commit.
 func triesOf(c *core.Commit) uint8 {
 	switch {
-	case c.State == task.Done, c.State == task.Failed && c.Owner: // an owner's Fails omits the last failure
+	case c.State == task.Done, c.State == task.Failed && c.Owner: // a run does not count the last failure in Fails
 		return min(c.Fails, math.MaxUint8-1) + 1
 	case c.State == task.Failed:
 		return c.Fails
@@ -47,7 +47,7 @@ func (j *Job) Failures() (first []Outcome, latest time.Time) {
 	return first, j.Submitted.Add(j.lastFailure)
 }
 
-// recordStats records an outcome for the methods Left and Failures.
+// recordStats adds an outcome to the statistics behind the methods Left (remaining time) and Failures.
 func (s *Stream) recordStats(c *core.Commit) {
 	if c.State == task.Cancelled || c.Piece.Len() == 0 {
 		return

@@ -51,7 +51,7 @@ func (c *Calls) fallBackToLocal(i uint64, why error) {
 	p := c.remove(i)
 	c.mu.Unlock()
 	if !p.inUse {
-		return // the call has an outcome, or has fallen back already
+		return // the call has an outcome, or was already moved to run locally
 	}
 	_ = c.table.driver.Tell(core.CancelTasks{Job: c.ID, Span: core.Span{Lo: i, Hi: i + 1}})
 	c.runLocally(p, Failed(c.name, "", 0, call.BadArgument, why.Error()))
@@ -69,7 +69,7 @@ func (c *Calls) runLocally(p pendingCall, why error) {
 	here.adopt(p)
 }
 
-// adopt adds a call that was removed from another Calls.
+// adopt adds a pending call to c that was removed from another Calls object.
 func (c *Calls) adopt(p pendingCall) {
 	place, err := c.enqueue(context.Background(), p)
 	if err != nil {
@@ -81,13 +81,15 @@ func (c *Calls) adopt(p pendingCall) {
 	}
 }
 
-// A Keeper has the node's hooks for calls that fall back to running locally.
+// A Keeper has the node's hooks for calls that have to run on their home node because their argument or result cannot
+// be sent to a peer.
 type Keeper struct {
-	Able func(*core.Terms) bool           // reports whether this node meets the terms
-	Kept func(function string, why error) // is called for each call that falls back
+	Able func(*core.Terms) bool           // reports whether this node may run calls with these terms
+	Kept func(function string, why error) // is called for each call that has to stay on this node
 }
 
-// KeepBy sets the table's Keeper. Without one, the node is assumed to have no labels.
+// KeepBy sets the table's hooks for calls that cannot be sent to a peer. Without them, the node is assumed to have no
+// labels.
 func (t *Table) KeepBy(k Keeper) { t.keeper.Store(&k) }
 
 // localCalls returns the Calls that has the given terms but is restricted to this node. It returns the error why if the
@@ -112,8 +114,8 @@ func (t *Table) localCalls(terms *core.Terms, live bool, home core.PeerID, why e
 // rangeFallback tracks the calls of a Range that are detached from it to run as single calls. mu guards all fields.
 type rangeFallback struct {
 	mu          sync.Mutex
-	encodeErrs  map[uint64]error // calls to run locally once no peer holds them
-	detached    []Place          // the calls that were detached
+	encodeErrs  map[uint64]error // by index, why a call cannot be encoded; it runs locally once no peer holds it
+	detached    []Place          // the calls that left the range to run as single calls
 	cancelled   bool
 	strandedErr error // set if the range was cancelled because no node may run it
 }
@@ -152,8 +154,8 @@ func (r *Range) fallBackToLocal(i uint64, why error) {
 	}
 }
 
-// fallbackReason returns why call i should be detached and run again instead of ending with this commit. It returns nil
-// if the commit is the call's outcome.
+// fallbackReason returns why call i should leave the range and run again as a single call, instead of ending with this
+// commit. It returns nil if the commit is the call's outcome.
 func (r *Range) fallbackReason(i uint64, c *core.Commit, err error) (why error) {
 	if c.State != task.Cancelled {
 		if c.Host != r.ID.Home && isEncodingFailure(err) {
@@ -172,7 +174,8 @@ func (r *Range) fallbackReason(i uint64, c *core.Commit, err error) (why error) 
 	return r.fallback.encodeErrs[i]
 }
 
-// fallbackCalls returns the Calls in which a detached call continues, or the error with which that call fails.
+// fallbackCalls returns the Calls object in which a call continues after it has left the range, or the error with which
+// that call fails.
 func (r *Range) fallbackCalls(why error) (*Calls, error) {
 	r.fallback.mu.Lock()
 	lost := r.fallback.strandedErr
@@ -217,7 +220,7 @@ func (r *Range) countSettled(n int64) {
 	}
 }
 
-// A rangeCall is a call that was detached from a Range. It implements Live.
+// A rangeCall is a call that was taken out of a Range to run as a single call. It implements Live.
 type rangeCall struct {
 	parent *Range
 	index  uint64

@@ -15,7 +15,7 @@ type Flight struct {
 	limit     int64
 	inFlight  atomic.Int64
 	slotFreed chan struct{}   // holds a token when a waiting caller should try again
-	tableDone <-chan struct{} // closed when the table shuts down
+	tableDone <-chan struct{} // closed when the Table shuts down
 }
 
 // NewFlight returns a Flight that admits at most the given number of calls. The calls also count against the table's
@@ -29,7 +29,7 @@ func (f *Flight) Enter(ctx context.Context, wait bool) error {
 	for f.inFlight.Add(1) > f.limit {
 		f.inFlight.Add(-1)
 		if f.inFlight.Load() < f.limit {
-			continue // a call left meanwhile, and may not have seen this one
+			continue // a call released its slot meanwhile, and may not have seen this waiter
 		}
 		if !wait {
 			return ErrFull

@@ -19,7 +19,7 @@ type Printed struct {
 	Stdout, Stderr []byte
 	Signal         int    // the signal that ended the command, or 0
 	Peak           int64  // peak memory use in bytes, or 0 if unknown
-	Reason         string // why it failed, if the exit code does not explain it
+	Reason         string // why the command failed, if the exit code does not explain it
 }
 
 // A Job is a set of tasks that was submitted to this node. Its methods may be called
@@ -34,12 +34,12 @@ type Job struct {
 	Submitted time.Time
 
 	table     *Table
-	store     *jobStore // nil if the job is not durable
+	store     *jobStore // writes the job to its journal; nil if the job is not durable
 	halted    atomic.Bool
-	notBefore atomic.Int64 // the start time in Unix nanoseconds, or 0; Continue clears it
+	notBefore atomic.Int64 // earliest start time in Unix nanoseconds, or 0; Continue clears it
 	dependsOn []Link
 	retryOf   *Again                  // nil unless the job retries tasks of another job
-	deps      atomic.Pointer[depNode] // nil unless the job takes part in a dependency or a retry
+	deps      atomic.Pointer[depNode] // the job's entry in the graph of dependencies and retries, or nil
 
 	countedFinished bool // the job counts in Table.numFinished; guarded by Table.mu
 
@@ -47,7 +47,7 @@ type Job struct {
 	terms         core.Terms
 	encodedHeader []byte
 	tasks         taskBodies
-	size          int64 // bytes of the tasks and of the file records
+	size          int64 // bytes of the encoded tasks and of the records of retained files
 	formatTask    func([]byte) string
 	parsePrinted  func([]byte) (Printed, error)
 
@@ -64,15 +64,15 @@ type Job struct {
 	endedAt      time.Time
 	interrupted  bool                  // the node shut down before the job finished
 	journalBytes int64                 // approximate bytes of outcomes and file records in the journal
-	files        []KeptFile            // files of a durable job; nil once the job is forgotten
+	files        []KeptFile            // files that the node retains for a durable job; nil once it is forgotten
 	notes        core.Spans[core.Note] // failed and lost attempts of a durable job's tasks
-	crashes      uint8                 // consecutive crashes, as stored in the journal; see paused.go
+	crashes      uint8                 // consecutive node crashes without an outcome of this job; see paused.go
 	priorCrashes uint8                 // the value of crashes when this process started
 	pauseReason  string                // why the job was paused at a restart, or ""
 	startedEarly bool                  // Continue started the job before its start time
 	granted      core.Granted          // the tasks that peers may hold, as stored in the journal
 	cancel       cancelState
-	pins         int           // see Hold
+	pins         int           // while positive, the table does not forget the job; see Hold
 	done         chan struct{} // closed when every task has an outcome, or at shutdown
 }
 
@@ -83,7 +83,7 @@ type Outcome struct {
 	Exit    int        // a command's exit code; 128 or more means that a signal ended it
 	Reason  string     // why the task failed or was cancelled
 	Host    string     // peer ID of the node that ran it; "" if none did
-	Attempt uint32     // the number of the attempt that produced the outcome, counted per job
+	Attempt uint32     // number of the attempt that produced the outcome, counted across the job
 	Tries   int        // how often the task was started; 0 if unknown or cancelled
 	Ran     time.Duration
 	Ended   time.Time
@@ -136,7 +136,8 @@ func (j *Job) Has(bodies [][]byte, same func(have, want []byte) bool) bool {
 	return slices.EqualFunc(j.tasks.all(), bodies, same)
 }
 
-// handleCommit defers all work to Table.Run, because outputs may have to be read from disk.
+// handleCommit returns a function for Table.Run that records the outcome. The work is deferred because outputs may have
+// to be read from disk.
 func (j *Job) handleCommit(c core.Commit, outputs []steal.Output) func() {
 	return func() { j.recordCommit(c, outputs) }
 }

@@ -12,7 +12,7 @@ import (
 // A KeptFile is a file that the node retains for a durable job.
 type KeptFile struct {
 	Record []byte // the data that the node needs to retain the file after a restart
-	Ref    any    // this process retains the file for as long as Ref is reachable
+	Ref    any    // a value that keeps the file in this process for as long as the value is reachable
 }
 
 // NameFiles records files in the journal of a durable job, ahead of any outcome that is recorded after this call. It

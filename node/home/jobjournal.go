@@ -68,7 +68,8 @@ func (t *Table) readJobJournal(s *jobStore) (*Job, error) {
 	return nil, ErrNoJob
 }
 
-// errDamaged is returned for a damaged journal. Unlike with ErrNoJob, the submission may have been acknowledged.
+// errDamaged is returned if a job's own journal is damaged. Unlike with ErrNoJob, the submission may have been
+// acknowledged.
 var errDamaged = errors.New("the job's journal is damaged")
 
 // RestoreApart reads a job from its own journal, which an earlier process of this node wrote. Call Enlist next.
@@ -137,7 +138,8 @@ func (j *Job) Halt(on bool) {
 	j.syncPause()
 }
 
-// Halted reports whether the job is halted, which means that it has to wait for other nodes.
+// Halted reports whether Halt has stopped the job, which means that it has to wait for the nodes that store its
+// replicas.
 func (j *Job) Halted() bool { return j.halted.Load() }
 
 // Part removes a job from this table because it continues on another node. Callers of Wait get ErrEnded.
@@ -163,7 +165,7 @@ func (t *Table) Part(j *Job) {
 	t.mu.Unlock()
 	j.store.beginClose()
 	j.shutdown()
-	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Told forgets the job once its tasks have stopped
+	_ = t.driver.Tell(core.CancelJob{Job: j.ID}) // Table.Told forgets the job once its tasks have stopped
 }
 
 // Terms returns the terms under which the job's tasks are scheduled and leased.

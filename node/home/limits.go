@@ -10,13 +10,13 @@ import (
 // These are the limits of a Table.
 const (
 	MaxTasks     = 1 << 20   // tasks of one job
-	MaxAllTasks  = 1 << 22   // tasks of all remembered jobs, at about 80 bytes each
+	MaxAllTasks  = 1 << 22   // tasks of all jobs that the table remembers, at about 80 bytes each
 	MaxJobs      = 4096      // unfinished jobs
 	MaxFinished  = 1024      // finished jobs that are remembered; the oldest are forgotten first
 	MaxBody      = 1 << 20   // bytes of one task's arguments
 	MaxAllBodies = 256 << 20 // bytes of arguments of all remembered jobs
 	MaxKept      = 64 << 10  // bytes retained per output stream; the middle of a longer one is dropped
-	MaxAllKept   = 256 << 20 // bytes of output in total; the oldest finished jobs lose theirs first
+	MaxAllKept   = 256 << 20 // bytes of retained output in total; the oldest finished jobs lose theirs first
 	MaxInFlight  = 1 << 16   // calls that have not returned; further calls wait
 	MaxResult    = 64 << 20  // bytes that a called function may return
 	MaxDurable   = 1 << 20   // bytes that a durable call may return, so that it fits a journal record

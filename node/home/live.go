@@ -26,20 +26,20 @@ type Live interface {
 	Encode(b []byte) ([]byte, error)
 	// Settle receives the call's outcome, exactly once. The driver calls it, so it must not block.
 	Settle(r Reply)
-	// Moved receives the call's new Place when the call is resubmitted under other terms. That happens if its values
-	// cannot be encoded, or if none of its preferred nodes remains.
+	// Moved receives the call's new Place when the call is resubmitted under other scheduling terms. That happens if
+	// its values cannot be encoded, or if none of its preferred nodes remains.
 	Moved(to Place)
 }
 
-// A Place identifies a pending call in the table.
+// A Place identifies a pending call in the Table, so that it can be cancelled.
 type Place struct {
 	calls *Calls
 	index uint64
 }
 
-// A Reply is the outcome of a live call. Value is set only if another process ran the call, and encodes either the
-// result or the errors that the function's error wraps (call.Wrapping). A local execution stores these in the Live
-// itself.
+// A Reply is the outcome of a call that uses Go values (Live). Value is set only if another process ran the call, and
+// encodes either the result or the errors that the function's error wraps (call.Wrapping). A local execution stores
+// these in the Live itself.
 type Reply struct {
 	Value   []byte
 	Err     error // a *TaskError, ErrCancelled or ErrEnded
@@ -73,12 +73,12 @@ type settledCall struct {
 	reply Reply
 }
 
-// LiveCalls are the live calls of one function under one set of terms. Its methods may be called
-// concurrently.
+// LiveCalls are the calls of one function, under one set of scheduling terms, that keep their arguments and results as
+// Go values (see Live). Its methods may be called concurrently.
 type LiveCalls struct{ calls *Calls }
 
-// LiveCalls returns the live calls of the function terms.Name under the given terms. If otherwise is not nil, the
-// placement in terms is only a preference, and otherwise applies once no remaining node may run a call.
+// LiveCalls returns the object for making calls with Go values (see Live) to the function terms.Name. If otherwise is
+// not nil, the placement in terms is only a preference, and otherwise applies once no remaining node may run a call.
 func (t *Table) LiveCalls(ctx context.Context, terms core.Terms, otherwise *core.Terms) (LiveCalls, error) {
 	c, err := t.findOrCreateCalls(ctx, terms, callsVariant{live: true, fallback: otherwise})
 	return LiveCalls{c}, err
@@ -150,7 +150,7 @@ func (t *Table) Local(id core.JobID) function.Local {
 }
 
 // WaitingCall returns the Live or LiveRange that a task belongs to. It returns nil if the task has an outcome or is not
-// a live call.
+// a call with Go values.
 func (t *Table) WaitingCall(id core.JobID, index uint64) any {
 	switch r := t.entry(id).(type) {
 	case *Calls:
@@ -165,16 +165,18 @@ func (t *Table) WaitingCall(id core.JobID, index uint64) any {
 	return nil
 }
 
-// A LiveRange is a set of live calls, all known at the start and counted from 0. Its methods are called
-// from any goroutine.
+// A LiveRange is a set of calls that keep their arguments and results as Go values, all known at the start and indexed
+// from 0. Its methods are called from any goroutine.
 type LiveRange interface {
 	function.Local
 	Encode(b []byte, index uint64) ([]byte, error)
-	// Settle is called once for each index, except for the calls that succeeded in this process.
+	// Settle receives the outcome of a call. It is called once for each index, except for the calls that succeeded in
+	// this process.
 	Settle(index uint64, r Reply)
 }
 
-// A Range is a job of live calls. The protocol needs only a few hundred records for it, however many calls it has.
+// A Range is the job that runs the calls of a LiveRange. The scheduler needs only a few hundred records for it, however
+// many calls it has.
 type Range struct {
 	ID core.JobID
 
@@ -185,18 +187,18 @@ type Range struct {
 	remaining   atomic.Int64
 	closeOnce   sync.Once
 	done        chan struct{} // closed when every call has an outcome, or at shutdown
-	interrupted atomic.Bool   // done was closed by a shutdown
+	interrupted atomic.Bool   // the node shut down before every call had an outcome
 
 	terms         core.Terms
-	fallbackTerms *core.Terms // see callsVariant.fallback
-	strandedSince time.Time   // see Calls.strandedSince
+	fallbackTerms *core.Terms // the terms that apply once no node can run the calls, or nil
+	strandedSince time.Time   // since when no known node may run the calls, or zero
 	fallback      rangeFallback
 
 	encodeMu sync.RWMutex // read-locked during encoding, so that no call is being encoded once done is closed
 	closed   bool         // no further call may be encoded; guarded by encodeMu
 }
 
-// LiveRange submits n live calls as one job. terms and otherwise are as for LiveCalls.
+// LiveRange submits n calls that use Go values (see LiveRange) as one job. terms and otherwise are as for LiveCalls.
 func (t *Table) LiveRange(
 	ctx context.Context, terms core.Terms, otherwise *core.Terms, n int, of LiveRange,
 ) (*Range, error) {

@@ -11,14 +11,16 @@ import (
 
 // outcome is the compact form of Outcome. A table may store millions of them.
 type outcome struct {
-	state      task.State
-	tries      uint8 // see Outcome.Tries
-	host       uint16
-	exit       int32
-	attempt    uint32
-	startMark  uint32 // Mark of the node start that began the attempt; 0 if read from the journal
+	state   task.State
+	tries   uint8 // how often the task was started; 0 if unknown or cancelled
+	host    uint16
+	exit    int32
+	attempt uint32
+	// startMark identifies the process of the home node that began the attempt (see Mark). It is 0 if the outcome was
+	// read from the journal.
+	startMark  uint32
 	ran        time.Duration
-	endedAfter time.Duration // relative to Job.Submitted
+	endedAfter time.Duration // when the task ended, relative to Job.Submitted
 	reason     string
 }
 
@@ -29,7 +31,8 @@ type outcomeTable struct {
 	tasks int
 }
 
-// outcomesPerPage is the length of a page. The last page of a job is only as long as needed.
+// outcomesPerPage is the number of outcomes in a page of an outcomeTable. The last page of a job is only as long as
+// needed.
 const outcomesPerPage = 1 << 10
 
 func newOutcomes(n int) outcomeTable {
@@ -57,10 +60,10 @@ func (all *outcomeTable) set(i int, o outcome) {
 // A spanOutcome is the common outcome of a span of tasks, with their retained outputs.
 type spanOutcome struct {
 	core.Span
-	outcome    // applies to each task; its host is not set
+	outcome    // applies to each task of the span; outcome.host is not set
 	host       core.PeerID
 	outputs    map[uint32]*output
-	sharedPage []outcome // see storeOutcomePage
+	sharedPage []outcome // a page filled with this outcome, used for every page that the span covers
 }
 
 // taskOutcome returns the outcome and the output of task i.

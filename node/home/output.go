@@ -15,7 +15,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// These are the values of steal.Output.Name.
+// These constants name the outputs of a task. They are the values of steal.Output.Name.
 const (
 	Result uint8 = steal.LongValue // the result of a function, if it is long
 	Stdout uint8 = 1
@@ -94,7 +94,7 @@ func (j *Job) recordLater(c core.Commit, outputs []steal.Output) {
 	})
 }
 
-// exitFilchFailed has the value of proc.ExitFilchFailed.
+// exitFilchFailed is the exit code for a failure in filch itself. It has the value of proc.ExitFilchFailed.
 const exitFilchFailed = 125
 
 // output is the retained part of a task's result or printed output.
@@ -103,10 +103,10 @@ type output struct {
 	streams    [2][]byte // standard output and error
 	length     [2]int64  // the full length of each stream
 	missing    [2]int64  // bytes omitted from the middle of each stream
-	dropped    bool      // the output did not fit, or was evicted
+	dropped    bool      // the output did not fit within MaxAllKept, or was evicted later
 	signalExit int       // 128 plus the signal that ended a command, or 0
 	reason     string
-	peak       int64 // see Printed.Peak
+	peak       int64 // the command's peak memory use in bytes, or 0 if unknown
 }
 
 func (o *output) size() int64 {
@@ -155,7 +155,8 @@ func (j *Job) retainOutputs(c core.Commit, outputs []steal.Output) map[uint32]*o
 	return kept
 }
 
-// retainValue stores the value that arrived inline with an outcome in k.
+// retainValue stores in k the value that arrived with an outcome: a function's result, or a command's short output and
+// how it ended.
 func (j *Job) retainValue(k *output, v []byte) {
 	if j.parsePrinted == nil {
 		j.retainBytes(k, &k.result, v)
@@ -240,14 +241,15 @@ func Next(stream *io.SectionReader, at int64, all bool) (text []byte, to, missin
 	return text, to, missing, err
 }
 
-// Mark returns a number that identifies one start of a job's home node. It is needed because each start counts attempts
-// from the beginning. A job that moves to another node gets a different mark.
+// Mark returns a number that identifies one process of a job's home node. It is needed because the node numbers
+// attempts from the beginning after each restart. The number also changes if the job moves to another node.
 func Mark(job core.JobID, start uint64) uint32 {
 	return crc32.ChecksumIEEE([]byte(job.Home)) + uint32(start)
 }
 
-// Counted reports whether the outcome of a task came from attempt n of the node start with the given Mark. For an
-// outcome that was read from the journal only n is compared, because the journal does not store marks.
+// Counted reports whether the outcome of a task came from attempt n, as numbered by the process of the home node that
+// mark identifies (see Mark). For an outcome that was read from the journal only n is compared, because the journal
+// does not store marks.
 func (j *Job) Counted(index int, start, n uint32) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -255,26 +257,27 @@ func (j *Job) Counted(index int, start, n uint32) bool {
 	return o.attempt == n && (o.startMark == start || o.startMark == 0)
 }
 
-// Without removes the given numbers of bytes from the beginning of each stream. It is for a reader that received them
-// while the command ran.
+// Without removes the given numbers of bytes from the beginning of standard output and standard error. It is for a
+// reader that received these bytes while the command ran.
 func (o *Outcome) Without(stdout, stderr int64) {
 	o.Stdout, o.StdoutMissing = excerptAfter(o.Stdout, o.StdoutLength, o.StdoutMissing, stdout)
 	o.Stderr, o.StderrMissing = excerptAfter(o.Stderr, o.StderrLength, o.StderrMissing, stderr)
 }
 
-// excerptAfter returns the part of an excerpt that follows offset at of the original text, and the number of bytes that
-// are missing from that part. length is the size of the original text.
+// excerptAfter returns the part of a shortened text (see excerpt) that follows offset at of the original text, and the
+// number of bytes that are missing from that part. length is the size of the original text.
 func excerptAfter(text []byte, length, missing, at int64) ([]byte, int64) {
 	if missing == 0 || at == 0 || len(text) == 0 {
 		return text[min(at, int64(len(text))):], missing
 	}
-	// Search only near the cut, because the command may have printed such a line itself.
+	// Search for the line about missing bytes only near the cut, because the command may have printed such a line
+	// itself.
 	from := min(len(text), MaxKept/2-lineSearchLen-utf8.UTFMax)
 	_, tail, found := bytes.Cut(text[from:], []byte(missingLine(missing)))
 	if !found {
 		return text, missing
 	}
-	gap := length - int64(len(tail)) // where the tail begins
+	gap := length - int64(len(tail)) // offset of the tail in the original text
 	switch {
 	case at <= gap-missing:
 		return text[at:], missing

@@ -10,15 +10,19 @@ import (
 // estimate is a range, or is withheld.
 
 const (
-	paceBins    = 64
-	paceWindows = 4 // the elapsed time is split into windows; the slowest and fastest give the range
-	// An estimate requires minPaceSamples finished tasks, or a tenth of all tasks. The first few say little about
-	// thousands.
+	paceBins = 64
+	// paceWindows is the most windows that the elapsed time is split into. The slowest and the fastest window give the
+	// range of the estimate.
+	paceWindows = 4
+	// minPaceSamples is how many finished tasks an estimate of the remaining time requires, unless a tenth of all tasks
+	// have finished. The first few say little about thousands.
 	minPaceSamples = 30
-	// maxPaceRatio bounds the ratio of the fastest to the slowest rate. A wider range is of no use to the reader.
+	// maxPaceRatio is the largest ratio of the fastest to the slowest rate of finishing tasks for which there is an
+	// estimate. A wider range is of no use to the user.
 	maxPaceRatio = 8
-	// There is no estimate if the rate falls in every window and ends below slowdownRatio times the first rate. That
-	// happens when long tasks occupy one core after another and none of them has ended.
+	// There is no estimate of the remaining time if the rate of finishing tasks falls in every time window and ends
+	// below slowdownRatio times the first rate. That happens when long tasks occupy one core after another and none of
+	// them has ended.
 	slowdownRatio = 0.8
 )
 
@@ -26,7 +30,7 @@ const (
 // for concurrent use.
 type Pace struct {
 	start    time.Time     // when the first finished task started
-	binWidth time.Duration // doubles whenever the bins are full
+	binWidth time.Duration // the time that one element of bins covers; doubles whenever the bins are full
 	bins     [paceBins]float64
 
 	n, sum, sumSquares, longest float64 // statistics of the run times, in seconds
@@ -65,7 +69,7 @@ func (p *Pace) endedBy(at, now float64) (n float64) {
 
 // Left is an estimate of a job's remaining time, in seconds.
 type Left struct {
-	Likely      float64 // assuming the mean rate so far
+	Likely      float64 // the estimate if tasks go on ending at the mean rate so far
 	Least, Most float64
 }
 
@@ -78,7 +82,7 @@ func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 	}
 	mean, begun := p.sum/p.n, float64(min(max(running, 0), open))
 	slow, fast := p.n/elapsed, (p.n+begun)/elapsed // running tasks may be about to end
-	// Tasks of equal length end in waves, so a window has to span two waves.
+	// Tasks of equal length end in waves, so each time window has to span two waves.
 	windows := math.Floor(min(max(elapsed/(2*mean), 1), paceWindows))
 	var paces []float64 // tasks per second in each window, latest first
 	for k, width := windows, elapsed/windows; k > 0; k-- {
@@ -88,7 +92,7 @@ func (p *Pace) Left(now time.Time, open, running int) (l Left, ok bool) {
 		return l, false
 	}
 	slow, fast = min(slow, slices.Min(paces)), max(fast, slices.Max(paces))
-	doubt := 1.0 // covers two standard errors of the mean, for finished and remaining tasks
+	doubt := 1.0 // a factor for two standard errors of the mean, of finished and remaining tasks
 	if mean > 0 {
 		doubt += 2 * math.Sqrt(max(0, p.sumSquares/p.n-mean*mean)*(1/p.n+1/rest)) / mean
 	}

@@ -15,13 +15,15 @@ import (
 // Crashes are counted in advance: a process increments the count at startup, and restores it at a clean shutdown. An
 // outcome resets the count to 0.
 
-// maxCrashes is the number of consecutive crashes after which a job is restored as paused.
+// maxCrashes is the number of consecutive crashes of the node, without an outcome of a job, after which that job is
+// restored as paused.
 const maxCrashes = 3
 
 // reasonLostTask is the failure reason of a task that lost its definition with a damaged part of the journal.
 const reasonLostTask = "the task's definition was in a damaged part of the journal"
 
-// A pauseRecord stores a job's crash count and the reason why it is paused.
+// A pauseRecord is the journal's record of why a job is paused, and of how often in a row the node has crashed during
+// the job.
 type pauseRecord struct {
 	//lint:ignore U1000 msgpack reads it
 	_msgpack struct{} `msgpack:",as_array"`
@@ -30,7 +32,8 @@ type pauseRecord struct {
 	Why      string
 }
 
-// recordStartup increments the crash count of each unfinished job, and pauses the jobs that have reached maxCrashes.
+// recordStartup increments each unfinished job's count of consecutive node crashes, and pauses the jobs that have
+// reached maxCrashes.
 func (t *Table) recordStartup() {
 	var some []jobChange
 	for _, j := range t.Jobs() {
@@ -62,7 +65,7 @@ func (t *Table) recordStartup() {
 	}
 }
 
-// recordCleanShutdown undoes the increments of recordStartup.
+// recordCleanShutdown undoes recordStartup's increments of the jobs' crash counts.
 func (t *Table) recordCleanShutdown() {
 	for _, j := range t.Jobs() {
 		j.mu.Lock()

@@ -24,7 +24,7 @@ import (
 // gain elements at its end. The zero value of a new field must preserve the meaning of older records. Any other change
 // needs a new kind of record. The files in testdata contain the records of each release.
 
-// The kinds of records.
+// These are the kinds of journal records.
 const (
 	recordJob     = 1 // a new job, with its first tasks
 	recordTasks   = 2 // more tasks or files of a job; the job is accepted once all its tasks are stored
@@ -46,13 +46,13 @@ const (
 
 type jobRecord struct {
 	Home      string       `msgpack:"h"`
-	Job       uint64       `msgpack:"j"` // core.JobID.Seq
+	Job       uint64       `msgpack:"j"` // the job's sequence number (core.JobID.Seq)
 	Title     string       `msgpack:"t,omitempty"`
 	Submitted int64        `msgpack:"s"` // nanoseconds since 1970
 	Terms     termsRecord  `msgpack:"c"`
 	Header    []byte       `msgpack:"e"`
 	N         int          `msgpack:"n"`
-	Tasks     packedBodies `msgpack:"b"` // the first tasks
+	Tasks     packedBodies `msgpack:"b"` // the job's first tasks; further records hold the rest
 	At        int64        `msgpack:"a,omitempty"`
 	linkRecords
 }
@@ -75,7 +75,7 @@ type termsRecord struct {
 	Local      bool          `msgpack:"h,omitempty"`
 	MaxRunning uint32        `msgpack:"x,omitempty"`
 	Sleep      bool          `msgpack:"z,omitempty"`
-	Dir        string        `msgpack:"d,omitempty"` // the directory that peers must share; the proof is not stored
+	Dir        string        `msgpack:"d,omitempty"` // the directory that peers must share, without the proof
 	As         string        `msgpack:"A,omitempty"`
 	Yield      uint8         `msgpack:"Y,omitempty"`
 	Needs      []string      `msgpack:"N,omitempty"` // all resources, if Cores and Memory cannot express them
@@ -84,7 +84,7 @@ type termsRecord struct {
 	Every      time.Duration `msgpack:"R,omitempty"`
 	Gang       uint32        `msgpack:"G,omitempty"`
 	Rest       time.Duration `msgpack:"b,omitempty"`
-	Longest    time.Duration `msgpack:"B,omitempty"` // core.Terms.LongestRest
+	Longest    time.Duration `msgpack:"B,omitempty"` // longest delay before a retry (core.Terms.LongestRest)
 }
 
 func newTermsRecord(t *core.Terms) termsRecord {
@@ -148,12 +148,12 @@ type outcomeRecord struct {
 	First, N uint64
 	State    uint8
 	Exit     int32
-	Host     int // 0 if no node ran the tasks
+	Host     int // position in changesRecord.Hosts, from 1; 0 if no node ran the tasks
 	Attempt  uint32
-	Ran      int64 // microseconds per task
-	At       int64 // milliseconds since the job was submitted
+	Ran      int64 // run time per task, in microseconds
+	At       int64 // when the tasks ended, in milliseconds since the job was submitted
 	Reason   string
-	Output   *outputRecord // set only if N is 1
+	Output   *outputRecord // the retained output; set only if N is 1
 	Tries    uint8
 }
 
@@ -209,16 +209,16 @@ func (r *outcomeRecord) decode(d *msgpack.Decoder) error {
 type outputRecord struct {
 	Stdout    []byte `msgpack:"o,omitempty"`
 	Stderr    []byte `msgpack:"e,omitempty"`
-	OutLength int64  `msgpack:"l,omitempty"` // the full length, if it differs from len(Stdout)
+	OutLength int64  `msgpack:"l,omitempty"` // full length of standard output, if it differs from len(Stdout)
 	ErrLength int64  `msgpack:"m,omitempty"`
-	OutMissed int64  `msgpack:"p,omitempty"` // bytes omitted from the middle
+	OutMissed int64  `msgpack:"p,omitempty"` // bytes omitted from the middle of standard output
 	ErrMissed int64  `msgpack:"q,omitempty"`
 	Dropped   bool   `msgpack:"d,omitempty"`
 	Result    []byte `msgpack:"r,omitempty"`
 	Peak      int64  `msgpack:"k,omitempty"`
 }
 
-// A noteRecord stores the core.Note of N tasks, starting at index First.
+// A noteRecord stores the counts of failed and lost attempts (core.Note) of N tasks, starting at index First.
 type noteRecord struct {
 	//lint:ignore U1000 msgpack reads it
 	_msgpack              struct{} `msgpack:",as_array"`

@@ -33,7 +33,7 @@ func (t *Table) Restore(from Journal) ([]*Job, error) {
 		return nil, err
 	}
 	s.logBytes.Store(size)
-	s.liveBytes.Store(0) // recomputed below
+	s.liveBytes.Store(0) // the size of a journal snapshot is recomputed below
 	t.mu.Lock()
 	here := make(map[uint64]LostJob)
 	for _, id := range slices.Sorted(maps.Keys(r.jobs)) {
@@ -108,7 +108,7 @@ func (j *Job) Durable() bool { return j.terms.Durable }
 type replayedJob struct {
 	*Job
 	tasksRead   int
-	recordBytes int64 // size of the records that contained the tasks
+	recordBytes int64 // bytes of the journal records that contained the job's tasks
 	damaged     bool  // the journal is damaged somewhere after the job's first record
 }
 
@@ -117,13 +117,13 @@ type replayer struct {
 	table     *Table
 	store     *jobStore
 	jobs      map[uint64]*replayedJob
-	damaged   bool            // some records are lost
+	damaged   bool            // some journal records are lost
 	home      core.PeerID     // if set, replaces the home node in the ID of every job
-	renamed   bool            // a job was stored under another home node
+	renamed   bool            // a job's ID in the journal names a different home node than the field home
 	forgotten map[uint64]bool // jobs that the journal records as forgotten; nil if not needed
 
 	inflater   inflater
-	outcomeBuf outcomeRecords // reused for each record
+	outcomeBuf outcomeRecords // decoding buffer, reused for each record
 }
 
 // open opens the store's log and replays its records. It calls lost for each damaged part.

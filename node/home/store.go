@@ -31,7 +31,8 @@ type Journal struct {
 	Home core.PeerID // the ID of this node; Restore assigns all jobs to it
 	// Open opens the log, as journal.Open does.
 	Open func(record func([]byte), lost func(error)) (Log, error)
-	// Describe sets Show and Open in the Submission of a restored job.
+	// Describe sets the functions that format tasks and decode outcomes (Show and Open) in the Submission of a restored
+	// job.
 	Describe func(*Submission)
 	// Warn receives problems that the user should know about.
 	Warn func(what string, err error)
@@ -40,16 +41,16 @@ type Journal struct {
 	// Accepted is the path of the list of accepted jobs, which is used to detect lost jobs. If it is empty, there is no
 	// list.
 	Accepted string
-	// Leash, if not nil, returns the key of the deadline that the journal extends for the job's commands on this node.
-	// See steal.Executor.
+	// Leash, if not nil, returns the key of the leash for the job's commands on this node. The journal extends that
+	// deadline while the job may run. See steal.Executor.
 	Leash func() uint64
 }
 
 const (
-	diskRetryInterval = time.Second // between attempts to write to a full disk
+	diskRetryInterval = time.Second // interval between attempts to write to a full disk
 	minCompactGarbage = 8 << 20     // bytes of obsolete records from which the journal is compacted
 
-	compactRetryDelay = time.Minute // after a failed snapshot, because each attempt briefly fills the disk
+	compactRetryDelay = time.Minute // delay after a failed compaction, because each attempt briefly fills the disk
 )
 
 type jobStore struct {
@@ -59,20 +60,22 @@ type jobStore struct {
 	// jobs has the jobs in the log, by core.JobID.Seq. Only the log's callbacks use it, and they run one at a time.
 	jobs      map[uint64]*storedJob
 	accepted  *acceptedList
-	logBytes  atomic.Int64 // approximate size of the log
-	liveBytes atomic.Int64 // approximate size of a snapshot
+	logBytes  atomic.Int64 // approximate bytes in the journal
+	liveBytes atomic.Int64 // approximate bytes that the journal would have after a compaction
 
-	reserveUsed int64       // bytes written since the jobs were paused; run owns these three fields
+	// reserveUsed counts the bytes written since a full disk paused the jobs. Only the method run uses it and the next
+	// two fields.
+	reserveUsed int64
 	deferred    []jobChange // changes that wait for disk space
 	nextCompact time.Time   // the earliest time for a compaction
 
 	mu         sync.Mutex
-	pending    []jobChange // guarded by mu, like closed and fullReason
+	pending    []jobChange // changes to be written; guarded by mu, like closed and fullReason
 	closed     bool
-	fullReason string // why no task may start, or ""
+	fullReason string // why the journal prevents tasks from starting, or ""
 	wake       chan struct{}
-	closing    chan struct{} // closed by beginClose
-	done       chan struct{} // closed when run has returned
+	closing    chan struct{} // closed by beginClose, when the store stops accepting changes
+	done       chan struct{} // closed when the method run has returned
 }
 
 func newStore(t *Table, of Journal) *jobStore {
@@ -85,7 +88,7 @@ func newStore(t *Table, of Journal) *jobStore {
 type storedJob struct {
 	job      *Job
 	numTasks int   // how many of the job's tasks are in the log
-	size     int64 // bytes of the records with these tasks
+	size     int64 // bytes of the journal records that hold the job's tasks
 }
 
 // A jobChange is a change to a durable job that is queued for the journal. The fields that are set are written, and
@@ -96,9 +99,9 @@ type jobChange struct {
 	files     []KeptFile
 	notes     *core.Stretch[core.Note]
 	granted   *core.Granted
-	savePause bool        // write job.crashes and job.pauseReason
+	savePause bool        // write the job's crash count and the reason why it is paused
 	isCancel  bool        // the change acknowledges a cancellation
-	cancelled []jobChange // outcomes that the cancellation replaced; see cancelDeferred
+	cancelled []jobChange // unwritten outcomes that were turned into cancellations; see cancelDeferred
 	forgetSeq uint64      // the core.JobID.Seq of a job to forget, or 0
 	onWritten func()
 }
@@ -236,7 +239,7 @@ func (s *jobStore) writeWithRetry(some []jobChange) bool {
 		}
 		s.pauseJobs(err)
 		if s.log.Reserve(0) != nil {
-			s.reserveUsed = maxReservedOutput // defer large outcomes, so that small changes get through
+			s.reserveUsed = maxReservedOutput // defer outcomes with output, so that small changes get through
 		}
 		select {
 		case <-time.After(diskRetryInterval):
@@ -246,7 +249,8 @@ func (s *jobStore) writeWithRetry(some []jobChange) bool {
 	}
 }
 
-// write encodes changes and passes the records to add. It zeroes the elements of some that were deferred.
+// write encodes changes and passes the records to add. In the slice some, it zeroes the changes that have to wait for
+// disk space.
 func (s *jobStore) write(some []jobChange, add func([]byte, func()) error) error {
 	w := changesWriter{}
 	w.write = func(record []byte) error {
@@ -341,7 +345,8 @@ func (s *jobStore) afterWrite(some []jobChange) {
 	}
 }
 
-// maybeCompact replaces the log with a snapshot if a large part of it is obsolete.
+// maybeCompact replaces the journal's records with a summary of the current state (journal.Log.Snapshot) if a large
+// part of them is obsolete.
 func (s *jobStore) maybeCompact() {
 	live := s.liveBytes.Load()
 	if s.logBytes.Load()-live < max(minCompactGarbage, live/4) || s.Full() != "" || time.Now().Before(s.nextCompact) {
@@ -420,7 +425,8 @@ func (j *Job) writeOutcome(w *changesWriter, at int) error {
 	return w.addOutcome(j, uint64(i), 1, o, host, j.outputs[i])
 }
 
-// unfinishedNotes returns the notes of the tasks that have no outcome. j.mu must be held.
+// unfinishedNotes returns the counts of failed and lost attempts (core.Note) of the tasks that have no outcome. j.mu
+// must be held.
 func (j *Job) unfinishedNotes() (open []core.Stretch[core.Note]) {
 	for r := range j.notes.Runs() {
 		for i := r.Lo; i < r.Hi; i++ {

@@ -12,9 +12,9 @@ import (
 // enough for a program or a machine to restart. Calls that name specific nodes do not wait.
 const StrandedAfter = 30 * time.Second
 
-// FailStranded fails the calls that no remaining node may run. Calls with fallback terms continue under these instead.
-// able returns an error if no node may run a call with the given terms. A single goroutine calls FailStranded,
-// periodically and whenever a member departs.
+// FailStranded fails the calls that no remaining node may run. Calls that only prefer their placement continue under
+// their fallback terms instead. able returns an error if no node may run a call with the given terms. A single
+// goroutine calls FailStranded, periodically and whenever a member departs.
 func (t *Table) FailStranded(now time.Time, able func(core.Terms) error) {
 	t.mu.RLock()
 	var calls []*Calls
@@ -47,8 +47,8 @@ func (t *Table) FailStranded(now time.Time, able func(core.Terms) error) {
 	}
 }
 
-// checkStranded updates *since, the time at which calls became stranded. It returns an error once they should stop
-// waiting for a suitable node.
+// checkStranded updates *since, the time since which no node may run the calls. It returns an error once the calls
+// should stop waiting for a suitable node.
 func checkStranded(since *time.Time, now time.Time, terms *core.Terms, waits bool, able func(core.Terms) error) error {
 	w := &terms.Where
 	if !waits || len(w.On)+len(w.Require)+len(w.Avoid) == 0 || w.Local {
@@ -79,7 +79,7 @@ func (c *Calls) failAll(why error) {
 	}
 }
 
-// moveToFallback resubmits all pending calls under the fallback terms.
+// moveToFallback resubmits all pending calls under the terms that apply once no preferred node remains.
 func (c *Calls) moveToFallback() {
 	next, err := c.table.findOrCreateCalls(context.Background(), *c.variant.fallback, callsVariant{live: c.variant.live})
 	if err != nil {
@@ -108,7 +108,8 @@ func (c *Calls) removeAll() []pendingCall {
 	return all
 }
 
-// failAll cancels the range. Its calls then fail with why, or continue as single calls under the fallback terms.
+// failAll cancels the range. Its calls then fail with why, or continue as single calls under the terms that apply once
+// no preferred node remains.
 func (r *Range) failAll(why error) {
 	r.fallback.mu.Lock()
 	if r.fallback.strandedErr == nil {

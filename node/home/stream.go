@@ -17,8 +17,8 @@ type Owner interface {
 	// Start is called when a core is free for a task. The owner must call end once, from any goroutine, with
 	// Finished.Owner set.
 	Start(r core.Run, end func(steal.End))
-	// Order halts, freezes, thaws or takes back a started task; see steal.Order. A task is halted if another node has
-	// produced its outcome. It is frozen or taken back only if Terms.Yield allows that.
+	// Order stops (halts), suspends (freezes), resumes or requeues (takes back) a started task; see steal.Order. A task
+	// is halted if another node has produced its outcome. It is frozen or taken back only if Terms.Yield allows that.
 	Order(index uint64, o steal.Order)
 	// Bodies returns the encoded definitions of the first tasks of a span: at least one, and as many as fit in about
 	// most bytes. If most is 0, the answer is not sent to a peer. Bodies may block briefly.
@@ -26,7 +26,7 @@ type Owner interface {
 	// Ended receives the outcome of a task that the owner did not report itself. The owner must close the outputs, and
 	// call Stream.Kept once it has stored everything.
 	Ended(c core.Commit, outputs []steal.Output)
-	// Told receives core.Stopped and core.Unconfirmed after Stream.Cancel.
+	// Told receives the answers to Stream.Cancel, which are core.Stopped and core.Unconfirmed.
 	Told(core.Effect)
 }
 
@@ -59,7 +59,7 @@ type Stream struct {
 
 	mu              sync.Mutex
 	pace            Pace
-	firstFailed     []Outcome // at most FirstFailed
+	firstFailed     []Outcome // the first tasks that failed, at most FirstFailed
 	lastFailure     time.Time
 	stopped         bool // no task is running, and none will start
 	forgetRequested bool // Forget was called
@@ -143,7 +143,7 @@ func (s *Stream) Kept(index uint64) error {
 // Rerun is called instead of Kept to discard the outcome of a task, which then runs on this machine: see core.Rerun.
 func (s *Stream) Rerun(of core.Commit, reason string) error {
 	of.Piece.Job = s.ID
-	s.counts.add(task.KindProc, of.State, ^uint64(0)) // subtracts one
+	s.counts.add(task.KindProc, of.State, ^uint64(0)) // subtracts the discarded outcome from the count
 	s.mu.Lock()
 	s.firstFailed = slices.DeleteFunc(slices.Clone(s.firstFailed), func(o Outcome) bool { return uint64(o.Index) == of.Piece.Lo })
 	s.mu.Unlock()

@@ -16,13 +16,13 @@ type Submission struct {
 	Terms  core.Terms // Name and Kind are required
 	Header []byte     // the encoded data that all tasks share
 	Bodies [][]byte   // the encoded tasks; at least one
-	Series *Series    // replaces Bodies with tasks that are generated on demand
+	Series *Series    // if set, generates the tasks on demand, and Bodies is unused
 	Files  []KeptFile // the files that the tasks of a durable job refer to
 	At     time.Time  // the earliest start time, or zero
 	After  []Link     // the jobs that the tasks depend on
 	Again  *Again     // the tasks of another job that this job retries, or nil
 	Later  bool       // no task starts until Table.Start is called
-	// Show, if not nil, returns a human-readable description of a body.
+	// Show, if not nil, returns a human-readable description of an encoded task.
 	Show func(body []byte) string
 	// Open decodes the value of a command's outcome, which may contain its output. If Open is nil, the value is the
 	// result of a function.
@@ -116,7 +116,7 @@ func (t *Table) Start(j *Job) error {
 	t.numUnlisted--
 	t.mu.Unlock()
 	if j.Waits() != "" {
-		j.syncPause() // Steer skipped the job while it was unlisted
+		j.syncPause() // Table.Steer skipped the job while it was not in t.jobs
 	}
 	t.notifyLoad()
 	return nil

@@ -23,10 +23,10 @@ type Driver interface {
 type tableEntry interface {
 	header() ([]byte, error)
 	body(b []byte, index uint64) ([]byte, error)
-	// handleCommit is called on the driver's goroutine. It returns the remaining work for Table.Run, or nil.
+	// handleCommit receives an outcome on the driver's goroutine. It returns the remaining work for Table.Run, or nil.
 	handleCommit(c core.Commit, outputs []steal.Output) (later func())
 	handleEffect(e core.Effect)
-	// shutdown tells the entry that no more commits or effects will arrive.
+	// shutdown tells the entry that no more outcomes or effects will arrive.
 	shutdown()
 }
 
@@ -39,21 +39,21 @@ type Table struct {
 
 	mu            sync.RWMutex
 	entries       map[core.JobID]tableEntry // guarded by mu, like the fields below
-	jobs          []*Job                    // the oldest first
-	numFinished   int                       // finished jobs in jobs
-	numUnlisted   int                       // jobs that were reserved and are not in jobs yet
+	jobs          []*Job                    // the remembered jobs, oldest first
+	numFinished   int                       // number of finished jobs in the slice jobs
+	numUnlisted   int                       // jobs that count against the limits but are not in the slice jobs yet
 	activeCancels int                       // calls of CancelAll in progress
 	numTasks      int                       // tasks of all remembered jobs
 	bodyBytes     int64                     // sum of Job.size over all remembered jobs
 	outputBytes   int64                     // bytes of retained output
 	calls         map[callsKey][]*Calls
 	closed        bool
-	lostJobs      []LostJob       // written by Restore
+	lostJobs      []LostJob       // accepted jobs that Restore did not find in the journal
 	life          context.Context // cancelled when the table has shut down
 	endLife       context.CancelFunc
 
-	numCalls       int // number of Calls in calls
-	newDescendants int // Calls with a root job that were made since idle ones were last forgotten
+	numCalls       int // number of Calls objects in the map calls
+	newDescendants int // Calls objects made for spawned calls since idle objects were last forgotten
 
 	deps       depGraph
 	flight     *Flight
@@ -73,7 +73,7 @@ type Table struct {
 	Wanted func()
 	// NameOf, if not nil, returns a node's name for error messages, or "". It is set before Begin and must not block.
 	NameOf func(core.PeerID) string
-	keeper atomic.Pointer[Keeper] // set by KeepBy
+	keeper atomic.Pointer[Keeper] // hooks for calls that cannot be sent to a peer; set by KeepBy
 }
 
 var _ steal.Home = (*Table)(nil)
@@ -234,7 +234,7 @@ func (t *Table) Told(e core.Effect) {
 	r := t.entry(id)
 	switch r := r.(type) {
 	case *Calls:
-		return // a Calls is reported as done whenever its last pending call returns
+		return // the driver reports a job of calls as done whenever its last pending call returns
 	case *Stream:
 		r.handleEffect(e)
 		return
@@ -283,8 +283,8 @@ func (t *Table) Owns(id core.JobID) (name string, kind task.Kind, ok bool) {
 	return "", "", false
 }
 
-// reserveOutput reserves n bytes of the output budget and reports whether it succeeded. If necessary, it evicts the
-// outputs of the oldest finished jobs.
+// reserveOutput reserves n bytes of the limit on retained output (MaxAllKept) and reports whether it succeeded. If
+// necessary, it evicts the outputs of the oldest finished jobs.
 func (t *Table) reserveOutput(n int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -19,14 +19,14 @@ var errUnreadableTasks = errors.New("cannot read the tasks of a job")
 // add and keepCompressed may be called concurrently.
 type taskBodies struct {
 	bodies     [][]byte
-	compressed []*compressedTasks // sorted by first
-	series     *Series            // if set, replaces bodies and compressed
+	compressed []*compressedTasks // tasks that are still compressed, sorted by their first index
+	series     *Series            // if set, generates the tasks, and bodies and compressed are unused
 }
 
 // A Series generates tasks on demand, so that a million tasks take as much memory as one.
 type Series struct {
 	N      int
-	Record []byte                      // recreates Make after a restart; if nil, the journal stores every task
+	Record []byte                      // stored in the journal to recreate Make; if nil, every task is stored
 	Size   int64                       // bytes of all tasks if Record is nil, and otherwise 0
 	Make   func(i int) ([]byte, error) // returns the encoded task i; may be called concurrently
 }
@@ -35,7 +35,7 @@ type Series struct {
 type compressedTasks struct {
 	first, n int
 	once     sync.Once
-	record   []byte // nil once the tasks are in taskBodies.bodies
+	record   []byte // the compressed record; nil once its tasks are in taskBodies.bodies
 	err      error
 }
 
@@ -139,7 +139,9 @@ type tasksRecord struct {
 	Job   uint64       `msgpack:"j"`
 	First int          `msgpack:"f"` // index of the first task
 	Tasks packedBodies `msgpack:"b"`
-	Files [][]byte     `msgpack:"x,omitempty"` // each KeptFile.Record; such a record has no tasks
+	// Files holds each KeptFile.Record of the files that the node retains for the job. If it is set, the record has no
+	// tasks.
+	Files [][]byte `msgpack:"x,omitempty"`
 }
 
 // packedBodies is a sequence of N task bodies in one byte slice. Each body is preceded by its length as a uvarint.
