@@ -10,10 +10,10 @@ const (
 	// Days is the number of days that Accounts keeps, enough to cover the whole previous month. Days on which nothing
 	// ran do not count.
 	Days = 62
-	// Others is the tenant under which a Tab counts the payers that it has no room for.
+	// Others is the tenant name under which a Tab sums up all pairs of tenant and user that it has no room for.
 	Others = "(others)"
 
-	maxPayers = 256 // per Tab
+	maxPayers = 256 // pairs of tenant and user that a Tab lists separately
 	oneDay    = 24 * time.Hour
 )
 
@@ -23,7 +23,7 @@ type Payer struct {
 	User   string `json:"user"`
 }
 
-// A Use sums up the resources that a Payer's attempts held.
+// A Use sums up the resources that the attempts of one tenant and user held.
 type Use struct {
 	Payer
 	Cores  float64 `json:"core_seconds"`
@@ -32,16 +32,17 @@ type Use struct {
 	Failed uint64  `json:"failed"`
 }
 
-// A Tab holds the totals of up to 256 payers, plus one row for all further payers. The zero Tab is empty.
+// A Tab is a table of resource use. It has a row for each of up to 256 pairs of tenant and user (payers), plus one row
+// for all further pairs. The zero Tab is empty.
 type Tab struct {
 	Rows    []Use `json:"rows"`
 	Damaged bool  `json:"damaged,omitempty"` // part of the stored totals could not be read
 
 	byPayer map[Payer]int
-	lastRow int // index in Rows of the most recent payer
+	lastRow int // index in Rows of the row that was added to last
 }
 
-// Add adds u to its payer's totals.
+// Add adds u to the totals of its tenant and user.
 func (t *Tab) Add(u Use) {
 	if t.lastRow >= len(t.Rows) || t.Rows[t.lastRow].Payer != u.Payer {
 		t.lastRow = t.rowFor(u.Payer)
@@ -68,10 +69,11 @@ func (t *Tab) rowFor(p Payer) int {
 
 func (t *Tab) clone() *Tab { return &Tab{Rows: slices.Clone(t.Rows), Damaged: t.Damaged} }
 
-// Accounts holds a Tab for each UTC day. The zero value is empty. Its methods must not be called concurrently.
+// Accounts holds a table of resource use (Tab) for each UTC day. The zero value is empty. Its methods must not be
+// called concurrently.
 type Accounts struct {
 	days  pages[Tab]
-	added Tab // the totals that this process has added
+	added Tab // the sum of everything that this process has passed to Add
 }
 
 // Add charges u to the day that contains now, which is a time since the Unix epoch.
@@ -80,7 +82,7 @@ func (a *Accounts) Add(now time.Duration, u Use) {
 	a.added.Add(u)
 }
 
-// Restore adds the stored tab of a day. Days are numbered from the Unix epoch.
+// Restore adds the stored totals of a day. Days are numbered from the Unix epoch.
 func (a *Accounts) Restore(day int64, stored *Tab) {
 	t := a.days.getOrCreate(day, Days)
 	t.Damaged = stored.Damaged
@@ -89,14 +91,15 @@ func (a *Accounts) Restore(day int64, stored *Tab) {
 	}
 }
 
-// Changes returns copies of the tabs that have changed since the last call, keyed by day. A dropped tab is nil.
+// Changes returns copies of the daily totals that have changed since the last call, keyed by day. The value is nil for
+// a day that was dropped.
 func (a *Accounts) Changes() map[int64]*Tab { return a.days.takeChanges((*Tab).clone) }
 
 // Added returns the totals of all calls to Add. They never decrease.
 func (a *Accounts) Added() []Use { return slices.Clone(a.added.Rows) }
 
-// Between returns the rows of the days from first to last, inclusive, with one row per payer and day. missing is a day
-// in that range whose data is damaged or may have been dropped, or -1 if there is none.
+// Between returns the rows of the days from first to last, inclusive, with one row per tenant, user and day. missing is
+// a day in that range whose data is damaged or may have been dropped, or -1 if there is none.
 func (a *Accounts) Between(first, last int64) (rows []Use, missing int64) {
 	days := slices.Sorted(maps.Keys(a.days.byNumber))
 	if missing = -1; len(days) == Days && first < days[0] {

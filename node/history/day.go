@@ -19,7 +19,7 @@ type Day struct{ hours pages[Sheet] }
 // Add records a span of finished attempts of job j.
 func (d *Day) Add(j *Job, s Span) { d.hours.modify(int64(s.End/time.Hour), Hours).Add(j, s) }
 
-// Restore adds the stored sheet of an hour. It tolerates invalid content.
+// Restore adds the attempts of one hour, as they were stored on disk. It tolerates invalid content.
 func (d *Day) Restore(hour int64, stored *Sheet) {
 	t := d.hours.getOrCreate(hour, Hours)
 	for c, grain := range stored.Grain {
@@ -34,7 +34,8 @@ func (d *Day) Restore(hour int64, stored *Sheet) {
 	}
 }
 
-// AddLost records the spans of a stored sheet as Lost. They were running when an earlier process was killed.
+// AddLost adds the attempts in a stored Sheet with the state Lost. They were running when an earlier process was
+// killed.
 func (d *Day) AddLost(stored *Sheet) {
 	for _, s := range stored.Spans {
 		j := stored.job(&s)
@@ -44,8 +45,8 @@ func (d *Day) AddLost(stored *Sheet) {
 	}
 }
 
-// Changes returns copies of the sheets that have changed since the last call, keyed by hours since the Unix epoch. A
-// dropped sheet is nil.
+// Changes returns copies of the hourly lists of attempts that have changed since the last call, keyed by hours since
+// the Unix epoch. The value is nil for an hour that was dropped.
 func (d *Day) Changes() map[int64]*Sheet { return d.hours.takeChanges((*Sheet).clone) }
 
 // Since returns the time before which attempts may have been dropped, or 0 if none have been.
@@ -56,7 +57,7 @@ func (d *Day) Since() time.Duration {
 	return time.Duration(slices.Min(slices.Collect(maps.Keys(d.hours.byNumber)))) * time.Hour
 }
 
-// Sheets returns copies of the sheets that may contain attempts that ended at or after from.
+// Sheets returns copies of the hourly lists of attempts that may contain attempts that ended at or after from.
 func (d *Day) Sheets(from time.Duration) (all []*Sheet) {
 	for _, hour := range slices.Sorted(maps.Keys(d.hours.byNumber)) {
 		if hour >= int64(from/time.Hour) {
@@ -78,7 +79,7 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 			}
 		}
 	}
-	const longest = 2 * Hours * time.Hour // longer slots would merge almost nothing more
+	const longest = 2 * Hours * time.Hour // longer time slots would merge almost no more attempts
 	for len(all.Spans) > most && min(all.Grain[0], all.Grain[1]) < longest {
 		class := 0
 		if all.Grain[0] >= longest || all.countByClass[1] > all.countByClass[0] && all.Grain[1] < longest {
@@ -95,11 +96,11 @@ func Select(from []*Sheet, wanted func(*Job, *Span) bool, most int) (found *Shee
 	return found, more
 }
 
-// pages holds values by hour or day number, and tracks which of them the caller needs to store.
+// pages holds one value (a page) for each hour or day number, and tracks which of them the caller needs to store.
 type pages[T any] struct {
 	byNumber      map[int64]*T
 	changed       map[int64]bool
-	current       *T // the page changed last; nil after a call to takeChanges
+	current       *T // the value that was changed last; nil after a call to takeChanges
 	currentNumber int64
 }
 

@@ -16,8 +16,8 @@ const (
 	Window = 2 * time.Minute
 
 	maxJobs        = 192 // jobs in a Log; the oldest attempts are dropped to make room
-	maxNameBytes   = 48  // bytes in a job's name, program and user
-	maxTenantBytes = 128 // bytes; no tenant is longer, so clipping never merges two tenants
+	maxNameBytes   = 48  // longest stored job name, program or user, in bytes
+	maxTenantBytes = 128 // longest stored tenant in bytes; no tenant is longer, so clipping never merges two
 )
 
 // A Job describes the job that attempts belong to.
@@ -40,12 +40,12 @@ type Attempt struct {
 	Job   Job // zero if the attempts belong to several jobs
 	Task  uint64
 	Tasks uint64        // number of tasks; Task is the first
-	Rows  Rows          // an attempt on non-adjacent cores is reported once per group
-	Start time.Duration // on the node's clock
+	Rows  Rows          // the cores that it held; with non-adjacent cores, there is an Attempt for each group
+	Start time.Duration // when the attempt started, on the node's clock
 	Took  time.Duration
 	Busy  time.Duration // the part of Took without the gaps between merged attempts
 	State task.State    // Done, Failed or Cancelled
-	Exit  int           // at most 255
+	Exit  int           // the exit code, at most 255
 }
 
 // Rows is a group of N adjacent cores, starting at First.
@@ -54,12 +54,12 @@ type Rows struct{ First, N int }
 // A record is an Attempt packed into 32 bytes.
 type record struct {
 	start    time.Duration
-	took     float32 // in seconds
+	took     float32 // the attempt's duration in seconds
 	busy     float32
 	task     uint32
 	tasks    uint32
 	job      uint16 // index in Log.jobs; 0 for several jobs
-	firstRow uint16 // the first row
+	firstRow uint16 // the first of the adjacent cores that the attempt held
 	rows     uint16
 	state    uint8
 	exit     uint8
@@ -67,21 +67,21 @@ type record struct {
 
 type jobEntry struct {
 	Job
-	refs int // reference count, from records and running pieces
+	refs int // number of records and running pieces that refer to the job
 }
 
 // A Log holds one node's running and recent attempts. The zero Log is empty. Its methods must not be called
 // concurrently.
 type Log struct {
-	records     []record // a ring buffer
+	records     []record // ring buffer of finished attempts
 	next        uint64   // number of the next record; its index is next % Capacity
 	oldest      uint64   // number of the oldest valid record
-	latestByRow []uint64 // for each row, the number of its latest record plus 1
+	latestByRow []uint64 // for each core (row), the number of its latest record plus 1
 	jobs        []jobEntry
 	byID        map[core.JobID]uint16
 	rows        rowAllocator
-	running     []*Running // unordered
-	freeList    []*Running // free list
+	running     []*Running // the running pieces, in no particular order
+	freeList    []*Running // unused values, for Begin to reuse
 }
 
 // A Running describes a piece that has not ended.
@@ -92,10 +92,10 @@ type Running struct {
 	Rows   []Rows
 	Bodies [][]byte // the encoded tasks; nil if their owner keeps them
 
-	// The caller of Begin sets the resources that the piece holds.
+	// Cores and GPUs are the resources that the piece holds. The caller of Begin sets them.
 	Cores, GPUs float64
-	Named       bool          // it needs resources other than cores and memory
-	Charged     time.Duration // the time up to which it has been added to the Accounts
+	Named       bool          // the piece needs resources other than cores and memory
+	Charged     time.Duration // the time up to which the piece's resource use has been added to the Accounts
 
 	jobIndex     uint16 // index in Log.jobs
 	runningIndex int    // index in Log.running
@@ -160,13 +160,13 @@ func (l *Log) Each(f func(*Running)) {
 
 func (l *Log) recordAt(number uint64) *record { return &l.records[number%Capacity] }
 
-// mergeThreshold returns the maximum duration of a merged record in seconds. It is chosen so that two records per row
-// in each such interval would fill the log in Window.
+// mergeThreshold returns the longest time, in seconds, that a record of merged attempts may span. It is chosen so that
+// two records per core in each such interval would fill the log in Window.
 func (l *Log) mergeThreshold() float32 {
 	return float32(Window.Seconds()) * float32(l.rows.highWater) * 2 / Capacity
 }
 
-// add appends a record, or merges it into the latest record on its rows.
+// add appends a record, or merges it into the latest record of the same cores.
 func (l *Log) add(r record) {
 	for len(l.latestByRow) < int(r.firstRow)+int(r.rows) {
 		l.latestByRow = append(l.latestByRow, 0)
@@ -195,7 +195,7 @@ func (l *Log) add(r record) {
 	}
 }
 
-// tryMerge merges a later record into r, and reports whether it did. It merges only records that have equal rows and
+// tryMerge merges a later record into r, and reports whether it did. It merges only records that have equal cores and
 // outcomes and together span at most most seconds.
 func (r *record) tryMerge(later *record, most float32) bool {
 	took := float32((later.start - r.start).Seconds()) + later.took
@@ -276,9 +276,9 @@ func (l *Log) Lately(now time.Duration, most int) []Attempt {
 	return list
 }
 
-// mergeRecords merges, in place, consecutive records on a row that together span at most short seconds.
+// mergeRecords merges, in place, consecutive records of one core that together span at most short seconds.
 func mergeRecords(all []record, short float32) []record {
-	latest := make(map[uint16]int) // maps a row to its latest record in kept
+	latest := make(map[uint16]int) // maps a core to its latest record in kept
 	kept := all[:0]
 	for _, r := range all {
 		if k, ok := latest[r.firstRow]; ok && kept[k].tryMerge(&r, short) {

@@ -7,10 +7,10 @@ const (
 	maxRows  = 1 << 16
 )
 
-// rowAllocator tracks which rows of the view are occupied by attempts. There may be more rows than cores while tasks
-// hold fractions of a core.
+// rowAllocator tracks which rows are occupied by attempts in a display that has one row per core. There may be more
+// rows than cores while tasks hold fractions of a core.
 type rowAllocator struct {
-	taken     []uint64 // one bit per row
+	taken     []uint64 // one bit per row, set while an attempt occupies it
 	highWater int      // the highest number of cores or rows in use so far
 }
 
@@ -23,8 +23,8 @@ func (r *rowAllocator) grow(to int) {
 
 func (r *rowAllocator) isTaken(k int) bool { return r.taken[k/wordBits]>>(k%wordBits)&1 != 0 }
 
-// allocate occupies n free rows and appends them to all. It uses the first gap of that size among the node's cores, or
-// else the lowest free rows.
+// allocate occupies n free display rows (one per core) and appends them to all. It uses the first gap of that size
+// among the node's cores, or else the lowest free rows.
 func (r *rowAllocator) allocate(all []Rows, n, cores int) []Rows {
 	n, cores = min(n, maxRows/2), min(cores, maxRows/2)
 	r.grow(cores)

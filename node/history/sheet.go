@@ -15,47 +15,50 @@ const (
 	Done State = iota + 1
 	Failed
 	Cancelled
-	Unfinished // still running
-	Lost       // running when the node's process was killed
+	Unfinished // the attempts are still running
+	Lost       // the attempts were running when the node's process was killed
 )
 
 // A Span is one attempt, or several attempts of one job that started close together and ended alike. Times are relative
 // to the Unix epoch.
 type Span struct {
 	Job   int           `json:"j"` // index in Sheet.Jobs; -1 if the sheet had no room for the job
-	Task  uint64        `json:"t"` // the task that started first
+	Task  uint64        `json:"t"` // index of the task that started first
 	Tasks uint64        `json:"n"`
 	Start time.Duration `json:"s"`
 	End   time.Duration `json:"e"`
-	Held  float64       `json:"h"` // core-seconds
+	Held  float64       `json:"h"` // core-seconds that the attempts held
 	State State         `json:"r"`
 	Exit  uint8         `json:"x,omitempty"` // the exit code of Task
 }
 
-// Limits of one hour's sheet. Each span limit leaves room for one span per job and state, so merging always succeeds.
+// These are the limits of the Sheet for one hour. Each limit on spans leaves room for one span per job and state, so
+// merging always succeeds.
 const (
 	maxSheetJobs     = 256
-	maxSheetSpans    = 1024 // done or cancelled spans
-	maxSheetFailures = 512  // all other spans, which have their own limit so that they are merged later
-	// maxTime bounds times and grains, so that doubling a grain cannot overflow. As a time, it is in the year 2109.
+	maxSheetSpans    = 1024 // spans of attempts that are done or cancelled
+	maxSheetFailures = 512  // spans in any other state; a separate limit lets them stay unmerged for longer
+	// maxTime bounds times and the length of time slots (Sheet.Grain), so that doubling a length cannot overflow. As a
+	// time, it is in the year 2109.
 	maxTime = time.Millisecond << 42
 )
 
-// A Sheet is a list of spans with their jobs. The zero Sheet is empty.
+// A Sheet is a list of attempts, merged into spans, together with their jobs. The zero Sheet is empty.
 type Sheet struct {
 	Jobs  []Job  `json:"jobs"`
 	Spans []Span `json:"spans"`
-	// Grain is the length of a time slot for each class. Attempts that are shorter than a slot and start in one slot
-	// are merged. If it is 0, nothing is merged.
+	// Grain is the length of the time slots in which attempts are merged: element 0 for done or cancelled attempts, and
+	// element 1 for all others. Attempts of one job and state that are shorter than a slot and start in the same slot
+	// become one span. If the length is 0, nothing is merged.
 	Grain [2]time.Duration `json:"grain"`
 
 	byID         map[core.JobID]int
 	lastJob      int // index in Jobs of the most recent span's job
 	bySlot       map[slotKey]int
-	countByClass [2]int // number of spans in each class
+	countByClass [2]int // number of spans that are done or cancelled (0), and of all others (1)
 }
 
-// A slotKey is shared by attempts that are merged into one span.
+// A slotKey identifies a time slot, a job and a state. Attempts with equal keys are merged into one span.
 type slotKey struct {
 	number int64
 	job    int32
@@ -103,7 +106,7 @@ func (t *Sheet) Add(j *Job, s Span) {
 	}
 }
 
-// addOrMerge appends a span, or merges it into the existing span of its slot.
+// addOrMerge appends a span, or merges it into the existing span that has the same time slot, job and state.
 func (t *Sheet) addOrMerge(s Span) {
 	if grain := t.Grain[s.class()]; s.End-s.Start < grain {
 		at := slotKey{int64(s.Start / grain), int32(s.Job), int32(s.State)}
@@ -127,7 +130,8 @@ func (s *Span) merge(other *Span) {
 	s.End, s.Tasks, s.Held = max(s.End, other.End), s.Tasks+other.Tasks, s.Held+other.Held
 }
 
-// coarsen doubles the grain of a class and merges the spans again. It returns false if the grain is at its maximum.
+// coarsen doubles the length of the time slots for one class of spans (see Span.class), and merges these spans again.
+// It returns false if the length is at its maximum.
 func (t *Sheet) coarsen(class int) bool {
 	if t.Grain[class] >= maxTime {
 		return false
