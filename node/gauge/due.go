@@ -5,28 +5,28 @@ import (
 	"time"
 )
 
-// Each member must receive each reading several times, and a datagram holds about ten readings. The intervals between
-// readings therefore grow with the cluster.
+// These constants set the interval between a node's announcements of its measurements (readings). Each member must
+// receive each reading several times, and a datagram holds about ten readings, so the interval grows with the cluster.
 const (
 	minInterval       = 2 * time.Second
 	intervalPerMember = 150 * time.Millisecond
 
-	// An unchanged reading is announced again for members that missed it.
+	// A node repeats an unchanged reading for members that missed it, at an interval that these three constants set.
 	minRefreshInterval = time.Minute
 	refreshPerMember   = 30 * time.Second
 	maxRefreshInterval = 6 * time.Hour
 )
 
-// Due reports whether a node should announce the reading is. was is the previous reading, ago is the time since it was
-// announced, and members is the size of the cluster.
+// Due reports whether a node should announce its current measurements, is. was holds the measurements that it announced
+// last, ago is the time since then, and members is the size of the cluster.
 func Due(was, is *Reading, ago time.Duration, members int) bool {
 	n := time.Duration(members)
 	return ago >= min(max(minRefreshInterval, n*refreshPerMember), maxRefreshInterval) || ago >= max(minInterval, n*intervalPerMember) && changedNotably(was, is)
 }
 
-// changedNotably reports whether the difference between two readings would be visible to a reader.
+// changedNotably reports whether the difference between two sets of measurements would be visible to a user.
 func changedNotably(was, is *Reading) bool {
-	const busy, cpu = 10, 15 // percent
+	const busy, cpu = 10, 15 // notable changes of Busy and CPU, in percentage points
 	memory := is.MemoryUsed + is.MemoryFree
 	return differByMore(was.Busy, is.Busy, busy) || (was.Busy == 0) != (is.Busy == 0) ||
 		differByMore(was.CPU, is.CPU, cpu) || (was.CPU < 0) != (is.CPU < 0) ||

@@ -14,11 +14,11 @@ const (
 	MaxLen = math.MaxUint8
 	// MaxJobs is the maximum number of jobs that a Reading lists.
 	MaxJobs = 4
-	// MaxDevices is the maximum number of devices whose holders a Reading reports.
+	// MaxDevices is the maximum number of devices, such as GPUs, for which a Reading reports the job that uses them.
 	MaxDevices = 64
 
-	maxNameBytes = 24 // bytes
-	maxHolders   = 8  // holders that are listed separately
+	maxNameBytes = 24 // longest announced name of a job, tenant or user, in bytes
+	maxHolders   = 8  // entries of Reading.Held, each for the devices of one job
 )
 
 // A Reading is one announcement of a node's measurements. Sizes are in bytes, and are encoded with a precision of about
@@ -26,34 +26,34 @@ const (
 type Reading struct {
 	Busy int     // percentage of the cores that tasks hold
 	Past []uint8 // Busy in units of 10 % for each earlier Step, oldest first; fewer than Steps
-	CPU  int     // percent; -1 if unknown
+	CPU  int     // percentage of the machine's CPU time in use; -1 if unknown
 
 	MemoryUsed, MemoryFree int64         // both 0 if unknown
 	DiskFree, DiskSize     int64         // both 0 if unknown
 	FullIn                 time.Duration // whole minutes until the disk is full; 0 if more than a day
 
-	Times        []Times // at most maxTimes
-	Open, Failed int     // this home's unfinished jobs, and its jobs with a failure in the last day
-	More         int     // open or failed jobs omitted from Jobs
+	Times        []Times // how long tasks of recent jobs took on the node; at most maxTimes
+	Open, Failed int     // the node's unfinished jobs, and its jobs with a failure in the last day
+	More         int     // unfinished or failed jobs omitted from Jobs
 	Jobs         []Job
 	Held         []Held
 }
 
 // A Job summarizes a job that has the announcing node as its home.
 type Job struct {
-	Seq                 uint64 // the Seq of the job's ID
+	Seq                 uint64 // the job's sequence number (core.JobID.Seq)
 	Name                string
 	Ended               bool
 	Tasks, Done, Failed int
 }
 
-// Held is a set of devices that have one holder.
+// Held is a set of devices, such as GPUs, that the tasks of one job are using.
 type Held struct {
 	Devices  uint64 // one bit per device, in the order in which the node announces them
-	Job, For string // empty if not announced
+	Job, For string // the job's name, and its tenant or user; empty if not announced
 }
 
-// Nameless returns a copy without the names of jobs and holders.
+// Nameless returns a copy of the reading without the names of jobs, tenants and users.
 func (r Reading) Nameless() Reading {
 	r.Jobs, r.Held = slices.Clone(r.Jobs), slices.Clone(r.Held)
 	for k := range r.Jobs {
@@ -66,7 +66,7 @@ func (r Reading) Nameless() Reading {
 }
 
 // Encode encodes r in at most MaxLen bytes. It truncates names and, if necessary, omits the last jobs and the names of
-// the last holders.
+// the last entries of Held.
 //
 // The fields are written in sequence, without tags. A later release may append fields, which Decode ignores.
 func (r Reading) Encode() []byte {
@@ -82,7 +82,7 @@ func (r Reading) Encode() []byte {
 		case len(r.Jobs) > 0:
 			r.Jobs, r.More = r.Jobs[:len(r.Jobs)-1], r.More+1
 		default:
-			return b // one holder and no job always fit
+			return b // a reading with one entry in Held and no job always fits
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	maxTimes       = 3  // jobs in a Reading
+	maxTimes       = 3  // jobs for which a Reading reports task durations
 	maxTrackedJobs = 64 // jobs that a Timer tracks
-	minSamples     = 5  // pieces that a job needs before its times are announced
+	minSamples     = 5  // finished pieces that a job needs before its task durations are announced
 	timesTTL       = 24 * time.Hour
 	// minMeanDuration is the minimum mean duration of a job's pieces. Shorter pieces mostly measure process startup,
 	// which differs between a run and a node.
@@ -21,7 +21,7 @@ const (
 	// averagingWindow caps the number of pieces in the moving averages, so that they reveal a node that becomes slow.
 	averagingWindow = 1000
 
-	logScale    = 256  // units of Times per factor of e
+	logScale    = 256  // Times.Mean and Times.Doubt are natural logarithms multiplied by this
 	maxStdError = 0.25 // standard error of a speed's logarithm above which the speed is unknown
 	slowFactor  = 1.5
 )
@@ -41,9 +41,11 @@ type Timer struct {
 }
 
 type jobTiming struct {
-	id                                   core.JobID
-	lastSampleAt                         time.Duration // time of the latest piece
-	samples, mean, variance, meanSeconds float64       // meanSeconds is the mean duration of whole pieces
+	id           core.JobID
+	lastSampleAt time.Duration // when the job's latest piece was recorded
+	// samples counts the recorded pieces. mean and variance describe the logarithm of a task's duration, and
+	// meanSeconds is the mean duration of whole pieces.
+	samples, mean, variance, meanSeconds float64
 }
 
 // Add records that the given number of a job's tasks are done, and that together they took the time ran.
@@ -82,8 +84,8 @@ func (t *Timer) timingFor(id core.JobID) *jobTiming {
 	return t.jobs[id]
 }
 
-// Times returns the times of the most recent jobs, for a Reading. It includes at most one of the node's own jobs,
-// because other nodes may not run such jobs at all.
+// Times returns the task durations of the most recent jobs, for a Reading. It includes at most one of the node's own
+// jobs, because other nodes may not run such jobs at all.
 func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	var latest []*jobTiming
 	for _, j := range t.jobs {
@@ -108,16 +110,18 @@ func (t *Timer) Times(now time.Duration, self core.PeerID) (all []Times) {
 	return all
 }
 
-// similarTimes reports whether a and b cover identical jobs, with means within about 10 % and similar standard errors.
+// similarTimes reports whether a and b cover identical jobs, with mean durations within about 10 % and similar standard
+// errors.
 func similarTimes(a, b []Times) bool {
 	return slices.EqualFunc(a, b, func(a, b Times) bool {
 		return a.Job == b.Job && !differByMore(int(a.Mean), int(b.Mean), logScale/10) && !differByMore(int(a.Doubt), int(b.Doubt), max(int(b.Doubt)/2, logScale/32))
 	})
 }
 
-// A Speed compares a member with the other members. The zero value means unknown.
+// A Speed compares how fast tasks run on a member with how fast they run on the other members. The zero value means
+// unknown.
 type Speed struct {
-	Factor float64 // at 0.5, tasks take twice as long on this member
+	Factor float64 // relative speed; at 0.5, tasks take twice as long on this member
 	Slow   bool    // tasks take at least 1.5 times as long, by at least three standard errors
 }
 

@@ -17,7 +17,7 @@ const (
 // Loads is the history of a node's load. The zero value starts at time 0.
 type Loads struct {
 	recordedUntil time.Duration // the time up to which the load is recorded
-	stepSum       float64       // the current step's share of the cores, integrated over seconds
+	stepSum       float64       // the busy share of the cores, integrated over the seconds of the current Step
 	past          []uint8
 }
 
@@ -50,8 +50,8 @@ func (r *Reading) History(age time.Duration) []int {
 }
 
 const (
-	maxDiskSamples = 11 // samples kept, one minute apart
-	minDiskSamples = 4  // samples required, so that one large file is not taken for a trend
+	maxDiskSamples = 11 // samples of free disk space that are retained, one minute apart
+	minDiskSamples = 4  // samples required for a forecast, so that one large file is not taken for a trend
 )
 
 // A Disk tracks the free space on one disk. The zero value is ready to use.
@@ -62,8 +62,8 @@ type diskSample struct {
 	free int64
 }
 
-// Add records the number of free bytes and returns Reading.FullIn, extrapolated from the median consumption per minute
-// in the last few minutes.
+// Add records the number of free bytes and returns the time until the disk is full (Reading.FullIn), extrapolated from
+// the median consumption per minute in the last few minutes.
 func (d *Disk) Add(now time.Duration, free int64) (fullIn time.Duration) {
 	if n := len(d.samples); n == 0 || now-d.samples[n-1].at >= time.Minute {
 		d.samples = append(d.samples[max(0, n+1-maxDiskSamples):], diskSample{now, free})
@@ -71,12 +71,12 @@ func (d *Disk) Add(now time.Duration, free int64) (fullIn time.Duration) {
 	if len(d.samples) < minDiskSamples {
 		return 0
 	}
-	var paces []float64 // bytes per minute
+	var paces []float64 // disk space consumed between samples, in bytes per minute
 	for k, l := range d.samples[1:] {
 		paces = append(paces, float64(d.samples[k].free-l.free)/(l.at-d.samples[k].at).Minutes())
 	}
 	slices.Sort(paces)
-	// Cap the pace at the net consumption, so that temporary files do not count.
+	// Cap the rate at the net consumption over all samples, so that temporary files do not count.
 	first := d.samples[0]
 	pace := min(paces[(len(paces)-1)/2], float64(first.free-free)/(now-first.at).Minutes())
 	if pace <= 0 || float64(free)/pace > 24*60 {
