@@ -14,11 +14,11 @@ import (
 // request names the nodes, and the server queries only these.
 
 const (
-	maxNodesPerRequest  = 32       // nodes per request
-	maxActivityBytes    = 64 << 10 // bytes in a member's response
-	maxCachedActivities = 256      // cached responses of members
+	maxNodesPerRequest  = 32       // nodes that one request for activity may name
+	maxActivityBytes    = 64 << 10 // longest accepted activity response of a member, in bytes
+	maxCachedActivities = 256      // members' activity responses that are cached
 	activityIdleTimeout = time.Minute
-	quickQueryTimeout   = 2 * time.Second // per-member timeout; short, so that one node does not delay the view
+	quickQueryTimeout   = 2 * time.Second // timeout for each member; short, so that one node does not delay the rest
 	activityPath        = "/" + Version + "/activity"
 )
 
@@ -28,17 +28,18 @@ type Activity struct {
 	NodeID  string       `json:"node_id"`
 	Cores   int          `json:"cores"`
 	Jobs    []ActiveJob  `json:"jobs"`    // the jobs that the tasks belong to
-	Running []ActiveTask `json:"running"` // oldest first, at most 100
+	Running []ActiveTask `json:"running"` // the running tasks, oldest first, at most 100
 	More    int          `json:"more"`    // running tasks omitted from Running
 	Past    Past         `json:"past"`
-	Use     *Use         `json:"use,omitempty"` // nil for an older release or a brief response
+	// Use is the machine's resource use. It is nil for an older release, or if a brief response was requested.
+	Use *Use `json:"use,omitempty"`
 }
 
 // Use describes the current resource use of a node's machine, and which tasks hold its devices.
 type Use struct {
 	CPUPercent      *float64 `json:"cpu_percent,omitempty"`       // of all CPUs, by any process; nil if unknown
-	MemoryBytes     int64    `json:"memory_bytes,omitempty"`      // used by all processes; 0 if unknown
-	MemoryFreeBytes int64    `json:"memory_free_bytes,omitempty"` // still available to commands
+	MemoryBytes     int64    `json:"memory_bytes,omitempty"`      // memory used by all processes; 0 if unknown
+	MemoryFreeBytes int64    `json:"memory_free_bytes,omitempty"` // memory still available to commands
 	Disks           []Disk   `json:"disks"`
 	Devices         []Device `json:"devices"` // the devices for tasks, sorted by name
 }
@@ -53,65 +54,72 @@ type Disk struct {
 
 // Values of Disk.For.
 const (
-	DiskOfNode  = "records and outputs of jobs" // the data directory
+	DiskOfNode  = "records and outputs of jobs" // the disk of the data directory
 	DiskOfTasks = "temporary files"
 )
 
 // A Device describes a GPU or another indexed resource, and the task that holds it.
 type Device struct {
-	Name   string `json:"name"`             // such as gpu=0
-	Job    int    `json:"job"`              // the holder's job, as an index in Activity.Jobs; -1 if none
-	Task   uint64 `json:"task"`             // the holder's index in that job
-	Tenant string `json:"tenant,omitempty"` // the holder's tenant
-	Other  bool   `json:"other,omitempty"`  // held by another filch process on the machine
+	Name string `json:"name"` // such as gpu=0
+	// Job is the job of the task that uses the device, as an index in Activity.Jobs. It is -1 if there is none.
+	Job    int    `json:"job"`
+	Task   uint64 `json:"task"`             // that task's index in its job
+	Tenant string `json:"tenant,omitempty"` // the tenant of the task that uses the device
+	Other  bool   `json:"other,omitempty"`  // another filch process on the machine uses the device
 }
 
 // An ActiveJob describes a job or run that has tasks on a node.
 type ActiveJob struct {
-	ID    string `json:"id"`            // HOME/START.NUMBER; for a run, its internal ID (Run.Job)
-	Run   string `json:"run,omitempty"` // the run's ID, set only by the run's own node
-	Name  string `json:"name"`
-	Runs  string `json:"runs"`
-	Home  string `json:"home"`  // the home node's name
-	Level string `json:"level"` // distance between the home and the executing node, as in Member.Level
+	ID   string `json:"id"`            // HOME/START.NUMBER; for a run, its internal ID (Run.Job)
+	Run  string `json:"run,omitempty"` // the run's ID, set only by the run's own node
+	Name string `json:"name"`
+	Runs string `json:"runs"`
+	Home string `json:"home"` // the home node's name
+	// Level is the distance between the job's home node and the executing node, as in Member.Level.
+	Level string `json:"level"`
 
-	User   string `json:"user,omitempty"` // User and Tenant are as in Job
+	User   string `json:"user,omitempty"` // the submitter's name; empty if unknown or hidden, like Tenant
 	Tenant string `json:"tenant,omitempty"`
 }
 
 // An ActiveTask describes a running task.
 type ActiveTask struct {
-	Job        int      `json:"job"`   // index in Activity.Jobs
-	Task       uint64   `json:"task"`  // index in its job
-	Tasks      uint64   `json:"tasks"` // count, including tasks that follow it in the same slot
-	Runs       string   `json:"runs"`  // the command or function
+	Job  int    `json:"job"`  // index in Activity.Jobs
+	Task uint64 `json:"task"` // index in its job
+	// Tasks is the number of tasks in the piece, counting this task and those that run after it on the same cores.
+	Tasks      uint64   `json:"tasks"`
+	Runs       string   `json:"runs"` // the command or function
 	RanSeconds float64  `json:"ran_seconds"`
-	Cores      [][2]int `json:"cores"`                // the cores it holds, as {first, count} pairs
-	FrozenFor  string   `json:"frozen_for,omitempty"` // as in Task.FrozenFor
+	Cores      [][2]int `json:"cores"` // the cores it holds, as {first, count} pairs
+	// FrozenFor names the tenant or job that has taken the core of a suspended command. It is empty if the command is
+	// not suspended.
+	FrozenFor string `json:"frozen_for,omitempty"`
 
-	MemoryBytes int64    `json:"memory_bytes,omitempty"` // used by the command and its children; 0 if unknown
-	Devices     []string `json:"devices,omitempty"`      // the devices it holds, such as gpu=0
+	// MemoryBytes is the memory that the command and its children use, or 0 if that is unknown.
+	MemoryBytes int64    `json:"memory_bytes,omitempty"`
+	Devices     []string `json:"devices,omitempty"` // the devices it holds, such as gpu=0
 }
 
 // Past lists finished attempts as parallel slices, ordered by end time. Element i of each slice describes attempt i.
 // Consecutive short attempts are merged into one entry.
 type Past struct {
-	WindowSeconds float64   `json:"window_seconds"` // attempts that ended earlier are omitted
+	WindowSeconds float64   `json:"window_seconds"` // attempts that ended longer ago are omitted
 	Ago           []float64 `json:"ago_seconds"`    // time since the attempt started
 	Took          []float64 `json:"took_seconds"`
-	Busy          []int     `json:"busy_percent"` // share of Took; below 100 if merged attempts had gaps
-	Core          []int     `json:"core"`         // the first core it held
-	Cores         []int     `json:"cores"`        // number of cores, starting at Core
-	Job           []int     `json:"job"`          // index in Activity.Jobs; -1 for several jobs
-	Task          []uint64  `json:"task"`
-	Tasks         []uint64  `json:"tasks"`
-	States        string    `json:"states"` // one letter per attempt: d(one), f(ailed), c(ancelled)
-	Exit          []int     `json:"exit"`
+	// Busy is the percentage of Took in which tasks ran. It is below 100 if merged attempts had gaps.
+	Busy   []int    `json:"busy_percent"`
+	Core   []int    `json:"core"`  // the first core that the attempt held
+	Cores  []int    `json:"cores"` // number of cores, starting at Core
+	Job    []int    `json:"job"`   // index in Activity.Jobs; -1 for several jobs
+	Task   []uint64 `json:"task"`
+	Tasks  []uint64 `json:"tasks"`
+	States string   `json:"states"` // one letter per attempt: d(one), f(ailed), c(ancelled)
+	Exit   []int    `json:"exit"`
 }
 
-// A PastAttempt is one row of Past.
+// A PastAttempt describes one finished attempt. It holds one element of each slice in Past.
 type PastAttempt struct {
-	Ago, Took, Busy  float64 // in seconds
+	Ago, Took, Busy  float64 // time since the start, duration, and duration without gaps, in seconds
 	Core, Cores, Job int
 	Task, Tasks      uint64
 	State            string // done, failed or cancelled
@@ -134,7 +142,7 @@ func (p *Past) Add(a PastAttempt) {
 
 // Activities is the response to GET /v1/activity.
 type Activities struct {
-	Nodes  []Activity `json:"nodes"`  // in the order of the request
+	Nodes  []Activity `json:"nodes"`  // one for each node, in the order of the request
 	Silent []Silent   `json:"silent"` // nodes that did not respond
 }
 

@@ -22,13 +22,13 @@ func NewBrowser(token string, steers bool, hosts ...string) *Browser {
 	return &Browser{guard: NewGuard(token, hosts...), canModify: steers}
 }
 
-// Steers reports whether the page may change anything.
+// Steers reports whether the page of "filch web" may change anything, for example cancel a job.
 func (b *Browser) Steers() bool { return b.canModify }
 
-// pageReadPaths lists the paths that the page may read, in addition to the paths of jobs.
+// pageReadPaths lists the paths that the page of "filch web" may read, in addition to the paths of jobs.
 var pageReadPaths = []string{"/node", "/nodes", "/work", "/activity", "/explain", "/runs", "/steals", "/failures", "/history", "/usage"}
 
-// pageJobActions lists the actions that the page may apply to a job.
+// pageJobActions lists the actions that the page of "filch web" may apply to a job.
 var pageJobActions = []string{"cancel", "continue", "retry"}
 
 // Check returns an error if an API request, of any method, must be refused, or nil if it may be sent to the node.

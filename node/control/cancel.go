@@ -15,7 +15,8 @@ import (
 
 const (
 	cancelPath = "/" + Version + "/cancel"
-	// maxCancelBytes bounds the body of the request in bytes. A node has some thousands of jobs, and an ID is short.
+	// maxCancelBytes bounds the body of POST /v1/cancel in bytes. A node has some thousands of jobs, and an ID is
+	// short.
 	maxCancelBytes = 1 << 20
 )
 

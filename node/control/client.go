@@ -34,10 +34,10 @@ type Client struct {
 
 // Limits that protect the client from a broken node.
 const (
-	maxResponseBytes  = 64 << 20         // bytes in a response; 10,000 members take about 6 MB
-	maxEventBytes     = 1 << 20          // bytes in one event
-	responseTimeout   = 30 * time.Second // for a response to start
-	slowResponseDelay = time.Second      // delay before Slow is called
+	maxResponseBytes  = 64 << 20         // longest accepted response, in bytes; 10,000 members take about 6 MB
+	maxEventBytes     = 1 << 20          // longest accepted event of /v1/watch, in bytes
+	responseTimeout   = 30 * time.Second // timeout for a response to start
+	slowResponseDelay = time.Second      // how long a response may take before Client.Slow is called
 )
 
 // NewClient returns a client for the node at socket. It does not connect yet.
@@ -238,7 +238,7 @@ func (e *noResponseError) Error() string {
 
 func (e *noResponseError) Unwrap() error { return e.err }
 
-// startSlowTimer calls Slow unless the caller calls end within slowResponseDelay.
+// startSlowTimer calls Client.Slow unless the caller calls end within slowResponseDelay.
 func (c *Client) startSlowTimer(r *http.Request) (end func()) {
 	id, verb := splitJobPath(r)
 	if c.Slow == nil || verb == "wait" || verb == "outputs" || r.URL.Path == "/"+Version+"/leave" {

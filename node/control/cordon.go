@@ -19,7 +19,7 @@ type Cordon struct {
 	Node     string `json:"node"`              // the node's name
 	NodeID   string `json:"node_id,omitempty"` // empty for an older release
 	Cordoned bool   `json:"cordoned"`
-	Busy     []Busy `json:"busy"` // running work, oldest first, at most 100
+	Busy     []Busy `json:"busy"` // the node's running work, oldest first, at most 100
 	// Tasks counts the tasks held for other nodes that are running or have undelivered outcomes.
 	Tasks int  `json:"tasks"`
 	Empty bool `json:"empty"` // nothing is running, and no outcome remains to be delivered

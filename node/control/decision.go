@@ -17,8 +17,8 @@ type Deciding struct {
 	Demands
 	Command         *Command `json:"command,omitempty"`
 	Function        string   `json:"function,omitempty"`  // alternative to Command
-	InBytes         int64    `json:"in_bytes,omitempty"`  // bytes sent with the task
-	OutBytes        *int64   `json:"out_bytes,omitempty"` // bytes returned; nil means the usual amount
+	InBytes         int64    `json:"in_bytes,omitempty"`  // bytes of input that are sent with the task
+	OutBytes        *int64   `json:"out_bytes,omitempty"` // bytes that the task returns; nil means the usual amount
 	TakesSeconds    float64  `json:"takes_seconds,omitempty"`
 	DeadlineSeconds float64  `json:"deadline_seconds,omitempty"`
 	Zones           []string `json:"zones,omitempty"` // zones that the data must not leave
@@ -29,7 +29,7 @@ type Deciding struct {
 type Decision struct {
 	ID            string      `json:"id"`
 	Placeable     bool        `json:"placeable"` // at least one node may run the task
-	Node          string      `json:"node"`      // "" if there is none
+	Node          string      `json:"node"`      // the recommended node; "" if there is none
 	NodeID        string      `json:"node_id"`
 	Local         bool        `json:"local"`
 	Runs          string      `json:"runs"` // the function or program
@@ -42,7 +42,7 @@ type Decision struct {
 	Candidates    []Candidate `json:"candidates"` // best first, rejected nodes last
 }
 
-// A Candidate is the estimate for one node.
+// A Candidate holds the estimated times for running a task on one node.
 type Candidate struct {
 	Name       string   `json:"name"`
 	ID         string   `json:"id"`
@@ -53,7 +53,7 @@ type Candidate struct {
 	Cold       Dist     `json:"cold"`
 	Run        Dist     `json:"run"`
 	Return     Dist     `json:"return"`
-	AgeSeconds *float64 `json:"age_seconds"` // age of its load report; nil if there is none
+	AgeSeconds *float64 `json:"age_seconds"` // age of the node's load report; nil if there is none
 	Samples    int      `json:"samples"`
 }
 

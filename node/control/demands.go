@@ -8,10 +8,10 @@ type Demands struct {
 	Title string `json:"name,omitempty"` // display name
 	// Nice, from -20 to 19, sets the job's weight among its node's jobs and the nice value of its commands.
 	Nice       int   `json:"nice,omitempty"`
-	Retries    int   `json:"retries,omitempty"`      // how often a failed task is retried, 0 to 255
+	Retries    int   `json:"retries,omitempty"`      // how often a failed task is retried, from 0 to 255
 	Cores      int   `json:"cores,omitempty"`        // cores per task; 0 means one
 	Memory     int64 `json:"memory_bytes,omitempty"` // bytes that each task may use; 0 if unspecified
-	Idempotent bool  `json:"idempotent,omitempty"`   // two copies of a task may run concurrently
+	Idempotent bool  `json:"idempotent,omitempty"`   // two attempts of a task may run concurrently
 	Where
 	// As is the job's tenant, a path such as "lab/vision". The job gets that tenant's share on each node
 	// (node.Config.Shares).

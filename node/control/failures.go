@@ -15,9 +15,10 @@ import (
 const (
 	failuresPath     = "/" + Version + "/failures"
 	failuresCacheTTL = 5 * time.Second
-	maxFailuresBytes = 2 << 20 // bytes in a member's response
-	// queryAllThreshold is the number of other members up to which all of them are queried. In a larger cluster, a
-	// member is queried only if its gauges suggest failures, although gauges arrive with a delay.
+	maxFailuresBytes = 2 << 20 // longest accepted list of a member's failures, in bytes
+	// queryAllThreshold is the number of other members up to which all of them are asked for their failures. In a
+	// larger cluster, a member is asked only if its announced measurements (Gauges) suggest failures, although these
+	// arrive with a delay.
 	queryAllThreshold = 32
 )
 
@@ -25,8 +26,8 @@ const (
 type Failures struct {
 	Jobs    []FailedJob `json:"jobs"`    // latest failure first
 	More    int         `json:"more"`    // failed jobs beyond the latest 100 per home and 500 in total
-	Lost    []LostNode  `json:"lost"`    // as seen by the queried node, latest first
-	Silent  []Silent    `json:"silent"`  // homes that did not respond
+	Lost    []LostNode  `json:"lost"`    // nodes that the queried node saw vanish, latest first
+	Silent  []Silent    `json:"silent"`  // home nodes that did not respond
 	Unasked int         `json:"unasked"` // members that may have failures, beyond the 64 that are queried
 }
 
@@ -51,8 +52,8 @@ type FailedJob struct {
 type LostNode struct {
 	Node   string     `json:"node"` // the node's name
 	NodeID string     `json:"node_id"`
-	At     time.Time  `json:"at"`   // when it was declared failed
-	Back   *time.Time `json:"back"` // when it returned; nil if it has not
+	At     time.Time  `json:"at"`   // when the node was declared failed
+	Back   *time.Time `json:"back"` // when the node returned; nil if it has not
 	// Jobs lists up to four jobs that the node last announced as their home: unfinished jobs (JobRunning), newest
 	// first, and then failed jobs (JobFailed). Only ID, Name, State, Tasks, Done and Failed are set. The list is empty
 	// once the node is back and can report its jobs itself.
@@ -63,10 +64,10 @@ type LostNode struct {
 // HomeFailures is one home node's response to another member's GET /v1/failures.
 type HomeFailures struct {
 	Jobs  []FailedJob `json:"jobs"`
-	Older []int64     `json:"older,omitempty"` // last failure of each omitted job, in Unix seconds
+	Older []int64     `json:"older,omitempty"` // time of the last failure of each omitted job, in Unix seconds
 }
 
-// memberFailures holds the responses of the other members.
+// memberFailures holds the other members' responses to GET /v1/failures.
 type memberFailures struct {
 	homes        []HomeFailures
 	unresponsive []Silent
@@ -121,7 +122,7 @@ func (s *Server) handleFailures(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, all, nil)
 }
 
-// maxFailedJobs is the maximum number of jobs in a response.
+// maxFailedJobs is the maximum number of jobs in a response to GET /v1/failures.
 const maxFailedJobs = 500
 
 // failureLikelihood ranks how likely a member is to have failures to report. It returns 0 if nothing suggests any.
@@ -155,7 +156,7 @@ func (s *Server) queryFailures(ctx context.Context) memberFailures {
 	for i, err := range errs {
 		if err == nil {
 			all.homes = append(all.homes, found[i])
-		} else if failureLikelihood(&members[i]) > 0 { // otherwise its gauges already show no failures
+		} else if failureLikelihood(&members[i]) > 0 { // otherwise its announced measurements show no failures
 			all.unresponsive = append(all.unresponsive, silentEntry(&members[i], err))
 		}
 	}

@@ -127,11 +127,12 @@ func Find(ctx context.Context, socket string, getenv func(string) string) (*Clie
 	return nil, absent
 }
 
-// Another describes a node on this machine that Find did not connect to through this user's Places.
+// Another describes a node on this machine that listens on a socket other than those that Find tries for this user (see
+// Places).
 type Another struct {
 	Socket string
-	User   string // its owner; "" if unknown
-	Open   bool   // whether this user may use it
+	User   string // the user that runs the node; "" if unknown
+	Open   bool   // whether this process's user may use the node's socket
 }
 
 // unixSocketsFile is where Linux lists the Unix sockets of all users.

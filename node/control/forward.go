@@ -106,7 +106,8 @@ func homeOf(job string) string {
 // make these requests locally anyway.
 func NewMemberGuard(closed func() error) *Guard { return &Guard{memberAccess: closed} }
 
-// OtherPath is the prefix of the error for a path that members may not request. A later release may allow more paths.
+// OtherPath is the prefix of the error message that a member gets if it requests an API path that is closed to other
+// members. A later release may allow more paths.
 const OtherPath = "members ask each other"
 
 // memberPaths are the paths that members may request, in addition to the paths of individual jobs.

@@ -21,7 +21,8 @@ import (
 // A Right is the level of access that a group has through its socket. Each right includes the lower rights.
 type Right int
 
-// The rights. None of them allows reading the cluster's secret or shutting down the node.
+// These are the rights that a group can have. None of them allows reading the cluster's secret or shutting down the
+// node.
 const (
 	RightSee   Right = iota + 1 // view nodes, jobs and their commands, but not other users' output
 	RightRun                    // submit jobs, which run as the submitter; cancel, retry and read one's own jobs
@@ -136,7 +137,7 @@ func (u uidAddr) String() string { return strconv.FormatUint(uint64(u), 10) }
 
 // A localUser is the sender of a request over a group socket.
 type localUser struct {
-	name  string // in the form of command.Submitter
+	name  string // the user as NAME:UID; see command.Submitter
 	right Right
 }
 
@@ -158,7 +159,7 @@ func NewGroupGuard(right Right, submitter func(uid uint32) string) *Guard {
 func (g *Guard) withLocalUser(r *http.Request) *http.Request {
 	uid, err := strconv.ParseUint(r.RemoteAddr, 10, 32)
 	if err != nil {
-		return r // checkUser refuses it
+		return r // checkUser refuses a request without a user
 	}
 	return r.WithContext(context.WithValue(r.Context(), localUserKey{}, &localUser{g.submitterName(uint32(uid)), g.right}))
 }
@@ -204,8 +205,8 @@ func (s *Server) checkJobAccess(r *http.Request, id, verb string) error {
 	return err
 }
 
-// checkForwardable returns an error if a request from a group socket must not be forwarded. The other member would
-// treat it as coming from this node's owner.
+// checkForwardable returns an error if a request from a group socket must not be forwarded to another member, which
+// would treat it as coming from this node's owner.
 func checkForwardable(r *http.Request) error {
 	u := userOf(r)
 	if _, verb := splitJobPath(r); u == nil || r.Method != http.MethodPost || verb == "wait" || u.right == RightSteer && r.URL.Path != "/"+Version+"/jobs" {

@@ -18,9 +18,9 @@ const MinToken = 16
 type Guard struct {
 	tokenHash    [sha256.Size]byte
 	hosts        []string
-	memberAccess func() error // set for a member guard; see checkMember
+	memberAccess func() error // set if the guard is for requests from other members; see checkMember
 
-	right         Right // set for a group guard; see checkUser
+	right         Right // set if the guard is for the socket of a group of users; see checkUser
 	submitterName func(uid uint32) string
 }
 
@@ -30,7 +30,8 @@ func NewGuard(token string, hosts ...string) *Guard {
 	return &Guard{tokenHash: sha256.Sum256([]byte(token)), hosts: hosts}
 }
 
-// secretPaths are not served over TCP, which is not encrypted.
+// secretPaths are the API paths that concern the cluster's secret. They are not served over TCP, which is not
+// encrypted.
 var secretPaths = []string{"/" + Version + "/join-string", "/" + Version + "/secret"}
 
 // check returns an error if the request must be refused. The order matters: a cross-site request from a browser is

@@ -16,10 +16,10 @@ import (
 
 const (
 	historyPath     = "/" + Version + "/history"
-	defaultSpans    = 2_000 // per node
+	defaultSpans    = 2_000 // entries (Span) per node if the query sets no limit
 	maxSpans        = 40_000
-	maxTotalSpans   = 200_000  // for all nodes together
-	maxHistoryBytes = 16 << 20 // bytes in a member's response
+	maxTotalSpans   = 200_000  // entries (Span) for all nodes together
+	maxHistoryBytes = 16 << 20 // longest accepted history of a member, in bytes
 )
 
 // A HistoryQuery is a request to GET /v1/history.
@@ -28,7 +28,7 @@ type HistoryQuery struct {
 	All      bool      // query all members instead of Nodes
 	Job      string    // if set, only the tasks of the job with this full ID or name
 	From, To time.Time // only tasks that ran in this interval; zero means no bound
-	Limit    int       // spans per node; 0 means 2,000; reduced if many nodes are queried
+	Limit    int       // most entries (Span) per node; 0 means 2,000; reduced if many nodes are queried
 }
 
 // Histories is the response to GET /v1/history.
@@ -44,8 +44,8 @@ type History struct {
 	Cores  int         `json:"cores"`
 	Since  time.Time   `json:"since"` // attempts that ended earlier are no longer recorded
 	Jobs   []ActiveJob `json:"jobs"`
-	Spans  []Span      `json:"spans"` // sorted by start time
-	More   int         `json:"more"`  // older spans omitted because merging could not meet the limit
+	Spans  []Span      `json:"spans"` // the node's attempts, sorted by start time
+	More   int         `json:"more"`  // older entries of Spans that were omitted to meet the limit
 }
 
 // SpanLost is the state of tasks that were running when their node's process was killed. Their spans end at the time
@@ -54,12 +54,12 @@ const SpanLost = "lost"
 
 // A Span is one attempt of a task, or several attempts of one job that started close together and ended alike.
 type Span struct {
-	Job         int       `json:"job"`   // index in History.Jobs; -1 beyond 256 jobs in an hour
+	Job         int       `json:"job"`   // index in History.Jobs; -1 for jobs beyond 256 in an hour
 	Task        uint64    `json:"task"`  // index of the first task; 0 for a private job
 	Tasks       uint64    `json:"tasks"` // number of tasks
 	Start       time.Time `json:"start"`
 	Seconds     float64   `json:"seconds"`      // from the first start to the last end, or until now
-	CoreSeconds float64   `json:"core_seconds"` // total held; divide by Seconds for the average cores
+	CoreSeconds float64   `json:"core_seconds"` // total that the attempts held; divide by Seconds for cores
 	State       string    `json:"state"`        // running, done, failed, cancelled or lost
 	Exit        int       `json:"exit,omitempty"`
 }

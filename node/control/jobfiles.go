@@ -26,30 +26,32 @@ type SentFiles struct {
 // A Sent is one line of the response to POST /v1/sent. The lines report the upload's progress, and the last line holds
 // the job or an error.
 type Sent struct {
-	Size     int64    `json:"size,omitempty"`    // total bytes of the files
-	Done     int64    `json:"done,omitempty"`    // bytes transferred so far
-	Keepers  []string `json:"keepers,omitempty"` // names of the nodes that get replicas after the upload
-	Copied   int64    `json:"copied,omitempty"`  // total bytes sent to Keepers
+	Size int64 `json:"size,omitempty"` // total bytes of the files
+	Done int64 `json:"done,omitempty"` // bytes transferred so far
+	// Keepers names the nodes that get replicas of the files after the upload.
+	Keepers  []string `json:"keepers,omitempty"`
+	Copied   int64    `json:"copied,omitempty"` // total bytes sent to the nodes in Keepers
 	Job      *Job     `json:"job,omitempty"`
-	Together []Job    `json:"together,omitempty"` // set with Job, as in Submitted
+	Together []Job    `json:"together,omitempty"` // all jobs of an atomic submission; set with Job
 	Refusal  *Error   `json:"refusal,omitempty"`
 	Status   int      `json:"status,omitempty"` // the HTTP status of Refusal
 }
 
 // A Fetched is the response to POST /v1/jobs/ID/fetch. It sums up all results fetched so far from the job's home.
 type Fetched struct {
-	Job       string   `json:"job"`
-	Home      string   `json:"home"`               // the home node's name
-	Dir       string   `json:"dir"`                // the directory that receives the results
-	Results   int      `json:"results"`            // tasks that have delivered results
-	Changed   int      `json:"changed"`            // distinct files and links that changed
-	New       int      `json:"new"`                // how many of Changed did not exist before
-	Conflicts []string `json:"conflicts"`          // also changed locally; the job's versions got other names
+	Job     string `json:"job"`
+	Home    string `json:"home"`    // the home node's name
+	Dir     string `json:"dir"`     // the directory that receives the results
+	Results int    `json:"results"` // tasks that have delivered results
+	Changed int    `json:"changed"` // distinct files and links that changed
+	New     int    `json:"new"`     // how many of Changed did not exist before
+	// Conflicts lists the files that were also changed locally. The job's versions of them got other names.
+	Conflicts []string `json:"conflicts"`
 	Refused   []string `json:"refused"`            // paths that remote commands may not change
 	RanHere   int      `json:"ran_here,omitempty"` // commands that had to run on this machine, directly in Dir
-	Lost      bool     `json:"lost,omitempty"`     // the home forgot the job before all results arrived
+	Lost      bool     `json:"lost,omitempty"`     // the home node forgot the job before all results arrived
 	Failed    int      `json:"failed,omitempty"`   // number of failed tasks
-	Deleted   int      `json:"deleted,omitempty"`  // as in Job.ResultsDeleted
+	Deleted   int      `json:"deleted,omitempty"`  // tasks that lost unfetched results to a cancellation
 	Waits     string   `json:"waits,omitempty"`    // why the job is not progressing
 	Over      bool     `json:"over"`               // the job has ended, and nothing remains to be fetched
 }
@@ -57,11 +59,12 @@ type Fetched struct {
 // A Result is the header of one task's file changes on their way to the submitter. In the response to GET
 // /v1/jobs/ID/results, each Result is a line of JSON followed by Bytes bytes of data.
 type Result struct {
-	Number uint64 `json:"number"`       // results must be applied in this order
-	ID     uint64 `json:"id,omitempty"` // unchanged when the job moves to another home; 0 if unknown
-	Task   uint64 `json:"task"`
-	Done   bool   `json:"done"` // the command succeeded
-	Bytes  int64  `json:"bytes"`
+	Number uint64 `json:"number"` // the result's position in the order of applying them
+	// ID identifies the result even after the job has moved to another home node. It is 0 if unknown.
+	ID    uint64 `json:"id,omitempty"`
+	Task  uint64 `json:"task"`
+	Done  bool   `json:"done"` // the command succeeded
+	Bytes int64  `json:"bytes"`
 }
 
 // A Sender identifies the member that sent a job's files, and the submitting user on that member.

@@ -52,11 +52,13 @@ type JobBackend interface {
 	Decide(context.Context, Deciding) (Decision, error)
 	Steals(context.Context) (Steals, error)
 	Runs(context.Context) ([]Run, error)
-	// TryLimits runs a test command with resource limits, outside any job, and returns the findings.
+	// TryLimits tests whether the kernel enforces resource limits, by running a command with such limits outside any
+	// job.
 	TryLimits(context.Context) Limits
 	// Activity returns the tasks that the node is running, regardless of their home.
 	Activity(context.Context) (Activity, error)
-	// BriefActivity is like Activity, but omits Use and the tasks' memory, which require scanning all processes.
+	// BriefActivity is like Activity, but omits the machine's resource use (Activity.Use) and the tasks' memory, which
+	// require scanning all processes.
 	BriefActivity(context.Context) (Activity, error)
 	// Session serves the connection of a process that uses this node as its job's home, until the connection ends.
 	Session(context.Context, net.Conn) error
@@ -66,10 +68,10 @@ type JobBackend interface {
 
 // Limits of jobs in the API.
 const (
-	maxSubmissionBytes = 256 << 20        // bytes in a job: enough for a million short commands
-	submitTimeout      = 2 * time.Minute  // for a submission to arrive
+	maxSubmissionBytes = 256 << 20        // longest accepted submission, in bytes: enough for a million short commands
+	submitTimeout      = 2 * time.Minute  // timeout for a submission to arrive
 	maxWait            = 25 * time.Second // longest wait for a job; the client then repeats the request
-	maxPageSize        = 1000             // tasks per page
+	maxPageSize        = 1000             // tasks in one response about a job
 	defaultPageSize    = 100
 	// maxRuns limits concurrent runs, so that connections remain for other requests. Each run may open a few more
 	// connections for its files.

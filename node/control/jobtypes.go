@@ -8,14 +8,14 @@ import (
 // States of a job and of a task. A task is waiting or running until it has its one outcome.
 const (
 	JobRunning   = "running"   // some task has no outcome yet
-	JobPaused    = "paused"    // like JobRunning, but no task starts; see Job.Paused
+	JobPaused    = "paused"    // like JobRunning, but no task starts; Job.Paused says why
 	JobDone      = "done"      // all tasks are done
-	JobFailed    = "failed"    // it ended, and some tasks failed
-	JobCancelled = "cancelled" // it was cancelled before it ended
-	JobCutOff    = "cut off"   // it has replicas and waits for a majority of the nodes that store it
-	JobStuck     = "stuck"     // its dependencies did not succeed (Job.Waits); it resumes when they are retried
-	JobMoved     = "moved"     // it continues on another node as Job.Next
-	JobLost      = "lost"      // its records are no longer on its node's disk
+	JobFailed    = "failed"    // the job ended, and some tasks failed
+	JobCancelled = "cancelled" // the job was cancelled before it ended
+	JobCutOff    = "cut off"   // the job has replicas and waits for a majority of the nodes that store it
+	JobStuck     = "stuck"     // a dependency did not succeed (Job.Waits); the job resumes when that is retried
+	JobMoved     = "moved"     // the job continues on another node as Job.Next
+	JobLost      = "lost"      // the job's records are no longer on its home node's disk
 
 	TaskWaiting   = "waiting"
 	TaskRunning   = "running"
@@ -28,24 +28,28 @@ const (
 type Submission struct {
 	Demands
 	Commands []Command `json:"commands"`
-	Dir      string    `json:"dir,omitempty"` // absolute; required unless Anywhere is set
+	Dir      string    `json:"dir,omitempty"` // working directory; absolute; required unless Anywhere is set
 	Anywhere bool      `json:"anywhere,omitempty"`
 	// Env holds "NAME=value" strings: the whole environment or, with Anywhere, only the declared variables.
-	Env            []string   `json:"env,omitempty"`
-	Umask          *int       `json:"umask,omitempty"` // nil means the node's umask
-	TimeoutSeconds float64    `json:"timeout_seconds,omitempty"`
-	AutoMemory     bool       `json:"auto_memory,omitempty"` // as "filch submit --mem auto": use past peaks
-	Gang           int        `json:"gang,omitempty"`        // consecutive commands that must start together
-	At             *time.Time `json:"at,omitempty"`          // earliest start time
-	Keep           bool       `json:"keep,omitempty"`        // a disconnected node finishes its running tasks
-	Private        bool       `json:"private,omitempty"`     // other users and nodes see only its name and counts
-	RawDir         []byte     `json:"dir_base64,omitempty"`  // replaces Dir if that is not UTF-8; set by Client
-	RawEnv         [][]byte   `json:"env_base64,omitempty"`
-	Copies         int        `json:"copies,omitempty"` // number of replicas on other nodes
-	Carry          bool       `json:"carry,omitempty"`  // send the files in Dir that commands open; copy changes back
-	Send           []string   `json:"send,omitempty"`   // patterns of the files that Carry sends; nil means all
-	Fetch          []string   `json:"fetch,omitempty"`  // patterns of the files that Carry copies back; nil means all
-	Show           []string   `json:"show,omitempty"`   // with Carry, more paths to read and write, or "all"
+	Env            []string `json:"env,omitempty"`
+	Umask          *int     `json:"umask,omitempty"` // nil means the node's umask
+	TimeoutSeconds float64  `json:"timeout_seconds,omitempty"`
+	// AutoMemory requests memory according to the program's past peak use, like "filch submit --mem auto".
+	AutoMemory bool `json:"auto_memory,omitempty"`
+	// Gang is the size of each gang: that many consecutive commands must start together.
+	Gang int        `json:"gang,omitempty"`
+	At   *time.Time `json:"at,omitempty"`   // earliest start time
+	Keep bool       `json:"keep,omitempty"` // a disconnected node finishes its running tasks
+	// Private hides everything but the job's name and counts from other users and nodes.
+	Private bool     `json:"private,omitempty"`
+	RawDir  []byte   `json:"dir_base64,omitempty"` // replaces Dir if that is not UTF-8; set by Client
+	RawEnv  [][]byte `json:"env_base64,omitempty"`
+	Copies  int      `json:"copies,omitempty"` // number of replicas on other nodes
+	Carry   bool     `json:"carry,omitempty"`  // send the files in Dir that commands open; copy changes back
+	Send    []string `json:"send,omitempty"`   // patterns of the files that Carry sends; nil means all
+	Fetch   []string `json:"fetch,omitempty"`  // patterns of the files that Carry copies back; nil means all
+	// Show lists further paths that carried commands may read and write, or is "all".
+	Show []string `json:"show,omitempty"`
 	// Proof is a file in Dir that the home must find if the job is submitted to another node. "filch submit" creates
 	// it.
 	Proof *DirProof `json:"proof,omitempty"`
@@ -76,8 +80,8 @@ type Array struct {
 
 // Submitted is the response to POST /v1/jobs.
 type Submitted struct {
-	Job            // the last job, if there are several
-	Together []Job `json:"together,omitempty"` // all jobs
+	Job            // the submitted job, or the last one if there are several
+	Together []Job `json:"together,omitempty"` // all jobs of an atomic submission
 }
 
 // A DirProof proves that two nodes share a directory. It describes a file in that directory whose name and content are
@@ -101,13 +105,15 @@ type Job struct {
 	ID        string `json:"id"` // HOME/START.NUMBER
 	Name      string `json:"name"`
 	Runs      string `json:"runs"` // the function or program of its tasks
-	Kind      string `json:"kind"` // proc or func
+	Kind      string `json:"kind"` // proc for commands, or func for Go functions
 	State     string `json:"state"`
 	Tasks     int    `json:"tasks"`
 	Done      int    `json:"done"`
 	Failed    int    `json:"failed"`
 	Cancelled int    `json:"cancelled"`
-	Running   int    `json:"running,omitempty"` // the home's estimate: another node's tasks count up to its cores
+	// Running is the home node's estimate of the number of running tasks. It assumes that a peer runs the tasks that it
+	// holds, up to its number of cores.
+	Running int `json:"running,omitempty"`
 	// LeftSeconds estimates the remaining time from the pace since the first task started, and LeftRange gives its
 	// lower and upper bounds. Both are nil if too few tasks have ended or the pace is too uneven.
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`
@@ -116,10 +122,11 @@ type Job struct {
 	Nice      int        `json:"nice"`
 	Submitted time.Time  `json:"submitted"`
 	Ended     *time.Time `json:"ended"`             // nil until the job ends
-	Durable   bool       `json:"durable,omitempty"` // it survives a restart of its node
+	Durable   bool       `json:"durable,omitempty"` // the job survives a restart of its node
 	Paused    string     `json:"paused,omitempty"`  // why the job is paused
 	Resumes   bool       `json:"resumes,omitempty"` // the pause ends automatically, without a user's action
-	Next      string     `json:"next,omitempty"`    // the successor's ID, if State is JobMoved
+	// Next is the ID under which the job continues on another node, if State is JobMoved.
+	Next string `json:"next,omitempty"`
 	// Begins is the earliest start time. It is nil once that time has passed or the job has been continued.
 	Begins *time.Time `json:"begins,omitempty"`
 	// Waits explains why no task is running, such as "gpu: 2 of 2 here in use by lab/vision, …". It is empty if a task
@@ -142,17 +149,19 @@ type Job struct {
 	// caller.
 	User   string `json:"user,omitempty"`
 	Tenant string `json:"tenant,omitempty"`
-	// Share is nil unless the job holds cores or waits for some.
+	// Share compares the job's cores with its fair share. It is nil unless the job holds cores or waits for some.
 	Share *Share `json:"share,omitempty"`
 }
 
 // Taken is the response to POST /v1/jobs/ID/take.
 type Taken struct {
-	// Job is the successor's ID. If WaitSeconds is 0, another node took the job first and is the successor's home.
-	Job         string   `json:"job"`
-	Was         string   `json:"was"`          // the job in the request
-	WaitSeconds float64  `json:"wait_seconds"` // until tasks start; the old home's commands end by then
-	Silent      []string `json:"silent"`       // nodes that stored the job and did not respond
+	// Job is the new ID under which the job continues. If WaitSeconds is 0, another node took the job over first and is
+	// its new home node.
+	Job string `json:"job"`
+	Was string `json:"was"` // the job's ID in the request
+	// WaitSeconds is the time until tasks start. The commands of the old home node have ended by then.
+	WaitSeconds float64  `json:"wait_seconds"`
+	Silent      []string `json:"silent"` // nodes that stored the job and did not respond
 }
 
 // Retrying selects tasks for POST /v1/jobs/ID/retry.
@@ -172,16 +181,17 @@ type Jobs struct {
 
 // Task describes a task's outcome, or its current state if it has none.
 type Task struct {
-	ID         string     `json:"id"` // HOME/START.NUMBER/INDEX
-	Index      int        `json:"index"`
-	Runs       string     `json:"runs"` // the command
-	State      string     `json:"state"`
-	Exit       *int       `json:"exit"` // nil without an outcome; 128+n if killed by signal n
-	Reason     string     `json:"reason,omitempty"`
-	Host       string     `json:"host"` // name of the executing node, if any
-	HostID     string     `json:"host_id"`
-	Attempt    uint32     `json:"attempt"`     // the attempt that produced the outcome; numbered per job
-	RanSeconds float64    `json:"ran_seconds"` // so far, if the command is still running
+	ID     string `json:"id"` // HOME/START.NUMBER/INDEX
+	Index  int    `json:"index"`
+	Runs   string `json:"runs"` // the command
+	State  string `json:"state"`
+	Exit   *int   `json:"exit"` // exit code; nil without an outcome; 128+n for signal n
+	Reason string `json:"reason,omitempty"`
+	Host   string `json:"host"` // name of the executing node, if any
+	HostID string `json:"host_id"`
+	// Attempt is the number of the attempt that produced the outcome. Attempts are numbered across the whole job.
+	Attempt    uint32     `json:"attempt"`
+	RanSeconds float64    `json:"ran_seconds"` // run time; so far, if the command is still running
 	Ended      *time.Time `json:"ended"`
 	PeakBytes  int64      `json:"peak_bytes,omitempty"` // the command's peak memory use; 0 if unknown
 	// FrozenFor names the tenant or job that has taken the core of a suspended command; State remains running. It is
@@ -195,8 +205,8 @@ type Task struct {
 // LeftJobs is the full response to POST /v1/leave.
 type LeftJobs struct {
 	Left
-	Unfinished []Job `json:"unfinished_jobs"`        // the node's jobs that ended with it
-	Waiting    []Job `json:"waiting_jobs,omitempty"` // its jobs that resume when it restarts
+	Unfinished []Job `json:"unfinished_jobs"`        // the node's unfinished jobs that ended with it
+	Waiting    []Job `json:"waiting_jobs,omitempty"` // the node's jobs that resume when it restarts
 }
 
 // JobDetail is the response to GET /v1/jobs/ID: a job with one page of its tasks. Next is the index at which the next
@@ -212,9 +222,10 @@ type Output struct {
 	Task
 	Stdout      []byte `json:"stdout"`
 	Stderr      []byte `json:"stderr"`
-	StdoutBytes int64  `json:"stdout_bytes"` // total printed, whether stored or not
+	StdoutBytes int64  `json:"stdout_bytes"` // bytes printed to standard output, whether stored or not
 	StderrBytes int64  `json:"stderr_bytes"`
-	// A long stream is cut to its beginning and end, with a line between them that gives the number of missing bytes.
+	// StdoutMissing is the number of bytes omitted from standard output. A long stream is cut to its beginning and end,
+	// with a line between them that gives this number.
 	StdoutMissing int64  `json:"stdout_missing_bytes"`
 	StderrMissing int64  `json:"stderr_missing_bytes"`
 	Result        []byte `json:"result,omitempty"` // a function's return value
@@ -230,7 +241,8 @@ type Outputs struct {
 	After   int      `json:"after"`
 	Over    bool     `json:"over"` // the job has ended, and no more output follows
 	// Running holds the new output of unfinished tasks, and Seen is the cursor for the next request. Both are set only
-	// if the request had a seen cursor. In that case Outputs also omits output that was already seen.
+	// if the request had a cursor in its parameter "seen". In that case Outputs also omits output that was already
+	// seen.
 	Running []Output `json:"running,omitempty"`
 	Seen    string   `json:"seen,omitempty"`
 }
@@ -238,12 +250,12 @@ type Outputs struct {
 // Cancelled is the response to POST /v1/jobs/ID/cancel.
 type Cancelled struct {
 	Accepted bool `json:"accepted"` // no more tasks start, and unfinished tasks end as cancelled
-	Stopped  bool `json:"stopped"`  // none of its tasks is running on any node
+	Stopped  bool `json:"stopped"`  // none of the job's tasks is running on any node
 	// Unconfirmed names the nodes that vanished while they held tasks of the job.
 	Unconfirmed []string `json:"unconfirmed"`
 	Unknown     bool     `json:"unknown"` // a task may still be running on an unidentified node
 
-	ResultsDeleted int `json:"results_deleted,omitempty"` // as in Job
+	ResultsDeleted int `json:"results_deleted,omitempty"` // tasks that lost their unfetched results
 }
 
 // Explanation is the response to GET /v1/explain. It describes a task's history and the reasons for it.
@@ -251,24 +263,25 @@ type Explanation struct {
 	Task  string `json:"task"` // HOME/START.NUMBER/INDEX
 	Home  string `json:"home"` // the home's name; for a run, the name of its node
 	Run   *Run   `json:"run"`  // nil unless the task belongs to a "filch run"
-	Job   *Job   `json:"job"`  // nil for single calls and runs
+	Job   *Job   `json:"job"`  // the task's job; nil for single calls and runs
 	Runs  string `json:"runs"`
 	Kind  string `json:"kind"`
 	State string `json:"state"`
 	Ended *Task  `json:"ended"` // the outcome; nil if there is none, and for runs
 	// Running describes the task while its command is running. It is nil otherwise, and for runs.
 	Running *Task    `json:"running,omitempty"`
-	Story   []string `json:"story"` // the accounts as text
-	// Accounts holds the record of each process that had the task: first the home, then the nodes it was lent to.
+	Story   []string `json:"story"` // the content of Accounts, as lines of text
+	// Accounts holds the record of each process that had the task: first the home, then the peers that held it.
 	Accounts []Account `json:"accounts"`
-	Peers    []Peer    `json:"peers"` // the nodes in Story, as the home node sees them now
+	Peers    []Peer    `json:"peers"` // the nodes that Story mentions, as the home node sees them now
 	// NotBegun explains why no task of the job has started yet. It is empty if some have or the reason is unknown.
 	NotBegun string `json:"not_begun,omitempty"`
 	// Unable lists the idle nodes that cannot run the task, grouped by reason. It is set only while the task waits.
 	Unable []Unable `json:"unable"`
 	// Hopeless explains why no node can currently run the task. It is empty if some node can.
 	Hopeless string `json:"hopeless"`
-	// Share belongs to the task's job or run. It is nil unless that job holds cores or waits for some.
+	// Share compares the cores of the task's job or run with its fair share. It is nil unless that job holds cores or
+	// waits for some.
 	Share *Share `json:"share,omitempty"`
 }
 
@@ -291,30 +304,32 @@ func (u Unable) String() string {
 
 // Account is one process's record of a task.
 type Account struct {
-	By       string     `json:"by"` // the node's name
+	By       string     `json:"by"` // name of the node that made the record
 	ByID     string     `json:"by_id"`
-	Home     bool       `json:"home"`  // this is the home's account, which is authoritative
-	State    string     `json:"state"` // at home: queued, held or committed
+	Home     bool       `json:"home"`  // this is the home node's record, which is authoritative
+	State    string     `json:"state"` // the task's state on its home node: queued, held or committed
 	Events   []Incident `json:"events"`
-	Older    uint64     `json:"older"`   // number of the job's discarded events
-	Holders  []Holder   `json:"holders"` // the nodes that have it now
+	Older    uint64     `json:"older"`   // number of the job's older events that were discarded
+	Holders  []Holder   `json:"holders"` // the nodes that hold the task now
 	Refusals []Refusal  `json:"refusals"`
-	Waits    []string   `json:"waits"` // why it does not run; empty unless it is queued
-	// Failures count against the retries, and Losses against the crash limit. Blamed counts the failures that were
-	// attributed to a node rather than to the task.
-	Failures int  `json:"failures"`
-	Losses   int  `json:"losses"`
-	Blamed   int  `json:"blamed"`
-	Suspect  bool `json:"suspect"` // it was lost once, possibly after starting, and is now sent alone
+	Waits    []string   `json:"waits"` // why the task does not run; empty unless it is queued
+	// Failures counts the failed attempts, which use up the task's retries. Losses counts the attempts that were lost
+	// with their node, which the crash limit bounds. Blamed counts the failures that were attributed to a node rather
+	// than to the task.
+	Failures int `json:"failures"`
+	Losses   int `json:"losses"`
+	Blamed   int `json:"blamed"`
+	// Suspect reports that the task was lost with a node, possibly after starting, and is now granted alone.
+	Suspect bool `json:"suspect"`
 }
 
 // Incident is one event in a task's history.
 type Incident struct {
 	Time    time.Time `json:"time"`
-	What    string    `json:"what"`    // such as "granted to", followed by the node
+	What    string    `json:"what"`    // the event, such as "granted to", which Node completes
 	Tasks   string    `json:"tasks"`   // indices of all tasks in this event, such as 0-63
 	Attempt uint32    `json:"attempt"` // 0 if the event concerns no particular attempt
-	Node    string    `json:"node"`    // name; "" if no node is involved
+	Node    string    `json:"node"`    // name of the node involved, or ""
 	NodeID  string    `json:"node_id"`
 	Why     string    `json:"why"`
 	// Estimates are the basis of a placement decision. The field is nil for other events.
@@ -323,9 +338,9 @@ type Incident struct {
 
 // Estimates holds the times, in seconds, that were expected when a task was placed.
 type Estimates struct {
-	Level    string  `json:"level"`            // distance of the node; "self" for the deciding node
+	Level    string  `json:"level"`            // distance to the node; "self" for the deciding node
 	Here     float64 `json:"here_seconds"`     // wait of the last queued task if it were not moved
-	Queue    float64 `json:"queue_seconds"`    // until a core is free on the node
+	Queue    float64 `json:"queue_seconds"`    // time until a core is free on the node
 	Transfer float64 `json:"transfer_seconds"` // time to send the task to the node
 	Run      float64 `json:"run_seconds"`
 	Return   float64 `json:"return_seconds"`
@@ -334,31 +349,31 @@ type Estimates struct {
 
 // Holder is a node that has a task now.
 type Holder struct {
-	Node    string `json:"node"` // name; empty if unknown after a restart
+	Node    string `json:"node"` // the node's name; empty if unknown after a restart
 	NodeID  string `json:"node_id"`
 	Attempt uint32 `json:"attempt"`
 	State   string `json:"state"`
-	LentTo  string `json:"lent_to"` // name of the node that it was lent on to, if any
+	LentTo  string `json:"lent_to"` // name of the node that it granted the task on to, if any
 }
 
 // Refusal counts how often a node was denied, or declined, tasks of the job for one reason.
 type Refusal struct {
-	Node   string `json:"node"` // name; empty for several nodes
+	Node   string `json:"node"` // the node's name; empty for several nodes
 	NodeID string `json:"node_id"`
 	Reason string `json:"reason"`
-	Tasks  uint64 `json:"tasks"` // summed over all refusals, so a waiting task counts repeatedly
+	Tasks  uint64 `json:"tasks"` // tasks refused, summed over all refusals, so a task may count repeatedly
 	Times  uint64 `json:"times"`
 }
 
 // Run is a "filch run" on a node's machine, as the node reports it.
 type Run struct {
 	ID      string     `json:"id"`   // run-…, unique to each invocation
-	Name    string     `json:"name"` // --job
-	Runs    string     `json:"runs"` // its command
+	Name    string     `json:"name"` // the name given with --job
+	Runs    string     `json:"runs"` // the run's command
 	Node    string     `json:"node"` // the node's name
 	NodeID  string     `json:"node_id"`
 	Started time.Time  `json:"started"`
-	Ended   *time.Time `json:"ended"` // nil while it is running
+	Ended   *time.Time `json:"ended"` // when the run ended; nil while it is running
 
 	Job string `json:"job,omitempty"` // the internal ID that nodes use, as in ActiveJob.ID
 	// Tasks counts the inputs read so far, and the following fields count them by state. All are 0 if the node no
@@ -373,9 +388,10 @@ type Run struct {
 	LeftSeconds *float64    `json:"left_seconds,omitempty"`
 	LeftRange   *[2]float64 `json:"left_range_seconds,omitempty"`
 	NextWaits   string      `json:"next_waits,omitempty"`
-	User        string      `json:"user,omitempty"` // User and Tenant are as in Job
+	User        string      `json:"user,omitempty"` // the submitter's name; empty if unknown or hidden, like Tenant
 	Tenant      string      `json:"tenant,omitempty"`
-	Share       *Share      `json:"share,omitempty"` // as in Job
+	// Share compares the run's cores with its fair share. It is nil unless the run holds cores or waits for some.
+	Share *Share `json:"share,omitempty"`
 }
 
 // TimeLeft extrapolates the seconds that the remaining tasks will take, given that ended tasks took the time since. It
@@ -402,20 +418,21 @@ type Peer struct {
 	LevelReason string   `json:"level_reason"`
 	RTTSeconds  *float64 `json:"rtt_seconds"`
 	FreeCores   *int     `json:"free_cores"`
-	AgeSeconds  *float64 `json:"age_seconds"` // age of its load report
+	AgeSeconds  *float64 `json:"age_seconds"` // age of the node's load report
 }
 
-// Steal counts the tasks that one node took from another and ran, or lent on, since the reporting node started.
+// Steal counts the tasks that one node took from another and ran, or granted on to a third node, since the reporting
+// node started.
 type Steal struct {
-	Thief   string  `json:"thief"` // name
+	Thief   string  `json:"thief"` // the thief's name
 	Victim  string  `json:"victim"`
 	ThiefID string  `json:"thief_id"`
 	FromID  string  `json:"victim_id"`
 	Level   string  `json:"level"` // distance between thief and victim
 	Home    string  `json:"home"`  // the tasks' home: a node's name, or the node of a "filch run"
 	HomeID  string  `json:"home_id"`
-	Job     string  `json:"job"`  // a run's name; empty if unknown
-	Runs    string  `json:"runs"` // a run's command
+	Job     string  `json:"job"`  // the name of the tasks' run; empty if unknown
+	Runs    string  `json:"runs"` // the command of the tasks' run
 	Tasks   uint64  `json:"tasks"`
 	Failed  uint64  `json:"failed"` // how many of Tasks failed
 	Seconds float64 `json:"ran_seconds"`
@@ -423,30 +440,33 @@ type Steal struct {
 
 // Steals is the response to GET /v1/steals. Totals holds this node's protocol counters.
 type Steals struct {
-	Steals []Steal           `json:"steals"` // sorted by level, then by tasks
+	Steals []Steal           `json:"steals"` // sorted by distance, then by number of tasks
 	Totals map[string]uint64 `json:"totals"`
 }
 
 // Explaining is a request from one node to another for the history of a task. It is not part of the HTTP API.
 type Explaining struct {
 	Task string `json:"task"`
-	Held bool   `json:"held,omitempty"` // return only the receiver's own account, regardless of the task's home
-	// FromOne reports that the task belongs to a run, so the story numbers tasks from 1 as the run does.
+	// Held requests only the receiver's own record of the task, wherever the task's home node is.
+	Held bool `json:"held,omitempty"`
+	// FromOne reports that the task belongs to a run, so the explanation numbers tasks from 1 as the run does.
 	FromOne bool `json:"from_one,omitempty"`
-	// To, if greater than the index of Task, requests the Places of the tasks from that index up to To. Nodes that do
-	// not know this field respond with an account.
+	// To, if greater than the index of Task, requests the locations (Place) of the tasks from that index up to To.
+	// Nodes that do not know this field respond with their record of Task (an Account).
 	To uint64 `json:"to,omitempty"`
 }
 
 // Place locates a range of a job's unfinished tasks, as far as the queried node knows.
 type Place struct {
 	From    uint64 `json:"from"`
-	To      uint64 `json:"to"` // exclusive
+	To      uint64 `json:"to"` // the index after the last task of the range
 	NodeID  string `json:"node_id"`
 	Running bool   `json:"running"`
 	// RanSeconds is how long the command has been running, or 0 if unknown.
 	RanSeconds float64 `json:"ran_seconds,omitempty"`
-	FrozenFor  string  `json:"frozen_for,omitempty"` // as in Task.FrozenFor
+	// FrozenFor names the tenant or job that has taken the core of a suspended command. It is empty if the command is
+	// not suspended.
+	FrozenFor string `json:"frozen_for,omitempty"`
 }
 
 // Explained is the response to Explaining. Only one field is set, except that Status accompanies Error.
@@ -455,5 +475,6 @@ type Explained struct {
 	Account     *Account     `json:"account,omitempty"`
 	Error       *Error       `json:"error,omitempty"`
 	Status      int          `json:"status,omitempty"` // the HTTP status of Error
-	Places      []Place      `json:"places"`           // nil if not requested, or if the node does not support it
+	// Places locates the requested tasks. It is nil if they were not requested, or if the node does not support that.
+	Places []Place `json:"places"`
 }

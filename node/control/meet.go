@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// Met is the response to POST /v1/meet.
+// Met is the response to POST /v1/meet, which makes the node connect to a new member.
 type Met struct {
 	Met bool `json:"met"`
 }
 
-// meetTimeout is the timeout for connecting to the other member.
+// meetTimeout is how long POST /v1/meet may take to connect to the new member.
 const meetTimeout = 30 * time.Second
 
 func (s *Server) handleMeet(w http.ResponseWriter, r *http.Request) error {

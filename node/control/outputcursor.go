@@ -13,7 +13,8 @@ import (
 // cursor from the previous response (Outputs.Seen). The node therefore keeps no state for a reader, and the reader can
 // resume after the node restarts.
 
-// SeenNothing is the initial cursor, which follows running tasks from their beginning.
+// SeenNothing is the cursor for a reader's first request for the output of running tasks. It follows them from their
+// beginning.
 const SeenNothing = "0"
 
 // Seen is a reader's position in the output of running tasks.
@@ -23,7 +24,7 @@ type Seen struct {
 }
 
 // A SeenTask records how many bytes of a task's output the reader has received, and from which attempt. Attempt is the
-// attempt's number, and Start identifies the incarnation of the home that numbered it. If Attempt is 0, the reader has
+// attempt's number, and Start identifies the process of the home node that numbered it. If Attempt is 0, the reader has
 // received nothing.
 type SeenTask struct {
 	Index          int
@@ -87,7 +88,7 @@ func ParseSeen(text string) (*Seen, error) {
 	return s, nil
 }
 
-// Of returns the entry of a task, or nil.
+// Of returns the reader's position in the output of a task, or nil.
 func (s *Seen) Of(index int) *SeenTask {
 	for i := range s.Tasks {
 		if s.Tasks[i].Index == index {
@@ -101,7 +102,7 @@ func (s *Seen) Of(index int) *SeenTask {
 // to that member.
 func AskHolder(ctx context.Context, way http.RoundTripper, job string, seen *Seen) (o Outputs, err error) {
 	q := url.Values{"timeout": {"0"}, "seen": {seen.String()}}
-	const most = 4 << 20 // bytes; twice the size of a holder's largest response
+	const most = 4 << 20 // response limit in bytes; twice the largest that a member sends
 	err = queryMember(ctx, way, "/"+Version+"/jobs/"+escapeID(job)+"/outputs?"+q.Encode(), most, &o)
 	return o, err
 }

@@ -18,8 +18,9 @@ type PastBackend interface {
 	Failures(context.Context) (HomeFailures, error)
 	// History ignores the query's Nodes and All. The query's Limit is positive.
 	History(context.Context, HistoryQuery) (History, error)
-	// Usage returns the rows for the UTC days from first to last, inclusive; both times are midnights. A tenant and
-	// user may have several rows. Silent names the node itself if its records do not cover the whole period.
+	// Usage returns the resource use of each tenant and user for the UTC days from first to last, inclusive; both times
+	// are midnights. A tenant and user may have several rows. Silent names the node itself if its records do not cover
+	// the whole period.
 	Usage(ctx context.Context, first, last time.Time) (Usage, error)
 	// Roster returns the other members that the node has seen, and the nodes lost during at least the last day.
 	Roster() ([]Acquaintance, []LostNode)
@@ -29,12 +30,12 @@ type PastBackend interface {
 type Acquaintance struct {
 	ID   string    `json:"id"`
 	Name string    `json:"name"`
-	Gone time.Time `json:"gone,omitzero"` // zero while it is a member
+	Gone time.Time `json:"gone,omitzero"` // when the node left or failed; zero while it is a member
 	// Clean reports that the member left gracefully and had no failures to report at that time.
 	Clean bool `json:"clean,omitempty"`
 }
 
-// goneReason is the Silent reason for a node that gossip has forgotten.
+// goneReason is the reason given in a Silent entry for a node that the gossip layer has forgotten.
 const goneReason = "it is no longer in the cluster"
 
 // formerMembers returns the nodes that are missing from members but belonged to the cluster at some time after since.
@@ -50,7 +51,7 @@ func (m *Acquaintance) asSilent() Silent { return Silent{cmp.Or(m.Name, m.ID), g
 
 const (
 	maxRecordQueries = 32               // concurrent queries in queryEach
-	queryAllTimeout  = 20 * time.Second // timeout for all queries together; shorter than the client's
+	queryAllTimeout  = 20 * time.Second // timeout for querying all members; shorter than the client's timeout
 )
 
 // queryEach requests path from each member, given by name or ID. Each response is limited to queryTimeout and to most

@@ -13,24 +13,24 @@ import (
 type Secret struct {
 	Cluster   string         `json:"cluster"`   // public name, derived from the secret
 	Root      []byte         `json:"root"`      // the public part of the cluster's first secret
-	Rotations [][]byte       `json:"rotations"` // the rotations in force
-	Members   []SecretMember `json:"members"`   // sorted by name; includes left and failed members
+	Rotations [][]byte       `json:"rotations"` // the signed replacements of the secret that are in force
+	Members   []SecretMember `json:"members"`   // sorted by name; includes departed and failed members
 }
 
 // SecretMember describes whether a member has the current secret.
 type SecretMember struct {
 	ID    string `json:"id"`
 	Name  string `json:"name"`
-	State string `json:"state"` // as in Member
-	Has   string `json:"has"`   // one of the constants below
+	State string `json:"state"` // alive, suspect, left or failed, as in Member
+	Has   string `json:"has"`   // whether it has the secret; one of the constants below
 }
 
 // Values of SecretMember.Has.
 const (
 	HasSecret    = "yes"
-	LacksSecret  = "no"       // it is unreachable, and gets the secret when it returns
-	CannotRotate = "never"    // it runs an earlier release, and gets the secret after an upgrade
-	IsExpelled   = "expelled" // it never gets the secret
+	LacksSecret  = "no"       // the member is unreachable, and gets the secret when it returns
+	CannotRotate = "never"    // the member runs an earlier release, and gets the secret after an upgrade
+	IsExpelled   = "expelled" // the member was expelled, and never gets the secret
 )
 
 // Rotation is the body of POST /v1/secret: a new secret, with the operator's signed statement.
@@ -40,7 +40,7 @@ type Rotation struct {
 }
 
 const (
-	maxRotationBytes = 4 << 20 // bytes in the body; each member takes about 50
+	maxRotationBytes = 4 << 20 // longest accepted body of POST /v1/secret, in bytes; a member takes about 50
 	// rotateTimeout is the timeout for querying all members, or for sending them the new secret.
 	rotateTimeout = 30 * time.Second
 )

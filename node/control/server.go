@@ -48,11 +48,11 @@ type Backend interface {
 const (
 	maxHeaderBytes  = 16 << 10         // bytes in a request's headers
 	maxBodyBytes    = 64 << 10         // bytes in a request's body; a job may have maxSubmissionBytes
-	maxConnections  = 256              // including runs; further connections wait in the kernel's queue
-	maxWatchers     = 32               // leaves connections for other requests
-	readTimeout     = 10 * time.Second // for a whole request to arrive
-	writeTimeout    = 30 * time.Second // for a client to read a response, or a watcher one event
-	idleTimeout     = time.Minute      // for the next request on a connection
+	maxConnections  = 256              // open connections, including runs; further ones wait in the kernel's queue
+	maxWatchers     = 32               // concurrent requests to /v1/watch; leaves connections for other requests
+	readTimeout     = 10 * time.Second // timeout for a whole request to arrive
+	writeTimeout    = 30 * time.Second // timeout for a client to read a response, or one event of /v1/watch
+	idleTimeout     = time.Minute      // timeout for the next request on a connection
 	maxDrainTimeout = 30 * 24 * time.Hour
 )
 
@@ -65,7 +65,7 @@ type Server struct {
 	activityCache activityCache
 	failuresCache responseCache[memberFailures]
 	usageCache    responseCache[Usage]
-	watcherSlots  chan struct{}  // semaphore that limits watchers
+	watcherSlots  chan struct{}  // semaphore that limits concurrent requests to /v1/watch
 	runSlots      chan struct{}  // semaphore that limits the connections of runs
 	hijacked      sync.WaitGroup // counts hijacked connections, which the HTTP server no longer tracks
 }
@@ -83,7 +83,7 @@ func NewServer(b Backend, log *slog.Logger) *Server {
 // permissions protect.
 func (s *Server) Serve(ctx context.Context, l net.Listener, g *Guard) error {
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel() // stops watchers and runs
+	defer cancel() // ends the streams of /v1/watch and the connections of runs
 	h := &http.Server{
 		Handler:           s.Handler(g),
 		ReadHeaderTimeout: readTimeout,

@@ -19,9 +19,9 @@ type Share struct {
 	// Behind names the main competitor of a job whose tasks are waiting for cores, such as "the jobs of laptop2". It is
 	// empty if the tasks wait for another reason or no competitor is known.
 	Behind string `json:"behind,omitempty"`
-	// BehindJob is the ID of that competitor if it is another job of the same home node.
+	// BehindJob is the ID of the competitor in Behind if it is another job of the same home node.
 	BehindJob string `json:"behind_job,omitempty"`
-	// BehindNodeID is the ID of that competitor if it is another home node.
+	// BehindNodeID is the ID of the competitor in Behind if it is another home node.
 	BehindNodeID string `json:"behind_node_id,omitempty"`
 }
 

@@ -19,14 +19,14 @@ import (
 // Submission.Values has for each task the index of its template in decimal, followed by the values up to the highest
 // number that the template uses. Each of these fields ends with a NUL.
 
-// MaxValues is how many values a task may have, so that their numbers have one digit.
+// MaxValues is how many values a task may fill into its command template, so that their numbers have one digit.
 const MaxValues = 10
 
 const (
 	valuesField = "values_base64"
 
-	maxTemplates  = 4096    // shared templates in a CommandList; later templates are used once
-	maxPlainTasks = 1000    // a job with more tasks is sent as templates
+	maxTemplates  = 4096    // templates that commands of a CommandList can share; further ones serve one command
+	maxPlainTasks = 1000    // a job with more tasks is sent as templates and values instead of plain commands
 	maxTableTasks = 1 << 20 // the maximum number of tasks in a job
 )
 
@@ -36,7 +36,7 @@ type CommandList struct {
 	index     map[string]int // maps a template's encoded text to its position in templates
 	values    []byte
 	count     int
-	keyBuf    []byte // reused by Add
+	keyBuf    []byte // buffer for a key of index, reused by Add
 }
 
 // Len returns the number of commands.
@@ -122,13 +122,13 @@ func (c *Command) mapText(f func(string) string) Command {
 type CommandTable struct {
 	templates []tableTemplate
 	values    []byte
-	offsets   []uint32 // where each task begins in values
+	offsets   []uint32 // for each task, where its fields begin in values
 }
 
 type tableTemplate struct {
 	Command
-	valueCounts []int // how often each value occurs
-	bytes       int   // approximate JSON size without the values
+	valueCounts []int // how often each value occurs in the template
+	bytes       int   // approximate bytes of the template as JSON, without the values
 }
 
 // Table checks the templates and values of a submission, and returns its commands. There is at least one. The table

@@ -24,16 +24,16 @@ const (
 type Member struct {
 	Name   string            `json:"name"` // for display; not necessarily unique
 	ID     string            `json:"id"`   // the peer ID
-	Self   bool              `json:"self"` // this is the queried node
+	Self   bool              `json:"self"` // this member is the queried node
 	State  string            `json:"state"`
-	Addrs  []string          `json:"addrs"` // multiaddrs that it announces
+	Addrs  []string          `json:"addrs"` // the addresses that the member announces, as multiaddrs
 	Labels map[string]string `json:"labels"`
 
 	// Level is the member's distance: host, rack, zone, remote, or self for the node itself. It is empty while unknown.
 	// LevelReason names the evidence for the level.
 	Level       string   `json:"level"`
 	LevelReason string   `json:"level_reason"`
-	RTTSeconds  *float64 `json:"rtt_seconds"` // nil if unknown
+	RTTSeconds  *float64 `json:"rtt_seconds"` // round-trip time to the member; nil if unknown
 
 	// These fields come from the member's announcement. Until it arrives, Cores is 0 and Arch is empty.
 	OS          string   `json:"os"`
@@ -41,22 +41,23 @@ type Member struct {
 	Version     string   `json:"version"`
 	Cores       int      `json:"cores"`
 	MemoryBytes int64    `json:"memory_bytes"`
-	Kinds       []string `json:"kinds"`         // the kinds of tasks that it runs
-	Has         []string `json:"has,omitempty"` // other resources: gpu=0-1 are devices, licence=3 is an amount
+	Kinds       []string `json:"kinds"` // the kinds of tasks that the member runs
+	// Has lists the resources other than cores and memory: gpu=0-1 are devices, and licence=3 is an amount.
+	Has []string `json:"has,omitempty"`
 	// Conflict, if set, explains that the member and the queried node cannot exchange tasks because their releases are
 	// too far apart.
 	Conflict string `json:"conflict,omitempty"`
 
-	Cordoned bool `json:"cordoned,omitempty"` // it starts no tasks
-	Working  bool `json:"working,omitempty"`  // it is the home of unfinished jobs or runs
+	Cordoned bool `json:"cordoned,omitempty"` // the member starts no tasks
+	Working  bool `json:"working,omitempty"`  // the member is the home node of unfinished jobs or runs
 
 	// These fields hold the member's latest load report and its age. They are nil if there is none.
 	FreeCores  *int     `json:"free_cores"`
 	Load       *Load    `json:"load"`
 	AgeSeconds *float64 `json:"age_seconds"`
 
-	// Gauges is set only in the response to GET /v1/nodes. It is nil if none have arrived or the member runs an older
-	// release. For a member that is gone, it holds the last values.
+	// Gauges holds the member's announced measurements, and is set only in the response to GET /v1/nodes. It is nil if
+	// none have arrived or the member runs an older release. For a member that is gone, it holds the last values.
 	Gauges *Gauges `json:"gauges,omitempty"`
 	// Gone is the time when the member failed or left, or nil while it is present.
 	Gone *time.Time `json:"gone,omitempty"`
@@ -65,14 +66,14 @@ type Member struct {
 // Gauges holds the measurements that a member announces about its machine. The member announces them again when they
 // change significantly, so old values are still approximately right.
 type Gauges struct {
-	AgeSeconds float64 `json:"age_seconds"` // since they were measured
+	AgeSeconds float64 `json:"age_seconds"` // time since the values were measured
 	// Busy is the percentage of cores that tasks held, in up to 30 steps of StepSeconds. The last step is the present.
 	Busy        []int   `json:"busy_percent"`
 	StepSeconds float64 `json:"step_seconds"`
 
-	CPUPercent      *int  `json:"cpu_percent,omitempty"`       // of all CPUs, by any process; nil if unknown
-	MemoryBytes     int64 `json:"memory_bytes,omitempty"`      // used by all processes; 0 if unknown
-	MemoryFreeBytes int64 `json:"memory_free_bytes,omitempty"` // still available to commands
+	CPUPercent      *int  `json:"cpu_percent,omitempty"`       // use of all CPUs, by any process; nil if unknown
+	MemoryBytes     int64 `json:"memory_bytes,omitempty"`      // memory used by all processes; 0 if unknown
+	MemoryFreeBytes int64 `json:"memory_free_bytes,omitempty"` // memory still available to commands
 
 	// These fields describe the disk of the data directory or of temporary files, whichever is fuller. DiskSizeBytes is
 	// 0 if neither is known.
@@ -84,7 +85,8 @@ type Gauges struct {
 	// DiskFilling reports that free space is below both 5 % and 20 GiB, or that the disk will be full within six hours.
 	DiskFilling bool `json:"disk_filling,omitempty"`
 
-	Devices []HeldDevice `json:"devices,omitempty"` // the first 64 devices in Member.Has
+	// Devices describes the first 64 devices in Member.Has, and the jobs that use them.
+	Devices []HeldDevice `json:"devices,omitempty"`
 
 	// Speed compares the member with the median of the other members that ran tasks of its jobs. At 0.5, tasks take
 	// twice as long on this member. It is nil if unknown. Slow reports that tasks take at least 1.5 times as long, with
@@ -92,14 +94,16 @@ type Gauges struct {
 	Speed *float64 `json:"speed,omitempty"`
 	Slow  bool     `json:"slow,omitempty"`
 
-	OpenJobs   int `json:"open_jobs,omitempty"`   // unfinished jobs and runs with this home
-	FailedJobs int `json:"failed_jobs,omitempty"` // its jobs and runs with a failed task in the last day
+	OpenJobs int `json:"open_jobs,omitempty"` // the member's unfinished jobs and runs
+	// FailedJobs counts the member's jobs and runs with a failed task in the last day.
+	FailedJobs int `json:"failed_jobs,omitempty"`
 }
 
-// A HeldDevice describes a GPU or another indexed resource, and its holder. GET /v1/activity identifies the task.
+// A HeldDevice describes a GPU or another indexed resource, and the job that uses it. GET /v1/activity identifies the
+// task.
 type HeldDevice struct {
 	Name string `json:"name"` // such as gpu=0
-	Held bool   `json:"held"` // by a task of that node
+	Held bool   `json:"held"` // a task on the member is using the device
 	// Job is the job's name or program. For is its tenant, or else its user. Both are cut to 24 bytes, and are empty if
 	// they were not announced.
 	Job string `json:"job,omitempty"`
@@ -108,9 +112,9 @@ type HeldDevice struct {
 
 // Load is a member's own report of how busy it is.
 type Load struct {
-	QueuedCoreSeconds float64 `json:"queued_core_seconds"` // of waiting tasks
-	Surplus           bool    `json:"surplus"`             // it has more tasks than it can start soon
-	Starved           bool    `json:"starved"`             // it has free cores and no waiting task
+	QueuedCoreSeconds float64 `json:"queued_core_seconds"` // estimated work of the waiting tasks
+	Surplus           bool    `json:"surplus"`             // the member has more tasks than it can start soon
+	Starved           bool    `json:"starved"`             // the member has free cores and no waiting task
 }
 
 // Members is the response to GET /v1/nodes.
@@ -123,16 +127,17 @@ type Node struct {
 	ID          string            `json:"id"`
 	Name        string            `json:"name"`
 	Cluster     string            `json:"cluster"` // the cluster's public name; empty for a standalone node
-	Ready       bool              `json:"ready"`   // it is listening and serving requests
-	Joined      bool              `json:"joined"`  // it has reached a member, or had none to reach
+	Ready       bool              `json:"ready"`   // the node is listening and serving requests
+	Joined      bool              `json:"joined"`  // the node has reached a member, or had none to reach
 	Leaving     bool              `json:"leaving"`
 	Listen      []string          `json:"listen"` // HOST:PORT addresses for peers; empty if it only dials
-	Addrs       []string          `json:"addrs"`  // Listen as multiaddrs
+	Addrs       []string          `json:"addrs"`  // the addresses of Listen, as multiaddrs
 	Labels      map[string]string `json:"labels"`
 	Workers     int               `json:"workers"`
 	MemoryBytes int64             `json:"memory_bytes"`
-	Has         []string          `json:"has"` // as in Member; nil for releases with only cores and memory
-	Kinds       []string          `json:"kinds"`
+	// Has lists the resources other than cores and memory, as in Member. It is nil for releases that know no others.
+	Has   []string `json:"has"`
+	Kinds []string `json:"kinds"`
 	// WebAssembly reports whether the node recognizes WebAssembly programs. It is false for older releases.
 	WebAssembly bool      `json:"webassembly,omitempty"`
 	RunsAs      string    `json:"runs_as,omitempty"` // the user that runs other members' commands, or "their submitters"
@@ -161,7 +166,7 @@ type Limits struct {
 type JoinString struct {
 	JoinString string `json:"join_string"`
 	Cluster    string `json:"cluster"`
-	Addrs      int    `json:"addrs"` // number of addresses in it; if 0, mDNS must find the node
+	Addrs      int    `json:"addrs"` // addresses in the join string; if 0, mDNS must find the node
 }
 
 // Left is the response to POST /v1/leave.
@@ -169,7 +174,7 @@ type Left struct {
 	Left bool `json:"left"`
 }
 
-// Kinds of events.
+// These are the kinds of events that GET /v1/watch sends.
 const (
 	EventPresent = "present" // sent for each current member at the start of a stream
 	EventSynced  = "synced"  // after the last EventPresent; changes follow
@@ -184,7 +189,7 @@ type Event struct {
 	Kind   string    `json:"kind"`
 	Time   time.Time `json:"time"`
 	Node   *Member   `json:"node,omitempty"`
-	Reason string    `json:"reason,omitempty"` // set for EventLost
+	Reason string    `json:"reason,omitempty"` // why the stream ends; set for EventLost
 }
 
 // Values of Error.Reason. They are stable, so programs can rely on them.

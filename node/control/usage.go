@@ -16,7 +16,7 @@ import (
 const (
 	usagePath     = "/" + Version + "/usage"
 	defaultDays   = 30
-	maxUsageBytes = 8 << 20 // bytes in a member's response
+	maxUsageBytes = 8 << 20 // longest accepted usage response of a member, in bytes
 	// Querying a large cluster is expensive, so responses are cached for usageTTLPerMember per member, within these
 	// bounds.
 	usageTTLPerMember, minUsageTTL, maxUsageTTL = time.Second, 5 * time.Second, time.Minute
@@ -26,7 +26,7 @@ const (
 type Usage struct {
 	From   string   `json:"from"`   // the first day in UTC, such as 2026-01-02
 	To     string   `json:"to"`     // the last day
-	Rows   []Used   `json:"rows"`   // most core-hours first
+	Rows   []Used   `json:"rows"`   // a row per tenant and user, most core-hours first
 	Nodes  int      `json:"nodes"`  // number of nodes that responded
 	Silent []Silent `json:"silent"` // current and former members of that period that the sums omit
 }
@@ -34,8 +34,10 @@ type Usage struct {
 // Used sums up the resources that one user's tasks held for one tenant. Every attempt counts for as long as it held
 // cores.
 type Used struct {
-	Tenant    string  `json:"tenant"` // empty if none; Private for all private work; see also Others
-	User      string  `json:"user"`   // empty if unknown, as for functions
+	// Tenant is empty for work without a tenant, Private for all private work, and Others for work that a node had no
+	// room to count separately.
+	Tenant    string  `json:"tenant"`
+	User      string  `json:"user"` // empty if unknown, as for functions
 	CoreHours float64 `json:"core_hours"`
 	GPUHours  float64 `json:"gpu_hours"`
 	Tasks     uint64  `json:"tasks"`  // attempts that have ended

@@ -17,9 +17,9 @@ import (
 
 const (
 	maxListedJobs     = 50              // jobs listed per node, and likewise runs
-	maxQueriedMembers = 64              // members queried per request
-	maxLiveQueries    = 16              // concurrent queries
-	maxWorkBytes      = 16 << 10        // bytes in a member's response
+	maxQueriedMembers = 64              // members that one request asks for their work or failures
+	maxLiveQueries    = 16              // members that are asked for their current work at a time
+	maxWorkBytes      = 16 << 10        // longest response to /v1/work between members, in bytes
 	queryTimeout      = 5 * time.Second // timeout for a member's response
 	workCacheTTL      = 2 * time.Second
 )
@@ -27,9 +27,9 @@ const (
 // Work lists one node's unfinished jobs and runs. It is the response to GET /v1/work.
 type Work struct {
 	Node   string `json:"node"`              // the node's name
-	NodeID string `json:"node_id,omitempty"` // empty in an older release's own response
+	NodeID string `json:"node_id,omitempty"` // the node's ID; empty in an older release's own response
 	Jobs   []Job  `json:"jobs"`              // unfinished jobs, newest first
-	Runs   []Run  `json:"runs"`              // unfinished runs on its machine, newest first
+	Runs   []Run  `json:"runs"`              // unfinished runs on the node's machine, newest first
 	// More counts the jobs and runs omitted to stay within 50 of each, or within the 16 KiB sent to another member.
 	More int `json:"more"`
 }
@@ -145,7 +145,7 @@ func (s *Server) queryWork(ctx context.Context, members []Member) AllWork {
 		if err != nil {
 			all.Silent = append(all.Silent, Silent{cmp.Or(m.Name, m.ID), err.Error()})
 		} else if len(work.Jobs)+len(work.Runs) > 0 {
-			work.NodeID = m.ID // earlier releases leave it out
+			work.NodeID = m.ID // earlier releases omit the ID
 			all.Nodes = append(all.Nodes, work)
 		}
 	})
