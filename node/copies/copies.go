@@ -39,9 +39,9 @@ import (
 // Config holds the settings and services that Copies needs from its node.
 type Config struct {
 	Self    string // the node's peer ID
-	Dir     string // directory for the logs; created if missing
+	Dir     string // directory for the jobs' replicated logs; created if missing
 	Network steal.Network
-	Clock   func() time.Duration // includes time that the machine was suspended
+	Clock   func() time.Duration // returns the time, including any time that the machine was suspended
 	Log     *slog.Logger
 	Accepts bool                   // the node stores replicas for other nodes
 	Name    func(id string) string // returns a node's display name
@@ -51,12 +51,14 @@ type Config struct {
 }
 
 const (
-	// maxLogs is the maximum number of logs on a node, counting its own jobs and its replicas.
+	// maxLogs is the maximum number of job logs on a node, counting those of its own jobs and its replicas for other
+	// nodes.
 	maxLogs = 2048
 	// replicaTTL is how long a replica is kept without any request for it, which means that its home is gone and no
-	// node has taken over the job. It is also how long a home remembers the successor of one of its jobs.
+	// node has taken over the job. It is also how long a home remembers under which ID one of its jobs continues after
+	// a takeover.
 	replicaTTL = 30 * 24 * time.Hour
-	// touchInterval is how often the time of the last request is saved.
+	// touchInterval is how often the time of the last request for a replica is saved to disk, for replicaTTL.
 	touchInterval = 24 * time.Hour
 )
 
@@ -64,12 +66,12 @@ const (
 // nodes. Its methods may be called concurrently.
 type Copies struct {
 	Config
-	ctx         context.Context // for the logs' goroutines, which Run waits for
+	ctx         context.Context // context of the logs' goroutines, which Run waits for
 	stop        context.CancelFunc
 	goroutines  sync.WaitGroup
 	mu          sync.Mutex
-	files       map[string]*logFile // keyed by job ID; mu guards this and the fields below
-	logs        map[string]*Log     // the logs that this node writes as their home
+	files       map[string]*logFile // all logs on disk, by job ID; mu guards this and the fields below
+	logs        map[string]*Log     // the logs of this node's own jobs, which it writes as their home node
 	lastTouched map[string]time.Time
 	lastBallot  uint64
 	lastKey     uint64
@@ -97,11 +99,11 @@ func Open(c Config) (*Copies, error) {
 			c.Log.Warn("cannot read the replica of a job", "dir", dir, "err", err)
 			continue
 		}
-		if f.replica.Damaged && f.head.Job == "" { // the other members know the rest of the lost head
+		if f.replica.Damaged && f.head.Job == "" { // the metadata (Head) is lost; other members know the rest of it
 			f.head.Job, f.head.Submitted = strings.Replace(e.Name(), "_", "/", 1), info.ModTime()
 		}
 		mine := HomeOf(f.head.Job) == c.Self
-		// Delete a log whose head was never written, or that has been unused for too long.
+		// Delete a log whose metadata (Head) was never written, or that has been unused for too long.
 		if s.path(f.head.Job) != dir || (!mine || f.replica.Decided) && time.Since(info.ModTime()) > replicaTTL {
 			f.remove()
 			continue
@@ -134,7 +136,8 @@ func (c *Copies) Own() (all []*Log) {
 		f := c.files[job]
 		switch {
 		case HomeOf(job) != c.Self || f.replica.Decided:
-		// The process was killed during a takeover, before any member could vote for this successor.
+		// The process was killed while it took over another node's job, before any member could vote for this job as
+		// its successor.
 		case f.head.Of != "" && !f.complete && !f.replica.Damaged:
 			c.deleteLog(job)
 		default:
@@ -264,7 +267,8 @@ func (c *Copies) applyRequest(f *logFile, from string, q *request, a *response) 
 	return err
 }
 
-// isStuck reports whether this node, as the job's home, can commit no more records and knows of no successor.
+// isStuck reports whether this node, as the job's home, can commit no more records and knows of no job that continues
+// it after a takeover.
 func (c *Copies) isStuck(job string) bool {
 	c.mu.Lock()
 	l := c.logs[job]
@@ -278,7 +282,8 @@ func (c *Copies) isStuck(job string) bool {
 	return ended && next == ""
 }
 
-// notifyMoved wakes the goroutines of a job's Log, if this node is its home, so that they notice the successor.
+// notifyMoved wakes the goroutines of a job's Log, if this node is its home, so that they notice that the job has been
+// taken over.
 func (c *Copies) notifyMoved(job string) {
 	c.mu.Lock()
 	l := c.logs[job]
@@ -300,7 +305,7 @@ func (c *Copies) touch(job string, f *logFile) {
 	}
 }
 
-// Next returns the latest successor of a job that this node knows of, or "" if there is none.
+// Next returns the latest ID that this node knows for a job that has been taken over, or "" if it knows of no takeover.
 func (c *Copies) Next(job string) (next string) {
 	for range maxLogs {
 		f := c.fileOf(job)
@@ -318,7 +323,8 @@ func (c *Copies) Next(job string) (next string) {
 	return next
 }
 
-// Heads returns the heads of this node's own jobs, oldest first. next[i] is the successor of all[i], or "".
+// Heads returns the metadata of this node's own replicated jobs, oldest first. next[i] is the ID under which all[i]
+// continues after a takeover, or "".
 func (c *Copies) Heads() (all []Head, next []string) {
 	all = c.HeadsOf(c.Self)
 	for _, h := range all {
@@ -327,7 +333,7 @@ func (c *Copies) Heads() (all []Head, next []string) {
 	return all, next
 }
 
-// HeadsOf returns the heads of the logs on this node that belong to the given home, oldest first.
+// HeadsOf returns the metadata of the job logs on this node that belong to the given home node, oldest first.
 func (c *Copies) HeadsOf(home string) (all []Head) {
 	c.mu.Lock()
 	files := maps.Clone(c.files)
@@ -343,13 +349,14 @@ func (c *Copies) HeadsOf(home string) (all []Head) {
 	return all
 }
 
-// Waits reports whether this node is the home of a job that has a log and no successor.
+// Waits reports whether this node is the home of a replicated job that has not been taken over.
 func (c *Copies) Waits(job string) bool {
 	return HomeOf(job) == c.Self && c.fileOf(job) != nil && c.Next(job) == ""
 }
 
-// nextBallot returns a ballot, at least above, that this node has not used for any log. The members remember the
-// highest ballot, so it only needs to differ from the ballots of this node's other processes.
+// nextBallot returns a ballot (the identifier of an attempt to take over a job) with a number of at least above, which
+// this node has not used for any log. The members remember the highest ballot, so it only needs to differ from the
+// ballots of this node's other processes.
 func (c *Copies) nextBallot(above uint64) quorum.Ballot {
 	c.mu.Lock()
 	defer c.mu.Unlock()

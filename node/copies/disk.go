@@ -21,13 +21,13 @@ import (
 // the job. Later releases read these records, so a map may only gain keys.
 const (
 	recordHead     = 1
-	recordState    = 2 // a quorum.Copy; on the home it names the successor, if any
+	recordState    = 2 // the replica's state (quorum.Copy); on the home node it names the job's successor
 	recordJobData  = 3
-	recordComplete = 4 // on a successor's home: the log is complete, so members may vote for it
-	recordElected  = 5 // on a successor's home: it has won the vote
+	recordComplete = 4 // after a takeover: the new job's log is complete, so members may vote for it
+	recordElected  = 5 // after a takeover: the members have voted for this job to succeed the old one
 )
 
-// A logFile is a log on this node's disk.
+// A logFile is the log of a replicated job on this node's disk, either the home node's original or a replica.
 type logFile struct {
 	dir string
 
@@ -37,18 +37,18 @@ type logFile struct {
 	replica  quorum.Copy
 	complete bool
 	elected  bool
-	sums     []uint64           // the records' checksums, which the home needs when it starts
-	cursors  map[string]*cursor // keyed by the member that the records are for
+	sums     []uint64           // the records' cumulative checksums, which the home node needs when it starts
+	cursors  map[string]*cursor // read positions, by the member that the records are read for
 }
 
 // A cursor is a position in a log. It lets a long log be read once, rather than from the start for each message.
 type cursor struct {
-	nextRecord uint64 // number of the job's next record
+	nextRecord uint64 // number of the next job record to read
 	next       func() ([]byte, error, bool)
 	stop       func()
 }
 
-// maxCursors is the maximum number of cursors per log. Each holds an open file.
+// maxCursors is the maximum number of read positions (cursors) per log. Each holds an open file.
 const maxCursors = 8
 
 var errDeleted = errors.New("the job's replica has been deleted")
@@ -83,7 +83,7 @@ func (f *logFile) open(warn func(string, ...any)) (err error) {
 // markDamaged notes that records have been lost. f.mu must be held, unless f is new.
 func (f *logFile) markDamaged() { f.replica.Damaged, f.replica.Needs = true, 0 }
 
-// reset discards the log's content and starts over with head and state. f.mu must be held.
+// reset discards the log's content and starts over with the given metadata and replica state. f.mu must be held.
 func (f *logFile) reset(head *Head, state quorum.Copy) error {
 	if f.log == nil {
 		return errDeleted
@@ -184,8 +184,8 @@ func (f *logFile) read(member string, first, end uint64, warn func(string, ...an
 	return some, nil
 }
 
-// newCursor returns a new cursor for a member at the start of the log, evicting other cursors if necessary. f.mu must
-// be held.
+// newCursor returns a new read position (cursor) for a member at the start of the log, evicting other cursors if
+// necessary. f.mu must be held.
 func (f *logFile) newCursor(member string, warn func(string, ...any)) *cursor {
 	f.closeCursor(member)
 	for other := range f.cursors {

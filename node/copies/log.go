@@ -22,20 +22,20 @@ type Log struct {
 	copies *Copies
 	file   *logFile
 
-	key      uint64     // see Config.Until
+	key      uint64     // identifies the job's deadline in calls to Config.Until
 	appendMu sync.Mutex // held by Append
 
 	mu             sync.Mutex
-	state          *quorum.Home // mu guards this and the fields below
-	recent         [][]byte     // the latest records
+	state          *quorum.Home // the progress of replication; mu guards this and the fields below
+	recent         [][]byte     // the latest records, cached for members that lag
 	memberErrs     []error      // for each member, the error of its last request
 	changed        chan struct{}
-	initialRecords uint64        // records that an earlier process wrote
-	wasReady       bool          // the initial records are committed; see isReady
+	initialRecords uint64        // number of records that an earlier process wrote
+	wasReady       bool          // a majority has stored the records of earlier processes; see isReady
 	notBefore      time.Duration // the job must not run before this time
-	deadline       time.Duration // the last time passed to Config.Until
+	deadline       time.Duration // when the job's commands must stop, as last passed to Config.Until
 	jobFinished    bool          // the job has ended, so it no longer depends on the members
-	damageLogged   bool          // damage has been logged
+	damageLogged   bool          // a warning about lost records has been logged
 	closed         bool          // the log is closed, because the job was forgotten or has moved
 }
 
@@ -45,18 +45,23 @@ const (
 	maxRecentBytes = 4 << 20
 	// acceptTimeout is the timeout for replicating the records of a new job.
 	acceptTimeout = 15 * time.Second
-	// stopMargin is how long before its deadline a home starts to stop a job's commands, since that takes a moment.
+	// stopMargin is how long before its right to run a job expires a home node starts to stop the job's commands, since
+	// that takes a moment.
 	stopMargin = time.Second
-	// finishedRetryInterval is the interval at which the home of a finished job retries members that lag.
+	// finishedRetryInterval is how often the home node of a finished job tries again to send records to members that
+	// lack them.
 	finishedRetryInterval = 30 * time.Second
-	// recoverInterval is the interval at which a damaged home retries taking over its own job.
+	// recoverInterval is how often a home node that has lost records of a job tries again to take that job over from
+	// the replicas.
 	recoverInterval = 5 * time.Second
-	// takeoverTimeout is how long a home waits for a successor after a takeover has sealed its log. It then assumes
-	// that the taker has failed or was refused, and takes over the job itself.
+	// takeoverTimeout is how long a home node waits for the result of a takeover, after that takeover has made the
+	// replicas refuse further records. It then assumes that the other node has failed or was refused, and takes over
+	// the job itself.
 	takeoverTimeout = 10 * time.Second
 )
 
-// undecided is the value of Log.notBefore for a successor that has not yet won the vote.
+// undecided is the value of Log.notBefore for a job that was created in a takeover, until the members have voted for it
+// to succeed the old job.
 const undecided = time.Duration(math.MaxInt64)
 
 // errLogClosed is the error for operations on a closed log.
@@ -71,7 +76,7 @@ func (c *Copies) Create(head Head) (*Log, error) {
 	l := c.startLog(f)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.initialRecords = math.MaxUint64 // keeps the log from being ready until Keep is called
+	l.initialRecords = math.MaxUint64 // the job may not run until Log.Keep is called
 	return l, nil
 }
 
@@ -102,11 +107,11 @@ func (c *Copies) startLog(f *logFile) *Log {
 	return l
 }
 
-// Key returns the key that identifies the log in calls to Config.Until. It returns 0 if the log has no members, in
-// which case there are no such calls.
+// Key returns the key that identifies the log in calls to Config.Until. It returns 0 if no other member stores a
+// replica, in which case there are no such calls.
 func (l *Log) Key() uint64 { return l.key }
 
-// Head returns the log's head, which every replica stores.
+// Head returns the log's metadata, which every replica stores.
 func (l *Log) Head() Head { return l.file.head }
 
 // wake wakes all goroutines that wait for the state to change. l.mu must be held.
@@ -115,8 +120,9 @@ func (l *Log) wake() {
 	l.changed = make(chan struct{})
 }
 
-// Append appends a record, and returns once it is committed and apply, if not nil, has been called. After an error the
-// caller must not treat the record as committed, although it may still be in the log.
+// Append appends a record, and returns once it is committed (stored on a majority of the job's nodes) and apply, if not
+// nil, has been called. After an error the caller must not treat the record as committed, although it may still be in
+// the log.
 func (l *Log) Append(record []byte, apply func()) error {
 	l.appendMu.Lock()
 	defer l.appendMu.Unlock()
@@ -193,7 +199,7 @@ func (l *Log) Missing() string {
 }
 
 // Lacks names the unreachable members if one of this node's jobs is blocked because it cannot write to a majority of
-// its group. It returns "" if the job is not blocked.
+// the nodes that store it. It returns "" if the job is not blocked.
 func (c *Copies) Lacks(job string) string {
 	c.mu.Lock()
 	l := c.logs[job]
@@ -258,8 +264,8 @@ func (l *Log) Read(record func([]byte), _ func(error)) (damaged error) {
 	return damaged
 }
 
-// AppendReserved is equivalent to Append, because a replicated log has no reserve. On a full disk, the job waits until
-// its home has space, or another node takes it over.
+// AppendReserved is equivalent to Append, because a replicated log reserves no disk space. On a full disk, the job
+// waits until its home has space, or another node takes it over.
 func (l *Log) AppendReserved(record []byte, apply func()) error { return l.Append(record, apply) }
 
 // Reserve does nothing and returns nil.
@@ -268,7 +274,7 @@ func (l *Log) Reserve(int64) error { return nil }
 // Snapshot does nothing, because a job's log contains few obsolete records.
 func (l *Log) Snapshot(func() iter.Seq[[]byte]) error { return nil }
 
-// Size returns 0, so that no snapshot is made.
+// Size returns 0, so that package home never tries to compact the log.
 func (l *Log) Size() (int64, error) { return 0, nil }
 
 // trimRecent drops old records from memory. l.mu must be held.
@@ -360,7 +366,7 @@ func (l *Log) sendAppend(ctx context.Context, i int, first, end uint64) (more bo
 	if err != nil && a.Head == nil {
 		l.state.Silent(i)
 	} else {
-		l.state.Answered(i, a.Copy) // even if its disk is full: it is reachable, and reveals any takeover
+		l.state.Answered(i, a.Copy) // even if the member's disk is full: it is reachable, and reveals any takeover
 	}
 	if l.state.Damaged() && !l.damageLogged {
 		l.damageLogged = true
@@ -382,8 +388,8 @@ func (l *Log) mayRun() bool {
 	return l.isReady() && now >= l.notBefore && now < l.state.Until()-stopMargin
 }
 
-// isReady reports whether all records from earlier processes are committed and, if the job is a successor, whether it
-// has won the vote. l.mu must be held.
+// isReady reports whether a majority has stored all records from earlier processes and, if the job was created in a
+// takeover, whether the members have voted for it. l.mu must be held.
 func (l *Log) isReady() bool {
 	if !l.wasReady && !l.state.Damaged() && l.state.Heard() && l.state.Told() >= l.initialRecords && l.notBefore != undecided {
 		l.wasReady = true
@@ -391,7 +397,7 @@ func (l *Log) isReady() bool {
 	return l.wasReady && !l.closed
 }
 
-// Rest notes that the job has ended, so that its home no longer depends on the members.
+// Rest notes that the job has ended, so that its home no longer depends on the members that store replicas.
 func (l *Log) Rest() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

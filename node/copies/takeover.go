@@ -13,7 +13,8 @@ import (
 	"github.com/filchsched/filch/node/copies/quorum"
 )
 
-// A MissingError reports that a job cannot be taken over without force, because too few nodes of its group respond.
+// A MissingError reports that a job cannot be taken over without force, because too few of the nodes that store it
+// respond.
 type MissingError struct {
 	Head   Head
 	Silent []string // IDs of the nodes that did not respond, which may include the home
@@ -31,19 +32,19 @@ var ErrHomeAnswers = errors.New("the job's home node is still reachable")
 var ErrUnknown = errors.New("no reachable node has a replica of the job")
 
 const (
-	maxProbeRetries   = 2               // retries when too few nodes of a group respond
-	maxBallots        = 8               // ballots per takeover, when other nodes compete for the job
-	maxBackoff        = 2 * time.Second // longest random pause between attempts
-	maxMembersQueried = 256             // members queried in a search for a log
+	maxProbeRetries   = 2               // retries when too few of the nodes that store a job respond
+	maxBallots        = 8               // rounds of voting per takeover, when other nodes compete for the job
+	maxBackoff        = 2 * time.Second // longest random pause between rounds of voting
+	maxMembersQueried = 256             // members that are asked in a search for a job's replicas
 )
 
-// Find returns the head of a job's log. It queries members if this node has no usable replica.
+// Find returns the metadata of a job's log. It queries members if this node has no usable replica.
 func (c *Copies) Find(ctx context.Context, job string, members []string) (Head, error) {
 	if f := c.fileOf(job); f != nil {
 		f.mu.Lock()
 		head := f.head
 		f.mu.Unlock()
-		if len(head.Members) > 0 { // no members means that the disk has lost the head
+		if len(head.Members) > 0 { // no members means that the disk has lost the log's metadata
 			return head, nil
 		}
 	}
@@ -69,7 +70,7 @@ func (c *Copies) Titled(ctx context.Context, home, title string, members []strin
 	return job
 }
 
-// findByTitle is like Titled, but searches only this node's logs and returns the head.
+// findByTitle is like Titled, but searches only this node's logs and returns the log's metadata.
 func (c *Copies) findByTitle(home, title string) (newest *Head) {
 	c.mu.Lock()
 	files := slices.Collect(maps.Values(c.files))
@@ -100,12 +101,13 @@ func (c *Copies) broadcast(ctx context.Context, members []string, q request) []*
 	return all
 }
 
-// A Taking is a takeover in progress: this node has sealed a job's log in order to continue the job.
+// A Taking is a takeover in progress: this node has made a job's replicas refuse further records, in order to continue
+// the job.
 type Taking struct {
 	Head    Head
 	Records [][]byte // the job's records
-	Next    string   // an existing successor; if set, the caller need not create one
-	Silent  []string // the nodes of the group that did not respond
+	Next    string   // the job that already continues this one; if set, the caller need not create one
+	Silent  []string // the nodes that store the job and did not respond
 
 	copies     *Copies
 	attempt    *quorum.Take
@@ -113,9 +115,9 @@ type Taking struct {
 	forced     bool
 }
 
-// Take seals a job's log on its members and returns its records. It returns ErrHomeAnswers if the home is still
-// working, and a *MissingError if too few nodes respond. If forced is true, it proceeds in both cases as long as any
-// member responds.
+// Take begins a takeover: it makes the job's replicas refuse further records, and returns the job's records. It returns
+// ErrHomeAnswers if the home is still working, and a *MissingError if too few nodes respond. If forced is true, it
+// proceeds in both cases as long as any member responds.
 func (c *Copies) Take(ctx context.Context, head Head, forced bool) (*Taking, error) {
 	t := &Taking{Head: head, copies: c, forced: forced}
 	home := HomeOf(head.Job)
@@ -162,7 +164,8 @@ func countResponses(all []*response) (n int) {
 	return n
 }
 
-// mayHaveLostVote reports whether a successor's log is damaged and may have lost the record that it won the vote.
+// mayHaveLostVote reports whether the log of a job that was created in a takeover is damaged, and may have lost the
+// record that the members voted for it.
 func (c *Copies) mayHaveLostVote(job string) bool {
 	f := c.fileOf(job)
 	if f == nil {
@@ -173,8 +176,8 @@ func (c *Copies) mayHaveLostVote(job string) bool {
 	return f.replica.Damaged && !f.elected
 }
 
-// gatherPromises requests promises until it has enough. It then adopts a successor that members have already voted for,
-// or else reads the records of the longest replica.
+// gatherPromises asks the members to promise to accept no more records, until enough have done so. It then adopts the
+// job that members have already voted for to continue this one, or else reads the records of the longest replica.
 func (t *Taking) gatherPromises(ctx context.Context) error {
 	above := uint64(0)
 	for range maxBallots {
@@ -208,8 +211,8 @@ func (t *Taking) gatherPromises(ctx context.Context) error {
 	return fmt.Errorf("cannot take over job %s: either another node is also taking it over, or too many of the job's replicas are unreachable or damaged", t.Head.Job)
 }
 
-// matchesChecksum reports whether records match the checksum that a replica had when it promised. The member's disk may
-// have lost records since then.
+// matchesChecksum reports whether records match the checksum that a replica had when its member promised to accept no
+// more records. The member's disk may have lost records since then.
 func matchesChecksum(records [][]byte, of *quorum.Copy) bool {
 	var c quorum.Copy
 	for _, r := range records {
@@ -227,7 +230,7 @@ func randomBackoff(ctx context.Context) error {
 	}
 }
 
-// readAll returns all records of a member's sealed replica.
+// readAll returns all records of a member's replica, which no longer accepts records.
 func (c *Copies) readAll(ctx context.Context, member, job string) (all [][]byte, err error) {
 	for {
 		a, err := c.send(ctx, member, request{Kind: requestRead, Job: job, First: uint64(len(all))})
@@ -241,12 +244,12 @@ func (c *Copies) readAll(ctx context.Context, member, job string) (all [][]byte,
 	}
 }
 
-// Propose asks the group to vote for a successor, and returns the winner, which is either l's job or another job. l
-// must already contain the whole job. It may be nil if t.Next is set. After an error it is unknown whether l has won;
-// see Conclude.
+// Propose asks the nodes that store the old job to vote for a successor to continue it, and returns the winner, which
+// is either l's job or another job. l must already contain the whole job. It may be nil if t.Next is set. After an
+// error it is unknown whether l has won; see Conclude.
 func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 	if t.attempt == nil {
-		return t.Next, nil // the successor was already decided
+		return t.Next, nil // the vote was already decided
 	}
 	if l != nil {
 		l.file.mu.Lock()
@@ -285,8 +288,8 @@ func (t *Taking) Propose(ctx context.Context, l *Log) (next string, err error) {
 	return next, nil
 }
 
-// resolveVote determines whether a successor that this node created has won the vote, after an earlier process or
-// request ended without knowing. It deletes the log if the successor has lost.
+// resolveVote determines whether the members have voted for a job that this node created in a takeover, after an
+// earlier process or request ended without knowing. It deletes the log if the job has lost the vote.
 func (l *Log) resolveVote() {
 	of := l.file.head
 	t := &Taking{Head: Head{Job: of.Of, Members: of.OfMembers}, Records: [][]byte{}, copies: l.copies}
@@ -297,7 +300,7 @@ func (l *Log) resolveVote() {
 		l.mu.Lock()
 		damaged := l.state.Damaged()
 		l.mu.Unlock()
-		if damaged && t.Next == "" { // no member has voted for it, and it is no longer complete
+		if damaged && t.Next == "" { // no member has voted for this job, and its log is incomplete now
 			l.Forget()
 			return
 		}
@@ -312,10 +315,11 @@ func (l *Log) resolveVote() {
 	}
 }
 
-// Conclude determines in the background whether the successor has won the vote. Call it after Propose has failed.
+// Conclude determines in the background whether the members have voted for this job to continue the job that was taken
+// over. Call it after Propose has failed.
 func (l *Log) Conclude() { l.copies.goroutines.Go(l.resolveVote) }
 
-// markElected records that the job has won the vote and may run from time at.
+// markElected records that the job has won the vote of a takeover and may run from time at.
 func (l *Log) markElected(at time.Duration) error {
 	l.file.mu.Lock()
 	err := l.file.write(recordElected, struct{}{})
@@ -328,8 +332,8 @@ func (l *Log) markElected(at time.Duration) error {
 	return err
 }
 
-// Successor returns a job's successor as far as this node and members know, or "" if there is none. group lists the
-// nodes that store the job, or is nil if none of them responded.
+// Successor returns the ID under which a job continues after a takeover, as far as this node and members know, or "" if
+// there is none. group lists the nodes that store the job, or is nil if none of them responded.
 func (c *Copies) Successor(ctx context.Context, job string, members []string) (next string, group []string) {
 	asked := append([]string{c.Self}, members[:min(len(members), maxMembersQueried)]...)
 	for _, a := range c.broadcast(ctx, asked, request{Kind: requestState, Job: job}) {

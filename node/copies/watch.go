@@ -10,11 +10,12 @@ import (
 // Hooks holds the callbacks of Log.Watch, which calls them one at a time.
 type Hooks struct {
 	Running bool              // the home is already running the job
-	Ready   func()            // called once, when the log's existing records are committed
+	Ready   func()            // called once, when a majority has stored the log's existing records
 	Run     func(bool)        // called with true when the job may run, and false when its commands must stop
-	Moved   func(next string) // called last, when the job has a successor
-	// Lost is called when the home has lost records, or a takeover has sealed the log without choosing a successor. The
-	// home must then take over its own job as another node would. Lost is called repeatedly until that succeeds.
+	Moved   func(next string) // called last, with the job's new ID, when it has been taken over
+	// Lost is called when the home has lost records, or an unfinished takeover has made the replicas refuse further
+	// records. The home must then take over its own job as another node would. Lost is called repeatedly until that
+	// succeeds.
 	Lost func(context.Context) error
 }
 
@@ -86,7 +87,8 @@ func (l *Log) Watch(h Hooks) {
 	}
 }
 
-// successor returns the job's successor, or "". If a member has reported one in the argument, it is saved to disk.
+// successor returns the ID under which the job continues after a takeover, or "". If the argument holds such an ID from
+// a member, it is saved to disk.
 func (l *Log) successor(said string) string {
 	l.file.mu.Lock()
 	defer l.file.mu.Unlock()

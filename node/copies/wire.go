@@ -17,11 +17,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Protocol identifies the streams on which members send requests about logs.
+// Protocol identifies the streams on which members send requests about the replicated logs of jobs.
 const Protocol = "/filch/copies/1"
 
 const (
-	maxMessageSize        = 16 << 20         // bytes: a few records of up to journal.MaxRecord each
+	maxMessageSize        = 16 << 20         // longest message in bytes: a few records of up to journal.MaxRecord each
 	maxBatchBytes         = 256 << 10        // a message gets no more records once it has this many bytes
 	requestTimeout        = 5 * time.Second  // timeout for a response
 	maxConcurrentRequests = 64               // requests served concurrently
@@ -34,7 +34,7 @@ type requestKind uint8
 const (
 	requestState   requestKind = iota + 1
 	requestAppend              // appends records
-	requestPromise             // see quorum.Copy
+	requestPromise             // makes the replica refuse further records; see quorum.Copy.Promise
 	requestAccept
 	requestDecide
 	requestRead // reads records
@@ -44,7 +44,7 @@ const (
 type request struct {
 	Kind    requestKind   `msgpack:"k"`
 	Job     string        `msgpack:"j"`
-	Head    *Head         `msgpack:"h,omitempty"` // for a member that does not have the log yet
+	Head    *Head         `msgpack:"h,omitempty"` // the log's metadata, for a member without the log
 	First   uint64        `msgpack:"f,omitempty"`
 	Records [][]byte      `msgpack:"r,omitempty"`
 	All     uint64        `msgpack:"a,omitempty"` // the home's total number of records
@@ -55,9 +55,9 @@ type request struct {
 }
 
 type response struct {
-	Head    *Head       `msgpack:"h,omitempty"` // nil if the node does not have the log
+	Head    *Head       `msgpack:"h,omitempty"` // the log's metadata; nil if the node does not have the log
 	Home    bool        `msgpack:"o,omitempty"` // the responding node is the log's home
-	Stuck   bool        `msgpack:"s,omitempty"` // it is the home, cannot commit and knows no successor
+	Stuck   bool        `msgpack:"s,omitempty"` // the node is the home, cannot commit and knows of no takeover
 	Copy    quorum.Copy `msgpack:"c"`
 	Records [][]byte    `msgpack:"r,omitempty"`
 	Refused string      `msgpack:"e,omitempty"`
@@ -70,11 +70,12 @@ type Head struct {
 	Title     string    `msgpack:"t,omitempty"`
 	Runs      string    `msgpack:"r,omitempty"`
 	Tasks     int       `msgpack:"n,omitempty"`
-	Dir       string    `msgpack:"d,omitempty"` // where its commands run
+	Dir       string    `msgpack:"d,omitempty"` // the directory in which the job's commands run
 	Submitted time.Time `msgpack:"s"`
-	Of        string    `msgpack:"o,omitempty"` // the job that this job succeeds, or ""
-	OfMembers []string  `msgpack:"p,omitempty"` // the members of that job's log
-	// Files names the snapshot in which the commands run, and its set in package parts. It is empty if there is none.
+	Of        string    `msgpack:"o,omitempty"` // the job that this job continues after a takeover, or ""
+	OfMembers []string  `msgpack:"p,omitempty"` // the nodes that store replicas of the job in Of
+	// Files names the snapshot in which the commands run, and also the set of that snapshot's replicas in package
+	// parts. It is empty if there is none.
 	Files string `msgpack:"f,omitempty"`
 }
 

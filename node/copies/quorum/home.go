@@ -15,10 +15,10 @@ type Home struct {
 
 type member struct {
 	replica       Copy
-	responded     bool          // the member has responded, so replica is valid
-	inFlight      bool          // a request is in flight
+	responded     bool          // the member has responded, so the field replica is valid
+	inFlight      bool          // a request to the member is in flight
 	lastSent      time.Duration // when the last request was sent
-	lastConfirmed time.Duration // when the last request was sent that it answered with an open replica
+	lastConfirmed time.Duration // send time of the last request that found the replica accepting records
 }
 
 const never = time.Duration(math.MinInt64 / 2) // halved so that arithmetic cannot overflow
@@ -47,7 +47,7 @@ func (h *Home) Behind(i int) bool {
 	return !m.responded || !h.damaged && m.replica.Open() && m.replica.Records < h.Records()
 }
 
-// Wrote notes that the home has written one more record, with the given Sum, to its disk.
+// Wrote notes that the home has written one more record, with the given cumulative checksum (see Sum), to its disk.
 func (h *Home) Wrote(sum uint64) { h.sums = append(h.sums, sum) }
 
 // Ask reports whether a request to member i is due, and returns the range [first, end) of records to send, which may be
@@ -72,7 +72,7 @@ func (h *Home) Answered(i int, c Copy) {
 	switch n := c.Records; {
 	case c.Damaged && c.Needs == 0:
 		c.Records = 0 // it needs all records again
-	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.sums[n-1]: // a Sum of 0 means that the member sent none
+	case n > h.Records() || n > 0 && c.Sum != 0 && c.Sum != h.sums[n-1]: // c.Sum is 0 if the member sent no checksum
 		h.damaged = true
 	}
 	m.replica, m.responded, m.inFlight = c, true, false
@@ -81,8 +81,8 @@ func (h *Home) Answered(i int, c Copy) {
 	}
 }
 
-// Heard reports whether a majority of the group, including the home, has reported its state. Until then, the home
-// cannot know whether it has lost the end of its log.
+// Heard reports whether a majority of the nodes that store the job, including the home node, has reported its state.
+// Until then, the home cannot know whether it has lost the end of its log.
 func (h *Home) Heard() bool {
 	n := 1
 	for _, m := range h.members {
@@ -96,7 +96,8 @@ func (h *Home) Heard() bool {
 // Silent notes that member i did not respond to a request.
 func (h *Home) Silent(i int) { h.members[i].inFlight = false }
 
-// Told returns the number of committed records, which a majority of the group has stored.
+// Told returns the number of committed records, which a majority of the job's nodes (the home node and the members with
+// replicas) has stored.
 func (h *Home) Told() uint64 {
 	if h.damaged {
 		return 0
@@ -110,7 +111,7 @@ func (h *Home) Told() uint64 {
 }
 
 // Until returns the time by which the home must have stopped the job's commands, unless it reaches a majority of the
-// group again before then.
+// nodes that store the job again before then.
 func (h *Home) Until() time.Duration {
 	if h.damaged {
 		return never
@@ -127,8 +128,9 @@ func (h *Home) Until() time.Duration {
 	return at + Term
 }
 
-// Ended reports whether no more records can be committed, because too many members have sealed the log, a successor has
-// been chosen, or the home is damaged. next is the successor, if a member knows it.
+// Ended reports whether no more records can be committed. That is the case if a takeover has made too many replicas
+// refuse records, if the job has been taken over, or if the home node has lost records. next is the job that continues
+// this one, if a member knows it.
 func (h *Home) Ended() (next string, ended bool) {
 	open := 1
 	for _, m := range h.members {

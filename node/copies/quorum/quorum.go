@@ -68,18 +68,20 @@ import (
 )
 
 const (
-	// Term is how long a home may run commands after it last reached a majority of the group.
+	// Term is how long a home node may run a job's commands after it last reached a majority of the nodes that store
+	// the job.
 	Term = 7 * time.Second
 	// Beat is the interval between heartbeats from a home to a member that needs no records.
 	Beat = time.Second
-	// Wait is how long a successor waits after the promises before it starts tasks.
+	// Wait is how long a node that takes over a job waits before it starts tasks, counted from when the members
+	// promised to accept no more records. By then the old home node's commands have stopped.
 	Wait = 20 * time.Second
 )
 
 // A Ballot identifies one attempt to take over a job. Nodes never reuse a ballot.
 type Ballot struct {
 	N  uint64
-	By string // the node that makes the attempt
+	By string // ID of the node that attempts the takeover
 }
 
 // Compare orders ballots.
@@ -89,13 +91,13 @@ func (b Ballot) Compare(o Ballot) int { return cmp.Or(cmp.Compare(b.N, o.N), cmp
 // member sends it in a response.
 type Copy struct {
 	Records  uint64 // number of records stored, starting at record 0
-	Sum      uint64 // Sum of the last record
+	Sum      uint64 // cumulative checksum of the records; see the function Sum
 	Damaged  bool   // the disk has lost records, and the home has not yet replaced them all
-	Needs    uint64 // records that complete the repair of a damaged replica; 0 until the repair starts
-	Promised Ballot // the highest ballot promised; zero while the log is open
-	Accepted Ballot // the ballot in which the member voted for Next
-	Next     string // the successor that the member voted for, or ""
-	Decided  bool   // Next has been chosen as the successor
+	Needs    uint64 // number of records that a damaged replica needs to be whole; 0 until the repair starts
+	Promised Ballot // the highest takeover attempt promised to; zero while the replica accepts records
+	Accepted Ballot // the takeover attempt in which the member voted for Next
+	Next     string // the job that the member voted for to continue this one after a takeover, or ""
+	Decided  bool   // Next has won the vote
 }
 
 // Open reports whether the replica accepts records.
@@ -132,9 +134,9 @@ func (c Copy) Wrote(record []byte) Copy {
 	return c
 }
 
-// Promise seals the replica against the home and promises not to vote in a ballot lower than b. The result shows
-// whether b was promised. A damaged replica neither promises nor votes, because it may have forgotten earlier votes and
-// the home can still repair it.
+// Promise makes the replica refuse further records from the home node, and promises not to vote in a takeover attempt
+// lower than b. The result shows whether b was promised. A damaged replica neither promises nor votes, because it may
+// have forgotten earlier votes and the home can still repair it.
 func (c Copy) Promise(b Ballot) Copy {
 	if !c.Decided && !c.Damaged && b.Compare(c.Promised) > 0 {
 		c.Promised = b
@@ -142,7 +144,8 @@ func (c Copy) Promise(b Ballot) Copy {
 	return c
 }
 
-// Accept votes for the successor next in ballot b. The result shows whether the vote was cast.
+// Accept votes, in the takeover attempt b, for next as the job that continues this one. The result shows whether the
+// vote was cast.
 func (c Copy) Accept(b Ballot, next string) Copy {
 	if !c.Decided && !c.Damaged && b.Compare(c.Promised) >= 0 {
 		c.Promised, c.Accepted, c.Next = b, b, next
@@ -150,7 +153,7 @@ func (c Copy) Accept(b Ballot, next string) Copy {
 	return c
 }
 
-// Decide records next as the successor that won the vote.
+// Decide records that next has won the vote, and so continues this job after a takeover.
 func (c Copy) Decide(next string) Copy {
 	if !c.Decided {
 		c.Next, c.Decided = next, true
@@ -161,7 +164,8 @@ func (c Copy) Decide(next string) Copy {
 // majority returns the size of a majority in a group of the given size.
 func majority(group int) int { return group/2 + 1 }
 
-// A Take is one attempt to seal a log and choose the job's successor. It is not safe for concurrent use.
+// A Take is one attempt to take over a job: it makes the replicas refuse further records, and has the members vote for
+// the job that continues it (the successor). It is not safe for concurrent use.
 type Take struct {
 	Ballot        Ballot
 	promises      map[int]Copy
@@ -171,8 +175,8 @@ type Take struct {
 	highestBallot Ballot
 }
 
-// NewTake starts an attempt on a log that has the given number of members in addition to its home. b must be higher
-// than any ballot that the node has used for this log. A forced attempt needs only one response.
+// NewTake starts a takeover attempt on a log that has the given number of members in addition to its home. b must be
+// higher than any ballot that the node has used for this log. A forced attempt needs only one response.
 func NewTake(members int, b Ballot, forced bool) *Take {
 	return &Take{Ballot: b, groupSize: members + 1, forced: forced, highestBallot: b, promises: make(map[int]Copy), votes: make(map[int]bool)}
 }
@@ -193,8 +197,9 @@ func (t *Take) Promised(i int, c Copy) {
 	}
 }
 
-// Won reports whether enough members have promised. If so, member longest has every committed record, and next is the
-// successor that must be proposed, or "" if the caller may propose any.
+// Won reports whether enough members have promised to accept no more records. If so, member longest has every committed
+// record, and next is the successor (the job that continues this one) that must be proposed, or "" if the caller may
+// propose any.
 func (t *Take) Won() (longest int, next string, ok bool) {
 	longest = -1
 	before := func(i, k int) bool {
@@ -228,8 +233,8 @@ func (t *Take) Voted(i int, c Copy, next string) {
 	}
 }
 
-// Decided reports whether enough members have voted for the proposed successor.
+// Decided reports whether enough members have voted for the job that was proposed to continue the old one.
 func (t *Take) Decided() bool { return t.isQuorum(len(t.votes)) }
 
-// Again returns a ballot that is higher than any seen so far.
+// Again returns a ballot for another takeover attempt, higher than any seen so far.
 func (t *Take) Again() Ballot { return Ballot{t.highestBallot.N + 1, t.Ballot.By} }
