@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// fallocKeepSize is FALLOC_FL_KEEP_SIZE.
+// fallocKeepSize is FALLOC_FL_KEEP_SIZE, the flag that makes fallocate leave the file's length unchanged.
 const fallocKeepSize = 1
 
 // allocate preallocates size bytes for f without changing its length. The error may wrap errors.ErrUnsupported.

@@ -18,7 +18,7 @@ const (
 	formatVersion = 1
 )
 
-// magic starts each batch, so that a reader can find the next batch after damage.
+// magic starts each batch of records in a file, so that a reader can find the next batch after damage.
 var magic = []byte("filj")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -35,7 +35,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //
 // Later formats must keep the layout of bytes 0 to 27, so that this code can report their format number.
 type batch struct {
-	buf     []byte // the header is filled in by seal
+	buf     []byte // the header, which seal fills in, and the records
 	records uint64
 }
 
@@ -63,7 +63,7 @@ func (b *batch) seal(number uint64) []byte {
 	return b.buf
 }
 
-// A batchHeader is a header with a valid checksum.
+// A batchHeader is the decoded header of a batch of records. Its checksum has been verified.
 type batchHeader struct {
 	format, length, sum uint32
 	number              uint64
@@ -104,8 +104,8 @@ func records(payload []byte) iter.Seq[[]byte] {
 
 // A scanner finds the batches in a file and skips any other data.
 type scanner struct {
-	r             *bufio.Reader // its buffer holds the longest batch of the file
-	lastBatchLen  int           // size of the batch that next last returned
+	r             *bufio.Reader // reads the file; its buffer is large enough for the file's longest batch
+	lastBatchLen  int           // bytes of the batch that the method next returned last
 	trailingBytes int64         // bytes since the last intact batch
 }
 

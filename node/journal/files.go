@@ -23,8 +23,8 @@ type fileSystem interface {
 	link(from, to string) error
 	remove(name string) error
 	sync(name string) error // syncs a file, or the directory if name is "."
-	writeMark(text []byte)  // replaces the mark without syncing; see mark.go
-	readMark() []byte       // returns the mark, or nothing if there is none
+	writeMark(text []byte)  // stores the count of durable records, without syncing; see mark.go
+	readMark() []byte       // returns what writeMark stored, or nothing
 }
 
 type reader interface {
@@ -38,13 +38,13 @@ type writer interface {
 	Truncate(size int64) error
 }
 
-// A log file is named after its first record's number, and a snapshot after the number of the first record that follows
-// it. The numbers have sixteen digits, so that names sort in numerical order. A snapshot's name also holds its record
-// count, which reveals truncation.
+// A log file is named after its first record's number, and a snapshot (a file that replaces all earlier records) after
+// the number of the first record that follows it. The numbers have sixteen digits, so that names sort in numerical
+// order. A snapshot's name also holds its record count, which reveals truncation.
 const (
 	logFile          = "%016x.log"
 	snapshotFile     = "%016x-%016x.snapshot"
-	tempSnapshotFile = "snapshot.new" // a snapshot's name until it is completely on disk
+	tempSnapshotFile = "snapshot.new" // a snapshot file's name until it is completely on disk
 	damagedSuffix    = ".damaged"     // suffix of a damaged file that is kept for inspection
 )
 

@@ -32,26 +32,26 @@ type Log struct {
 	lock  io.Closer
 
 	mu        sync.Mutex
-	openGroup *commitGroup // the group that accepts new records, or nil; guarded by mu
+	openGroup *commitGroup // the callers' records for the next write, or nil; guarded by mu
 
-	snapshotMu sync.Mutex // held while a snapshot is made
+	snapshotMu sync.Mutex // held while the method Snapshot runs
 
-	writeMu    sync.Mutex // held while a group is written and applied; guards the fields below
-	file       writer     // the current log file; if nil, the next group starts one
+	writeMu    sync.Mutex // held while a group of records is written and applied; guards the fields below
+	file       writer     // the current log file; if nil, the next write starts one
 	size       int64      // valid bytes in file
 	nextRecord uint64     // number of the next record
 	closed     bool
-	diskFull   bool     // the disk is full, so new log files come from the reserve
-	spareFiles []string // unused reserve files
+	diskFull   bool     // the disk is full, so new log files are taken from spareFiles
+	spareFiles []string // unused files with preallocated space, for a full disk; see reserve.go
 
-	reserveIntact atomic.Bool // the reserve is complete, so Reserve(0) has nothing to do
+	reserveIntact atomic.Bool // all space for a full disk is reserved, so Reserve(0) has nothing to do
 }
 
-// A commitGroup is a batch together with the callers of Append that wait for it. The caller that starts a group writes
-// it.
+// A commitGroup is a batch of records that share one fsync, together with the callers of Append that wait for it. The
+// caller that starts a group writes it.
 type commitGroup struct {
 	batch
-	apply       []func()      // one per record; an element may be nil
+	apply       []func()      // the callers' functions, one per record; an element may be nil
 	reserved    []bool        // for each record, whether it came from AppendReserved
 	done        chan struct{} // closed when the group has been written or has failed
 	err         error         // the result for Append; set before done is closed
@@ -141,7 +141,8 @@ func (l *Log) append(record []byte, reserved bool, apply func()) error {
 	return g.err
 }
 
-// joinGroup adds a record to the open group. If first is true, the caller has started the group and must commit it.
+// joinGroup adds a record to the group of records that is written next. If first is true, the caller has started the
+// group and must commit it.
 func (l *Log) joinGroup(record []byte, reserved bool, apply func()) (g *commitGroup, first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -160,7 +161,7 @@ func (l *Log) joinGroup(record []byte, reserved bool, apply func()) (g *commitGr
 	return g, first
 }
 
-// commit waits for the previous group to finish, and then writes and applies g.
+// commit waits until the previous group of records has been written, and then writes and applies g.
 func (l *Log) commit(g *commitGroup) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
@@ -220,7 +221,7 @@ func (l *Log) write(b *batch) error {
 	return nil
 }
 
-// closeFile closes the log file, so that the next group starts a new one.
+// closeFile closes the log file, so that the next write starts a new one.
 func (l *Log) closeFile() {
 	if l.file != nil {
 		_ = l.file.Close() // all acknowledged data is already synced
@@ -229,7 +230,7 @@ func (l *Log) closeFile() {
 }
 
 // Snapshot replaces all records so far with the records that state returns, and deletes the old files. state is called
-// between two groups, when exactly the records in the journal have been applied, and appends wait until it returns. The
+// between two writes, when exactly the records in the journal have been applied, and appends wait until it returns. The
 // returned sequence is read later, concurrently with further appends, so these must not change it. If Snapshot fails,
 // no records are lost.
 func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
@@ -242,7 +243,7 @@ func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
 	}
 	if l.diskFull {
 		l.writeMu.Unlock()
-		// Keep the current file, whose preallocated space a new file would not have.
+		// Keep the current file, because a new file would not have its preallocated space.
 		return fmt.Errorf("journal: snapshot: %w", errFull)
 	}
 	l.closeFile()
@@ -269,7 +270,7 @@ func (l *Log) Snapshot(state func() iter.Seq[[]byte]) error {
 	return nil
 }
 
-// snapshotBatchSize is the size at which a snapshot's batch is flushed.
+// snapshotBatchSize is the size in bytes at which Snapshot writes the records that it has collected as one batch.
 const snapshotBatchSize = 256 << 10
 
 // writeSnapshot writes a snapshot that replaces the records before number. It returns the file's name once the file is

@@ -11,7 +11,8 @@ import (
 // file after each batch and is not synced, so it costs little compared with the batch's fsync. The mark is never ahead
 // of the log. It is exact after the process is killed, and a few seconds behind after a power failure.
 
-// markFile holds the mark: a record number and its CRC-32C, both little endian.
+// markFile is the file that holds the number following the last durable record (the mark) and its CRC-32C, both little
+// endian.
 const markFile = "synced"
 
 const markLen = 12
@@ -21,8 +22,8 @@ func newMark(next uint64) []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// parseMark returns the number that follows the last durable record. It returns 0 if the mark is missing or invalid, as
-// in a journal from an older release.
+// parseMark returns the number that follows the last durable record. It returns 0 if the content of markFile is missing
+// or invalid, as in a journal from an older release.
 func parseMark(b []byte) uint64 {
 	if len(b) != markLen || crc32.Checksum(b[:8], castagnoli) != binary.LittleEndian.Uint32(b[8:]) {
 		return 0
@@ -38,7 +39,7 @@ func (d osDir) writeMark(text []byte) {
 	if err != nil {
 		return
 	}
-	_, _ = f.WriteAt(text, 0) // a stale mark is harmless
+	_, _ = f.WriteAt(text, 0) // an outdated count of durable records is harmless
 	_ = f.Close()
 }
 

@@ -16,7 +16,7 @@ import (
 type segment struct {
 	name   string
 	size   int64
-	number uint64 // a log's first record, or the first record after a snapshot
+	number uint64 // number of a log file's first record, or of the first record after a snapshot file
 	count  uint64 // number of records in a snapshot
 }
 
@@ -52,7 +52,7 @@ func classifyFiles(all []fs.FileInfo) (snapshot *segment, logs []segment, old []
 	return snapshot, logs, append(old, broken[:max(0, len(broken)-maxDamagedFiles)]...)
 }
 
-// A replayer reads the segments in order.
+// A replayer reads a journal's snapshot file and log files in order.
 type replayer struct {
 	files          fileSystem
 	onRecord       func([]byte)
@@ -69,7 +69,7 @@ var errStopped = errors.New("reading the journal was stopped early, because no m
 // open at the time, in which case concurrently appended records may be omitted. Read calls lost for damaged records.
 func Read(dir string, lost func(error)) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		synced := parseMark(osDir(dir).readMark()) // read the mark first, because an open Log may advance it
+		synced := parseMark(osDir(dir).readMark()) // read this count first, because an open Log may advance it
 		all, err := osDir(dir).list()
 		if err == nil {
 			snapshot, logs, _ := classifyFiles(all)
@@ -106,7 +106,7 @@ func (r *replayer) replayAll(snapshot *segment, logs []segment, synced uint64) e
 	return nil
 }
 
-// replaySegment replays the records in p whose numbers are below end.
+// replaySegment replays the records in p that have numbers below end.
 func (r *replayer) replaySegment(p segment, end uint64) error {
 	r.currentFile, r.damageReported = p.name, false
 	f, err := r.files.open(p.name)

@@ -28,12 +28,12 @@ import (
 const (
 	reserveFile  = "reserve-%d"
 	reserveFiles = 4
-	reserveSize  = MaxRecord + 64<<10 // per file; enough for the largest batch
+	reserveSize  = MaxRecord + 64<<10 // bytes preallocated in each reserve file; enough for the largest batch
 	reserveBlock = 4 << 10
 	probeFile    = "reserve.new"
 )
 
-// errFull is the error that Append returns while the reserve is in use.
+// errFull is the error that Append returns while the journal is using the space that it reserved for a full disk.
 var errFull = fmt.Errorf("the remaining disk space is reserved for jobs that were already accepted: %w", syscall.ENOSPC)
 
 // IsFull reports whether err means that the disk is full or the user's quota is exhausted.
@@ -61,7 +61,7 @@ func (l *Log) Reserve(more int64) error {
 	return nil
 }
 
-// reserve creates any missing reserve files. l.writeMu must be held.
+// reserve creates any missing files that hold preallocated space for a full disk. l.writeMu must be held.
 func (l *Log) reserve() error {
 	for i := range reserveFiles {
 		name := fmt.Sprintf(reserveFile, i)
@@ -85,8 +85,8 @@ func (l *Log) reserve() error {
 // long as the reserve lasts.
 func (l *Log) AppendReserved(record []byte, apply func()) error { return l.append(record, true, apply) }
 
-// writeToReserve writes a group on a full disk. Records from AppendReserved go to the reserve, and all other records
-// are rejected. l.writeMu must be held.
+// writeToReserve writes a group of records on a full disk. Records from AppendReserved go to the preallocated space,
+// and all other records are rejected. l.writeMu must be held.
 func (l *Log) writeToReserve(g *commitGroup) {
 	g.dropUnreserved()
 	if g.records == 0 {
@@ -119,7 +119,7 @@ func (g *commitGroup) dropUnreserved() {
 	}
 }
 
-// startFile opens a new log file that starts at the next record. On a full disk it uses a reserve file.
+// startFile opens a new log file that starts at the next record. On a full disk it uses a file with preallocated space.
 func (l *Log) startFile() (writer, error) {
 	name := fmt.Sprintf(logFile, l.nextRecord)
 	for l.diskFull && len(l.spareFiles) > 0 {
@@ -134,8 +134,8 @@ func (l *Log) startFile() (writer, error) {
 	return l.files.create(name)
 }
 
-// GiveUp deletes one reserve file in a journal's directory. This frees space for data that a process must write before
-// it can open the journal. It reports whether there was a file to delete.
+// GiveUp deletes one of the files that hold preallocated space in a journal's directory. This frees space for data that
+// a process must write before it can open the journal. It reports whether there was a file to delete.
 func GiveUp(dir string) bool {
 	for i := range reserveFiles {
 		if os.Remove(filepath.Join(dir, fmt.Sprintf(reserveFile, i))) == nil {
@@ -145,7 +145,7 @@ func GiveUp(dir string) bool {
 	return false
 }
 
-// padToBlock pads a batch to the end of its block while the reserve is in use.
+// padToBlock pads a batch to the end of its disk block while the journal is writing to preallocated space.
 func (l *Log) padToBlock(text []byte) []byte {
 	if over := (l.size + int64(len(text))) % reserveBlock; l.diskFull && over > 0 {
 		return append(text, make([]byte, reserveBlock-over)...)
@@ -153,8 +153,9 @@ func (l *Log) padToBlock(text []byte) []byte {
 	return text
 }
 
-// findReserveFiles returns the unused reserve files that an earlier process left, and the names of leftover files to
-// delete: the probe file and any reserve files that are not empty.
+// findReserveFiles returns the unused files with preallocated space that an earlier process left. It also returns the
+// names of files to delete: the file with which Reserve tests for free space, and any preallocated files that are not
+// empty.
 func findReserveFiles(all []fs.FileInfo) (spare, old []string) {
 	for _, info := range all {
 		if info.Name() == probeFile {
