@@ -21,7 +21,8 @@ import (
 const (
 	// openTimeout is how long a run may take to open its job. It is short because the run is on the same machine.
 	openTimeout = 5 * time.Second
-	// describeTimeout is how long a run may take to describe tasks. After a timeout the peer asks again.
+	// describeTimeout is how long a run may take to send the definitions of tasks that a peer is to get. After a
+	// timeout the peer asks again.
 	describeTimeout = time.Second
 	// idlePollInterval is how often the node checks whether peers still hold tasks of a paused job.
 	idlePollInterval = 20 * time.Millisecond
@@ -122,22 +123,22 @@ type runSession struct {
 	*Desk
 	conn   net.Conn
 	report *Report
-	job    atomic.Pointer[home.Stream] // nil until the job is opened
+	job    atomic.Pointer[home.Stream] // the run's job; nil until the run has opened it
 
 	lastHeard  time.Time // when data last arrived; only readLoop uses this and graceGiven
-	graceGiven bool      // the silence timeout was extended once; see Read
+	graceGiven bool      // the timeout for a silent run has been extended once; see Read
 
 	mu              sync.Mutex      // guards the fields below
 	writeCond       sync.Cond       // signalled when there is data to write or closed is set
-	sendBuf         []byte          // encoded frames: at most a start for each core of the run, and answers
+	sendBuf         []byte          // encoded frames to send: at most one frameStart per core of the run, and answers
 	outcomes        []remoteOutcome // outcomes with outputs, which are sent in chunks between other frames
-	idlePending     bool            // send frameIdle once all outcomes are sent
-	cancelRequested bool            // the run wants no more of its tasks
+	idlePending     bool            // once all outcomes are sent, tell the run that no peer holds a task
+	cancelRequested bool            // the run has cancelled its job
 	closed          bool
 	hasDeadline     bool                   // a read deadline is set, because the run is executing tasks
 	running         map[uint64]runningTask // the tasks that the run is executing, by index
 	lastQueryID     uint64
-	pendingQueries  map[uint64]chan string // unanswered frameDescribe requests, by ID
+	pendingQueries  map[uint64]chan string // unanswered requests for task definitions (frameDescribe), by ID
 
 	pauseMu sync.Mutex // guards paused and silent, and orders the calls to the Stream; locked before mu
 	paused  bool       // the run has asked that no more tasks start
@@ -212,7 +213,7 @@ func (v *runSession) readLoop(ctx context.Context, r *bufio.Reader, s *home.Stre
 	}
 }
 
-// awaitIdle waits until no peer holds a task of the job, and then has frameIdle sent to the run.
+// awaitIdle waits until no peer holds a task of the job, and then has writeLoop tell the run (frameIdle).
 func (v *runSession) awaitIdle(ctx context.Context, id core.JobID) {
 	tick := time.NewTicker(idlePollInterval)
 	defer tick.Stop()
@@ -249,7 +250,7 @@ func (v *runSession) handleEnded(f *frame) {
 	}
 }
 
-// These values qualify a failure in frameEnded.
+// These values say what should happen to a failed task that the run reports in frameEnded.
 const (
 	endRetry      = 1 // the task should start again
 	endNotStarted = 2 // the task could not start, and may start on another node
@@ -272,8 +273,8 @@ func (v *runSession) Start(r core.Run, end func(steal.End)) {
 	v.sendLocked(frame{kind: frameStart, nums: [5]uint64{r.Piece.Lo, uint64(r.Fails)}})
 }
 
-// Order implements home.Owner. It does not pass on the halts that follow when the session cancels its own job, because
-// the run lets its commands finish even if it loses this node.
+// Order implements home.Owner. It does not pass on the orders to stop tasks that follow when the session cancels its
+// own job, because the run lets its commands finish even if it loses this node.
 func (v *runSession) Order(index uint64, o steal.Order) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -355,7 +356,7 @@ func (v *runSession) Ended(c core.Commit, outputs []steal.Output) {
 		return
 	}
 	o := remoteOutcome{c, outputs}
-	if len(outputs) == 0 { // send it ahead of later starts, because the run may halt on a failure
+	if len(outputs) == 0 { // send the outcome ahead of later starts, because the run may halt on a failure
 		v.sendBuf = (&outcomeSender{remoteOutcome: o}).append(v.sendBuf)
 	} else {
 		v.outcomes = append(v.outcomes, o)
@@ -421,7 +422,7 @@ func (v *runSession) writeLoop() {
 func (v *runSession) close() {
 	v.markCancelled()
 	if s := v.job.Load(); s != nil {
-		_ = s.Cancel() // before its tasks end, or they would start again
+		_ = s.Cancel() // cancel before the job's tasks end, or they would start again
 	}
 	v.conn.Close()
 	v.mu.Lock()

@@ -12,21 +12,22 @@ import (
 // stores no commands of a run.
 
 const (
-	// maxFailedCommands is more than home.FirstFailed, since the run and its home may see failures in different orders.
+	// maxFailedCommands is how many commands of failed tasks a run reports to its node. It is more than
+	// home.FirstFailed, since the run and its home node may see failures in different orders.
 	maxFailedCommands   = 16
-	maxFailedCommandLen = 256 // bytes
+	maxFailedCommandLen = 256 // longest reported command, in bytes
 	// failedCommandID is the query ID of a frameAnswer that carries a failed command. Real queries are numbered from 1,
 	// so nodes of earlier releases ignore such a frame.
 	failedCommandID = 0
 )
 
-// A Report is what a node has learned from one connection of a run. It is safe for concurrent use. A nil *Report is
-// empty.
+// A Report holds the commands of the first failed tasks that a run has sent over one connection, and whether the node
+// shut down meanwhile. It is safe for concurrent use. A nil *Report is empty.
 type Report struct {
 	abandoned atomic.Bool
 
 	mu       sync.Mutex
-	commands map[uint64]string // by task index
+	commands map[uint64]string // the commands of failed tasks, by task index
 }
 
 // Command returns the command of a task that was among the first to fail, or "" if the run has not sent it.

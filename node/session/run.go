@@ -40,10 +40,10 @@ type Job struct {
 	goroutines sync.WaitGroup
 	closed     chan struct{} // closed by Close
 
-	executing atomic.Int64 // tasks that the node has started and that have not ended
-	failures  atomic.Int64 // calls of Failed
+	executing atomic.Int64 // number of tasks that the node has told this process to start and that have not ended
+	failures  atomic.Int64 // number of calls to the method Failed
 	pingTimer *time.Timer
-	shelf     proc.Shelf // stores outputs, which the owner may retain for a long time
+	shelf     proc.Shelf // stores the outputs from peers, which the owner may retain for a long time
 	ownerAcks bool       // the owner acknowledges outcomes itself, by calling Kept
 
 	replies []byte // frames to send before the next read from conn; only readLoop uses it
@@ -55,8 +55,8 @@ type Job struct {
 const (
 	// pingInterval is how often the run checks that the node responds.
 	pingInterval = 2 * time.Second
-	// busyPingInterval replaces pingInterval while the run is executing tasks, because the node lends the cores of a
-	// silent run to other jobs.
+	// busyPingInterval replaces pingInterval while the run is executing tasks, because the node lets other jobs use the
+	// cores of a run that is silent.
 	busyPingInterval = silenceTimeout * 2 / 5
 	// nodeTimeout is the timeout for reads from and writes to the node. A read has to time out twice before the run
 	// gives up, because this process may have been suspended itself.
@@ -217,7 +217,7 @@ func (j *Job) pingLoop() {
 			if j.send(frame{kind: framePing}) != nil {
 				return
 			}
-			j.pingTimer.Reset(pingInterval) // reset before reading executing, because a task may start now
+			j.pingTimer.Reset(pingInterval) // reset before reading j.executing, because a task may start now
 			if j.executing.Load() > 0 {
 				j.pingTimer.Reset(busyPingInterval)
 			}
@@ -289,7 +289,7 @@ func (j *Job) handleFrame(f *frame, arriving map[outputKey]*proc.Spool) {
 			s = j.shelf.NewSpool(maxOutputInMemory)
 			arriving[k] = s
 		}
-		_, _ = s.Write([]byte(f.text[0])) // never fails; the capture reports any lost data
+		_, _ = s.Write([]byte(f.text[0])) // never fails; the buffer itself reports any lost data
 	case frameOutcome:
 		c := core.Commit{
 			Piece: core.Piece{Span: core.Span{Lo: i, Hi: i + 1}}, State: task.State(f.nums[1]), Exit: int32(f.nums[2]), Ran: time.Duration(f.nums[3]), Fails: uint8(f.nums[4]),

@@ -7,10 +7,11 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// An outcomeSender sends an outcome to the run in chunks, so that starts do not wait behind a long output.
+// An outcomeSender sends an outcome to the run in chunks, so that the frames that start tasks do not wait behind a long
+// output.
 type outcomeSender struct {
 	remoteOutcome
-	data io.Reader // reads outputs[0]; nil before its first chunk
+	data io.Reader // reads outputs[0]; nil until its first chunk is sent
 	buf  []byte
 }
 

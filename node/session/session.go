@@ -116,9 +116,9 @@ type frameLayout struct {
 }
 
 const (
-	maxText  = 4096     // bytes of a UTF-8 string; longer ones are truncated
-	maxData  = 32 << 20 // bytes of binary data; more than any answer to frameDescribe
-	maxTasks = 1 << 48  // tasks of a job
+	maxText  = 4096     // longest UTF-8 string in a frame, in bytes; longer ones are truncated
+	maxData  = 32 << 20 // longest binary data in a frame, in bytes; more than any answer to frameDescribe
+	maxTasks = 1 << 48  // most tasks that a run's job may have
 )
 
 var frameLayouts = [numFrameKinds]frameLayout{
@@ -154,7 +154,7 @@ type About struct {
 	Runs string      // the run's command line
 
 	Tenant string  // the tenant in the job's terms
-	Report *Report // set by the node, and filled while the run is connected
+	Report *Report // the run's failed commands; set by the node, and filled while the run is connected
 }
 
 // append appends the encoded frame to b.
@@ -232,7 +232,7 @@ func splitPeers(text string) (all []core.PeerID) {
 
 // A Past describes a job that a run had with an earlier process of its node.
 type Past struct {
-	Job   uint64      // see Job.Number
+	Job   uint64      // the job's number on the node; see Job.Number
 	Tasks uint64      // the number of tasks that were added
 	Out   []core.Span // the tasks that peers may hold
 }
@@ -284,7 +284,7 @@ func openFrame(t *core.Terms, header []byte, a About) (frame, error) {
 
 // terms decodes and validates the terms in a frameOpen.
 func (f *frame) terms() (t core.Terms, err error) {
-	const most = 1 << 20 // cores and tasks at a time, far above what any machine has
+	const most = 1 << 20 // limit on cores and concurrent tasks, far above what any machine has
 	if t, err = wire.ParseTerms([]byte(f.text[3])); err != nil {
 		return t, fmt.Errorf("%w: %w", errProtocol, err)
 	}

@@ -53,7 +53,7 @@ func (v *runSession) armReadDeadline(left time.Duration) bool {
 	return executes
 }
 
-// pauseSilentRun pauses the job of a silent run and lends its cores to other jobs. v.pauseMu must be held.
+// pauseSilentRun pauses the job of a silent run and lets other jobs use its cores. v.pauseMu must be held.
 func (v *runSession) pauseSilentRun(s *home.Stream) error {
 	v.silent = true
 	return s.Lend()
