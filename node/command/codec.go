@@ -12,16 +12,17 @@ import (
 // first release wrote. The other constants count the optional fields that later releases appended.
 const (
 	headerFields = 8
-	tailFields   = 3 // Header.Nice, By and Grow
-	// carryFields come between Nice and By if the header has a Carry. A header without a Carry never has more than
-	// carryFields optional fields, which is how a decoder tells the two apart.
+	tailFields   = 3 // optional fields of every Header: Nice, By and Grow
+	// carryFields is the number of fields that come between Header.Nice and Header.By if the header has a Carry. A
+	// header without a Carry never has more than carryFields optional fields, which is how a decoder tells the two
+	// apart.
 	carryFields   = 5
-	viewFields    = 2 // Carry.Env and Show, after the tail
-	streamFields  = 5 // then Carry.Input, Short, Joined and Shows
-	awayFields    = 1 // then Carry.Away, as a nested byte string
-	checksFields  = 1 // then Carry.Checks, only if it is set
+	viewFields    = 2 // Carry.Env and Carry.Show, which follow Header.Grow
+	streamFields  = 5 // Carry.Input, Short, Joined and both Shows, which follow Carry.Show
+	awayFields    = 1 // Carry.Away, as a nested byte string that follows Carry.Shows
+	checksFields  = 1 // Carry.Checks, which comes last and is written only if it is set
 	bodyFields    = 4
-	processFields = 3 // Body.Process and Devices, for a running command
+	processFields = 3 // optional fields of a Body for a running command: Process and Devices
 	resultFields  = 16
 )
 

@@ -71,8 +71,8 @@ type Executor struct {
 	Boxes *carry.Sandboxes
 	// Names returns the names of nodes, for the FILCH_GANG_HOSTS variable of a command in a gang.
 	Names func([]core.PeerID) []string
-	// PassOn forwards a command of this node's own jobs that needs files outside its snapshot. If it is nil, such a
-	// command fails.
+	// PassOn forwards a command of this node's own jobs to the machine that the job's snapshot came from, if the
+	// command needs files outside that snapshot. If it is nil, such a command fails.
 	PassOn PassOn
 
 	runner *proc.Runner
@@ -98,8 +98,8 @@ type runningPiece struct {
 
 // Begun describes a command that has been started on this node.
 type Begun struct {
-	Printed *proc.Printed // its output so far
-	Used    *proc.Used    // its resource usage
+	Printed *proc.Printed // the command's output so far
+	Used    *proc.Used    // the command's resource usage
 	Attempt core.Attempt
 	At      time.Time
 
@@ -114,14 +114,14 @@ func (b *Begun) Waits() string {
 	return ""
 }
 
-// A leashGroup is the deadline that the driver has set for one key, with the leashes of the pieces that it applies to.
-// A group without pieces is dropped once its deadline has passed.
+// A leashGroup holds the deadline that the driver has set for one key (steal.Run.Leash), and the leashes of the pieces
+// that run under that key. A group without pieces is dropped once its deadline has passed.
 type leashGroup struct {
 	until   time.Duration
 	byPiece map[core.Piece]*proc.Leash
 }
 
-// ErrHalted is the cancellation cause of a command that the driver halted.
+// ErrHalted is the cancellation cause of a command that the driver ordered to stop.
 var ErrHalted = errors.New("the job's home node stopped the command")
 
 // NewExecutor returns an executor for encoded commands. If log is nil, messages are discarded. The driver must use
@@ -182,7 +182,7 @@ func (x *Executor) run(ctx context.Context, r steal.Run, piece *runningPiece, l 
 	x.mu.Unlock()
 	piece.cancel(nil)
 	for _, b := range piece.begun {
-		b.Printed.End() // the captures are about to be handed over
+		b.Printed.End() // the buffered output is about to be handed over
 	}
 	e := pieceEnd(r.Piece, results, x.Host)
 	if e.State == task.Cancelled {
@@ -266,7 +266,7 @@ func (x *Executor) Order(p core.Piece, o steal.Order) {
 	}
 	switch o {
 	case steal.Halt:
-		r.leash.Cut() // so that extending the group's deadline cannot resume this piece
+		r.leash.Cut() // so that extending the lease's deadline cannot resume this piece
 		r.cancel(ErrHalted)
 	case steal.Freeze:
 		r.leash.Freeze()
@@ -318,7 +318,7 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 		return
 	}
 	now := x.clock()
-	for k, l := range x.leashes { // short: one group for each lease that this node holds
+	for k, l := range x.leashes { // a short loop: there is one entry for each lease that this node holds
 		if len(l.byPiece) == 0 && l.until < now {
 			delete(x.leashes, k)
 		}
@@ -326,8 +326,8 @@ func (x *Executor) Leash(key uint64, until time.Duration) {
 	x.leashes[key] = &leashGroup{until: until, byPiece: make(map[core.Piece]*proc.Leash)}
 }
 
-// attachLeash returns a new leash for a piece that is starting. The deadline of a key counts as expired until the
-// driver has set it. A piece without a lease has no deadline. x.mu must be held.
+// attachLeash returns a new leash for a piece that is starting. The deadline of the piece's lease counts as expired
+// until the driver has set it. A piece without a lease has no deadline. x.mu must be held.
 func (x *Executor) attachLeash(r *steal.Run) *proc.Leash {
 	if r.Leash == 0 {
 		return proc.NewLeash(proc.Forever)

@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// A Series is commands that differ in a number, as the journal has it.
+// A Series is a sequence of commands that differ only in a number, in the form that the journal stores.
 type Series struct {
-	Argv  []string `msgpack:"a,omitempty"` // with a NUL where the number stands, as in Line
+	Argv  []string `msgpack:"a,omitempty"` // the arguments; a NUL stands for the number, as it does in Line
 	Line  string   `msgpack:"l,omitempty"`
-	First uint64   `msgpack:"f"` // number
+	First uint64   `msgpack:"f"` // the number in the first command
 }
 
 // At returns the command with index i, counted from 0.
@@ -23,8 +23,8 @@ func (s *Series) At(i int) Body {
 	return b
 }
 
-// ShellLine returns the line of a command that travels as a shell with its arguments (SHELL -c LINE, and the whole as
-// a line of sh), which is how commands reach nodes that may lack the shell; "" if it is none.
+// ShellLine returns LINE if argv is SHELL -c LINE and line repeats that whole invocation for sh. Commands are sent in
+// this form to nodes that may lack the shell. It returns "" for any other command.
 func ShellLine(argv []string, line string) string {
 	if len(argv) == 3 && argv[1] == "-c" && line != "" {
 		return argv[2]
@@ -32,7 +32,7 @@ func ShellLine(argv []string, line string) string {
 	return ""
 }
 
-// Show renders a command for tables and logs.
+// Show formats an encoded command for tables and logs. It returns "" if body cannot be decoded.
 func Show(body []byte) string {
 	b, err := DecodeBody(body)
 	if err != nil {

@@ -22,29 +22,29 @@ const (
 	// MaxHeader and MaxBody are the longest encodings, in bytes.
 	MaxHeader = 1 << 20
 	MaxBody   = 8 << 20
-	// MaxResult is the longest encoding of a Result.
+	// MaxResult is the longest encoding of a Result, in bytes.
 	MaxResult = MaxInline + 16<<10
-	// MaxInline is the most output, of both streams together, that a Result may contain.
+	// MaxInline is the most bytes of standard output and standard error together that a Result may contain.
 	MaxInline = 32 << 10
-	// inlineThreshold is the most output that this release puts into a Result. Longer output would not fit into a
-	// report, and is sent separately.
+	// inlineThreshold is the most bytes of output that this release puts into a Result. Longer output would not fit
+	// into the message that reports outcomes to the home node, and is sent separately.
 	inlineThreshold = steal.MaxValues - maxReason
 
-	maxEnv  = 1 << 16 // environment variables
+	maxEnv  = 1 << 16 // environment variables in a Header
 	maxArgs = 1 << 20
 	maxPath = 4096
 	// MaxGrow is the maximum number of times that a command restarts with twice its memory.
 	MaxGrow = 10
 
-	maxDevices = 1024 // per command
+	maxDevices = 1024 // devices, such as GPUs, per command
 
 	maxName   = 1024 // bytes of a job or host name
-	maxReason = 4096 // bytes; longer reasons are truncated
+	maxReason = 4096 // bytes of a failure's reason; longer reasons are truncated
 
 	minNice, maxNice = -20, 19
 )
 
-// These are the values of steal.Output.Name for a command.
+// These constants name the outputs of a command. They are the values of steal.Output.Name.
 const (
 	Stdout = 1
 	Stderr = 2
@@ -59,18 +59,18 @@ const (
 
 // A Header is the common part of a job's commands.
 type Header struct {
-	Dir      string        // an absolute path; "" if Anywhere is set
-	Anywhere bool          // run in a scratch directory
+	Dir      string        // the working directory as an absolute path; "" if Anywhere is set
+	Anywhere bool          // the commands run in a scratch directory
 	Env      []string      // "NAME=value"; the whole environment, or additions if Anywhere is set
 	Umask    int           // if negative, the node's umask applies
-	Timeout  time.Duration // 0 means no timeout
-	Cores    int           // 0 if not declared
-	Memory   int64         // bytes; 0 if not declared
+	Timeout  time.Duration // time limit for each command; 0 means none
+	Cores    int           // cores per command; 0 if not declared
+	Memory   int64         // bytes of memory per command; 0 if not declared
 	Job      string        // the job's name, for FILCH_JOB_ID; may be empty
-	Nice     int           // -20 to 19; if 0, the node's nice value applies
+	Nice     int           // nice value from -20 to 19; if 0, the node's own applies
 	By       string        // the submitter as NAME:UID, or "" if unknown
-	Grow     int           // the number of restarts with twice the memory; see proc.Command
-	Carry    *Carry        // if set, Dir is NoDir and Env has only additions
+	Grow     int           // how often a command may restart with twice the memory; see proc.Command
+	Carry    *Carry        // set for carried commands; Dir is then NoDir, and Env has only additions
 }
 
 // Carry tells a carried command where to find the files of its home machine. See package carry.
@@ -80,21 +80,23 @@ type Carry struct {
 	Dir         string       // the working directory relative to Root; "" means Root
 	Choice      carry.Choice // the files to send and fetch, for the home node of a submitted job
 	Env         []string     // the whole environment, for commands with a view; nil if not shared
-	Show        []string     // paths outside Root that a submitted job names and may see
+	Show        []string     // paths outside Root that a submitted job has named, and that its commands may see
 	Input       bool         // the home node supplies standard input
 	Short       bool         // the standard input is a short file
 	Joined      bool         // standard output and standard error are one stream
-	Shows       [2]int64     // for each stream, the size from which the home shows it live; 0 for never
-	Away        *Away        // set if the home node has only a snapshot of the files
-	Checks      bool         // see carry.Place.Checks
+	// Shows is, for standard output and standard error, the size in bytes from which the home node shows the stream
+	// while the command runs. 0 means never.
+	Shows  [2]int64
+	Away   *Away // set if the home node has only a snapshot of the files
+	Checks bool  // the home node validates the command against the original files; see carry.Place
 }
 
 // Away describes the snapshot from which a home node serves a command's files, and the origin of that snapshot.
 type Away struct {
 	Snapshot string    // the snapshot's name on the home node
 	Node     string    // the ID of the node on the machine with the original files
-	Name     string    // the name of that node
-	Key      carry.Key // the key under which that node shares the files
+	Name     string    // the name of the node with the original files
+	Key      carry.Key // the key under which the node with the original files shares them
 }
 
 // NoDir is the Header.Dir of carried commands. It cannot exist, so a node of a release without carried commands fails
@@ -108,7 +110,7 @@ type Body struct {
 	Argv    []string
 	Line    string        // a shell command line, used if Argv is empty
 	Seq     uint64        // the task's number, counted from 1, for FILCH_TASK_ID
-	Timeout time.Duration // if 0, Header.Timeout applies
+	Timeout time.Duration // the command's time limit; if 0, Header.Timeout applies
 
 	// Process and Devices describe a running command to the node of its run: they are its first process and the devices
 	// that it uses.
@@ -123,8 +125,8 @@ type Result struct {
 	Detail string     // Timeout, OutOfMemory, or ""
 	Exit   int
 	Signal int
-	Reason string // why it failed, if its exit code does not show it
-	Host   string // name of the node that ran it
+	Reason string // why the command failed, if its exit code does not show it
+	Host   string // name of the node that ran the command
 	Start  time.Time
 	Wall   time.Duration
 	Usage  task.Usage
@@ -134,7 +136,7 @@ type Result struct {
 	Stdout, Stderr []byte
 }
 
-// command returns the runner's command for a task; try is counted from 1.
+// command returns the proc.Command that executes a task. try numbers the task's attempts from 1.
 func (h *Header) command(b *Body, try int) proc.Command {
 	c := proc.Command{Argv: b.Argv, Shell: b.Line}
 	if len(b.Argv) > 0 {
@@ -235,7 +237,7 @@ func (h *Header) Run(ctx context.Context, runner *proc.Runner, c proc.Command) p
 // prepareCarried sets the environment, nice value and umask of a carried command. HOME and TMPDIR point to a scratch
 // directory, so that files that a program stores there do not become results. leave removes that directory.
 func (h *Header) prepareCarried(c *proc.Command) (leave func(), err error) {
-	dir, leave := proc.ConfinedHome, func() {} // a confined command's sandbox provides it
+	dir, leave := proc.ConfinedHome, func() {} // the sandbox of a WebAssembly command provides this directory
 	if c.Within == nil {
 		if dir, leave, err = makeScratch(c.User); err != nil {
 			return nil, fmt.Errorf("cannot create a scratch directory for a command: %w", err)

@@ -26,38 +26,41 @@ import (
 //	         each preceded by its length in eight bytes
 // The origin stops the command if the stream ends.
 
-// A Passed is a command that a home node forwards to the origin. The origin runs it only if it submitted that command
-// itself.
+// A Passed is a command that a home node forwards to the machine that the job's snapshot came from (the origin). The
+// origin runs it only if it submitted that command itself.
 type Passed struct {
-	Key     carry.Key     `msgpack:"k"` // see Away.Key
+	Key     carry.Key     `msgpack:"k"` // the key under which the origin shares its files
 	Body    []byte        `msgpack:"b"`
-	Try     int           `msgpack:"t"` // counted from 1
+	Try     int           `msgpack:"t"` // the number of the task's attempt, counted from 1
 	Timeout time.Duration `msgpack:"o,omitempty"`
-	Memory  int64         `msgpack:"m,omitempty"` // bytes
+	Memory  int64         `msgpack:"m,omitempty"` // the command's memory, in bytes
 }
 
-// A PassOn opens a stream to the origin of a job and calls talk with it. The error is a *KeptAway if the job's terms
-// exclude the origin. Any other error means that the origin is unreachable.
+// A PassOn opens a stream to the machine that a job's snapshot came from (the origin), and calls talk with it. The
+// error is a *KeptAway if the job's terms exclude the origin. Any other error means that the origin is unreachable.
 type PassOn func(ctx context.Context, t *core.Terms, to *Away, talk func(steal.Stream) error) error
 
-// A KeptAway is the error for a job with terms that forbid running its commands on its origin.
+// A KeptAway is the error for a job with terms that forbid running its commands on the machine that its snapshot came
+// from.
 type KeptAway struct{ Why string }
 
 func (k *KeptAway) Error() string { return k.Why }
 
 const (
-	maxPassedSize  = 17 << 20 // bytes: the longest body plus the other fields
+	maxPassedSize  = 17 << 20 // longest encoded Passed, in bytes: the longest Body plus the other fields
 	maxSpoolMemory = 64 << 10
 )
 
-// needsOrigin reports whether a command was stopped because it needs a file that the origin does not share.
+// needsOrigin reports whether a command was stopped because it needs a file that may not leave the machine that the
+// job's snapshot came from.
 func needsOrigin(r *proc.Result) bool {
 	why := failureReason(r)
 	return strings.HasPrefix(why, core.AtHome) && !strings.Contains(why, core.Away)
 }
 
-// runAtOrigin forwards a command to the origin and returns its result, which replaces the local result here. If the
-// origin is unreachable, it returns a failure that makes the task wait for the origin.
+// runAtOrigin forwards a command to the machine that the job's snapshot came from (the origin). It returns the result
+// from that machine, which replaces the local result in the parameter here. If the origin is unreachable, it returns a
+// failure that makes the task wait for the origin.
 func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p Passed, here proc.Result) (res proc.Result, files *proc.Capture) {
 	err := x.PassOn(ctx, t, to, func(s steal.Stream) error {
 		b, err := msgpack.Marshal(&p)
@@ -84,7 +87,8 @@ func (x *Executor) runAtOrigin(ctx context.Context, t *core.Terms, to *Away, p P
 	return here, nil
 }
 
-// readOriginResult reads the origin's response. files is nil if the command changed no files.
+// readOriginResult reads the response to a command that runAtOrigin forwarded. files is nil if the command changed no
+// files.
 func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err error) {
 	b, err := steal.ReadFrame(from, MaxResult)
 	if err != nil {
@@ -125,9 +129,9 @@ func readOriginResult(from io.Reader) (res proc.Result, files *proc.Capture, err
 	return res, files, err
 }
 
-// AnswerPassed is the origin's side of the protocol. It reads a forwarded command from s, calls run, and responds with
-// the result and the data that run wrote to changes. An error from run fails the task. The context of run is cancelled
-// when the stream ends.
+// AnswerPassed serves runAtOrigin on the machine that a job's snapshot came from. It reads a forwarded command from s,
+// calls run, and responds with the result and the data that run wrote to changes. An error from run fails the task. The
+// context of run is cancelled when the stream ends.
 func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Context, p *Passed, changes io.Writer) (proc.Result, error)) error {
 	var p Passed
 	b, err := steal.ReadFrame(s, maxPassedSize)
@@ -174,7 +178,8 @@ func AnswerPassed(ctx context.Context, s steal.Stream, run func(ctx context.Cont
 	return err
 }
 
-// RunPassed runs a forwarded command on the origin, in the original directory and environment that h.Carry describes.
+// RunPassed runs a forwarded command on the machine that the job's snapshot came from, in the original directory and
+// environment that h.Carry describes.
 func (h Header) RunPassed(ctx context.Context, runner *proc.Runner, p *Passed, b *Body) proc.Result {
 	h.Env, h.Timeout, h.Memory = h.Carry.Env, p.Timeout, p.Memory
 	return h.withLocalDir().Run(ctx, runner, h.command(b, p.Try))

@@ -70,7 +70,7 @@ func splitSubmitter(s string) (name string, uid uint32, err error) {
 // Users decides which user runs each command on a node. With a nil *Users, all commands run as the node's user. It is
 // safe for concurrent use.
 type Users struct {
-	runAs *proc.User // if set, runs the commands of other users and nodes
+	runAs *proc.User // if set, the user that runs the commands of other users and nodes
 	find  func(name string) (*proc.User, error)
 
 	mu    sync.Mutex
@@ -84,7 +84,8 @@ type cachedUser struct {
 	cachedAt time.Time
 }
 
-// userCacheTTL is how long a lookup is cached, and so how long changes to users and groups can take to have an effect.
+// userCacheTTL is how long the lookup of a user is cached, and so how long changes to users and groups can take to have
+// an effect.
 const userCacheTTL = time.Minute
 
 // NewUsers returns the user policy of a node. as names the user that runs all commands from other nodes. If as is
