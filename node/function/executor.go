@@ -48,14 +48,14 @@ type Executor struct {
 	// Own returns the calls of a piece that this process submitted, if they can run without encoding, or else nil. It
 	// is optional and must be set before the first Start.
 	Own func(core.Piece) Local
-	// Owner is copied to Task.Owner for each task.
+	// Owner is an arbitrary value, in practice the node, that every running call receives as Task.Owner.
 	Owner any
 	// Has lists the node's resources other than cores and memory. It must be set before the first Start.
 	Has []task.Supply
 
 	mu     sync.Mutex
-	jobs   []*rootJob               // guarded by mu
-	runs   map[core.Piece]*pieceRun // keyed by runKey; guarded by mu
+	jobs   []*rootJob               // the engine's jobs, each for one root job (see roots.go); guarded by mu
+	runs   map[core.Piece]*pieceRun // the started pieces, keyed by runKey; guarded by mu
 	closed bool
 }
 
@@ -67,13 +67,13 @@ type pieceRun struct {
 	onEnd     func(steal.End)
 	engineJob *rootJob
 	fn        call.Func
-	local     Local // if set, used instead of fn and Bodies
+	local     Local // if set, runs the calls on Go values, and fn and Bodies are unused
 	funcName  string
 	callCount int                // number of calls to run; used only by the running goroutine
-	cancel    context.CancelFunc // guarded by Executor.mu; nil until the piece is running
-	halted    bool               // guarded by Executor.mu
+	cancel    context.CancelFunc // cancels the calls; nil until they run; guarded by Executor.mu
+	halted    bool               // the piece's results are to be discarded; guarded by Executor.mu
 
-	devices *Devices // guarded by Executor.mu
+	devices *Devices // the devices that the piece holds; guarded by Executor.mu
 }
 
 // New returns an executor that runs the functions in funcs on engine. The caller keeps ownership of the engine.
@@ -114,7 +114,7 @@ func (x *Executor) Start(r steal.Run, end func(steal.End)) {
 	}
 }
 
-// submit hands a run to the engine.
+// submit hands a started piece to the engine.
 func (x *Executor) submit(u *pieceRun) error {
 	x.mu.Lock()
 	h, err := x.acquireRootJob(u)
@@ -126,7 +126,7 @@ func (x *Executor) submit(u *pieceRun) error {
 	u.callCount = int(u.Piece.Len())
 	x.runs[runKey(u.Piece)] = u
 	x.mu.Unlock()
-	// The inbox has room for far more pieces than there are cores, so this does not block.
+	// The engine's queue of submitted tasks has room for far more pieces than there are cores, so this does not block.
 	if err := h.bag.Submit(context.Background(), u); err != nil {
 		x.removeRun(u)
 		return err
@@ -134,8 +134,8 @@ func (x *Executor) submit(u *pieceRun) error {
 	return nil
 }
 
-// runKey returns the key of a run in Executor.runs. The key omits the piece's length, because a piece may be shortened
-// while it runs.
+// runKey returns the key of a started piece in Executor.runs. The key omits the piece's length, because a piece may be
+// shortened while it runs.
 func runKey(p core.Piece) core.Piece {
 	p.Hi = p.Lo
 	return p
@@ -313,7 +313,7 @@ func (x *Executor) Interrupt() (some bool) {
 	return some
 }
 
-// halt cancels a run and discards its results. The caller must hold Executor.mu.
+// halt cancels a started piece and discards its results. The caller must hold Executor.mu.
 func (u *pieceRun) halt() {
 	u.halted = true
 	if u.cancel != nil {
@@ -368,7 +368,7 @@ type Task struct {
 	From  core.PeerID // the node that granted the call; "" if this node is its home
 	Nice  int8        // the job's nice value at its home
 	Root  core.JobID  // the job that is charged for the call and its descendants
-	Owner any         // the executor's Owner, which is the node
+	Owner any         // the value of Executor.Owner, which is the node
 
 	Devices *Devices // the devices that the call holds, or nil
 	Kept    any      // state that the code invoking the functions keeps between the calls of a piece

@@ -13,18 +13,20 @@ import (
 // This file gives each root job its own engine job, and measures how many workers it uses. A call's root is its own
 // job, unless a call on another node spawned it. In that case core.Terms.Root names the root.
 
-// idleJobSweepThreshold is the number of engine jobs at which the idle jobs are closed.
+// idleJobSweepThreshold is the number of jobs in the engine (exec.Job) at which those without calls are closed.
 const idleJobSweepThreshold = 64
 
-// jobSettings holds the settings of an engine job. It includes cores because all tasks of a bag have equal needs.
+// jobSettings holds the settings of an engine job. It includes cores because all tasks of an exec.Bag must have equal
+// needs.
 type jobSettings struct {
-	isHome bool // the root's home node is this node
+	isHome bool // this node is the home node of the root job, which the calls belong to or descend from
 	nice   int8
 	cores  int
 }
 
-// A rootJob is an engine job that serves one root at a time. It is reused for another root once it has no calls.
-// Executor.mu guards all fields except the first three, which are constant.
+// A rootJob is an exec.Job that runs the calls of one root job at a time: that job's own calls and all calls that they
+// spawn. It is reused for another root once it has no calls. Executor.mu guards all fields except the first three,
+// which are constant.
 type rootJob struct {
 	settings jobSettings
 	job      *exec.Job
@@ -32,13 +34,13 @@ type rootJob struct {
 
 	root            core.JobID
 	runningPieces   int           // number of running pieces
-	peakPieces      int           // the highest value of runningPieces since the last measurement
-	spawnsChildren  bool          // the root's calls have spawned children on this node, or are descendants
-	measuredAt      time.Time     // time of the last measurement; zero if there is none for this root
-	lastServiceTime time.Duration // the job's service time at the last measurement
+	peakPieces      int           // the highest value of runningPieces since the last call of Measure
+	spawnsChildren  bool          // calls of the root job have spawned calls on this node, or were spawned themselves
+	measuredAt      time.Time     // when Measure last saw this root job; zero if it has not
+	lastServiceTime time.Duration // the core time that the engine's job had used at measuredAt
 }
 
-// acquireRootJob returns the engine job for u and counts u as running in it. x.mu must be held.
+// acquireRootJob returns the engine's job for the piece u, and counts u as running in it. x.mu must be held.
 func (x *Executor) acquireRootJob(u *pieceRun) (*rootJob, error) {
 	if x.closed {
 		return nil, exec.ErrClosed
@@ -46,7 +48,7 @@ func (x *Executor) acquireRootJob(u *pieceRun) (*rootJob, error) {
 	root := cmp.Or(u.Terms.Root, u.Piece.Job)
 	k := jobSettings{root.Home == x.self, min(max(u.Terms.Nice, -20), 19), u.Terms.Needs.CoresOrOne().Ceil()}
 	if !k.isHome {
-		k.nice = max(k.nice, 0) // a remote job may lower its priority, but not raise it above other homes
+		k.nice = max(k.nice, 0) // a remote job may lower its priority, but not raise it above other nodes' jobs
 	}
 	var j *rootJob
 	for _, o := range x.jobs {
@@ -94,7 +96,7 @@ func (x *Executor) newRootJob(k jobSettings) (*rootJob, error) {
 	return j, nil
 }
 
-// JobsOf returns the engine's jobs that run calls of a root job.
+// JobsOf returns the engine's jobs that run the calls of a root job, including the calls that they spawn.
 func (x *Executor) JobsOf(root core.JobID) (all []*exec.Job) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -106,8 +108,9 @@ func (x *Executor) JobsOf(root core.JobID) (all []*exec.Job) {
 	return all
 }
 
-// Measure returns how the root jobs have used the engine since the last call. It returns nil if none of them spawns
-// children, because each call then holds exactly the cores that its lease shows.
+// Measure returns how each root job, together with the calls that its calls spawn, has used the engine since the last
+// call. It returns nil if none of them spawns children, because each call then holds exactly the cores that its lease
+// shows.
 func (x *Executor) Measure() (uses []core.WorkerUse) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
