@@ -34,23 +34,23 @@ const (
 // A Reason explains why a member cannot take a job. Reasons are ordered from the easiest to the hardest to remedy.
 type Reason uint8
 
-// The reasons.
+// These are the reasons why a member cannot take a job.
 const (
 	// Directory means that the member lacks the job's directory. Members do not announce this, so it is discovered only
 	// when a task is about to be sent.
 	Directory  Reason = iota + 1
-	Unreadable        // like Directory, but its user may not read the directory
-	Kind              // it accepts no commands, or runs no functions
-	Function          // it does not know the function
-	Label             // it lacks a label that the job requires
-	Kept              // it is reserved for jobs that require one of its labels
-	Version           // its release is too far from this node's
-	Memory            // it has too little memory
-	Cores             // it has too few cores
-	Resource          // it has too little of another resource
-	Down              // it does not respond
-	Gone              // the job names it, but it has left
-	Avoid             // the job avoids it
+	Unreadable        // the member has the job's directory, but its user may not read it
+	Kind              // the member accepts no commands, or runs no functions
+	Function          // the member does not know the function
+	Label             // the member lacks a label that the job requires
+	Kept              // the member is reserved for jobs that require one of its labels
+	Version           // the member's release is too far from this node's
+	Memory            // the member has too little memory
+	Cores             // the member has too few cores
+	Resource          // the member has too little of a resource other than cores and memory
+	Down              // the member does not respond
+	Gone              // the job names the member, but it has left the cluster
+	Avoid             // the job's Avoid list excludes the member
 	On                // the job is restricted to other nodes
 	Away              // the job must stay on its home node
 )
@@ -60,14 +60,14 @@ type Count struct {
 	Reason Reason
 	Of     string // the reason's detail, such as the label or the version
 	N      int
-	Name   string // name of the first such member
+	Name   string // name of the first member with this reason
 }
 
 // A Verdict counts the members that could take a job, and groups the remaining members by reason.
 type Verdict struct {
 	Able    int     // members that could take the job
-	Unknown int     // members about which too little is known
-	Counts  []Count // members that could not, most frequent reason first
+	Unknown int     // members that have announced too little to decide
+	Counts  []Count // members that could not take the job, most frequent reason first
 }
 
 // A jobMatcher decides which members could take a job.
@@ -132,7 +132,7 @@ const (
 	detailNoWasm     = "no wasm"      // the node accepts commands, but cannot run WebAssembly
 )
 
-// reasonByBar maps the results of task.Bounds.Bar to Reasons.
+// reasonByBar maps the scheduler's reasons for excluding a node (task.Bar) to this package's Reasons.
 var reasonByBar = map[task.Bar]Reason{
 	"": 0, task.BarOn: On, task.BarAvoid: Avoid, task.BarLocal: Away, task.BarKind: Kind, task.BarLabel: Label, task.BarMemory: Memory, task.BarCores: Cores,
 	task.BarNamed: Resource, task.BarKept: Kept,
@@ -184,7 +184,7 @@ func (j jobMatcher) checkMember(m *control.Member) (why Reason, of string) {
 	}
 	k := slices.IndexFunc(j.missingDir, func(l core.Lack) bool { return string(l.Peer) == m.ID })
 	switch {
-	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // it may have the directory when it returns
+	case k < 0 || w.Dir == nil || m.State != control.StateAlive: // m may have the directory when it returns
 		return 0, ""
 	case strings.Contains(j.missingDir[k].Reason, "permission denied"):
 		return Unreadable, w.Dir.Path
@@ -249,7 +249,7 @@ func (r *Refusal) Error() string {
 // maxListedReasons is the maximum number of reasons in a message.
 const maxListedReasons = 6
 
-// Message lists the reasons with their counts.
+// Message lists the reasons why no member can take the job, each with its number of members.
 func (r *Refusal) Message() string {
 	var parts []string
 	for k, c := range r.Counts {
@@ -398,7 +398,7 @@ func Returning(t *core.Terms, members []control.Member) (names []string) {
 		}
 		m.State = control.StateAlive
 		named := slices.Contains(t.Where.On, core.PeerID(m.ID))
-		// The resources of a member without cores are unknown, so it counts only if the job names it.
+		// The resources of a member that has announced no cores are unknown, so it counts only if the job names it.
 		if why, _ := (jobMatcher{terms: t}).checkMember(&m); why == 0 && (named || m.Cores > 0) {
 			names = append(names, cmp.Or(m.Name, m.ID))
 		}

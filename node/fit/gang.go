@@ -65,7 +65,7 @@ func checkGang(t *core.Terms, members []control.Member) error {
 		if why == 0 && m.State != control.StateLeft {
 			able += concurrentTasks(t, m)
 		}
-		if m.Self { // the home accounts for cluster-wide resources
+		if m.Self { // this node is the job's home, which accounts for cluster-wide resources
 			most = tasksThatFit(t.Needs.ClusterWide(), m, most)
 		}
 	}

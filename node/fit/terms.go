@@ -16,9 +16,9 @@ import (
 
 // Limits on a job's demands.
 const (
-	MaxNamed      = 64      // labels or nodes in one list
-	maxTitleBytes = 256     // bytes
-	maxCores      = 1 << 16 // per task
+	MaxNamed      = 64      // labels or nodes in one list of a job's constraints
+	maxTitleBytes = 256     // longest title of a job, in bytes
+	maxCores      = 1 << 16 // most cores that one task may request
 )
 
 // Terms validates a job's demands and converts them to the terms under which its home leases the tasks. It omits On and
