@@ -19,7 +19,8 @@ import (
 // cgroups differ from this process's. The command is not a job, so it is neither listed nor logged.
 
 const (
-	// probeMemory, in bytes, and probeCores are the limits of the test command.
+	// probeMemory, in bytes, and probeCores are the limits of the command that tests whether the kernel enforces
+	// limits.
 	probeMemory = 96 << 20
 	probeCores  = 1
 
@@ -37,7 +38,7 @@ echo "cpu $(cat "$two/cpu.max" 2>/dev/null || one cpu cpu.cfs_quota_us)"
 
 // cgroupFacts describe the machine's control groups.
 type cgroupFacts struct {
-	version     int // 0 if there are no cgroups
+	version     int // the version of cgroups, or 0 if there are none
 	controllers []string
 
 	control.Limits
@@ -69,7 +70,7 @@ func readCgroups(root string) cgroupFacts {
 	return cgroupFacts{}
 }
 
-// probeAtNode asks the node to run the test command.
+// probeAtNode asks the node to run the command that tests whether the kernel enforces resource limits.
 func (c *cgroupFacts) probeAtNode(ctx context.Context, node *control.Client) {
 	l, err := node.TryLimits(ctx)
 	if errors.As(err, new(*control.Error)) {
@@ -81,7 +82,8 @@ func (c *cgroupFacts) probeAtNode(ctx context.Context, node *control.Client) {
 	}
 }
 
-// TryLimits runs the test command from this process, as a node in this process would run it.
+// TryLimits runs the command that tests whether the kernel enforces resource limits. It starts the command from this
+// process, as a node in this process would.
 func TryLimits(ctx context.Context) (l control.Limits) {
 	r, err := proc.New(proc.Config{})
 	if err != nil {

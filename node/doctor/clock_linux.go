@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// clockUnsynchronized is the kernel's STA_UNSYNC.
+// clockUnsynchronized is the kernel's STA_UNSYNC, the status bit of a clock that is not synchronized.
 const clockUnsynchronized = 0x40
 
 // readClock asks the kernel whether its clock is synchronized.

@@ -23,8 +23,8 @@ type Status string
 const (
 	OK      Status = "ok"
 	Skipped Status = "skipped"
-	Warning Status = "warning" // works, but could be better
-	Wrong   Status = "wrong"   // does not work
+	Warning Status = "warning" // the checked feature works, but could be better
+	Wrong   Status = "wrong"   // the checked feature does not work
 )
 
 // A Finding is the result of one check.

@@ -19,7 +19,7 @@ import (
 type clockFacts struct {
 	now          time.Time
 	synchronized bool
-	known        bool // whether synchronized is known
+	known        bool // the system reports whether its clock is synchronized
 }
 
 // earliestValidTime is about the date of this source code, so a clock that shows an earlier time is wrong. Certificates
@@ -178,9 +178,9 @@ func checkSocket(path string) Finding {
 	return judgeFileMode("socket", path, info.Mode())
 }
 
-// minFreeDisk is the minimum free disk space for a node. A node stores little, but on a full disk it cannot record its
-// next incarnation, and so cannot start.
-const minFreeDisk = 64 << 20 // bytes
+// minFreeDisk is the minimum free disk space for a node, in bytes. A node stores little, but on a full disk it cannot
+// update the count of its starts, and so cannot start.
+const minFreeDisk = 64 << 20
 
 // judgeDisk checks the free space of the data directory's disk.
 func judgeDisk(dir string, free uint64) Finding {
