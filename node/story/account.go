@@ -25,7 +25,7 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Clock converts the time of a state machine to wall-clock time.
+// A Clock converts the time of the scheduler's state machine, which is a duration, to wall-clock time.
 type Clock struct {
 	Now  time.Duration
 	Wall time.Time // the wall-clock time that corresponds to Now
@@ -33,7 +33,8 @@ type Clock struct {
 
 func (c Clock) wallTime(t time.Duration) time.Time { return c.Wall.Add(t - c.Now) }
 
-// Of converts a process's record of a task to an account. The account has node IDs but no names; see Name.
+// Of converts a process's record of a task to the form that the control API uses (an account). The account has node IDs
+// but no names; see Name.
 func Of(by core.PeerID, s *core.Story, c Clock) control.Account {
 	a := control.Account{
 		ByID: string(by), Home: s.Home, State: s.State, Older: s.Older, Events: []control.Incident{}, Holders: []control.Holder{},
@@ -49,7 +50,7 @@ func Of(by core.PeerID, s *core.Story, c Clock) control.Account {
 	return a
 }
 
-// FromOne renumbers the tasks of a story from 1, which is how a "filch run" numbers its inputs everywhere else.
+// FromOne renumbers the tasks in an explanation from 1, which is how a "filch run" numbers its inputs everywhere else.
 func FromOne(lines []core.Line) {
 	for k := range lines {
 		lines[k].Span.Lo++
@@ -57,7 +58,7 @@ func FromOne(lines []core.Line) {
 	}
 }
 
-// Empty reports whether an account has no content.
+// Empty reports whether a node's record of a task (an account) has no content.
 func Empty(a *control.Account) bool {
 	return !a.Home && len(a.Events)+len(a.Holders)+len(a.Refusals)+len(a.Waits) == 0
 }
@@ -100,7 +101,7 @@ func State(s *core.Story) string {
 	return state
 }
 
-// Name fills in the names of the nodes in accounts, using name to look up their IDs.
+// Name fills in the names of the nodes in records of a task, using name to look up their IDs.
 func Name(accounts []control.Account, name func(id string) string) {
 	for k := range accounts {
 		a := &accounts[k]
@@ -118,7 +119,8 @@ func Name(accounts []control.Account, name func(id string) string) {
 	}
 }
 
-// Peers returns the IDs of the nodes in an account's events and holders. The result may contain duplicates and "".
+// Peers returns the IDs of the nodes that a record of a task mentions in its events and as holders. The result may
+// contain duplicates and "".
 func Peers(a *control.Account) (ids []string) {
 	for k := range a.Events {
 		ids = append(ids, a.Events[k].NodeID)

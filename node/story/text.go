@@ -11,17 +11,17 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// Accounts name events and states in the scheduler's terms, which are part of the API and the same in all releases.
-// These tables translate them for users. A term without an entry is shown as it is.
+// The nodes' records of a task (accounts) name events and states in the scheduler's terms, which are part of the API
+// and the same in all releases. These tables translate them for users. A term without an entry is shown as it is.
 var (
-	// decisionPhrases are the events whose reason follows after "because".
+	// decisionPhrases holds the wording of the events that are decisions. Their reason follows after "because".
 	decisionPhrases = map[string]string{
 		"granted to": "sent to",
 		"lent on to": "passed on to",
 		"started at": "started on",
 		"cancelled":  "cancelled",
 	}
-	// eventPhrases are the other events, whose details follow after a colon.
+	// eventPhrases holds the wording of the events that are not in decisionPhrases. Their details follow after a colon.
 	eventPhrases = map[string]string{
 		"ended at":       "stopped on",
 		"failed at":      "an attempt failed on",
@@ -30,7 +30,7 @@ var (
 		"committed from": "finished on",
 		"committed":      "finished",
 	}
-	// endingPhrases refine the event "ended at" by the first word of its reason.
+	// endingPhrases holds more specific wordings for the event "ended at", keyed by the first word of its reason.
 	endingPhrases = map[string]string{
 		"returned":         "handed back by",
 		"dropped":          "withdrawn from",
@@ -61,8 +61,8 @@ var (
 	}
 )
 
-// Lines formats accounts as text, after Name has been applied. It omits attempt numbers, because these count across all
-// tasks of a job.
+// Lines formats the nodes' records of a task as text, after Name has been applied. It omits attempt numbers, because
+// these count across all tasks of a job.
 func Lines(accounts []control.Account) (lines []string) {
 	for k := range accounts {
 		a := &accounts[k]

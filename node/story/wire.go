@@ -10,13 +10,13 @@ import (
 	"github.com/filchsched/filch/steal"
 )
 
-// Protocol identifies the streams on which nodes request a task's story.
+// Protocol identifies the streams on which nodes request the history of a task, for "filch explain".
 const Protocol = "/filch/explain/1"
 
 // Limits of messages.
 const (
-	maxRequestBytes  = 4 << 10 // bytes
-	maxResponseBytes = 1 << 20 // bytes
+	maxRequestBytes  = 4 << 10 // longest request, in bytes
+	maxResponseBytes = 1 << 20 // longest response, in bytes
 	// Patience is the timeout for a response.
 	Patience = 5 * time.Second
 )
