@@ -36,7 +36,7 @@ type Shelf struct {
 // 1.
 func At(dir string, version int) *Shelf { return &Shelf{dir, version} }
 
-// A Page is a file that Read has read. Use Decode to get its value.
+// A Page is one file of a Shelf, as Shelf.Read returns it. Use Decode to get its value.
 type Page struct {
 	Name, Path string
 
@@ -44,10 +44,10 @@ type Page struct {
 	err  error
 }
 
-// pageFile is the content of a page.
+// pageFile is the JSON content of one file of a Shelf.
 type pageFile struct {
 	Version int             `json:"version"`
-	Sum     uint32          `json:"crc32"` // covers the page's name and Data
+	Sum     uint32          `json:"crc32"` // checksum of the file's name and Data
 	Data    json.RawMessage `json:"data"`
 }
 
@@ -55,9 +55,9 @@ func checksum(name string, data []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE([]byte(name)), crc32.IEEETable, data)
 }
 
-// Read returns all pages, sorted by name, and removes temporary files that a killed process left behind. It fails if
-// the directory cannot be read or a page has a later version. The caller must then not write, since that could
-// overwrite such a page.
+// Read returns all files of the shelf (pages), sorted by name, and removes temporary files that a killed process left
+// behind. It fails if the directory cannot be read or a page has a later version. The caller must then not write, since
+// that could overwrite such a page.
 func (s *Shelf) Read() (all []Page, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -94,7 +94,8 @@ func readFile(path string, into any) error {
 	return json.NewDecoder(io.LimitReader(f, maxPageBytes)).Decode(into)
 }
 
-// Decode returns the value of a page. If the page is damaged, it returns the fallback value instead, with an error.
+// Decode returns the value that a file of the shelf holds. If the file is damaged, it returns the fallback value
+// instead, with an error.
 func Decode[T any](p Page, instead T) (v T, err error) {
 	if err = p.err; err == nil {
 		err = json.Unmarshal(p.data, &v)
@@ -105,7 +106,8 @@ func Decode[T any](p Page, instead T) (v T, err error) {
 	return v, nil
 }
 
-// Write replaces a page, or removes it if v is nil. Once Write has returned nil, the new page survives a power failure.
+// Write replaces a file of the shelf, or removes it if v is nil. Once Write has returned nil, the new file survives a
+// power failure.
 func (s *Shelf) Write(name string, v any) error {
 	path := filepath.Join(s.dir, name)
 	if v == nil {
