@@ -27,16 +27,16 @@ import (
 )
 
 const (
-	maxPeaks     = 100  // per program
-	maxPrograms  = 1000 // the most recently measured programs are kept
+	maxPeaks     = 100  // measurements that are stored per program
+	maxPrograms  = 1000 // programs that are stored; the most recently measured stay
 	maxFileBytes = 4 << 20
-	maxUnsaved   = 10_000 // unsaved measurements
+	maxUnsaved   = 10_000 // measurements that may wait in memory to be saved
 
-	// saveInterval is how often Add saves.
+	// saveInterval is how often Add saves the measurements to the file.
 	saveInterval = time.Minute
 )
 
-// FileName is the usual name of the file in the data directory of a node.
+// FileName is the usual name of the file of peak memory measurements in the data directory of a node.
 const FileName = "peaks"
 
 // Peaks holds one process's measurements and the file that stores them. A nil *Peaks is valid, and records and returns
@@ -45,7 +45,7 @@ type Peaks struct {
 	path string
 
 	mu       sync.Mutex // guards the fields below
-	unsaved  []peak     // not yet saved
+	unsaved  []peak     // measurements that are not in the file yet
 	lastSave time.Time
 }
 
