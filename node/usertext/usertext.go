@@ -67,7 +67,7 @@ func Decode(b []byte) []byte {
 // guessUTF16 returns the byte order if b looks like UTF-16 without a byte-order mark, or else nil. In such text, one
 // byte of most characters is zero.
 func guessUTF16(b []byte) binary.ByteOrder {
-	var zeros [2]int // zero bytes at even and odd offsets
+	var zeros [2]int // counts of zero bytes at even and at odd offsets
 	for i, c := range b {
 		if c == 0 {
 			zeros[i%2]++
