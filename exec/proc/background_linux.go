@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// leaveBehind is set by LeaveBehind.
+// leaveBehind is true if the background processes of finished commands may keep running. LeaveBehind sets it.
 var leaveBehind atomic.Bool
 
 // LeaveBehind lets the background processes of finished commands keep running after the Runner is closed and after this
@@ -54,7 +54,7 @@ func (s *supervisor) terminateCommands() {
 // supervisor it does nothing.
 func (r *Result) EndRest() {
 	rest := func() (pids []int) {
-		ours := descendants(os.Getpid(), nil) // the group may be gone, and its ID reused
+		ours := descendants(os.Getpid(), nil) // the process group may be gone, and its ID reused
 		eachProcess(func(p processStat) bool {
 			if p.pgid == r.pgid && !p.zombie && slices.Contains(ours, p.pid) {
 				pids = append(pids, p.pid)
@@ -93,7 +93,7 @@ func (p *outputPipe) discardInBackground() {
 	unix.Close(p.w)
 	p.w = -1
 	if !hasWriter(p.r) || unix.SetNonblock(p.r, true) != nil {
-		return // release closes it
+		return // commandStreams.release closes the read end
 	}
 	f := os.NewFile(uintptr(p.r), "output")
 	p.r = -1
@@ -119,11 +119,12 @@ func hasWriter(fd int) bool {
 	return err == nil && fds[0].Revents&unix.POLLHUP == 0
 }
 
-// drainProcessName is the name of the process that drains the lingering pipes after this program has exited.
+// drainProcessName is the name of the process that drains the output pipes of background processes (lingeringPipes)
+// after this program has exited.
 const drainProcessName = "filch-drain"
 
-// startDrainProcess starts the drain process if any pipe is still in use. That process exits after the last writer has
-// closed its pipe.
+// startDrainProcess starts a process that discards the output of background processes, if any of them still has an
+// output pipe open. That process exits after the last writer has closed its pipe.
 func startDrainProcess() error {
 	lingeringPipes.Lock()
 	defer lingeringPipes.Unlock()
@@ -141,7 +142,8 @@ func startDrainProcess() error {
 	return nil
 }
 
-// runDrainProcess is the main function of the drain process, which has inherited n pipes.
+// runDrainProcess is the main function of the process that discards the output of background processes. It has
+// inherited n pipes.
 func runDrainProcess(n int) {
 	closeInherited(3 + n)
 	var all sync.WaitGroup

@@ -18,13 +18,13 @@ import (
 // compare-and-swap, so exactly one of them happens.
 type sharedBoard struct {
 	memory      []byte
-	leashes     []atomic.Int64 // the leashMark of each slot
+	leashes     []atomic.Int64 // for each slot, the command's leash deadline as a leashMark
 	signalledAt *atomic.Int64  // when the supervisor last got a termination signal, in Clock nanoseconds
 	slots       []atomic.Int32
 
-	mu         sync.Mutex // guards the rest; filch's side only
-	freeSlots  []int      // slots that have been released
-	nextUnused int        // slots below this have been taken at least once
+	mu         sync.Mutex // guards the fields below; only filch uses them
+	freeSlots  []int      // numbers of the slots that are available for reuse
+	nextUnused int        // lowest slot number that no command has used yet
 }
 
 const (
@@ -32,18 +32,21 @@ const (
 	slotRefused   = -1
 	slotForking   = -2
 
-	// firstSlot is the slot of a forkedSupervisor's command. It is never reused in that case: a command that cannot
-	// start reports the failure to filch itself, possibly before the supervisor has written the PID into the slot.
+	// firstSlot is the slot in shared memory (sharedBoard) for the command that a forkedSupervisor starts. It is never
+	// reused in that case: a command that cannot start reports the failure to filch itself, possibly before the
+	// supervisor has written the PID into the slot.
 	firstSlot = 0
 
-	// boardSlots allows one slot for every command that may run, and one for every thread that is between two commands.
-	boardSlots        = 2 * maxRunningCommands
-	signalledAtOffset = boardSlots * int(unsafe.Sizeof(atomic.Int64{})) // after the leashes
+	// boardSlots is the number of command slots in a sharedBoard. It allows one for every command that may run, and one
+	// for every thread that is between two commands.
+	boardSlots = 2 * maxRunningCommands
+	// Where sharedBoard.signalledAt is stored, after the leashes.
+	signalledAtOffset = boardSlots * int(unsafe.Sizeof(atomic.Int64{}))
 	slotsOffset       = signalledAtOffset + int(unsafe.Sizeof(atomic.Int64{}))
 	boardSize         = slotsOffset + boardSlots*int(unsafe.Sizeof(atomic.Int32{}))
 )
 
-// newBoard creates a board, and the file through which a supervisor maps it.
+// newBoard creates the memory that filch shares with a supervisor, and the file through which the supervisor maps it.
 func newBoard() (*sharedBoard, *os.File, error) {
 	fd, err := unix.MemfdCreate(supervisorName, unix.MFD_CLOEXEC)
 	if err != nil {
@@ -60,7 +63,7 @@ func newBoard() (*sharedBoard, *os.File, error) {
 	return nil, nil, err
 }
 
-// openBoard maps the board in fd and marks fd close-on-exec, so that commands do not inherit it.
+// openBoard maps the shared memory in the file fd and marks fd close-on-exec, so that commands do not inherit it.
 func openBoard(fd int) (*sharedBoard, error) {
 	unix.CloseOnExec(fd)
 	m, err := unix.Mmap(fd, 0, boardSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
@@ -75,7 +78,7 @@ func openBoard(fd int) (*sharedBoard, error) {
 	}, nil
 }
 
-// allocSlot reserves a slot for a command.
+// allocSlot reserves a slot in the shared memory for a command, and returns its number.
 func (b *sharedBoard) allocSlot() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -107,7 +110,7 @@ func (b *sharedBoard) beginFork(slot int) bool {
 	return slot < len(b.slots) && b.slots[slot].CompareAndSwap(slotRequested, slotForking)
 }
 
-// leash returns the leash mark of the command in a slot.
+// leash returns the encoded leash deadline (a leashMark) of the command in a slot.
 func (b *sharedBoard) leash(slot int) leashMark { return leashMark(b.leashes[slot].Load()) }
 
 // publishPID publishes the PID of a started command. The supervisor calls it.

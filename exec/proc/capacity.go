@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// filesPerCommand counts both ends of two pipes, and a pidfd.
+	// filesPerCommand is the number of file descriptors that a running command needs: both ends of two pipes, and a
+	// pidfd.
 	filesPerCommand = 5
 
 	// reservedFilesDivisor reserves one in this many descriptors for spill files, input and all other uses.
@@ -31,8 +32,8 @@ const (
 	// uses as much of the limit as three commands.
 	minProcessesForSupervisor = 30
 
-	// processesPerDirectCommand replaces processesPerCommand without a supervisor: the command, one child, and a
-	// waiting thread.
+	// processesPerDirectCommand is how much of a process limit one command uses without a supervisor: the command, one
+	// child, and a waiting thread.
 	processesPerDirectCommand = 3
 
 	// baseThreadsUnsupervised is the number of threads that filch may need without a supervisor, besides one per

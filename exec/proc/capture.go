@@ -14,9 +14,9 @@ var errCaptureClosed = errors.New("proc: the captured output was closed")
 // concurrently, but Close must follow the last read.
 type Capture struct {
 	mem    []byte
-	file   *os.File // if not nil, holds the bytes instead of mem
-	base   int64    // offset of the bytes in file
-	shelf  *Shelf   // the Shelf that owns file, or nil
+	file   *os.File // if not nil, the temporary file that holds the output instead of mem
+	base   int64    // offset in file at which this output begins
+	shelf  *Shelf   // set if file is shared with other captures; it then closes the file
 	size   int64
 	err    error // if not nil, the end of the output was lost
 	closed bool
@@ -48,7 +48,8 @@ func (c *Capture) Reader() io.Reader {
 }
 
 // WriteTo writes the whole stream to w and returns the number of bytes written. The error comes from w or from the
-// spill file. If the end of the stream was lost, WriteTo writes all stored bytes and then returns a *Failure.
+// temporary file that holds long output. If the end of the stream was lost, WriteTo writes all stored bytes and then
+// returns a *Failure.
 func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	switch {
 	case c == nil:
@@ -68,7 +69,7 @@ func (c *Capture) WriteTo(w io.Writer) (int64, error) {
 	return int64(n), err
 }
 
-// Close frees the memory and the spill file. Further calls do nothing.
+// Close frees the memory and the temporary file that holds long output. Further calls do nothing.
 func (c *Capture) Close() error {
 	if c == nil || c.closed {
 		return nil

@@ -18,7 +18,7 @@ const (
 	minCPUQuota = 1_000
 )
 
-// A cgroup is the group of one command for one controller.
+// A cgroup is the control group that limits one resource (memory or CPU) of one command.
 type cgroup struct {
 	cgroupController
 	dir string
@@ -57,7 +57,8 @@ func (g cgroup) limitMemory(request, most int64) error {
 	files := []string{"memory.limit_in_bytes", "memory.memsw.limit_in_bytes", "memory.soft_limit_in_bytes"}
 	if g.unified {
 		files = []string{"memory.max", "memory.swap.max", "memory.low"}
-		g.write("memory.oom.group", "1") // since Linux 4.19; filch kills any survivors anyway
+		// An OOM kill takes the whole cgroup (Linux 4.19); filch kills any survivors anyway.
+		g.write("memory.oom.group", "1")
 	}
 	if most > 0 {
 		limit := strconv.FormatInt(most, 10)
@@ -67,9 +68,10 @@ func (g cgroup) limitMemory(request, most int64) error {
 		if g.unified {
 			limit = "0" // v2 limits swap separately from memory
 		}
-		g.write(files[1], limit) // fails harmlessly without swap accounting
+		g.write(files[1], limit) // the swap limit; fails harmlessly without swap accounting
 	}
-	g.write(files[2], strconv.FormatInt(request, 10)) // best effort; the limit holds without it
+	// Protects the requested memory; the limit holds even if this fails.
+	g.write(files[2], strconv.FormatInt(request, 10))
 	return nil
 }
 
@@ -118,7 +120,8 @@ func (g cgroup) reachedLimit() bool {
 	if n, _ := g.readInt("memory.failcnt"); n > 0 {
 		return true
 	}
-	// If swap is limited too, Linux 6.18 does not count these failures, so compare the peak with the limit.
+	// If swap is limited too, Linux 6.18 does not count the allocations that hit the limit, so compare the peak with
+	// the limit.
 	limit, err := g.readInt("memory.limit_in_bytes")
 	return err == nil && limit-g.peakMemory() < limitTolerance
 }

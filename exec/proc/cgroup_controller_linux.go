@@ -13,9 +13,9 @@ import (
 
 // A cgroupController locates this process's cgroup for one resource.
 type cgroupController struct {
-	name    string // "memory" or "cpu"
+	name    string // the controller's name: "memory" or "cpu"
 	dir     string // this process's cgroup, the parent of the commands' cgroups; "" if there is none
-	unified bool   // cgroup v2
+	unified bool   // dir is in the cgroup v2 hierarchy, not in v1
 }
 
 // controllerOf finds this process's cgroup for a resource. root is a path prefix for tests, and otherwise "".
@@ -130,10 +130,10 @@ func (c cgroupController) String() string {
 // them when it exits, because a killed filch cannot.
 type commandCgroups struct {
 	mu       sync.Mutex
-	prefixes map[string]bool // their paths without the command's number
+	prefixes map[string]bool // paths of the cgroups, without the command's sequence number at the end
 }
 
-// remember records the location of the cgroups of q.
+// remember records the location of the cgroups in which the request q starts its command.
 func (g *commandCgroups) remember(q *startRequest, fds []int) {
 	for i := range q.numCgroupFDs {
 		path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fds[numFixedFDs+i]))

@@ -38,7 +38,7 @@ func Clock() time.Duration {
 type clockReading struct {
 	boot time.Duration
 	at   time.Time
-	wall int64 // wall clock of at, in Unix nanoseconds
+	wall int64 // wall-clock time of the reading, in Unix nanoseconds
 }
 
 var lastClockReading atomic.Pointer[clockReading]

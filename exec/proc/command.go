@@ -14,13 +14,13 @@ import (
 // A Command describes a program to execute and its environment. The zero value of each field is the usual case. A
 // Command is a plain value and may be copied.
 type Command struct {
-	Argv  []string // executed directly when Shell is ""
+	Argv  []string // program and arguments, executed directly when Shell is ""
 	Shell string   // a script for `sh -c` when not ""
 	Dir   string   // working directory; "" means the caller's
-	Env   []string // complete environment as "NAME=value"; nil means the caller's at the time of New
+	Env   []string // complete environment as "NAME=value"; nil means the caller's, as New recorded it
 	Also  []string // variables that are added to the environment or override it
 	Stdin *os.File // nil means /dev/null; the caller keeps ownership
-	Umask *int     // nil means the caller's; ignored on Windows
+	Umask *int     // file mode creation mask; nil means the caller's; ignored on Windows
 	Nice  int      // nice value; the caller's if 0 or not permitted; requires a supervisor
 	User  *User    // user to run as; nil means the caller's; requires MayChangeUser
 
@@ -69,7 +69,8 @@ type Command struct {
 	// were cancelled, and the result is a *TimeoutError. Zero means no limit.
 	Timeout time.Duration
 
-	// Leash, if not nil, is a movable deadline. A command that it terminates is cancelled with ErrLeash.
+	// Leash, if not nil, is a movable deadline by which the command must stop. A command that is still running then is
+	// cancelled with ErrLeash.
 	Leash *Leash
 
 	// MilliCores (thousandths of a core) and Memory (bytes) limit the command's resource use; 0 means no limit. The
@@ -100,7 +101,7 @@ type Command struct {
 	// resolve the first word.
 	commandLine string
 
-	heldLocks []string // names of the locks that the command holds; see nested.go
+	heldLocks []string // lock files that reserve the command's devices and memory; see nested.go
 }
 
 // requestedMemory returns the memory promised to c, or 0 if none was.
@@ -109,12 +110,12 @@ func (c *Command) requestedMemory() int64 { return cmp.Or(c.MemoryRequest, c.Mem
 // hasLimits reports whether c has a request or limit for a cgroup to enforce.
 func (c *Command) hasLimits() bool { return c.requestedMemory() > 0 || c.MilliCores > 0 }
 
-// The OOM classes of commands. When the machine runs out of memory, the kernel kills higher classes first and filch
-// last.
+// The out-of-memory (OOM) classes of commands. When the machine runs out of memory, the kernel kills higher classes
+// first and filch last.
 const (
-	oomGuaranteed = iota + 1 // the request covers the limit
-	oomBurstable             // the request is below the limit, or there is no limit
-	oomBestEffort            // no request
+	oomGuaranteed = iota + 1 // the command's memory request covers its memory limit
+	oomBurstable             // the memory request is below the limit, or there is no limit
+	oomBestEffort            // the command has no memory request
 	numOOMClasses
 )
 

@@ -18,11 +18,11 @@ type supervisorConn struct {
 	fd       int          // filch's end of the socket; -1 when closed
 	pid      int
 	board    *sharedBoard
-	runGroup *runGroup     // may be nil
+	runGroup *runGroup     // the cgroup that contains the supervisor and its commands, or nil
 	exited   chan struct{} // closed when the supervisor and all its descendants have exited
 
-	forked  bool // the supervisor began as a fork with the first command
-	crashed bool // it died by itself, such as for lack of threads; valid once exited is closed
+	forked  bool // the supervisor began as a forkedSupervisor, together with its first command
+	crashed bool // the supervisor died by itself, such as for lack of threads; valid once exited is closed
 }
 
 // ownChildren holds the PIDs of this process's supervisors and helpers, which killOrphans spares. The lock is held
@@ -33,8 +33,8 @@ var ownChildren struct {
 }
 
 // newSupervisorConn starts a supervisor without waiting until it is ready; requests queue in the socket. The supervisor
-// creates threads for reserved commands in advance. If first is not nil, its command gets the first slot, and the
-// supervisor begins as that fork if possible.
+// creates threads in advance for as many commands as reserved specifies. If first is not nil, the supervisor is started
+// by that fork if possible, together with the fork's command.
 func newSupervisorConn(group *runGroup, reserved int, first *forkedSupervisor) (*supervisorConn, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -120,12 +120,14 @@ func supervisorEnv(reserved int) []string {
 	env := []string{
 		spawnersVariable + "=" + strconv.Itoa(reserved),
 		filchPIDVariable + "=" + strconv.Itoa(os.Getpid()),
-		// Low, because a command's peak memory can be measured only above the supervisor's, but high enough for a short
-		// run to finish before the first collection, which costs as much as starting the supervisor.
+		// The garbage collector's target is low, because a command's peak memory can be measured only above the
+		// supervisor's, but high enough for a short run to finish before the first collection, which costs as much as
+		// starting the supervisor.
 		"GOGC=50",
-		// See resetSignalHandlers. No goroutine in the supervisor computes for long.
+		// Disable the runtime's preemption signal (see resetSignalHandlers). No goroutine in the supervisor computes
+		// for long.
 		"GODEBUG=asyncpreemptoff=1",
-		"GOMAXPROCS=" + strconv.Itoa(procs), // see raiseMaxProcs
+		"GOMAXPROCS=" + strconv.Itoa(procs), // raiseMaxProcs increases it when needed
 		// Only for builds with the race detector, which by default sleeps for a second before exiting.
 		"GORACE=" + os.Getenv("GORACE"),
 	}
@@ -146,7 +148,8 @@ func (l *supervisorConn) awaitExit() {
 	for err == syscall.EINTR {
 		_, err = syscall.Wait4(l.pid, &status, 0, nil)
 	}
-	clean := err == nil && status.Exited() && status.ExitStatus() == 0 // it has cleaned up by itself
+	// After a clean exit, the supervisor has left no processes.
+	clean := err == nil && status.Exited() && status.ExitStatus() == 0
 	if !clean {
 		l.crashed = err == nil && status.Signal() != unix.SIGKILL
 		l.runGroup.kill() // before locking: the lock's holder may be waiting for these commands, which cannot die frozen

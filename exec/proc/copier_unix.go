@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// outputCopiers copy the output of a command started by portableStarter into its sinks.
+// outputCopiers copy the output of a command started by portableStarter from the pipes to its destinations (sinks).
 type outputCopiers struct{ all []*outputCopier }
 
-// An outputCopier copies one stream.
+// An outputCopier copies one output stream of a command from its pipe to its destination.
 type outputCopier struct {
 	r, w *os.File
 	to   sink
@@ -59,8 +59,8 @@ func (d *outputCopiers) close() {
 	}
 }
 
-// release closes the read ends. They stay open until now so that the remaining processes of a stopped command can write
-// while they clean up, without being killed by SIGPIPE.
+// release closes the read ends of the output pipes. They stay open until now so that the remaining processes of a
+// stopped command can write while they clean up, without being killed by SIGPIPE.
 func (d *outputCopiers) release() {
 	for _, s := range d.all {
 		s.r.Close()
@@ -77,7 +77,7 @@ func (s *outputCopier) copyLoop() {
 		if n > 0 {
 			if _, refused := s.to.Write(buf[:n]); refused != nil {
 				s.r.Close()
-				err = io.EOF // the sink reports the error itself
+				err = io.EOF // the destination (sink) reports its own write error
 			}
 		}
 		if err != nil {

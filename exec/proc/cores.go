@@ -21,7 +21,7 @@ const coresLockFormat = "filch-cores-%d-%d-%d.lock"
 // A CoreUse publishes this process's demand for the machine's cores. The zero value has published nothing. It is safe
 // for concurrent use.
 type CoreUse struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	file   *os.File
 	demand int
 }

@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 )
 
-// coresLockSeq is the sequence number of the last file created by a CoreUse.
+// coresLockSeq numbers the lock files in which this process publishes its demand for cores. It holds the last number.
 var coresLockSeq atomic.Uint64
 
-// Divide publishes that this process could use wants cores now, and returns its share of the machine's all cores, given
-// the demand of other filch processes. If it cannot create a lock file, it returns all.
+// Divide publishes that this process could use wants cores now, and returns its share of the machine's cores (all is
+// their total), given the demand of other filch processes. If it cannot create a lock file, it returns all.
 func (u *CoreUse) Divide(all, wants int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -25,7 +25,7 @@ func (u *CoreUse) Divide(all, wants int) int {
 		if err != nil {
 			return all
 		}
-		u.withdraw() // only after the new file exists, so that this process is always visible
+		u.withdraw() // remove the old lock file only now, so that this process is always visible
 		u.file, u.demand = f, wants
 	}
 	names := heldLocksMatching("filch-cores-*-*-*.lock")

@@ -18,12 +18,13 @@ type limitEnforcer struct {
 	memoryLimit int64
 	p           process
 	stopPoll    chan struct{} // closed by stopPolling
-	pollDone    chan struct{} // closed by pollMemory; nil while not polling
-	peak        int64         // bytes; owned by pollMemory until pollDone is closed
+	pollDone    chan struct{} // closed when pollMemory returns; nil while not polling
+	peak        int64         // highest memory use seen, in bytes; owned by pollMemory until pollDone is closed
 	oomKilled   bool          // the command ran out of memory; owned by pollMemory until pollDone is closed
 }
 
-// prepareLimits creates the cgroups for c and adds their entrances to l. It returns nil if c has no limits.
+// prepareLimits creates the cgroups for c and adds to l the files through which the command enters them. It returns nil
+// if c has no limits.
 func (r *Runner) prepareLimits(c *Command, l *launch) (*limitEnforcer, error) {
 	if !c.hasLimits() {
 		return nil, nil

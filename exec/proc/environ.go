@@ -31,7 +31,7 @@ func readEnvironment(list []string) *environment {
 		case name == "PATH":
 			path = value
 		case name == "SHELLOPTS" || name == "BASHOPTS":
-			e.alwaysNeedsShell = true // options for every bash, such as xtrace
+			e.alwaysNeedsShell = true // this variable sets options for every bash, such as xtrace
 		case strings.HasPrefix(name, "BASH_FUNC_"):
 			if e.shellOnly == nil {
 				e.shellOnly = make(map[string]bool)
@@ -40,7 +40,7 @@ func readEnvironment(list []string) *environment {
 		}
 	}
 	if path == "" {
-		e.alwaysNeedsShell = true // every shell has a default of its own
+		e.alwaysNeedsShell = true // without PATH, every shell uses its own default search path
 		path = defaultPath
 	}
 	e.path = filepath.SplitList(path)

@@ -18,8 +18,8 @@ const errNotStarted = syscall.EOWNERDEAD
 // Exit codes that a shell, env(1) and GNU parallel also use.
 const (
 	ExitTimeout       = 124 // the command timed out
-	ExitFilchFailed   = 125 // filch itself failed, see Failure
-	ExitNotExecutable = 126 // found, but it cannot be executed
+	ExitFilchFailed   = 125 // filch failed rather than the command; see Failure
+	ExitNotExecutable = 126 // the program was found, but cannot be executed
 	ExitNotFound      = 127
 )
 
@@ -27,7 +27,7 @@ const (
 // executable, or unsuitable for this machine. Another machine may be able to run it.
 type StartError struct {
 	Name string // the command, as given
-	Exit int    // ExitNotExecutable or ExitNotFound
+	Exit int    // the exit code: ExitNotExecutable or ExitNotFound
 	What string // the problem and its remedy
 	Err  error  // the cause, often a syscall.Errno; may be nil
 }
@@ -48,7 +48,7 @@ func (e *Failure) Unwrap() error { return e.Err }
 // An ExitError reports that a command ran and failed.
 type ExitError struct {
 	Code   int
-	Signal syscall.Signal // the signal that killed it, or 0
+	Signal syscall.Signal // the signal that killed the command, or 0
 }
 
 func (e *ExitError) Error() string {
@@ -61,7 +61,7 @@ func (e *ExitError) Error() string {
 // A TimeoutError reports that a command was stopped by its timeout. Its exit code is ExitTimeout, regardless of how the
 // command exited.
 type TimeoutError struct {
-	After time.Duration // Command.Timeout
+	After time.Duration // the timeout that expired (Command.Timeout)
 }
 
 func (e *TimeoutError) Error() string {
@@ -71,8 +71,8 @@ func (e *TimeoutError) Error() string {
 // A MemoryError reports that a command was killed because it exceeded its memory limit or the machine ran out of
 // memory. Its exit code is that of a command killed by SIGKILL.
 type MemoryError struct {
-	Limit   int64 // bytes, Command.Memory
-	Peak    int64 // highest observed use, in bytes
+	Limit   int64 // the command's memory limit in bytes (Command.Memory)
+	Peak    int64 // highest observed memory use, in bytes
 	Machine bool  // the command was within its limit, but the machine or container ran out of memory
 }
 

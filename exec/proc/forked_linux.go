@@ -31,19 +31,19 @@ type forkedSupervisor struct {
 	execArgs
 	streams [3]uintptr
 	pgid    uintptr       // the command's process group; 0 means a new group
-	slot    *atomic.Int32 // the command's slot on the board
+	slot    *atomic.Int32 // where the command's PID is published to filch (see sharedBoard)
 	pid     int           // the supervisor's PID, once it has started
 
 	filchPID uintptr
 	nullFD   uintptr
-	lockFD   uintptr    // lock of the runGroup, or nullFD if there is none
-	connFDs  [3]uintptr // socket, board and report
+	lockFD   uintptr    // descriptor that locks the cgroup of all commands (runGroup), or nullFD if there is none
+	connFDs  [3]uintptr // descriptors of the socket to filch, the shared memory and the pipe for the exit report
 	program  *byte
 	args     []*byte
-	plainEnv []*byte // the supervisor's environment if it adopts no command
-	adoptEnv []*byte // its environment if it adopts the first command
+	plainEnv []*byte // the supervisor's environment if the first command has exited before its exec
+	adoptEnv []*byte // the supervisor's environment if it takes over the running first command
 
-	// Buffers for system calls.
+	// These fields are buffers for system calls, because the fork cannot allocate.
 	clone, cloneCommand      cloneArgs
 	savedMask, allSignals    uint64 // filch's signal mask; the set of all signals
 	waitTimeout, zeroTimeout unix.Timespec
@@ -63,7 +63,8 @@ const (
 	// handles leashes, orphans and job control.
 	forkedExecDelay = 100 * time.Millisecond
 
-	// supervisorReportFD is the descriptor of the report pipe of an adopted command.
+	// supervisorReportFD is the descriptor of the pipe on which a supervisor reports the exit of the command that it
+	// took over from a forkedSupervisor.
 	supervisorReportFD = 5
 
 	// forkedNumFDs is the number of descriptors of a forkedSupervisor: standard streams, connFDs and lockFD.
@@ -72,21 +73,23 @@ const (
 	// forkedRSSMargin is how far the memory of a command before its exec may exceed the forkedSupervisor's peak.
 	forkedRSSMargin = 1 << 20
 
-	// adoptVariable is set for a supervisor that must adopt a running command. Its value is the command's process
-	// group, or 0 if the command leads its own.
+	// adoptVariable is the environment variable that is set for a supervisor that must take over a running command. Its
+	// value is the command's process group, or 0 if the command leads its own.
 	adoptVariable = "FILCH_ADOPT"
 
-	// filchPIDVariable holds the PID of the supervisor's filch, which may already be dead.
+	// filchPIDVariable is the environment variable that gives a supervisor the PID of the filch process that started
+	// it, which may already be dead.
 	filchPIDVariable = "FILCH_PID"
 )
 
-// mayFork reports whether a forkedSupervisor can start l. The command's OOM class is applied only after the supervisor
-// has executed this program, which is early enough.
+// mayFork reports whether a forkedSupervisor can start l. The command's priority for the out-of-memory killer is
+// applied only after the supervisor has executed this program, which is early enough.
 func mayFork(l *launch) bool {
 	return l.umask < 0 && l.nice == 0 && l.user == nil && l.oomClass == oomBestEffort && len(l.locks) == 0 && l.leash == nil && l.watch == nil && len(l.cgroupFiles) == 0
 }
 
-// newForkedSupervisor prepares the start of l. fds holds its streams and report pipe, ordered as in a request.
+// newForkedSupervisor prepares the start of l. fds holds the command's standard streams and the pipe for its exit
+// report, ordered as for a startRequest.
 func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 	f := &forkedSupervisor{
 		streams:     [3]uintptr{uintptr(fds[passedStdin]), uintptr(fds[passedStdout]), uintptr(fds[passedStderr])},
@@ -218,7 +221,7 @@ func (f *forkedSupervisor) execCommand() {
 	if errno == 0 && f.dir != nil {
 		_, _, errno = syscall.RawSyscall(unix.SYS_CHDIR, uintptr(unsafe.Pointer(f.dir)), 0, 0)
 	}
-	for i := range f.streams { // move them above 2 first, so that dup3 overwrites none of them
+	for i := range f.streams { // move the streams above 2 first, so that dup3 overwrites none of them
 		if errno == 0 {
 			f.streams[i], _, errno = syscall.RawSyscall(unix.SYS_FCNTL, f.streams[i], unix.F_DUPFD_CLOEXEC, uintptr(len(f.streams)))
 		}
@@ -233,7 +236,7 @@ func (f *forkedSupervisor) execCommand() {
 		_, _, errno = syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(f.path)), uintptr(unsafe.Pointer(&f.argv[0])), uintptr(unsafe.Pointer(&f.env[0])))
 	}
 	f.result.Errno = uint32(errno)
-	f.writeReport(f.connFDs[2]) // filch uses the first report and ignores the supervisor's
+	f.writeReport(f.connFDs[2]) // report the failed start; filch ignores the supervisor's later report
 	syscall.RawSyscall(unix.SYS_EXIT_GROUP, ExitFilchFailed, 0, 0)
 }
 
@@ -317,7 +320,7 @@ func (f *forkedSupervisor) execSupervisor(adopt bool) {
 
 // An execArgs holds the arguments of an exec. It is encoded before the fork, because the child cannot allocate.
 type execArgs struct {
-	path, dir *byte // a nil dir means this process's directory
+	path, dir *byte // the program and its working directory; a nil dir means this process's
 	argv, env []*byte
 }
 

@@ -17,14 +17,15 @@ import (
 // limits already has its own cgroup, which is used instead. If no cgroup is available, signals are used.
 type freezer struct {
 	dir       string
-	unified   bool // cgroup v2
+	unified   bool // the cgroup is in the v2 hierarchy, not in v1
 	dedicated bool // the cgroup was created only for freezing
 }
 
 // freezerPrefix is the prefix of the names of freezer cgroups.
 const freezerPrefix = "frozen-"
 
-// newFreezer returns a frozen freezer for the command with the given PID, or nil if none is available.
+// newFreezer returns a cgroup, already frozen, in which to suspend the command with the given PID, or nil if none is
+// available.
 func (g *runGroup) newFreezer(pid int) *freezer {
 	if g == nil {
 		return nil
@@ -90,7 +91,7 @@ func (f *freezer) remove() {
 	}
 }
 
-// thaw thaws all freezers in g. In cgroup v1, a killed process does not die while it is frozen.
+// thaw resumes all frozen cgroups in g. In cgroup v1, a killed process does not die while it is frozen.
 func (g *runGroup) thaw() {
 	for _, dir := range globIn(g.dir, freezerPrefix+"*") {
 		(&freezer{dir: dir, unified: g.unified}).freeze(false)

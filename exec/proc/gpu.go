@@ -19,8 +19,8 @@ import (
 // An index is the number that the vendor's tools give a GPU. All filch processes on a machine name their locks after
 // it, so it must identify the same GPU in each of them.
 type gpuSet struct {
-	vendor  string // "" if there are none
-	indices []int  // in ascending order
+	vendor  string // the GPUs' vendor; "" if the machine has no GPUs
+	indices []int  // indices of the usable GPUs, in ascending order
 	// names maps an index to the name that the vendor's programs use for it, if the two differ. That is the case for a
 	// partition of a GPU, and for a GPU that a cgroup has renumbered.
 	names map[int]string
@@ -34,8 +34,8 @@ const (
 
 // A gpu is a device that its vendor's programs enumerate. Its index is its position in the vendor's order.
 type gpu struct {
-	id          string // alternative name in a mask, or ""
-	displayOnly bool   // an integrated GPU for the display; commands get it only if a mask names it
+	id          string // another name for the GPU in variables such as CUDA_VISIBLE_DEVICES, or ""
+	displayOnly bool   // an integrated GPU for the display; used only if the vendor's visibility variable names it
 }
 
 // gpuVendors lists the supported GPU vendors. masks are the environment variables that restrict the visible GPUs; the
@@ -68,7 +68,8 @@ func findGPUs(root string) gpuSet {
 	for _, v := range gpuVendors {
 		all := v.find(root)
 		for _, name := range v.masks {
-			// An empty mask hides all NVIDIA GPUs, whereas the other vendors treat it as unset.
+			// An empty list of visible devices (mask) hides all NVIDIA GPUs, whereas the other vendors treat it as
+			// unset.
 			if mask, set := os.LookupEnv(name); mask != "" || set && v.name == nvidia {
 				if len(all) == 0 {
 					break
@@ -89,7 +90,8 @@ func findGPUs(root string) gpuSet {
 	return gpuSet{}
 }
 
-// gpusInMask returns the GPUs that a mask names. Like the vendors' programs, it stops at the first invalid entry.
+// gpusInMask returns the GPUs that a mask, the value of a variable such as CUDA_VISIBLE_DEVICES, names. Like the
+// vendors' programs, it stops at the first invalid entry.
 //
 // If Slurm restricts a job to its GPUs with a cgroup, the mask numbers them from 0, and Slurm's own variables provide
 // their machine-wide indices.

@@ -40,7 +40,7 @@ type Grant struct {
 	// Amount of them.
 	Of []int
 
-	assigned []int // the indices that the command got
+	assigned []int // indices of the devices that were assigned to the command
 }
 
 // Give sets c's limits and grants from a task's needs r and this machine's supplies has. It leaves the core and memory
@@ -129,12 +129,12 @@ func (c *Command) retryUntilFree(ctx context.Context, why func() string, try fun
 	}
 }
 
-// deviceLockMu is held while this process locks indices, so that two commands never each hold a part of the devices
+// deviceLockMu is held while this process locks devices, so that two commands never each hold a part of the devices
 // that both need.
 var deviceLockMu sync.Mutex
 
-// lockDevices assigns indices to c's grants and returns their locks, waiting until enough indices are free. It returns
-// nil, nil if ctx is done first, and an empty non-nil slice if c needs no indices.
+// lockDevices assigns device indices to c.Grants and returns their locks, waiting until enough indices are free. It
+// returns nil, nil if ctx is done first, and an empty non-nil slice if c needs no indices.
 func lockDevices(ctx context.Context, c *Command) (locks []*os.File, err error) {
 	if !slices.ContainsFunc(c.Grants, func(g Grant) bool { return g.Of != nil }) {
 		return []*os.File{}, nil
@@ -182,7 +182,7 @@ func Hold(ctx context.Context, r *task.Resources, has []task.Supply) (indices ma
 	return indices, func() { releaseLocks(locks) }, nil
 }
 
-// tryLockDevices locks enough indices for all grants. If it cannot, it locks none and returns nil.
+// tryLockDevices locks enough devices for all of a command's resources. If it cannot, it locks none and returns nil.
 func tryLockDevices(grants []Grant) (locks []*os.File, err error) {
 	deviceLockMu.Lock()
 	defer deviceLockMu.Unlock()
@@ -211,7 +211,8 @@ func tryLockDevices(grants []Grant) (locks []*os.File, err error) {
 	return locks, nil
 }
 
-// lockIndex locks an index. It returns nil, nil if the index is taken.
+// lockIndex locks the device with an index against all other commands on the machine. It returns nil, nil if the device
+// is taken.
 func lockIndex(name string, index int) (*os.File, error) {
 	f, err := lockFile(nestedLockName(fmt.Sprintf("filch-%s-%d.lock", name, index)))
 	if errors.Is(err, errLocked) {
@@ -232,7 +233,8 @@ func releaseLocks(locks []*os.File) {
 	}
 }
 
-// Taken returns the indices in of that are in use on this machine, including by commands of other filch processes.
+// Taken returns those of the device indices listed in of that are in use on this machine, including by commands of
+// other filch processes.
 func Taken(name string, of []int) (taken []int) {
 	deviceLockMu.Lock()
 	defer deviceLockMu.Unlock()

@@ -10,29 +10,30 @@ import (
 // A launch is a Command that is ready to start, with a resolved path, a complete environment and destinations for its
 // output.
 type launch struct {
-	path        string   // as the child sees it, so possibly relative to dir
-	searchPaths []string // where the child looks for the program, if it has a Watch
+	path        string   // the program's path as the child sees it, so possibly relative to dir
+	searchPaths []string // paths at which the child looks for the program, if it has a Watch
 	argv        []string
 	env         []string
-	dir         string // "" to inherit
-	umask       int    // -1 to inherit
-	nice        int    // 0 to inherit
-	user        *User  // nil to inherit
-	oomClass    int    // OOM class; see Command.oomClass
+	dir         string // working directory; "" inherits this process's
+	umask       int    // file mode creation mask; -1 inherits this process's
+	nice        int    // nice value; 0 inherits this process's
+	user        *User  // user to run as; nil means this process's user
+	oomClass    int    // priority for the out-of-memory killer; see Command.oomClass
 	stdin       *os.File
 
-	// cgroupFiles lead into the command's cgroups. If cgroupV2 is set, it is the cgroup's directory. Otherwise it holds
-	// a pair per cgroup: its tasks file, and the tasks file of this process's own cgroup.
+	// cgroupFiles are the files through which the command enters its cgroups. If cgroupV2 is set, the only file is the
+	// cgroup's directory. Otherwise there is a pair per cgroup: its tasks file, and the tasks file of this process's
+	// own cgroup.
 	cgroupFiles []*os.File
 	cgroupV2    bool
 	out, err    outlet
-	mergeStderr bool // out gets both streams
+	mergeStderr bool // standard error goes to the same destination as standard output
 
-	locks      []*os.File // locks on the command's indices, which it inherits
-	foreground bool       // stay in this process's process group
+	locks      []*os.File // lock files of the command's devices, which the command inherits
+	foreground bool       // the command stays in this process's process group
 	leash      *Leash
-	watch      *Watch // may be nil
-	used       *Used  // may be nil
+	watch      *Watch // namespaces and system call filter for the command, or nil
+	used       *Used  // where the command's process is published while it runs, or nil
 	signals    <-chan os.Signal
 	groupGone  chan struct{} // closed when a stopped command's group is gone or its grace period is over
 }
@@ -48,9 +49,10 @@ type starter interface {
 
 // A process is a command that was started.
 type process interface {
-	// wait copies the command's output to the sinks until the command itself has exited. It then returns, with all
-	// output written so far, even if other processes still hold the streams open. It is called once, and owns the sinks
-	// until it returns. A syscall.Errno means that the command never started, which start is not required to detect.
+	// wait copies the command's output to its destinations (sinks) until the command itself has exited. It then
+	// returns, with all output written so far, even if other processes still hold the streams open. It is called once,
+	// and owns the sinks until it returns. A syscall.Errno means that the command never started, which start is not
+	// required to detect.
 	wait() (exitStatus, error)
 
 	// signal sends sig to the command's process group, or only to the command if it runs in the foreground. It reports
@@ -72,13 +74,13 @@ type process interface {
 // An exitStatus holds a command's exit status and resource usage.
 type exitStatus struct {
 	code                 int
-	sig                  syscall.Signal // the signal that killed it, or 0
+	sig                  syscall.Signal // the signal that killed the command, or 0
 	userTime, systemTime time.Duration
-	maxMemory            int64 // bytes, 0 where it is not known
+	maxMemory            int64 // peak memory use in bytes; 0 if unknown
 
-	bytesRead, bytesWritten int64 // from and to storage
+	bytesRead, bytesWritten int64 // the command's I/O from and to storage
 
-	leashExpired bool // it was terminated because its leash expired
+	leashExpired bool // the command was terminated because its leash expired
 }
 
 // errNeedsSupervisor returns the error for a feature that is unavailable without a supervisor.

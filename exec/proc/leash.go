@@ -38,7 +38,7 @@ type Leash struct {
 	frozen           bool
 	endCause         error // if not nil, the leash can no longer move, and this is the cancellation cause
 	slept            time.Duration
-	sleptUpdatedAt   time.Duration // when slept was last updated
+	sleptUpdatedAt   time.Duration // the Clock time at which the total suspended time (slept) was last updated
 	supervised       int           // number of commands for which a supervisor enforces the leash
 	subscribers      map[*leashSubscriber]struct{}
 }
@@ -156,8 +156,8 @@ func (l *Leash) Slept() time.Duration {
 	return l.slept
 }
 
-// updateSlept adds the time since its last call to slept, as far as a supervisor kept commands suspended during it. It
-// must be called before every change, with l.mu held.
+// updateSlept adds to l.slept the time for which a supervisor has kept the commands suspended since the last call. It
+// must be called before every change of the leash, with l.mu held.
 func (l *Leash) updateSlept() {
 	now := Clock()
 	if from := max(l.sleptUpdatedAt, l.deadline); l.supervised > 0 && l.frozen {
@@ -204,8 +204,8 @@ func (l *Leash) mustTerminateLocally() (bool, time.Duration) {
 }
 
 // cancelOnExpiry returns a context that is cancelled after the leash expires, provided that this process gets to run.
-// If a supervisor has the command, the cancellation is delayed by supervisorKillTimeout, and a sleeping leash cancels
-// only after TakeBack.
+// If a supervisor has the command, the cancellation is delayed by supervisorKillTimeout, and a leash from NewSleep
+// cancels only after TakeBack.
 func (l *Leash) cancelOnExpiry(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var timer *time.Timer

@@ -74,7 +74,7 @@ func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Durat
 	first := r.terminatedAt == 0
 	if first {
 		if hasExited(pid) {
-			return // it exited by itself, so its result counts
+			return // the command exited by itself, so its result counts
 		}
 		if m&markFrozen == 0 {
 			s.setSuspended(pid, r, false)
@@ -82,7 +82,8 @@ func (s *supervisor) terminateExpired(pid int, r *runningCommand, now time.Durat
 		r.terminatedAt, r.leftoverPIDs = now, append(r.suspendedPIDs, pid)
 	}
 	switch {
-	// After a suspend of the machine, this can be true at the first check: the command may be running elsewhere by now.
+	// After a suspend of the machine, the grace period can be over at the first check: the command may be running
+	// elsewhere by now.
 	case now-m.deadline() >= gracePeriod || r.suspendedPIDs != nil:
 		r.leftoverPIDs = append(r.leftoverPIDs, descendants(pid, nil)...)
 		signalCommand(pid, r, unix.SIGKILL)
@@ -121,7 +122,7 @@ func (s *supervisor) setSuspended(pid int, r *runningCommand, sleep bool) {
 		}
 		r.suspendedPIDs = stopAll(nil, func() []int { return append([]int{pid}, descendants(pid, nil)...) }, r.freezer.suspend)
 	}
-	// A command that is being forked is not yet in running, so it looks like an orphan. Stopping it before its exec
+	// A command that is being forked is not yet in s.running, so it looks like an orphan. Stopping it before its exec
 	// would block all other starts.
 	if !r.orphansSuspended && s.forking.TryLock() {
 		defer s.forking.Unlock()
@@ -171,8 +172,8 @@ func (s *supervisor) awaitLeftovers(pid int, r *runningCommand) {
 	}
 }
 
-// releaseLocks releases the locks of a command that has exited. It first terminates the leftover processes that still
-// hold the locks or are in the command's group.
+// releaseLocks releases the device locks of a command that has exited. It first terminates the leftover processes that
+// still hold the locks or are in the command's group.
 func (s *supervisor) releaseLocks(pid int, r *runningCommand, locks []int) {
 	if len(locks) == 0 {
 		return
@@ -200,8 +201,8 @@ func hasAnyOpen(pid int, files []int) bool {
 	})
 }
 
-// mirrorToBoard mirrors the leash into a command's slot on the board until untie is called. It must be called before
-// the start request is sent. l may be nil.
+// mirrorToBoard copies every change of the leash into a command's slot in the memory shared with the supervisor, until
+// untie is called. It must be called before the start request is sent. l may be nil.
 func (l *Leash) mirrorToBoard(b *sharedBoard, slot int) (untie func()) {
 	if l == nil {
 		return func() {}

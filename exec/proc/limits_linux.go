@@ -15,9 +15,9 @@ import (
 // cgroupManager manages the cgroups that enforce the limits of a Runner's commands. If cgroups cannot be created,
 // memory is polled instead, and cores are not limited.
 type cgroupManager struct {
-	root string // path prefix for tests, otherwise ""
+	root string // prefix of the paths in /proc and /sys; empty except in tests
 
-	once        sync.Once // initializes the next five fields
+	once        sync.Once // initializes runnerID, the two controllers and their errors
 	runnerID    int32     // random; distinguishes this Runner's cgroups from other Runners' with an equal PID
 	memory, cpu cgroupController
 	memoryErr   error // why no cgroup can limit memory
@@ -25,10 +25,10 @@ type cgroupManager struct {
 
 	seq atomic.Uint64 // sequence number of the last command's cgroups
 
-	mu             sync.Mutex // guards the rest
-	locks          []*os.File // see lockDir
+	mu             sync.Mutex // guards the fields below
+	locks          []*os.File // locked directories, which mark this Runner's cgroups as in use; see lockDir
 	pendingRemoval []cgroup   // cgroups that could not be removed yet
-	claimedDirs    []string   // v2 cgroups that this Runner has claimed
+	claimedDirs    []string   // v2 cgroups in which this Runner needs controllers; see claimCgroup
 }
 
 func (l *cgroupManager) findControllers() {
@@ -87,7 +87,7 @@ func (l *cgroupManager) lockDir(dir string) {
 	l.locks = append(l.locks, f)
 }
 
-// runnerIsAlive reports whether the Runner with the ID mark holds its lock on dir.
+// runnerIsAlive reports whether the Runner with mark as its runnerID still holds its lock on the cgroup directory dir.
 func runnerIsAlive(dir string, mark int32) bool {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -98,8 +98,8 @@ func runnerIsAlive(dir string, mark int32) bool {
 	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
-// removeStaleLimits removes the v1 cgroups that dead filch processes created for limits. Their processes were also in a
-// stale runGroup, and have been killed with it.
+// removeStaleLimits removes the v1 cgroups that dead filch processes created for limits. Their processes were also in
+// the cgroup of all that filch's commands (runGroup), and have been killed with it.
 func removeStaleLimits(mounts, membership string) {
 	for _, name := range []string{"memory", "cpu"} {
 		if c, err := findController(name, mounts, membership); err == nil && !c.unified {
@@ -139,7 +139,8 @@ func (l *cgroupManager) describe(supervised bool) string {
 	return "memory: " + memory + "; cores: " + cpu
 }
 
-// createCgroups creates the cgroups for c's limits, as far as possible. around returns the runGroup, or nil.
+// createCgroups creates the cgroups for c's limits, as far as possible. around returns the cgroup that contains all
+// commands of the Runner, or nil.
 func (l *cgroupManager) createCgroups(c *Command, around func() *runGroup) (groups []cgroup) {
 	l.findControllers()
 	name := l.nextName()
@@ -159,10 +160,10 @@ func (l *cgroupManager) createCgroups(c *Command, around func() *runGroup) (grou
 	return groups
 }
 
-// insideRunGroup returns a controller that creates its cgroups inside the runGroup, so that killing the runGroup kills
-// them too. In v1 it returns c, because the runGroup is in a separate hierarchy and a command belongs to both. If a v2
-// runGroup cannot enable the controller, the cgroups are created next to it, and their commands can be found only
-// through their ancestors.
+// insideRunGroup returns a controller that creates its cgroups inside the cgroup of all the Runner's commands
+// (runGroup), so that killing the runGroup kills them too. In v1 it returns c, because the runGroup is in a separate
+// hierarchy and a command belongs to both. If a v2 runGroup cannot enable the controller, the cgroups are created next
+// to it, and their commands can be found only through their ancestors.
 func (c cgroupController) insideRunGroup(around func() *runGroup) cgroupController {
 	if !c.unified {
 		return c
@@ -172,7 +173,7 @@ func (c cgroupController) insideRunGroup(around func() *runGroup) cgroupControll
 		return c
 	}
 	in := cgroupController{name: c.name, dir: run.dir, unified: true}
-	if in.enable() != nil { // allowed, because all its processes are in leaves
+	if in.enable() != nil { // allowed, because the cgroup's processes are all in its children
 		return c
 	}
 	if c.name == "memory" {

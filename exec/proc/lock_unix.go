@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockDirs are the candidate directories for lock files; see Grant.
+// lockDirs are the candidate directories for the lock files that reserve devices, memory and cores. Grant explains the
+// choice.
 var lockDirs = []string{"/run/lock", "/tmp"}
 
 // lockDir returns the first of lockDirs that is world-writable and sticky, or else os.TempDir.
@@ -45,7 +46,7 @@ func lockFile(name string) (*os.File, error) {
 		}
 		f.Close()
 		switch err {
-		case nil: // it was removed meanwhile
+		case nil: // the lock file was removed in the meantime
 		case unix.EWOULDBLOCK:
 			return nil, errLocked
 		default:

@@ -24,7 +24,7 @@ import (
 //
 // A command's reservation also covers the commands that it starts (nested.go).
 
-// memoryLockSeq is the sequence number of this process's last reservation.
+// memoryLockSeq numbers the lock files with which this process reserves memory. It holds the last number.
 var memoryLockSeq atomic.Uint64
 
 // reserveMemory waits until c's memory request can be reserved, and returns a function that releases the reservation.
@@ -76,8 +76,8 @@ func tryReserveMemory(need, all int64, around []string) (kept *os.File, err erro
 	return lockFile(fmt.Sprintf(memoryLockFormat, os.Getpid(), need, memoryLockSeq.Add(1)))
 }
 
-// enclosingReservations sums the reservations of the enclosing commands. They are waiting for this process, so it may
-// use all of their memory.
+// enclosingReservations sums the memory reserved by the commands that started this filch process, directly or
+// indirectly. They are waiting for this process, so it may use all of their memory.
 func enclosingReservations(around []string) (all int64) {
 	for _, name := range around {
 		all += reservedBytes(name)
@@ -85,8 +85,8 @@ func enclosingReservations(around []string) (all int64) {
 	return all
 }
 
-// sumReservations sums the reservations of this process and of other processes, excluding the enclosing commands. The
-// caller must hold filch-mem.lock.
+// sumReservations sums the memory reserved by this process and by other processes, excluding the commands that started
+// this one. The caller must hold filch-mem.lock.
 func sumReservations(around []string) (own, others int64) {
 	for _, name := range heldLocksMatching("filch-mem-*-*.lock") {
 		switch bytes := reservedBytes(name); {
@@ -106,7 +106,7 @@ func heldLocksMatching(pattern string) (names []string) {
 	for _, path := range globIn(lockDir(), pattern) {
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 		if err != nil {
-			continue // it has just been removed
+			continue // the lock file has just been removed
 		}
 		if err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err == nil {
 			os.Remove(path) // fails for another user's file, which is ignored anyway

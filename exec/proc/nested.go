@@ -17,13 +17,15 @@ import (
 // A command finds its own locks and the locks of its enclosing commands in its environment. To use one of these
 // resources, a child takes a second lock with a longer name, so that no two children get the same device.
 
-// heldLocksVariable is the environment variable that lists the lock files held by a command and its enclosing commands.
+// heldLocksVariable is the environment variable that lists the lock files held by a command and the commands that
+// started its filch process.
 const heldLocksVariable = "FILCH_KEPT"
 
 // memoryLockFormat is the name format of the lock file that reserves memory for a command: PID, bytes, sequence number.
 const memoryLockFormat = "filch-mem-%d-%d-%d.lock"
 
-// reservedBytes returns the amount of memory in a memoryLockFormat, or 0 if name has a different format.
+// reservedBytes returns the amount of memory in the name of a lock file (see memoryLockFormat), or 0 if name has a
+// different format.
 func reservedBytes(name string) int64 {
 	var pid int
 	var bytes int64
@@ -34,10 +36,11 @@ func reservedBytes(name string) int64 {
 	return bytes
 }
 
-// nestedLockSuffix is the suffix that a lock's name gains for each level of nesting.
+// nestedLockSuffix is appended to a lock file's name when a filch process uses a resource that the command which
+// started it has locked. Each level of nesting adds the suffix once.
 const nestedLockSuffix = ".in"
 
-// enclosingLocks returns the names of the locks held by the commands that enclose this process.
+// enclosingLocks returns the names of the locks held by the commands that started this process, directly or indirectly.
 func enclosingLocks() []string { return strings.Fields(os.Getenv(heldLocksVariable)) }
 
 // nestedLockName returns the name under which this process must lock the resource with the lock file name.
@@ -56,7 +59,8 @@ func lockNames(locks []*os.File) (names []string) {
 	return names
 }
 
-// BeyondKept returns r without the memory and devices that the reservations of enclosing commands already cover.
+// BeyondKept returns r without the memory and devices that are already reserved by the commands that started this
+// process.
 func BeyondKept(r task.Resources) task.Resources {
 	around := enclosingLocks()
 	if len(around) == 0 {

@@ -15,7 +15,7 @@ import (
 // lower class, unless that process uses an additional quarter of the memory. Any process may raise its oom_score_adj
 // and later restore it.
 
-// An oomScores sets the oom_score_adj of commands according to their class.
+// An oomScores sets the oom_score_adj of commands according to their out-of-memory class (see Command.oomClass).
 type oomScores struct {
 	mu   sync.Mutex // held during a fork, because the child inherits the supervisor's current value
 	file int        // descriptor of the supervisor's oom_score_adj; negative if it cannot be changed
@@ -39,12 +39,13 @@ func newOOMScores() *oomScores {
 	return s
 }
 
-// forClass returns the oom_score_adj for a class.
+// forClass returns the oom_score_adj for an out-of-memory class (see Command.oomClass).
 func (s *oomScores) forClass(class int) string {
 	return strconv.Itoa(s.base + (maxOOMScoreAdj-s.base)*class/numOOMClasses)
 }
 
-// setForFork sets the supervisor's oom_score_adj to that of a class until the returned function is called.
+// setForFork sets the supervisor's oom_score_adj to that of an out-of-memory class until the returned function is
+// called.
 func (s *oomScores) setForFork(class int) (end func()) {
 	s.mu.Lock()
 	if s.file < 0 || class == 0 {
@@ -57,12 +58,13 @@ func (s *oomScores) setForFork(class int) (end func()) {
 	}
 }
 
-// applyToTree sets the oom_score_adj of a running command and its descendants to that of a class.
+// applyToTree sets the oom_score_adj of a running command and its descendants to that of an out-of-memory class.
 func (s *oomScores) applyToTree(pid, class int) {
 	if s.file < 0 {
 		return
 	}
 	for _, p := range append(descendants(pid, nil), pid) {
-		_ = os.WriteFile("/proc/"+strconv.Itoa(p)+"/oom_score_adj", []byte(s.forClass(class)), 0) // it may have exited
+		// The process may have exited.
+		_ = os.WriteFile("/proc/"+strconv.Itoa(p)+"/oom_score_adj", []byte(s.forClass(class)), 0)
 	}
 }

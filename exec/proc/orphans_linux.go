@@ -35,7 +35,7 @@ func (s *supervisor) reapAndReschedule() {
 }
 
 // reapOrphans reaps exited orphans. The kernel lets it peek at only one exited child at a time, so it stops at the
-// first command, which its spawner must reap, and leaves the rest for the next call.
+// first command, which the thread that started it must reap, and leaves the rest for the next call.
 func (s *supervisor) reapOrphans() {
 	for {
 		pid, err := peekZombie(unix.WNOHANG)
@@ -50,7 +50,7 @@ func (s *supervisor) reapOrphans() {
 }
 
 func (s *supervisor) isCommand(pid int) bool {
-	s.forking.Lock() // it may be a command that is not in running yet
+	s.forking.Lock() // the child may be a command that is not in s.running yet
 	defer s.forking.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +93,7 @@ func (s *supervisor) terminateAll() {
 	}
 	s.terminateStrays(func() {
 		if s.runGroup.moveSelfOut() {
-			s.runGroup.kill() // all at once if possible; processes moved out of the cgroup are still descendants
+			s.runGroup.kill() // kills the whole cgroup if possible; processes moved out of it are still descendants
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 // An outlet is the destination of one output stream of a command: either a file that the command writes to directly, or
 // a sink that this process copies the stream into.
 type outlet struct {
-	file *os.File // if nil, the stream goes to the sink
+	file *os.File // the file that the command writes to; if nil, this process copies the stream
 	to   sink
 }
 
@@ -56,8 +56,8 @@ func (o *outlet) Err() error {
 	return o.to.Err()
 }
 
-// A spoolSink is a sink that writes to a Spool. If the disk is full, the command can still finish, unless it prints
-// more than maxLostBytes further bytes.
+// A spoolSink captures a command's output stream in a Spool. If the disk is full, the command can still finish, unless
+// it prints more than maxLostBytes further bytes.
 type spoolSink struct{ *Spool }
 
 // maxLostBytes is how many bytes of a stream may be lost before the command gets SIGPIPE.
@@ -70,15 +70,16 @@ func (k spoolSink) Write(p []byte) (int, error) {
 	return k.Spool.Write(p)
 }
 
-// A forwardSink is a sink that forwards a stream to a Writer while the command runs. It calls the Writer on a separate
-// goroutine, so a blocked Writer blocks the command once its pipe is full, but does not block a caller that stops the
-// command.
+// A forwardSink forwards a command's output stream to a Writer while the command runs. It calls the Writer on a
+// separate goroutine, so a blocked Writer blocks the command once its pipe is full, but does not block a caller that
+// stops the command.
 type forwardSink struct {
 	w         io.Writer
 	groupGone <-chan struct{}
 
-	buf     []byte      // buffer in use by w during Write, and possibly forever once groupGone is closed
-	chunks  chan []byte // nil before the first Write
+	// Copy of the data for w, which uses it during Write, and possibly forever once groupGone is closed.
+	buf     []byte
+	chunks  chan []byte // passes data to the goroutine that calls w; nil before the first Write
 	results chan error
 	err     error
 }
@@ -93,7 +94,7 @@ func (l *forwardSink) Write(p []byte) (int, error) {
 		go l.deliver(l.chunks)
 	}
 	l.buf = append(l.buf[:0], p...)
-	l.chunks <- l.buf // the goroutine is idle
+	l.chunks <- l.buf // does not block, because the writing goroutine is idle
 	select {
 	case l.err = <-l.results:
 	case <-l.groupGone:

@@ -103,21 +103,21 @@ func arePlainWords(argv []string) bool {
 // shell would. The list omits built-ins such as cat and sleep, which ksh and its relatives have only to save a process
 // and which behave like the programs.
 var shellWords = wordSet(
-	// reserved
+	// reserved words
 	"case coproc do done elif else end esac fi for foreach function if in namespace nocorrect",
 	"repeat select then time until while",
 	// POSIX special built-ins and intrinsic utilities
 	"break continue eval exec exit export readonly return set shift times trap unset",
 	"alias bg cd command fc fg getopts hash jobs kill newgrp read type ulimit umask unalias wait",
-	// built-ins that differ from the program of the same name, or may
+	// built-ins that differ, or may differ, from the program of the same name
 	"echo false help printf pwd test true which nohup",
-	// of bash
+	// built-ins of bash
 	"bind builtin caller compgen complete compopt declare dirs disown enable history let local logout",
 	"mapfile popd pushd readarray shopt source suspend typeset",
-	// of ksh, mksh, yash
+	// built-ins and aliases of ksh, mksh and yash
 	"alarm array autoload bindkey compound enum float functions getconf global hist integer login nameref",
 	"print realpath redirect rename r stop whence",
-	// of ash and zsh
+	// built-ins of ash and zsh
 	"bye chdir compadd comparguments compcall compctl compdescribe compfiles compgroups compquote comptags",
 	"compset comptry compvalues disable echotc echoti emulate getln limit log noglob private pushln rehash sched setopt",
 	"run-help setvar ttyctl unfunction unhash unlimit unsetopt vared where which-command zcompile zformat zle zmodload",

@@ -7,17 +7,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A programSearch lets a watchedFork find its program, which may be visible only inside the child. Like execvp(3), it
-// tries each path and runs a script without a "#!" line with the shell; it runs a WebAssembly program with this
-// program. Like all data that the child uses, it is prepared before the fork.
+// A programSearch lets a forked child with a Watch find its program, which may be visible only inside the child. Like
+// execvp(3), it tries each path and runs a script without a "#!" line with the shell; it runs a WebAssembly program
+// with this program. Like all data that the child uses, it is prepared before the fork.
 type programSearch struct {
 	paths                []*byte
 	shellPath, shellName *byte     // the shell's path and its argv[0]
 	scriptArgv           []uintptr // the shell's argv; element 1 is the path of the script
 	selfPath             *byte     // the path of this program; nil if it does not run WebAssembly programs
-	wasmArgv             []uintptr // its argv; element 2 is the path of the WebAssembly program
-	keepAlive            [2]*byte  // keeps the first two elements of wasmArgv alive
-	fileHead             [512]byte // buffer for the beginning of a possible script
+	// This program's argv for WebAssembly; element 2 is the path of the WebAssembly program.
+	wasmArgv  []uintptr
+	keepAlive [2]*byte  // keeps the garbage collector from freeing the first two strings of wasmArgv
+	fileHead  [512]byte // buffer for the beginning of a possible script
 }
 
 // newProgramSearch prepares a search for a program with the arguments argv. The caller must keep argv alive as long as
@@ -29,7 +30,7 @@ func newProgramSearch(paths []string, argv []*byte, wasm bool) (*programSearch, 
 		return nil, err
 	}
 	for _, path := range paths {
-		if path[0] == '-' || path[0] == '+' { // the shell would take it for an option
+		if path[0] == '-' || path[0] == '+' { // the shell would take the path for an option
 			path = "./" + path
 		}
 		at, err := syscall.BytePtrFromString(path)

@@ -20,5 +20,5 @@ func createSpill(dir string) (*os.File, error) {
 	return f, os.Remove(f.Name())
 }
 
-// closeSpill closes a spill file, which deletes it because it has no name.
+// closeSpill closes a temporary output file from createSpill, which deletes it because it has no name.
 func closeSpill(f *os.File) error { return f.Close() }

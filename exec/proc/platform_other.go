@@ -34,7 +34,7 @@ func createSpill(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// closeSpill closes a spill file and makes sure that it is gone.
+// closeSpill closes a temporary output file from createSpill and makes sure that it is gone.
 func closeSpill(f *os.File) error {
 	err := f.Close()
 	os.Remove(f.Name()) // fails harmlessly if createSpill has already unlinked it
@@ -69,7 +69,7 @@ const (
 	CoresWithoutCgroup  = "passed to commands, but not enforced"
 )
 
-// errNoCgroups is the reason on systems other than Linux.
+// errNoCgroups is the reason why no cgroup enforces limits on systems other than Linux.
 var errNoCgroups = errors.New("this system does not support cgroups")
 
 // NoCgroup returns the reasons why no cgroup enforces c's memory and core limits. Each error is nil if c has no such
@@ -115,13 +115,13 @@ func As(_ *User, f func() error) error { return f() }
 // A Pressure detects no memory pressure on this system.
 type Pressure struct{}
 
-// Short returns false.
+// Short returns false, because a shortage of memory is not detected on this system.
 func (*Pressure) Short(time.Duration) bool { return false }
 
 // processStartTicks returns 0 (unknown) on this system.
 func processStartTicks(int) uint64 { return 0 }
 
-// MemoryOf returns zeros (unknown) on this system.
+// MemoryOf returns zeros, because the memory use of commands is unknown on this system.
 func MemoryOf(all []Process) []int64 { return make([]int64, len(all)) }
 
 // MachineMemory returns zeros (unknown) on this system.
@@ -130,10 +130,10 @@ func MachineMemory() (all, free int64) { return 0, 0 }
 // A CPUMeter measures nothing on this system.
 type CPUMeter struct{}
 
-// Percent returns nil.
+// Percent returns nil, because CPU utilization is unknown on this system.
 func (*CPUMeter) Percent(context.Context) *float64 { return nil }
 
-// SinceLast returns false.
+// SinceLast returns false, because CPU utilization is unknown on this system.
 func (*CPUMeter) SinceLast() (percent float64, ok bool) { return 0, false }
 
 // A processLimit is a limit on the number of processes. Such limits are not detected on this system.
@@ -162,7 +162,7 @@ func (*Runner) runResident(context.Context, *Command, *launch, *Result) bool { r
 // IsResident returns false on this system.
 func IsResident([]string) bool { return false }
 
-// Reside fails on this system.
+// Reside fails, because this system has no residents.
 func Reside(func(args, env []string) (exit int, after After)) int { return ExitFilchFailed }
 
 // Supervise lets this program supervise the commands that it runs. There is no supervisor
@@ -174,17 +174,17 @@ func LeaveBehind() {}
 
 func startDrainProcess() error { return nil }
 
-// EndRest does nothing on this system.
+// EndRest would terminate the rest of a command's process group. It does nothing on this system.
 func (*Result) EndRest() {}
 
-// AwaitCommands returns at once on this system.
+// AwaitCommands returns at once, because this system has no supervisors to wait for.
 func AwaitCommands(context.Context, int) error { return nil }
 
-// StartEarly does nothing on this system.
+// StartEarly does nothing, because this system has no supervisor to start.
 func StartEarly() {}
 
-// ExpectOne does nothing on this system.
+// ExpectOne does nothing, because this system has no supervisor to prepare.
 func ExpectOne() {}
 
-// EndEarly does nothing on this system.
+// EndEarly does nothing, because this system has no supervisor to shut down.
 func EndEarly() {}

@@ -56,7 +56,7 @@ func (p portableProcess) wait() (exitStatus, error) {
 		return exitStatus{}, &Failure{Op: "cannot read a command's output", Err: lost}
 	}
 	ws := ps.Sys().(syscall.WaitStatus)
-	ru, _ := ps.SysUsage().(*syscall.Rusage) // present on every system
+	ru, _ := ps.SysUsage().(*syscall.Rusage) // SysUsage is a *syscall.Rusage on every system
 	return exitStatusOf(ws, ru), nil
 }
 

@@ -14,7 +14,8 @@ import (
 // the first file that the command opened would take its place.
 const closedFD = ^uintptr(0)
 
-// prepare resolves c into a launch, or returns the reason why c cannot be executed.
+// prepare resolves c into a program path, arguments and environment that are ready to start, or returns the reason why
+// c cannot be executed.
 func (r *Runner) prepare(c *Command) (*launch, error) {
 	env := environmentOf(c, r.env)
 	l := &launch{stdin: cmp.Or(c.Stdin, r.devNull), dir: c.Dir, env: env.list, umask: -1, nice: c.Nice, user: c.User, oomClass: c.oomClass(), foreground: c.Foreground, leash: c.Leash, watch: c.Watch, signals: c.Signals, groupGone: make(chan struct{})}

@@ -12,9 +12,9 @@ import (
 // commands can release some before the kernel kills a command or another program. The zero value is ready to use. It is
 // not safe for concurrent use. On systems other than Linux it detects nothing.
 type Pressure struct {
-	root          string        // path prefix for tests, otherwise ""
-	sampledAt     time.Duration // time of the last sample
-	lastStallTime time.Duration // total stall time at the last sample
+	root          string        // prefix of the paths in /proc and /sys; empty except in tests
+	sampledAt     time.Duration // Clock time at which the stall time was last read
+	lastStallTime time.Duration // total time since boot in which all work was stalled on memory, as of sampledAt
 }
 
 const (

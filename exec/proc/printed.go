@@ -8,12 +8,12 @@ import (
 )
 
 // A Printed lets goroutines read a command's captured output while the command runs. It stores nothing itself; readers
-// use the spools that will become the captures. Without readers, it costs one uncontended lock per 64 KiB. The zero
-// value is ready to use for one Run.
+// use the buffers (Spool) that will become the captured output of the Result. Without readers, it costs one uncontended
+// lock per 64 KiB. The zero value is ready to use for one Run.
 type Printed struct {
 	mu        sync.Mutex
-	streams   [2]*Spool     // written under mu; nil if not captured or not started
-	ended     bool          // End was called
+	streams   [2]*Spool     // standard output and standard error; written under mu; nil if not captured or not started
+	ended     bool          // End was called, so all reads fail
 	newOutput chan struct{} // signals new output; nil unless Follow was called
 }
 
@@ -40,7 +40,7 @@ func (p *Printed) Streams() (stdout, stderr *io.SectionReader, ok bool) {
 	return all[0], all[1], !p.ended
 }
 
-// attach makes the output that passes through a command's outlets visible to readers.
+// attach makes the output that a command's destinations (outlets) capture visible to the readers of p.
 func (p *Printed) attach(outlets ...*outlet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,7 +51,7 @@ func (p *Printed) attach(outlets ...*outlet) {
 	}
 }
 
-// A sharedSpoolSink is a spoolSink that has concurrent readers.
+// A sharedSpoolSink captures a command's output stream while other goroutines read it through a Printed.
 type sharedSpoolSink struct {
 	spoolSink
 	printed *Printed

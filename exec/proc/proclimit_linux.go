@@ -17,7 +17,7 @@ import (
 
 // A processLimit is a limit on the number of processes and threads.
 type processLimit struct {
-	free        int64  // how many more may be created
+	free        int64  // how many more processes and threads may be created
 	description string // the limit's name and value, for messages
 }
 
@@ -112,8 +112,8 @@ func reserveThreads(n int) {
 	ended.Wait()
 }
 
-// reserveThreadsFor lowers GOMAXPROCS and reserves the threads that this process needs to run room commands, which is
-// fewer without a supervisor. It returns the GOMAXPROCS for which these threads suffice.
+// reserveThreadsFor lowers GOMAXPROCS and reserves the threads that this process needs to run as many commands as room
+// specifies; it needs fewer threads without a supervisor. It returns the GOMAXPROCS for which these threads suffice.
 func reserveThreadsFor(room int, supervised bool) (procs int) {
 	procs, threads := reducedMaxProcs(room), threadsToReserve(room)
 	if !supervised {

@@ -34,8 +34,8 @@ func isStopped(pid int) bool {
 type processStat struct {
 	pid, ppid, pgid int
 	zombie          bool
-	startTicks      uint64 // in ticks after boot
-	rss             int64  // bytes
+	startTicks      uint64 // when the process started, in clock ticks after boot
+	rss             int64  // resident set size in bytes
 }
 
 // eachProcess calls f for every process until f returns false. It returns false
@@ -55,7 +55,8 @@ func eachProcess(f func(processStat) bool) bool {
 		if name[0] < '0' || name[0] > '9' {
 			continue
 		}
-		if p, ok := parseStat(readProcFile(dir, name+"/stat", buf)); ok && !f(p) { // !ok: it has exited meanwhile
+		// !ok means that the process has exited.
+		if p, ok := parseStat(readProcFile(dir, name+"/stat", buf)); ok && !f(p) {
 			break
 		}
 	}

@@ -49,7 +49,8 @@ func isJobControlSignal(sig syscall.Signal) bool {
 // peak.
 type rssFloor struct{ bytes atomic.Int64 }
 
-// forPeak returns the floor for a child with the given peak. It refreshes the cached value only if that could matter.
+// forPeak returns the supervisor's own peak memory in bytes, for comparison with a child's peak. It refreshes the
+// cached value only if that could matter.
 func (f *rssFloor) forPeak(peak int64) int64 {
 	known := f.bytes.Load()
 	if peak > known && peak < maxSupervisorRSS {

@@ -10,15 +10,15 @@ import (
 // errFilchGone is the error when the other end of the supervisor's socket is closed.
 var errFilchGone = errors.New("proc: the filch process has exited")
 
-// A requestReader reads requests from the supervisor's socket. Each spawner has its own requestReader, and the kernel
-// delivers each packet to one of them.
+// A requestReader reads requests from the supervisor's socket. Each thread that starts commands (spawner) has its own
+// requestReader, and the kernel delivers each packet to one of them.
 type requestReader struct {
 	socket int
 	buf    []byte
 }
 
 // next returns the next request and its descriptors, which the caller must close. It discards malformed packets; the
-// sender then sees end of file on its report pipe.
+// sender then sees end of file on the pipe for the exit report.
 func (in *requestReader) next() (*startRequest, []int, error) {
 	oob := make([]byte, unix.CmsgSpace(maxPassedFDs*4))
 	for {

@@ -20,19 +20,20 @@ const resetPeakRSS = "5"
 // resident exits instead, its exit status is the command's, unless it never wrote the byte, in which case another
 // process runs the command.
 type residentCommand struct {
-	commandStreams // commandStreams.exitFD is the report pipe
+	commandStreams // the output pipes; exitFD is the pipe for the exit report
 	resident       *resident
 	leash          *Leash
 	unsubscribe    func()
 }
 
-// start implements starter: it sends l to h.
+// start implements starter: it sends the command l to the resident h.
 func (h *resident) start(l *launch) (process, error) {
 	t := &residentCommand{commandStreams: newCommandStreams(l), resident: h, leash: l.leash}
 	t.unsubscribe = l.leash.mirrorToBoard(h.process.conn.board, h.process.slot)
 	h.peakMemory = 0
 	if h.totalUsage != (exitStatus{}) {
-		_ = os.WriteFile(h.procPath("clear_refs"), []byte(resetPeakRSS), 0) // otherwise the peak covers all of its commands
+		// Otherwise the peak memory would cover all of the resident's commands.
+		_ = os.WriteFile(h.procPath("clear_refs"), []byte(resetPeakRSS), 0)
 	}
 	err := t.open(l.user)
 	if err == nil {
@@ -90,7 +91,7 @@ func (t *residentCommand) wait() (exitStatus, error) {
 // awaitResidentExit waits for a resident that has dropped its command without a report.
 func (t *residentCommand) awaitResidentExit(begun bool) (exitStatus, error) {
 	h := t.resident
-	_ = unix.Shutdown(h.socket, unix.SHUT_RDWR) // in case it is waiting for another command
+	_ = unix.Shutdown(h.socket, unix.SHUT_RDWR) // in case the resident is waiting for another command
 	e, err := h.awaitExit()
 	t.out.copyRemaining()
 	t.err.copyRemaining()
@@ -127,7 +128,7 @@ func (t *residentCommand) release() {
 	t.commandStreams.release()
 	t.unsubscribe()
 	if h := t.resident; t.leash != nil {
-		h.launch.leash.Move(Forever) // restore the resident's own mark on the board
+		h.launch.leash.Move(Forever) // replace the command's deadline in the supervisor with the resident's own
 		if t.leash.Until() <= Clock() || t.leash.Slept() > 0 {
 			h.retired.Store(true) // the supervisor may be about to act on the leash
 		}

@@ -38,20 +38,20 @@ const (
 // work as for any process. Once a resident has been signalled or its leash has taken effect, it runs no further
 // commands.
 type resident struct {
-	key      string // the settings that its commands share; see residentKey
+	key      string // the settings that the resident's commands share; see residentKey
 	process  *supervisedProcess
 	launch   *launch
-	limits   *limitEnforcer // its cgroups, or nil
-	socket   int            // for sending it commands
+	limits   *limitEnforcer // the resident's cgroups, or nil
+	socket   int            // descriptor on which commands are sent to the resident
 	confined bool
 
-	// Owned by the goroutine of its current command.
-	totalUsage exitStatus // total usage of its earlier commands
-	peakMemory int64      // peak memory of its last command, in bytes
-	dead       bool       // process.wait has returned
+	// These fields are owned by the goroutine that runs the resident's current command.
+	totalUsage exitStatus // CPU time and I/O of the resident's earlier commands
+	peakMemory int64      // peak memory of the resident's last command, in bytes
+	dead       bool       // the resident's process has exited and has been waited for
 
-	retired   atomic.Bool // it must not get another command
-	idleTimer *time.Timer // terminates it when idle; guarded by residentPool.mu
+	retired   atomic.Bool // the resident must not get another command
+	idleTimer *time.Timer // terminates the resident when it is idle; guarded by residentPool.mu
 }
 
 // residentPool is a Runner's pool of idle residents. The zero value is ready to use, and safe for concurrent use.
@@ -60,7 +60,7 @@ type residentPool struct {
 	alive          sync.WaitGroup // counts all residents, idle or not
 
 	mu   sync.Mutex
-	idle []*resident // the oldest first
+	idle []*resident // residents that wait for a command, the oldest first
 }
 
 // runResident runs l in a resident and records the result in res. It returns false if l has not started and needs its
@@ -87,7 +87,7 @@ func (r *Runner) runResident(ctx context.Context, c *Command, l *launch, res *Re
 		if w != nil && w.oomKilled {
 			h.retired.Store(true)
 		} else if err == nil && !fresh && h.peakMemory > 0 {
-			res.Usage.MaxMemory = h.peakMemory // the cgroup's peak covers all of its commands
+			res.Usage.MaxMemory = h.peakMemory // the cgroup's peak would cover all of the resident's commands
 		}
 		r.releaseResident(h)
 		if err == nil || fresh {
@@ -132,11 +132,12 @@ func (r *Runner) startResident(c *Command, like *launch, key, program string) *r
 	}
 	in := os.NewFile(uintptr(ends[1]), "resident")
 	defer in.Close()
-	nowhere := outlet{file: r.devNull} // until its first command
+	nowhere := outlet{file: r.devNull} // the resident's output is discarded until its first command
 	l := &launch{path: selfExecutable(), argv: []string{WebAssemblyName, residentArg, program}, dir: like.dir, umask: like.umask, nice: like.nice, user: like.user, oomClass: like.oomClass,
 		stdin: in, out: nowhere, err: nowhere}
 	if like.leash != nil {
-		l.leash = NewLeash(Forever) // so the supervisor watches its slot
+		// A leash that never expires, so that the supervisor polls for the leashes of later commands.
+		l.leash = NewLeash(Forever)
 	}
 	h := &resident{key: key, launch: l, socket: ends[0], confined: c.Within != nil}
 	if h.limits, err = r.prepareLimits(c, l); err == nil {
@@ -224,7 +225,7 @@ func (r *Runner) endResident(h *resident) {
 	h.limits.releaseCgroups(r, h.launch)
 }
 
-// awaitExit waits for the resident to exit. A resident starts no processes, so it leaves no strays.
+// awaitExit waits for the resident to exit. A resident starts no processes, so it leaves none behind.
 func (h *resident) awaitExit() (exitStatus, error) {
 	h.dead = true
 	var f exitReport

@@ -64,7 +64,7 @@ func (r *Result) setOutOfMemory(err *MemoryError) {
 }
 
 // setOutputLost turns the result into a failure if either stream is incomplete. A cancelled command stays cancelled,
-// but its capture still returns the error.
+// but its Capture still returns the error.
 func (r *Result) setOutputLost(errs ...error) {
 	err := errors.Join(errs...)
 	if err == nil || r.State == task.Cancelled {

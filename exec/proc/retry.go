@@ -29,7 +29,7 @@ const (
 // like xargs, whenever another command exits if the system is out of processes, file descriptors or memory. It returns
 // an error only if l could not be started.
 func (r *Runner) executeWithRetry(ctx context.Context, l *launch, w *limitEnforcer, res *Result) error {
-	var since time.Time // when l first had to wait
+	var since time.Time // when the command first had to wait for a retry
 	killed := 0         // supervisors that died before they started l
 	for pause := minStartBackoff; ; res.Start = time.Now() {
 		err := r.execute(ctx, r.starter, l, w, res)
@@ -88,11 +88,11 @@ func (r *Runner) noticeExhaustion(err error) {
 
 // processSet is the set of a Runner's running commands.
 type processSet struct {
-	exhaustionNotice sync.Once   // for noticeExhaustion
-	waitNotice       sync.Once   // for the Notice of a command that waits for devices or memory
+	exhaustionNotice sync.Once   // ensures one notice that commands are waiting for processes, descriptors or memory
+	waitNotice       sync.Once   // ensures one notice that a command is waiting for devices or reserved memory
 	gaveUpWaiting    atomic.Bool // the last command that waited for a resource timed out, so later commands fail at once
 
-	mu       sync.Mutex // guards the rest
+	mu       sync.Mutex // guards the fields below
 	launches map[process]*launch
 	exited   chan struct{} // closed when the next started command exits; nil if there is no waiter
 }

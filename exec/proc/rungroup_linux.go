@@ -27,20 +27,21 @@ import (
 type runGroup struct {
 	dir     string
 	unified bool
-	lock    *os.File // dir, open and locked
+	lock    *os.File // the cgroup's directory, open and locked to mark the cgroup as in use
 }
 
-// runGroupHierarchies lists the hierarchies for a runGroup in order of preference: v2, with or without controllers, and
-// then the v1 hierarchies that filch does not use for limits.
+// runGroupHierarchies lists the hierarchies for the cgroup of all commands (runGroup) in order of preference: v2, with
+// or without controllers, and then the v1 hierarchies that filch does not use for limits.
 var runGroupHierarchies = []string{"unified", "freezer", "pids"}
 
-// runGroupNameFormat is the name format of a runGroup: PID, start time, sequence number.
+// runGroupNameFormat is the name format of the cgroup of all commands (runGroup): PID, start time, sequence number.
 const runGroupNameFormat = "filch-run-%d-%d-%d"
 
-// runGroupSeq is the sequence number of this process's last runGroup.
+// runGroupSeq numbers the cgroups of type runGroup that this process creates. It holds the last number.
 var runGroupSeq atomic.Uint64
 
-// newRunGroup cleans up stale runGroups and creates a new runGroup. It returns nil if it cannot create one.
+// newRunGroup creates a cgroup for all commands of a Runner, after cleaning up those that dead filch processes left. It
+// returns nil if it cannot create one.
 func newRunGroup() *runGroup {
 	mounts, err1 := os.ReadFile("/proc/self/mountinfo")
 	membership, err2 := os.ReadFile("/proc/self/cgroup")
@@ -79,7 +80,7 @@ func makeRunGroup(parent string, unified bool) (*runGroup, error) {
 	return g, nil
 }
 
-// acquireLock takes the lock that marks the group as in use.
+// acquireLock takes the lock that marks the cgroup as in use.
 func (g *runGroup) acquireLock() (err error) {
 	if g.lock, err = os.Open(g.dir); err != nil {
 		return err
@@ -95,10 +96,10 @@ func (g *runGroup) supervisorDir() string {
 	return g.dir
 }
 
-// runGroupVariable passes the supervisor its runGroup, in its environment.
+// runGroupVariable is the environment variable that tells the supervisor which cgroup it was placed in.
 const runGroupVariable = "FILCH_RUN_GROUP"
 
-// adoptRunGroup locks and returns the group that filch placed the supervisor in, or nil. The supervisor calls it.
+// adoptRunGroup locks and returns the cgroup that filch placed the supervisor in, or nil. The supervisor calls it.
 func adoptRunGroup() *runGroup {
 	dir := os.Getenv(runGroupVariable)
 	if dir == "" {
@@ -112,8 +113,8 @@ func adoptRunGroup() *runGroup {
 	return g
 }
 
-// startInside calls fork to start the supervisor inside the group, and passes it the group in runGroupVariable. If that
-// fails, the supervisor is started outside the group. g may be nil.
+// startInside calls fork to start the supervisor inside the cgroup, and passes it the cgroup in runGroupVariable. If
+// that fails, the supervisor is started outside the cgroup. g may be nil.
 func (g *runGroup) startInside(attr *syscall.ProcAttr, fork func(*syscall.ProcAttr) (int, error)) (int, error) {
 	if g == nil {
 		return fork(attr)
@@ -122,7 +123,7 @@ func (g *runGroup) startInside(attr *syscall.ProcAttr, fork func(*syscall.ProcAt
 	inside.Env = append(attr.Env[:len(attr.Env):len(attr.Env)], runGroupVariable+"="+g.dir)
 	if !g.unified {
 		pid, err := fork(&inside)
-		if err == nil { // it has received no request yet, so all its children will be in the group
+		if err == nil { // the supervisor has no children yet, so all of them will be in the cgroup
 			cgroup{dir: g.dir}.write("cgroup.procs", strconv.Itoa(pid))
 		}
 		return pid, err
@@ -148,7 +149,7 @@ func (g *runGroup) moveSelfOut() bool {
 		cgroup{dir: parent}.write("cgroup.procs", "0") == nil
 }
 
-// kill kills all processes in the group except the caller. It does not wait for them to exit.
+// kill kills all processes in the cgroup except the caller. It does not wait for them to exit.
 func (g *runGroup) kill() {
 	if g == nil {
 		return
@@ -165,7 +166,7 @@ func (g *runGroup) kill() {
 	g.thaw()
 }
 
-// directPIDs returns the PIDs in the group itself, without its child cgroups. A process that the caller cannot see
+// directPIDs returns the PIDs in the cgroup itself, without its child cgroups. A process that the caller cannot see
 // appears as 0.
 func (g *runGroup) directPIDs() (pids []int) {
 	text, _ := os.ReadFile(filepath.Join(g.dir, "cgroup.procs"))
@@ -177,8 +178,7 @@ func (g *runGroup) directPIDs() (pids []int) {
 	return pids
 }
 
-// allPIDs returns the PIDs in the group and its child cgroups, except for the caller and processes that it cannot
-// see.
+// allPIDs returns the PIDs in the cgroup and its child cgroups, except for the caller and processes that it cannot see.
 func (g *runGroup) allPIDs() (pids []int) {
 	self := os.Getpid()
 	filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
@@ -195,7 +195,7 @@ func (g *runGroup) allPIDs() (pids []int) {
 	return pids
 }
 
-// remove removes the group and its child cgroups, as far as they are empty.
+// remove removes the cgroup and its child cgroups, as far as they are empty.
 func (g *runGroup) remove() {
 	if g == nil {
 		return
@@ -204,7 +204,7 @@ func (g *runGroup) remove() {
 		defer g.lock.Close()
 	}
 	if unix.Rmdir(g.supervisorDir()) == nil && (!g.unified || unix.Rmdir(g.dir) == nil) {
-		return // the common case: it was empty
+		return // the common case: the cgroup was empty
 	}
 	var dirs []string
 	filepath.WalkDir(g.dir, func(path string, d fs.DirEntry, err error) error {
@@ -213,7 +213,7 @@ func (g *runGroup) remove() {
 		}
 		return nil
 	})
-	for i := range dirs { // the innermost first
+	for i := range dirs { // remove the innermost cgroups first
 		if g := (cgroup{dir: dirs[len(dirs)-1-i]}); !g.remove() {
 			break
 		}
@@ -228,9 +228,9 @@ func processStartTicks(pid int) uint64 {
 	return p.startTicks
 }
 
-// lockIfStale reports whether path is a runGroup that has lost both its filch and its supervisor. If so, it returns the
-// group, locked. PID and start time alone are not enough, because a filch in another PID or time namespace appears as a
-// different process or not at all.
+// lockIfStale reports whether path is a cgroup of commands (runGroup) that has outlived both its filch and its
+// supervisor. If so, it returns the group, locked. PID and start time alone are not enough, because a filch in another
+// PID or time namespace appears as a different process or not at all.
 func lockIfStale(path string) (g *runGroup, ok bool) {
 	var pid int
 	var start, number uint64
@@ -249,12 +249,12 @@ func lockIfStale(path string) (g *runGroup, ok bool) {
 	return g, true
 }
 
-// maxStaleKillRounds limits the attempts to empty a stale group. Any process that remains is stuck in the kernel, and
-// the next filch tries again.
+// maxStaleKillRounds limits the attempts to empty a cgroup that a dead filch left behind. Any process that remains is
+// stuck in the kernel, and the next filch tries again.
 const maxStaleKillRounds = 200
 
-// killStaleRunGroups kills the members of the stale groups in dir and removes the groups. It reports whether it found
-// any.
+// killStaleRunGroups kills the processes in the cgroups that dead filch processes left in dir, and removes these
+// cgroups. It reports whether it found any.
 func killStaleRunGroups(dir string) (found bool) {
 	for _, path := range globIn(dir, "filch-run-*") {
 		g, ok := lockIfStale(path)

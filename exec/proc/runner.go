@@ -18,8 +18,8 @@ const defaultMemoryPerStream = copyBufferSize
 
 // Config configures a Runner. The zero value is valid.
 type Config struct {
-	MemoryPerStream int64  // bytes kept in memory per stream before spilling; 0 means 64 KiB
-	SpillDir        string // where output spills to; "" means os.TempDir()
+	MemoryPerStream int64  // bytes of each output stream held in memory before it moves to a file; 0 means 64 KiB
+	SpillDir        string // directory for the files that hold longer output; "" means os.TempDir()
 
 	// Notice, if not nil, receives messages for the user, for example once per Runner when commands have to wait
 	// because the system is out of processes or file descriptors.
@@ -41,15 +41,15 @@ type Runner struct {
 	memoryPerStream  int64
 	spillDir         string
 	gracePeriod      time.Duration
-	stopSequence     []Ask // nil means SIGTERM with gracePeriod
+	stopSequence     []Ask // signals that ask a cancelled command to exit; nil means SIGTERM with gracePeriod
 	starter          starter
-	shell            string       // "" if there is no shell
-	env              *environment // the caller's, at the time of New
+	shell            string       // path of the shell; "" if there is none
+	env              *environment // this process's environment at the time of New
 	devNull          *os.File
 	limits           cgroupManager
 	slots            chan struct{} // semaphore with one token per running command
 	reservedCommands int           // number of commands for which threads are created in advance
-	maxProcs         int           // highest GOMAXPROCS for which these threads suffice; 0 means any
+	maxProcs         int           // highest GOMAXPROCS for which the threads created in advance suffice; 0 means any
 	running          processSet
 	residents        residentPool
 	notice           func(string)
@@ -171,7 +171,7 @@ func (r *Runner) runOnce(ctx context.Context, c Command) Result {
 	}
 	defer r.releaseSlot()
 	if r.maxProcs > 0 {
-		lowerMaxProcs(r.maxProcs) // the caller may have raised it since New
+		lowerMaxProcs(r.maxProcs) // the caller may have raised GOMAXPROCS since New
 	}
 	if c.Leash != nil {
 		var cancel context.CancelFunc

@@ -23,7 +23,7 @@ func resetSignalHandlers(parent bool) {
 		default:
 			continue
 		}
-		signal.Ignore(sig) // the runtime forgets its handler
+		signal.Ignore(sig) // makes the Go runtime forget its handler
 		var byDefault kernelSigaction
 		unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&byDefault)), 0, signalSetSize, 0, 0)
 	}

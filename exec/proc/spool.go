@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// spillPattern names spill files on systems where they must have a name for a moment.
+// spillPattern is the name prefix of temporary output files, on systems where they must have a name for a moment.
 const spillPattern = "filch-output-"
 
 // A Spool stores one output stream of a running command, in memory up to a limit and then in an unlinked file. Writes
@@ -16,15 +16,15 @@ const spillPattern = "filch-output-"
 //
 // A Spool is not safe for concurrent use.
 type Spool struct {
-	memoryLimit int64                    // bytes to keep in memory
-	createFile  func() (*os.File, error) // makes the spill file
-	shelf       *Shelf                   // the Shelf that owns the file; nil if the file is not shared
+	memoryLimit int64                    // bytes of output to hold in memory before moving it to a file
+	createFile  func() (*os.File, error) // creates the temporary file for longer output
+	shelf       *Shelf                   // set if file is shared with other spools; it then closes the file
 
 	mem    []byte
-	file   *os.File // if not nil, holds all data, and mem is nil
-	base   int64    // offset of the data in file
+	file   *os.File // if not nil, the temporary file that holds all output; mem is then nil
+	base   int64    // offset in file at which this output begins
 	stored int64
-	lost   int64 // bytes discarded after err
+	lost   int64 // bytes of output that were discarded after err occurred
 	err    error // the first error while storing data
 }
 
@@ -93,12 +93,12 @@ func (s *Spool) Err() error {
 	}
 }
 
-// A Shelf creates spools that share spill files, so that many waiting outputs do not exhaust the limit on open files.
-// Its spools must be filled one after another by a single goroutine. Their captures may be used by any goroutine, and
-// each file is closed with the last of its captures. The zero value is ready to use.
+// A Shelf creates output buffers (Spool) that share temporary files, so that many waiting outputs do not exhaust the
+// limit on open files. Its spools must be filled one after another by a single goroutine. Their captures may be used by
+// any goroutine, and each file is closed with the last of its captures. The zero value is ready to use.
 type Shelf struct {
 	mu      sync.Mutex
-	refs    map[*os.File]int // outputs in each file
+	refs    map[*os.File]int // number of outputs that are still stored in each file
 	current *os.File         // the file that takes the next output, or nil
 }
 
@@ -133,7 +133,7 @@ func (h *Shelf) NewSpool(memory int64) *Spool {
 	return s
 }
 
-// release drops one reference to a file and closes it after the last. A nil Shelf closes the file immediately.
+// release drops one reference to a file and closes the file after the last. A nil Shelf closes the file immediately.
 func (h *Shelf) release(f *os.File) error {
 	if h == nil {
 		return closeSpill(f)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newStarter returns the best starter available to this program on this system. A supervisor will create threads for
-// reserved commands in advance.
+// newStarter returns the best way of starting commands that is available to this program on this system. A supervisor
+// will create threads in advance for as many commands as reserved specifies.
 func newStarter(reserved int) starter {
 	if reserved > 0 {
 		EndEarly()
@@ -22,7 +22,7 @@ func newStarter(reserved int) starter {
 	return newChildStarter()
 }
 
-// newChildStarter returns the best starter that makes commands children of this process, without a supervisor.
+// newChildStarter returns the best way of starting commands as children of this process, without a supervisor.
 func newChildStarter() starter {
 	if unix.Prctl(unix.PR_GET_CHILD_SUBREAPER, 0, 0, 0, 0) == unix.EINVAL { // real Linux returns EFAULT
 		return portableStarter{} // qemu-user, which supports pidfd_open but returns no pidfd from clone
@@ -41,10 +41,10 @@ type pidfdStarter struct{}
 
 // A pidfdProcess is a direct child of this process, which holds both ends of the child's output pipes.
 type pidfdProcess struct {
-	commandStreams     // commandStreams.exitFD is a pidfd
-	childPID       int // PID
+	commandStreams // the output pipes; exitFD is the child's pidfd
+	childPID       int
 	foreground     bool
-	watched        *watchedFork // nil without a Watch
+	watched        *watchedFork // state of the fork if the command has a Watch, and otherwise nil
 }
 
 func (pidfdStarter) start(l *launch) (process, error) {
@@ -56,7 +56,7 @@ func (pidfdStarter) start(l *launch) (process, error) {
 	pid, err := p.fork(l)
 	runtime.KeepAlive(l)
 	if err != nil {
-		p.exitFD = -1 // closed by ForkExec
+		p.exitFD = -1 // ForkExec has closed the pidfd
 		p.release()
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (p *pidfdProcess) fork(l *launch) (pid int, err error) {
 			return 0, err
 		}
 		if p.exitFD, err = unix.PidfdOpen(p.watched.pid, 0); err != nil {
-			p.exitFD = -1 // the caller checks for this
+			p.exitFD = -1 // no pidfd was obtained, so the caller kills the child
 		}
 		return p.watched.pid, nil
 	}

@@ -47,12 +47,12 @@ type stopper struct {
 	sequence []Ask
 
 	mu       sync.Mutex // orders stopping and exited: exactly one of them is set first
-	stopping bool       // set by stop: a signal was or will be sent
+	stopping bool       // stop has begun, so a signal was or will be sent to the command
 	exited   bool       // set by finish: the command has exited
 
 	exitedCh   chan struct{} // closed by finish: the command itself has ended
-	groupGone  chan struct{} // closed by stop: the group is gone, or the wait for it has timed out
-	unregister func() bool   // returned by context.AfterFunc
+	groupGone  chan struct{} // closed by stop when the process group is gone, or the wait for that has timed out
+	unregister func() bool   // stops watching the context; returned by context.AfterFunc
 }
 
 // stopOnCancel arranges for p to be stopped when ctx is cancelled, and for gone to be closed afterwards. The caller
@@ -67,7 +67,7 @@ func stopOnCancel(ctx context.Context, p process, leash *Leash, asks []Ask, gone
 }
 
 // finish records that the command has exited, and reports whether stopping had already begun. In that case it waits
-// until the group is gone. The stopper sends no signals after finish returns.
+// until the command's process group is gone. The stopper sends no signals after finish returns.
 func (s *stopper) finish() bool {
 	if s == nil {
 		return false

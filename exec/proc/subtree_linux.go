@@ -25,13 +25,14 @@ import (
 // without cgroups. Closing the last Runner moves filch back, and if filch dies its supervisor cleans up, so that G
 // accepts processes again.
 
-// selfLeafName is the name of the group that filch moves itself to.
+// selfLeafName is the name of the child cgroup that filch moves itself into, so that its original cgroup can enable
+// controllers.
 const selfLeafName = "filch-self"
 
 // cgroupClaims is held while this process moves between cgroups or enables a controller.
 var cgroupClaims struct {
 	sync.Mutex
-	users map[string]int // how many Runners need the controllers of a group
+	users map[string]int // for each cgroup directory, how many Runners need its controllers
 }
 
 // claimCgroup registers a Runner that needs the controllers of dir, until it calls unclaimCgroup.
@@ -84,7 +85,8 @@ func (c cgroupController) isListedIn(file string) bool {
 	return slices.Contains(strings.Fields(string(text)), c.name)
 }
 
-// moveToLeaf moves this process out of dir, so that dir has no process. The caller holds cgroupClaims.
+// moveToLeaf moves this process from the cgroup dir into a child cgroup, so that dir has no process. The caller holds
+// cgroupClaims.
 func moveToLeaf(dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "cgroup.type")); errors.Is(err, os.ErrNotExist) {
 		return nil // the root cgroup may have both processes and controllers
@@ -113,8 +115,8 @@ func moveToLeaf(dir string) error {
 	return nil
 }
 
-// moveBackFromLeaf undoes moveToLeaf, provided that this process is alone in the leaf and no child cgroup needs the
-// controllers.
+// moveBackFromLeaf undoes moveToLeaf, provided that this process is alone in the cgroup selfLeafName and no child
+// cgroup needs the controllers.
 func moveBackFromLeaf(dir string) {
 	leaf := runGroup{dir: filepath.Join(dir, selfLeafName)}
 	if !slices.Equal(leaf.directPIDs(), []int{os.Getpid()}) {
@@ -132,8 +134,8 @@ func moveBackFromLeaf(dir string) {
 	}
 }
 
-// isDelegated reports whether filch may make groups in dir. systemd manages the groups of its units itself, unless it
-// has marked them as delegated or given them to the unit's user.
+// isDelegated reports whether filch may create cgroups in dir. systemd manages the cgroups of its units itself, unless
+// it has marked them as delegated or given them to the unit's user.
 func isDelegated(dir string) bool {
 	if !slices.Contains([]string{".service", ".scope", ".slice"}, filepath.Ext(dir)) {
 		return true

@@ -17,14 +17,14 @@ import (
 // supervisedStarter starts commands through a supervisor. It starts the supervisor for the first command, and replaces
 // it if it is killed. If the process limit is too low for a supervisor, it starts commands as children of this process.
 type supervisedStarter struct {
-	mu           sync.Mutex      // guards the rest
-	conn         *supervisorConn // nil before the first command
-	group        *runGroup       // nil before the first command, or if none can be created
+	mu           sync.Mutex      // guards the fields below
+	conn         *supervisorConn // connection to the current supervisor; nil before the first command
+	group        *runGroup       // cgroup of all commands; nil before the first command, or if none can be created
 	closed       bool
 	unsupervised bool // no supervisor could run, so no further attempt is made
 
 	reservedCommands int         // number of commands for which the supervisor creates threads in advance
-	expectOne        bool        // one command is expected; see ExpectOne
+	expectOne        bool        // the program will run a single command; see ExpectOne
 	mayHaveStrays    atomic.Bool // commands may have left processes behind
 }
 
@@ -34,8 +34,8 @@ type supervisedProcess struct {
 	commandStreams
 	starter     *supervisedStarter
 	conn        *supervisorConn
-	slot        int  // on the connection's board
-	foreground  bool // it leads no group
+	slot        int  // the command's slot in the memory shared with the supervisor (sharedBoard)
+	foreground  bool // the command shares filch's process group instead of leading its own
 	unsubscribe func()
 }
 
@@ -131,7 +131,7 @@ func missingProcHint(err error) string {
 	return ""
 }
 
-// sendRequest sends one request.
+// sendRequest sends the supervisor one request to start a command.
 func (l *supervisorConn) sendRequest(c *launch, slot int, fds []int) error {
 	packet, file, err := packRequest(c, slot)
 	if err != nil {
@@ -178,7 +178,7 @@ func packRequest(l *launch, slot int) (packet []byte, file int, err error) {
 }
 
 // ensureConn returns the connection to a supervisor that is not known to be dead, starting a supervisor if necessary,
-// or errCannotSupervise. If first is not nil, a new supervisor begins as that fork.
+// or errCannotSupervise. If first is not nil, a new supervisor is started by that fork, together with its command.
 func (s *supervisedStarter) ensureConn(first *forkedSupervisor) (*supervisorConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -232,7 +232,7 @@ func (s *supervisedStarter) warmUp() {
 	}
 }
 
-// earlyStarter holds the starter that was prepared for the next Runner, or nil.
+// earlyStarter holds the supervisedStarter that StartEarly or ExpectOne prepared for the next Runner, or nil.
 var earlyStarter atomic.Pointer[supervisedStarter]
 
 // StartEarly starts the supervisor for the next Runner in the background, so that it starts while the program is still
@@ -242,7 +242,8 @@ func StartEarly() {
 	s := new(supervisedStarter)
 	earlyStarter.Store(s)
 	go func() {
-		if tightestProcessLimit().free >= lowProcessLimit { // else New decides
+		// Under a low process limit, New decides whether to use a supervisor.
+		if tightestProcessLimit().free >= lowProcessLimit {
 			s.ensureConn(nil)
 		}
 	}()
@@ -293,7 +294,7 @@ func (p *supervisedProcess) signalledSince(since time.Duration) bool {
 }
 
 // terminateStrays asks the supervisor to terminate the processes that commands have left behind, and waits until it
-// has. If there may be any, it calls first beforehand. No command may be running.
+// has. If there may be any, it calls the function first before it asks. No command may be running.
 func (s *supervisedStarter) terminateStrays(first func()) {
 	if !s.mayHaveStrays.Swap(false) {
 		return
@@ -304,7 +305,7 @@ func (s *supervisedStarter) terminateStrays(first func()) {
 	s.mu.Unlock()
 	var report [2]int
 	if line == nil || unix.Pipe2(report[:], unix.O_CLOEXEC) != nil {
-		return // they will be terminated when the supervisor exits
+		return // the leftover processes will be terminated when the supervisor exits
 	}
 	defer unix.Close(report[0])
 	packet := (&startRequest{umask: -1}).append(nil)
@@ -317,8 +318,8 @@ func (s *supervisedStarter) terminateStrays(first func()) {
 	_ = (&supervisedProcess{commandStreams: commandStreams{exitFD: report[0]}, conn: line}).readReport(&f)
 }
 
-// readReport reads the command's report. If there is none, the supervisor has died, and readReport returns an error
-// once the commands are dead too.
+// readReport reads the supervisor's report of the command's exit. If there is none, the supervisor has died, and
+// readReport returns an error once the commands are dead too.
 func (p *supervisedProcess) readReport(f *exitReport) error {
 	var buf [exitReportSize]byte
 	for {
@@ -363,9 +364,10 @@ func (f *exitReport) exitStatus() exitStatus {
 // forkTimeout is how long signal waits for a fork in progress. The kernel may be loading the program from a slow disk.
 const forkTimeout = time.Second
 
-// signal uses the group ID. That is safe because an ID is not reused while the group has a member, and an empty group
-// is noticed within maxGroupPoll, too soon for the kernel to cycle through all PIDs. If the command has not started
-// yet, signal prevents its start. It also resumes the supervisor, which would not report the exit while it is stopped.
+// signal addresses the command by its process group ID. That is safe because an ID is not reused while the group has a
+// member, and an empty group is noticed within maxGroupPoll, too soon for the kernel to cycle through all PIDs. If the
+// command has not started yet, signal prevents its start. It also resumes the supervisor, which would not report the
+// exit while it is stopped.
 func (p *supervisedProcess) signal(sig syscall.Signal) bool {
 	refused := p.conn.board.cancelStart(p.slot)
 	p.conn.resumeSupervisor()

@@ -23,12 +23,14 @@ const (
 	supervisorSocketFD = 3
 	supervisorBoardFD  = 4
 
-	// maxIdleSpawners is the most spawners that wait for requests. One is enough to take every request immediately, but
-	// more avoid creating and destroying threads when commands finish in bursts.
+	// maxIdleSpawners is the maximum number of command-starting threads (spawners) that wait for requests. One is
+	// enough to take every request immediately, but more avoid creating and destroying threads when commands finish in
+	// bursts.
 	maxIdleSpawners = 8
 
-	// spawnersVariable holds the number of commands for which the supervisor must create spawners in advance and keep
-	// them, because it may be unable to create threads later. Zero means that threads are not scarce.
+	// spawnersVariable is the environment variable with the number of commands for which the supervisor must create
+	// threads in advance and keep them, because it may be unable to create threads later. Zero means that threads are
+	// not scarce.
 	spawnersVariable = "FILCH_SPAWNERS"
 )
 
@@ -38,18 +40,18 @@ type supervisor struct {
 	socket         int
 	pid            int
 	filchPID       int    // filch's PID, which may be reused after filch dies
-	timerSlack     uint64 // timer slack of commands, nanoseconds
+	timerSlack     uint64 // the original timer slack, which commands get, in nanoseconds
 	board          *sharedBoard
 	commandCgroups commandCgroups
 	rssFloor       rssFloor
 	oomScores      *oomScores
 	runGroup       *runGroup // the cgroup that contains the supervisor, or nil
 
-	maxIdle             int32          // maximum number of idle spawners
-	idleSpawners        atomic.Int32   // spawners that wait for a request
-	spawners            sync.WaitGroup // all spawners
-	terminateOnce       sync.Once      // for terminateAll
-	raiseProcsOnce      sync.Once      // for raiseMaxProcs
+	maxIdle             int32          // maximum number of threads that wait for a request
+	idleSpawners        atomic.Int32   // number of threads that wait for a request
+	spawners            sync.WaitGroup // counts all threads that start commands, idle or not
+	terminateOnce       sync.Once      // ensures that terminateAll runs once
+	raiseProcsOnce      sync.Once      // ensures that GOMAXPROCS is raised once; see raiseMaxProcs
 	reapScheduled       atomic.Bool    // reaping of orphans is scheduled
 	leashCheckScheduled atomic.Bool    // a check of the leashes is scheduled
 
@@ -58,21 +60,21 @@ type supervisor struct {
 	forking sync.RWMutex
 
 	mu      sync.Mutex              // guards running and its entries; acquired after forking
-	running map[int]*runningCommand // by PID; each is waited for by its spawner
+	running map[int]*runningCommand // commands by PID; the thread that started a command waits for it
 }
 
 // A runningCommand is the supervisor's record of a command.
 type runningCommand struct {
-	slot       int // on the board
+	slot       int // the command's slot in the memory shared with filch (sharedBoard)
 	foreground bool
-	watched    *watchedFork // nil without a Watch
+	watched    *watchedFork // state of the fork if the command has a Watch, and otherwise nil
 
-	suspendedPIDs    []int    // its suspended processes, parents first; nil while it runs
-	orphansSuspended bool     // suspendedPIDs includes its orphans
-	freezer          *freezer // its freezer; nil if signals are used
+	suspendedPIDs    []int    // the command's suspended processes, parents first; nil while it runs
+	orphansSuspended bool     // suspendedPIDs includes the orphans that the command left
+	freezer          *freezer // the cgroup that suspends the command; nil if signals are used
 
-	terminatedAt time.Duration // when its termination began, or 0
-	leftoverPIDs []int         // its descendants at that time
+	terminatedAt time.Duration // Clock time at which the command's termination began, or 0
+	leftoverPIDs []int         // the command's descendants when its termination began
 }
 
 // runSupervisor is the main function of a supervisor. It returns the exit code.
@@ -112,7 +114,7 @@ func runSupervisor() int {
 	s.maxIdle = maxIdleSpawners
 	first := 1
 	if n, _ := strconv.Atoi(os.Getenv(spawnersVariable)); n > 0 {
-		first = n + 1 // one waits for requests while all commands run
+		first = n + 1 // one more thread waits for requests while all commands run
 		s.maxIdle = int32(first)
 	}
 	s.idleSpawners.Add(int32(first))
@@ -123,7 +125,7 @@ func runSupervisor() int {
 	return 0
 }
 
-// adoptCommand takes over the command that a forkedSupervisor started in the first slot.
+// adoptCommand takes over the command that this process started before it executed this program (see forkedSupervisor).
 func (s *supervisor) adoptCommand(group string) {
 	unix.CloseOnExec(supervisorReportFD)
 	pid, foreground := s.board.slotState(firstSlot), group != "0"
@@ -139,7 +141,7 @@ func (s *supervisor) adoptCommand(group string) {
 // surviveSignals makes the supervisor survive signals from the terminal or the end of a session; filch decides how they
 // affect commands. Signals that are already ignored stay ignored, so that commands inherit that. filch never sends the
 // supervisor a termination signal, so such a signal must have gone to all processes, including the commands. Its time
-// is recorded on the board.
+// is recorded in the memory shared with filch.
 func (s *supervisor) surviveSignals() {
 	var caught []os.Signal // caught rather than ignored, so that commands get the default disposition
 	for _, sig := range []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE,
@@ -159,13 +161,14 @@ func (s *supervisor) surviveSignals() {
 	}()
 }
 
-// runSpawner is the loop of a spawner: it reads a request, starts the command and waits for it to exit, until filch is
-// gone. The first spawner to notice that terminates all remaining processes. Each spawner has its own thread, and
-// changes the thread's umask and cgroups for the duration of a fork. Waiting for the command on that thread avoids all
-// goroutine switches.
+// runSpawner is the loop of a thread that starts commands (a spawner): it reads a request, starts the command and waits
+// for it to exit, until filch is gone. The first spawner to notice that terminates all remaining processes. Each
+// spawner has its own thread, and changes the thread's umask and cgroups for the duration of a fork. Waiting for the
+// command on that thread avoids all goroutine switches.
 func (s *supervisor) runSpawner() {
-	runtime.LockOSThread()                                             // never unlocked, so its changes die with it
-	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.timerSlack), 0, 0, 0) // for the commands
+	// Never unlocked, so the thread exits along with its changed settings.
+	runtime.LockOSThread()
+	unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(s.timerSlack), 0, 0, 0) // commands inherit the timer slack
 	t := &spawner{ownUmask: unix.Unshare(unix.CLONE_FS) == nil}
 	// The buffer is too large for the stack, which would have to be cleared and copied.
 	in := requestReader{socket: s.socket, buf: make([]byte, maxPacketBytes+1)}
@@ -180,7 +183,7 @@ func (s *supervisor) runSpawner() {
 			return
 		}
 		pid := s.startCommand(t, q, fds)
-		var locks []int // they stay open until the command has ended
+		var locks []int // descriptors of device locks, which stay open until the command has ended
 		if pid > 0 {
 			locks = fds[q.firstLockIndex():][:q.numLockFDs]
 		}
@@ -206,13 +209,13 @@ func (s *supervisor) runSpawner() {
 // A spawner holds the state of a thread that starts commands.
 type spawner struct {
 	ownUmask bool // the thread has its own umask
-	tainted  bool // it is stuck with a command's cgroup or nice value, and must start no other
+	tainted  bool // the thread is stuck with a command's cgroup or nice value, and must start no other
 
-	watched *watchedFork // its current command, if that has a Watch
+	watched *watchedFork // state of the current command's fork, if the command has a Watch
 }
 
-// startCommand starts one command and returns its PID. On failure it writes the error to the report pipe and returns 0.
-// A request without a path terminates stray processes instead.
+// startCommand starts one command and returns its PID. On failure it writes the error to the pipe for the exit report
+// and returns 0. A request without a path terminates the processes that commands left behind instead.
 func (s *supervisor) startCommand(t *spawner, q *startRequest, fds []int) int {
 	if q.path == "" {
 		s.terminateStrays(nil)
@@ -348,8 +351,8 @@ func (t *spawner) leaveCgroup(door int) {
 	}
 }
 
-// writeReport writes a report, ignoring the case that the pipe has no reader. It cannot block, because a pipe gets only
-// one report.
+// writeReport writes a command's exit report to a pipe, ignoring the case that the pipe has no reader. It cannot block,
+// because a pipe gets only one report.
 func writeReport(report int, f exitReport) {
 	for {
 		if _, err := unix.Write(report, f.encode()); err != unix.EINTR {

@@ -7,7 +7,7 @@ import (
 
 // A Used lets goroutines see a running command's process and devices. The zero value is ready to use for one Run.
 type Used struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	process process    // nil while the command is not running
 	devices []string
 }
@@ -16,7 +16,7 @@ type Used struct {
 // including in other PID namespaces.
 type Process struct {
 	Number int    // PID, or 0 for no process
-	Start  uint64 // in ticks after boot
+	Start  uint64 // when the process started, in clock ticks after boot
 }
 
 // Devices returns the names of the devices assigned to the command, such as gpu=0.
@@ -60,7 +60,7 @@ func (u *Used) setDevices(grants []Grant) {
 	}
 }
 
-// devices returns the names of the devices assigned to the grant.
+// devices returns the names of the devices that the command got for this resource.
 func (g *Grant) devices() (all []string) {
 	for _, index := range g.assigned {
 		all = append(all, DeviceName(g.Name, index))

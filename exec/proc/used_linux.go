@@ -80,11 +80,11 @@ func readMeminfo(root, name string) int64 {
 
 // A CPUMeter measures this machine's CPU utilization. The zero value is ready to use. It is safe for concurrent use.
 type CPUMeter struct {
-	root string // path prefix for tests, otherwise ""
+	root string // prefix of the path of /proc; empty except in tests
 
-	mu                    sync.Mutex // guards what follows
-	sampledAt             time.Time  // time of the last sample
-	busyTicks, totalTicks uint64     // ticks at the last sample
+	mu                    sync.Mutex // guards the fields below
+	sampledAt             time.Time  // when the CPU times were last read
+	busyTicks, totalTicks uint64     // busy and total time of all CPUs at sampledAt, in clock ticks
 	lastPercent           *float64
 }
 

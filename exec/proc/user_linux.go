@@ -78,7 +78,7 @@ func (u *User) append(b []byte) []byte {
 // user decodes the output of User.append, which omits the name.
 func (d *requestDecoder) user() *User {
 	n := d.uvarint(maxGroups + 1)
-	if n == 0 || n > uint64(len(d.rest)) { // each takes a byte at least
+	if n == 0 || n > uint64(len(d.rest)) { // each encoded number takes at least one byte
 		d.failed = d.failed || n > 0
 		return nil
 	}

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An outputPipe carries one output stream to a sink. This process also keeps the write end open, so that closing the
-// stream causes no event and the command's exit causes one wake-up instead of three.
+// An outputPipe carries one output stream from a command to its destination (sink). This process also keeps the write
+// end open, so that closing the stream causes no event and the command's exit causes one wake-up instead of three.
 type outputPipe struct {
-	r, w int // -1 when closed, or if the command writes directly to a file
+	r, w int // the read and write ends; -1 when closed, or if the command writes directly to a file
 	outlet
 }
 
@@ -72,7 +72,7 @@ func (p *outputPipe) closeBothEnds() {
 	p.r, p.w = -1, -1
 }
 
-// release closes everything.
+// release closes the output pipes and the descriptor that signals the exit.
 func (s *commandStreams) release() {
 	if leaveBehind.Load() {
 		s.out.discardInBackground()
@@ -93,7 +93,8 @@ func waitFailure(err error) error {
 	return &Failure{Op: "cannot wait for a command (it was killed)", Err: err}
 }
 
-// copyUntilExit copies the command's output to the sinks until the command has exited, sleeping in ppoll in between.
+// copyUntilExit copies the command's output to its destinations until the command has exited, sleeping in ppoll in
+// between.
 //
 // After each read it pauses, watching only for the exit, so that output can accumulate. The pause adapts to how full
 // the pipes were. Without it, every line of a chatty command would wake this process and take the core from the
@@ -131,7 +132,8 @@ func (s *commandStreams) copyUntilExit() error {
 }
 
 const (
-	// firstReadPause covers the whole life of a short command that shares its core with another.
+	// firstReadPause is how long filch waits before it first reads a command's output. It covers the whole life of a
+	// short command that shares its core with another.
 	firstReadPause = 3 * time.Millisecond
 	// maxReadPause limits how long output waits in the pipe before it is read.
 	maxReadPause = 4 * time.Millisecond
@@ -141,7 +143,7 @@ const (
 	noTimeout = time.Duration(-1)
 )
 
-// pause waits up to d for the command's exit alone. The first pause uses pollRaw.
+// pause waits up to d for the command to exit, without watching its output. The first pause uses pollRaw.
 func (s *commandStreams) pause(fds []unix.PollFd, d time.Duration) error {
 	if s.hasPaused {
 		return poll(fds, d)
@@ -150,8 +152,8 @@ func (s *commandStreams) pause(fds []unix.PollFd, d time.Duration) error {
 	return pollRaw(fds, d)
 }
 
-// nextReadPause returns the next pause after got bytes were read. It shrinks if the pipe was nearly full, because the
-// command may have blocked, and grows if the pipe was nearly empty.
+// nextReadPause returns how long to wait before the next read of the output, after got bytes were read. It shrinks if
+// the pipe was nearly full, because the command may have blocked, and grows if the pipe was nearly empty.
 func nextReadPause(pause time.Duration, got int) time.Duration {
 	switch {
 	case got >= copyBufferSize*15/16:
@@ -183,8 +185,8 @@ func poll(fds []unix.PollFd, d time.Duration) error {
 	}
 }
 
-// copyOnce copies up to copyBufferSize bytes from the pipe to the sink and returns their number. It does not block if
-// poll has reported data.
+// copyOnce copies up to copyBufferSize bytes from the pipe to its destination and returns their number. It does not
+// block if poll has reported data.
 func (s *outputPipe) copyOnce() int {
 	buf := copyBuffers.Get().(*[copyBufferSize]byte)
 	defer copyBuffers.Put(buf)
@@ -205,7 +207,7 @@ func (s *outputPipe) copyOnce() int {
 // copyRemaining copies the data that is in the pipe now. Anything that leftover processes write later is not part of
 // the command's output.
 func (s *outputPipe) copyRemaining() {
-	left, err := unix.IoctlGetInt(s.r, unix.TIOCINQ) // FIONREAD
+	left, err := unix.IoctlGetInt(s.r, unix.TIOCINQ) // the number of bytes in the pipe (FIONREAD)
 	for err == nil && left > 0 && s.r >= 0 {
 		n := s.copyOnce()
 		if n == 0 {

@@ -20,7 +20,7 @@ type Watch struct {
 	// Namespaces are the namespaces that the command enters, in order.
 	Namespaces []*os.File
 
-	// Owner is the command's user outside the Namespaces. It is nil if that has the IDs of Command.User.
+	// Owner is the command's user outside the Namespaces. It is nil if that user has the IDs of Command.User.
 	Owner *User
 }
 

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// An watchedStartError is a start failure of a command with a Watch, which looks up its directory and program itself.
+// A watchedStartError is a start failure of a command with a Watch, which looks up its directory and program itself.
 type watchedStartError struct {
 	badDir, noLoader bool // the working directory cannot be entered; the program's interpreter or loader is missing
 	errno            syscall.Errno
@@ -19,7 +19,8 @@ func (e *watchedStartError) Unwrap() error { return e.errno }
 // watchedShell is the shell of a command with a Watch.
 const watchedShell = "/bin/sh"
 
-// setSearchPaths fills l.paths with the candidates that the child will try, following the PATH of env like execvp(3).
+// setSearchPaths fills l.searchPaths with the candidates that the child will try, following the PATH of env like
+// execvp(3).
 func (l *launch) setSearchPaths(c *Command, env *environment) {
 	script := c.Shell
 	if script == "" && c.commandLine != "" && (env.alwaysNeedsShell || env.shellOnly[c.Argv[0]]) {
@@ -46,7 +47,7 @@ func (l *launch) setSearchPaths(c *Command, env *environment) {
 	l.path, l.argv = l.searchPaths[0], c.Argv
 }
 
-// explainWatchedError fills in s for a command with a Watch.
+// explainWatchedError fills in s with the reason why a command with a Watch could not be started.
 func explainWatchedError(s *StartError, l *launch, err error) {
 	var inside *watchedStartError
 	errors.As(err, &inside)

@@ -19,16 +19,16 @@ import (
 type watchedFork struct {
 	execArgs
 	pgid          uintptr
-	files         [watchedNumFDs]uintptr // indexed by their descriptor number in the child
+	files         [watchedNumFDs]uintptr // descriptors to pass to the child, indexed by their number in the child
 	namespaceFDs  [maxNamespaces]uintptr
 	numNamespaces int // number of entries used in namespaceFDs
 	fileLimit     *unix.Rlimit
-	user          *User    // nil to inherit
+	user          *User    // user to run as; nil means this process's user
 	groups        []uint32 // the user's groups, plus a dummy so that the slice is never empty
 	search        *programSearch
 
 	filter  unix.SockFprog
-	message unix.Msghdr // carries the listener
+	message unix.Msghdr // the message that sends the seccomp filter's listener descriptor
 	iovec   unix.Iovec
 	payload byte
 	rights  struct {
@@ -40,7 +40,7 @@ type watchedFork struct {
 	clone                 cloneArgs
 	savedMask, allSignals uint64 // the thread's signal mask; the set of all signals
 	pid                   int
-	sharedPage            []byte     // shared with the child
+	sharedPage            []byte     // memory shared with the child, in which it reports a failure
 	failure               *[2]uint32 // in sharedPage: the errno and the failed step, if the child could not exec
 }
 
@@ -50,7 +50,7 @@ const (
 	watchedNumFDs
 )
 
-// maxNamespaces allows for a user namespace and a mount namespace.
+// maxNamespaces is the number of namespaces that a command can enter: a user namespace and a mount namespace.
 const maxNamespaces = 2
 
 // The steps at which the child can fail, reported in exitReport.Status. Zero stands for any other step, such as the
@@ -62,8 +62,8 @@ const (
 	stepLoadProgram
 )
 
-// newWatchedFork prepares the start of q. fds are ordered as in a request, and watched are the descriptors of its
-// Watch.
+// newWatchedFork prepares the start of q. fds are the descriptors that came with the request, and watched are the
+// descriptors of its Watch.
 func newWatchedFork(q *startRequest, fds, watched []int) (*watchedFork, error) {
 	w := &watchedFork{
 		pgid:       uintptr(q.pgid),
@@ -105,7 +105,7 @@ func newWatchedFork(q *startRequest, fds, watched []int) (*watchedFork, error) {
 	return w, nil
 }
 
-// sockFilterSize is the size of an instruction of a filter.
+// sockFilterSize is the size of an instruction of a seccomp filter, in bytes.
 const sockFilterSize = int(unsafe.Sizeof(unix.SockFilter{}))
 
 // startInCgroup makes the child start in the given v2 cgroup.
@@ -133,8 +133,8 @@ func (w *watchedFork) start() error {
 	return nil
 }
 
-// collectReport releases the shared page, and returns an exitReport with Errno set if the child could not exec. w may
-// be nil.
+// collectReport releases the memory shared with the child, and returns an exitReport with Errno set if the child could
+// not exec. w may be nil.
 func (w *watchedFork) collectReport() (f exitReport) {
 	if w != nil {
 		f.Errno, f.Status = w.failure[0], w.failure[1]

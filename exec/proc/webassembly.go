@@ -23,7 +23,7 @@ const webAssemblyMagic = "\x00asm"
 
 // A Folder is a directory that a confined command may use.
 type Folder struct {
-	Path string // absolute
+	Path string // absolute path on this machine
 	As   string // absolute path at which the command sees it
 }
 
@@ -40,9 +40,9 @@ type After int
 
 // The values of After.
 const (
-	Stays    After = iota // it waits for the next command
-	Ends                  // it exits with the exit code of the command
-	Declines              // it has not started the command, which another resident must run
+	Stays    After = iota // the resident waits for the next command
+	Ends                  // the resident exits with the exit code of the command
+	Declines              // the resident has not started the command, which another resident must run
 )
 
 // interpreter is the registered Interpreter, or nil.

@@ -12,24 +12,24 @@ import (
 type startRequest struct {
 	path, dir    string
 	argv, env    []string
-	slot         int  // on the board
+	slot         int  // the command's slot in the shared memory (sharedBoard)
 	pgid         int  // process group to join; 0 means a new group
-	umask        int  // -1 to inherit the supervisor's
-	nice         int  // 0 to inherit the supervisor's
-	oomClass     int  // OOM class; 0 to inherit the supervisor's score
-	numCgroupFDs int  // number of cgroup descriptors after the fixed descriptors
-	cgroupV2     bool // the cgroup is v2
+	umask        int  // file mode creation mask; -1 inherits the supervisor's
+	nice         int  // nice value; 0 inherits the supervisor's
+	oomClass     int  // priority for the out-of-memory killer; 0 inherits the supervisor's
+	numCgroupFDs int  // number of cgroup descriptors, which follow the first numFixedFDs
+	cgroupV2     bool // the command's cgroup is in the v2 hierarchy, not in v1
 
-	// These fields describe the Watch, and are zero without one.
-	numWatchFDs int      // number of its descriptors (listener socket, namespaces), which follow the cgroups'
-	filter      string   // the program of its filter
+	// These fields describe the command's namespaces and seccomp filter (Watch), and are zero if it has none.
+	numWatchFDs int      // number of descriptors (listener socket, namespaces) after those of the cgroups
+	filter      string   // the seccomp filter's BPF program
 	maxFiles    uint64   // soft limit on open files
 	searchPaths []string // candidate paths of the program
 	runsWasm    bool     // this program runs WebAssembly programs
 
-	numLockFDs int // number of lock descriptors, which follow the Watch's
+	numLockFDs int // number of descriptors of device locks, which follow those of the Watch
 
-	user *User // nil to inherit the supervisor's
+	user *User // user to run as; nil means the supervisor's user
 }
 
 // The descriptors that come with every request, in this order. They are followed by the descriptors of cgroups, of a
@@ -38,7 +38,7 @@ const (
 	passedStdin = iota
 	passedStdout
 	passedStderr
-	passedReport // the supervisor writes to it
+	passedReport // the pipe to which the supervisor writes the command's exitReport
 	numFixedFDs
 )
 
@@ -51,10 +51,12 @@ const (
 	// environment.
 	maxRequestBytes = 64 << 20
 
-	// maxCgroupFDs allows for two cgroup v1 controllers, each with one descriptor to enter and one to leave.
+	// maxCgroupFDs limits the cgroup descriptors in a request. It allows for two cgroup v1 controllers, each with one
+	// descriptor to enter and one to leave.
 	maxCgroupFDs = 4
 
-	// maxLockFDs keeps a request below the kernel's limit on descriptors per message.
+	// maxLockFDs limits the descriptors of device locks in a request, to stay below the kernel's limit on descriptors
+	// per message.
 	maxLockFDs = 200
 
 	maxPassedFDs = numFixedFDs + maxCgroupFDs + 1 + maxNamespaces + maxLockFDs + 1
@@ -173,7 +175,7 @@ func (d *requestDecoder) text() string {
 	return s
 }
 
-// list decodes a list of strings, each of which takes a byte at least.
+// list decodes a list of strings, each of which takes at least one byte.
 func (d *requestDecoder) list() []string {
 	n := d.uvarint(uint64(len(d.rest)))
 	if d.failed {
@@ -191,12 +193,12 @@ func (d *requestDecoder) list() []string {
 type exitReport struct {
 	Errno                   uint32 // if not 0, the reason why the command did not start
 	Status                  uint32
-	User, System            int64 // nanoseconds
-	MaxRSS                  int64 // bytes
-	Floor                   int64 // bytes; a MaxRSS up to this may be the supervisor's own
-	BytesRead, BytesWritten int64 // from and to storage
-	Leashed                 int64 // 1 if it was terminated because its leash expired
-	Alone                   int64 // 1 if the supervisor had no children left after it exited
+	User, System            int64 // CPU time in user mode and in the kernel, in nanoseconds
+	MaxRSS                  int64 // the command's peak resident set size, in bytes
+	Floor                   int64 // the supervisor's peak memory in bytes; a MaxRSS up to this may be inherited
+	BytesRead, BytesWritten int64 // the command's I/O from and to storage
+	Leashed                 int64 // 1 if the command was terminated because its leash expired
+	Alone                   int64 // 1 if the supervisor had no children left after the command exited
 }
 
 const exitReportSize = 2*4 + 8*8
