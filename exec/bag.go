@@ -6,8 +6,9 @@ import (
 	"unsafe"
 )
 
-// chunkLen is the number of arguments in a chunk. It is large enough to make the per-task cost of locking and reference
-// counting negligible, and small enough for a chunk to be reused while it is still in the CPU cache.
+// chunkLen is the number of task arguments that a Bag stores in one block (chunk). It is large enough to make the
+// per-task cost of locking and reference counting negligible, and small enough for a chunk to be reused while it is
+// still in the CPU cache.
 const chunkLen = 512
 
 // A Bag is a flat set of tasks of one function, each with an argument of its
@@ -19,10 +20,10 @@ const chunkLen = 512
 type Bag[A any] struct {
 	j     *Job
 	fn    func(*Ctx, A)
-	cores int // see chunk.cores
+	cores int // cores that each task holds while it runs; 0 means one
 
-	// Guarded by j.inbox.mu.
-	openChunk  *argChunk[A] // the chunk that Submit fills
+	// These fields are guarded by the lock of the job's queue of submitted tasks, j.inbox.mu.
+	openChunk  *argChunk[A] // the block of arguments that Submit is filling
 	openLen    int64        // number of arguments in openChunk
 	freeChunks *argChunk[A]
 }
@@ -32,7 +33,7 @@ type argChunk[A any] struct {
 	chunk      // must be first, so that a *chunk can be converted to *argChunk[A]
 	bag        *Bag[A]
 	next       *argChunk[A]
-	unfinished atomic.Int64 // slots that are still unused, or belong to an unfinished task
+	unfinished atomic.Int64 // elements of args that are still unused, or belong to an unfinished task
 	args       [chunkLen]A
 }
 
@@ -50,7 +51,8 @@ func (b *Bag[A]) SetCores(n int) {
 	}
 }
 
-// Submit adds a task with argument a. If the job's inbox is full, it blocks until there is room or ctx is done.
+// Submit adds a task with argument a. If the job's queue of submitted tasks (inbox) is full, it blocks until there is
+// room or ctx is done.
 //
 // A task of the same job may call Submit with the context from Ctx.Context, and is never blocked. If the inbox is full
 // or closed, Submit then runs the new task inline. It queues the task beyond the limit instead if the task needs
@@ -114,7 +116,7 @@ func (b *Bag[A]) runInline(c *Ctx, a A) error {
 	return nil
 }
 
-// submitPiece adds the tasks of p, which must not be empty, to the inbox. It blocks as Submit does.
+// submitPiece adds the tasks of p, which must not be empty, to the job's queue (inbox). It blocks as Submit does.
 func (j *Job) submitPiece(ctx context.Context, p piece) error {
 	if err := j.waitForRoom(ctx); err != nil {
 		return err
@@ -129,7 +131,7 @@ func (j *Job) submitPiece(ctx context.Context, p piece) error {
 	return nil
 }
 
-// newChunk makes a new or recycled chunk the one that Submit fills. The caller holds j.inbox.mu.
+// newChunk gives Submit a new or recycled block of arguments to fill. The caller holds j.inbox.mu.
 func (b *Bag[A]) newChunk() *argChunk[A] {
 	h := b.freeChunks
 	if h == nil {
@@ -152,9 +154,9 @@ func runArg[A any](c *Ctx, h *chunk, i int64) {
 	t.bag.fn(c, a)
 }
 
-// endArgs records that n tasks of a chunk have finished, and puts the chunk on the free list after the last one. If
-// thieves took all of the caller's tasks, n is 0 and the counter must not be checked: the thief with the last task may
-// have freed the chunk already, and a chunk that is listed twice would be used twice at once.
+// endArgs records that n tasks from a block of arguments (chunk) have finished, and puts the chunk on the free list
+// after the last one. If thieves took all of the caller's tasks, n is 0 and the counter must not be checked: the thief
+// with the last task may have freed the chunk already, and a chunk that is listed twice would be used twice at once.
 func endArgs[A any](h *chunk, n int64) {
 	t := (*argChunk[A])(unsafe.Pointer(h))
 	if n == 0 || t.unfinished.Add(-n) > 0 {

@@ -14,8 +14,8 @@ import (
 	"github.com/filchsched/filch/topology/machine"
 )
 
-// DefaultSlice is the minimum time that a turn is charged for. At 2 ms the cost of the fair lock, which is taken once
-// per turn, is too small to measure, and two jobs still alternate faster than a person can notice.
+// DefaultSlice is the minimum time that a turn is charged for. At 2 ms the cost of the engine's lock, which is taken
+// once per turn, is too small to measure, and two jobs still alternate faster than a person can notice.
 const DefaultSlice = 2 * time.Millisecond
 
 // MaxWorkers is the maximum number of workers in one engine.
@@ -56,24 +56,25 @@ type Engine struct {
 	startTime    time.Time
 	log          *slog.Logger
 	readLoad     func() (cpu time.Duration, runnable int, ok bool)
-	cpuDistances cpuDistances // immutable
+	cpuDistances cpuDistances // which CPUs are near each other, for choosing victims; immutable
 
-	// mu is the fair lock. It is taken once per turn, and once each time a presence bit goes from clear to set.
+	// mu guards the queue that divides workers fairly among jobs, and is called the fair lock. It is taken once per
+	// turn, and once each time a job gets work in a stack or queue that was marked as empty.
 	mu    sync.Mutex
 	queue *fair.Queue
 	jobs  map[*Job]struct{}
 	workerSet
 	wideAdmission
 
-	// announcements counts announcements of work. It is written under mu. Workers poll it without mu while they spin
-	// before going to sleep.
+	// announcements counts how often workers have been told that there is new work. It is written under mu. Workers
+	// poll it without mu while they spin before going to sleep.
 	announcements atomic.Uint64
 	// hungryWorkers counts the workers that are searching or asleep, so that a task can decide whether to split with a
 	// single load.
 	hungryWorkers atomic.Int32
 	// idle holds the number of sleeping workers. It is written under mu and read without it.
 	idle struct {
-		hook  func(int) // immutable
+		hook  func(int) // Config.Idle, which is called when the number changes; immutable
 		count atomic.Int32
 	}
 

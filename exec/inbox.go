@@ -6,22 +6,23 @@ import (
 	"sync"
 )
 
-// inboxPlace is the index of the inbox's bit in a job's presence.
+// inboxPlace is the index of the bit that stands for a job's inbox in the bitmap that shows where the job has work
+// (park.Presence).
 const inboxPlace = 0
 
 // A chunk is the type-independent header of a block of task arguments. Its creator, which knows the full type, sets the
 // functions once.
 type chunk struct {
-	// run runs task i of the chunk on c.
+	// run runs task i of the block of arguments h on the stack c.
 	run func(c *Ctx, h *chunk, i int64)
-	// onEnd records that n tasks of the chunk have ended or were dropped.
+	// onEnd records that n tasks of the block h have ended or were dropped.
 	onEnd func(h *chunk, n int64)
 	// onDrop releases the arguments of tasks that a cancel has dropped; nil if there is nothing to release.
 	onDrop func(h *chunk, p piece)
 	cores  int // cores that each task holds; 0 means one
 }
 
-// A piece is the range of tasks [lo, hi) of a chunk.
+// A piece is the range of tasks [lo, hi) within one block of arguments (chunk).
 type piece struct {
 	chunk  *chunk
 	lo, hi int64
@@ -43,38 +44,40 @@ type inbox struct {
 	mu                sync.Mutex
 	pieces            fifo[piece]
 	readyStacks       fifo[*Ctx] // stacks that are ready to resume; they take priority over pieces
-	queued            int64      // total number of tasks in pieces
+	queued            int64      // total number of tasks in the queued pieces
 	maxQueued         int64
-	blockedSubmitters []chan struct{} // submitters that wait for room
+	blockedSubmitters []chan struct{} // one channel for each call of Submit that is waiting for room
 	closed            bool            // submissions from outside the job are refused
 	cancelled         bool            // the job was cancelled
-	stalled           bool            // pieces are held back behind another task's reservation
-	preferPiece       bool            // take a piece next, even if stacks are ready
+	stalled           bool            // no piece is handed out while another task is reserving several cores
+	preferPiece       bool            // the next worker takes a piece, even if stacks are ready to resume
 	jobFinished       bool            // the job has finished; see checkDone
 }
 
 func (in *inbox) init(limit int) { in.maxQueued = int64(limit) }
 
-// markInbox marks the inbox in the job's presence after an item was added. It reports whether the caller must announce
-// the job after unlocking j.inbox.mu, which it holds.
+// markInbox sets the bit that shows workers that the job's queue (inbox) has work, after an item was added. It reports
+// whether the caller must tell workers about the job (Engine.announce) after unlocking j.inbox.mu, which it holds.
 func (j *Job) markInbox() bool {
 	return j.inbox.hasWork() && !j.presence.Marked(inboxPlace) && j.presence.Mark(inboxPlace)
 }
 
-// unmarkInboxIfEmpty clears the inbox's presence bit if nothing remains to be taken. The caller holds j.inbox.mu.
+// unmarkInboxIfEmpty clears the bit that shows workers that the job's queue (inbox) has work, if nothing remains to be
+// taken. The caller holds j.inbox.mu.
 func (j *Job) unmarkInboxIfEmpty() {
 	if !j.inbox.hasWork() {
 		j.presence.Clear(inboxPlace)
 	}
 }
 
-// hasWork reports whether the inbox has an item that a worker can take. Ready stacks are offered even while the inbox
-// is stalled, because they may hold the cores that the pieces are waiting for.
+// hasWork reports whether the inbox has an item that a worker can take. Ready stacks are offered even while pieces are
+// held back (stalled), because they may hold the cores that the pieces are waiting for.
 func (in *inbox) hasWork() bool { return in.readyStacks.len() > 0 || in.hasPieces() }
 
 func (in *inbox) hasPieces() bool { return in.queued > 0 && !in.stalled }
 
-// prioritizePiece lets one piece go ahead of the ready stacks. It reports whether a piece is available.
+// prioritizePiece lets one piece go ahead of the stacks that are ready to resume. It reports whether a piece is
+// available.
 func (j *Job) prioritizePiece() bool {
 	if !j.presence.Marked(inboxPlace) {
 		return false
@@ -96,7 +99,7 @@ func (j *Job) pushReady(c *Ctx) {
 	}
 }
 
-// putBack returns the unstarted tasks p to the head of the inbox, or drops them if the job was cancelled.
+// putBack returns the unstarted tasks p to the head of the job's queue (inbox), or drops them if the job was cancelled.
 func (j *Job) putBack(p piece) {
 	if p.len() == 0 {
 		return
@@ -116,8 +119,8 @@ func (j *Job) putBack(p piece) {
 	}
 }
 
-// takeFromInbox removes the next item from the inbox, if any: either a ready stack, or a piece, which becomes a running
-// unit. A piece is limited to most tasks and to 1/share of the queued tasks.
+// takeFromInbox removes the next item from the job's queue (inbox), if any: either a stack that is ready to resume, or
+// a piece, which then counts as running work. A piece is limited to most tasks and to 1/share of the queued tasks.
 func (j *Job) takeFromInbox(share int64, most int64) (c *Ctx, p piece) {
 	if !j.presence.Marked(inboxPlace) {
 		return nil, p
@@ -176,8 +179,9 @@ func (in *inbox) wakeSubmitters() {
 	in.blockedSubmitters = nil
 }
 
-// waitForRoom waits until the inbox has room. On success it returns with j.inbox.mu held; on error the lock is not
-// held. The job's own tasks never wait, because they are the means by which the inbox empties.
+// waitForRoom waits until the job's queue of submitted tasks (inbox) has room. On success it returns with j.inbox.mu
+// held; on error the lock is not held. The job's own tasks never wait, because they are the means by which the inbox
+// empties.
 func (j *Job) waitForRoom(ctx context.Context) error {
 	in := &j.inbox
 	in.mu.Lock()

@@ -24,14 +24,15 @@ type JobConfig struct {
 	Nice int
 	// MaxWorkers limits how many workers serve the job at once; 0 means no limit.
 	MaxWorkers int
-	// MaxQueued limits the number of tasks in the job's inbox; Submit blocks at the limit. 0 means DefaultMaxQueued.
+	// MaxQueued limits the number of submitted tasks that wait to start; Submit blocks at the limit. 0 means
+	// DefaultMaxQueued.
 	MaxQueued int
 
 	weight int64 // overrides Nice in tests
 }
 
-// DefaultMaxQueued is the default limit on the tasks in a job's inbox. It is enough to keep the workers busy while the
-// submitter is descheduled, and costs little memory.
+// DefaultMaxQueued is the default limit on a job's submitted tasks that wait to start. It is enough to keep the workers
+// busy while the submitter is descheduled, and costs little memory.
 const DefaultMaxQueued = 1 << 16
 
 // A Job is a set of tasks submitted together, and the unit of fairness. All methods are safe for concurrent use.
@@ -41,19 +42,19 @@ type Job struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	done   chan struct{}
-	fair   *fair.Job // guarded by Engine.mu
+	fair   *fair.Job // the job's entry in the queue that divides workers among jobs; guarded by Engine.mu
 
 	presence park.Presence
 	inbox    inbox
 
-	// runningUnits counts the running units: pieces and calls taken from the inbox, and stolen children. The job cannot
-	// finish while a unit is running.
+	// runningUnits counts the job's work in progress, in units: pieces and calls taken from its queue, and stolen child
+	// tasks. The job cannot finish while a unit is running.
 	runningUnits atomic.Int64
 	// avgTaskNanos is an exponentially weighted moving average of the task duration, in nanoseconds. Workers update it
 	// without a lock at the end of each batch, so some samples may be lost.
 	avgTaskNanos atomic.Int64
 
-	tasksRun atomic.Int64 // tasks that have run, excluding children
+	tasksRun atomic.Int64 // tasks that have run, excluding spawned child tasks
 	failures failures
 }
 
@@ -194,7 +195,7 @@ var errFinished = errors.New("exec: job has finished")
 // Done returns a channel that is closed when the job is closed or cancelled and all its tasks have finished.
 func (j *Job) Done() <-chan struct{} { return j.done }
 
-// unitDone records that a running unit has finished.
+// unitDone records that a piece, a call or a stolen child task has finished (see Job.runningUnits).
 func (j *Job) unitDone() {
 	if j.runningUnits.Add(-1) == 0 {
 		j.checkDone()
@@ -225,10 +226,10 @@ func (j *Job) checkDone() {
 
 // JobStats are the counters of a job.
 type JobStats struct {
-	Ran     int64         // tasks that have finished, excluding children
-	Failed  int           // tasks of bags that panicked, possibly by joining a child that did
-	Queued  int64         // tasks waiting in the inbox
-	Service time.Duration // slot time: cores held × time, including running turns
+	Ran     int64         // tasks that have finished, excluding spawned child tasks
+	Failed  int           // tasks of a Bag that panicked, possibly by joining a child task that did
+	Queued  int64         // submitted tasks that are waiting to start
+	Service time.Duration // cores held × time (slot time), including turns in progress
 }
 
 // Stats returns the job's counters.
@@ -244,7 +245,8 @@ func (j *Job) Stats() JobStats {
 	return JobStats{Ran: j.tasksRun.Load(), Failed: failed, Queued: queued, Service: j.slotTime()}
 }
 
-// slotTime returns the job's total slot time, including turns in progress. The caller holds Engine.mu.
+// slotTime returns the total time for which the job has held workers, including turns in progress. The caller holds
+// Engine.mu.
 func (j *Job) slotTime() time.Duration {
 	total := j.fair.Service()
 	for _, w := range j.e.workers {

@@ -8,15 +8,15 @@ import (
 // This file lets a caller that has no worker remove children from the deques and run them outside the engine, for
 // example in another process. A stack that joins such a child treats it as stolen.
 
-// childNumberBits is the number of low bits in a child's number that come from the deque. The high bits hold the
-// stack's serial, because another stack may since have taken over the place. After hours of spawning, the deque's
-// number can overflow into the serial, so that another stack's child looks like one that the caller has seen before.
-// TakeAt is still exact in that case.
+// childNumberBits is the number of low bits that come from the deque, in the number by which Oldest identifies a child
+// task. The high bits hold the stack's serial number, because another stack may since have taken over its index
+// (place). After hours of spawning, the deque's number can overflow into the serial, so that another stack's child
+// looks like one that the caller has seen before. TakeAt is still exact in that case.
 const childNumberBits = 40
 
-// Oldest yields, for each stack that has children of j queued, the stack's place and a number that identifies its
-// oldest child. A caller that sees the same place and number twice knows that the child has been waiting in between.
-// Oldest may be called from any goroutine, and yield may call TakeAt.
+// Oldest yields, for each stack that has child tasks of j queued, the stack's index (place) and a number that
+// identifies its oldest child. A caller that sees the same place and number twice knows that the child has been waiting
+// in between. Oldest may be called from any goroutine, and yield may call TakeAt.
 func (j *Job) Oldest(yield func(place int, number uint64) bool) {
 	j.presence.Each(func(place int) bool {
 		if place == inboxPlace {
@@ -32,8 +32,8 @@ func (j *Job) Oldest(yield func(place int, number uint64) bool) {
 	})
 }
 
-// visitStack returns the stack at place if it is working for j, and nil otherwise. The stack cannot switch to another
-// job until the caller decrements its visitingThieves.
+// visitStack returns the stack with the index place if it is working for j, and nil otherwise. The stack cannot switch
+// to another job until the caller decrements its visitingThieves.
 func (j *Job) visitStack(place int) *Ctx {
 	v := j.e.byPlace[place].Load()
 	if v == nil {
@@ -47,7 +47,7 @@ func (j *Job) visitStack(place int) *Ctx {
 	return v
 }
 
-// Taken is a child that TakeAt has removed from the engine. The zero value holds no child.
+// Taken is a child task that TakeAt has removed from the engine. The zero value holds no child.
 type Taken[A, R any] struct {
 	child *Child[A, R]
 	job   *Job
@@ -97,9 +97,9 @@ func (t Taken[A, R]) Finish(r R) {
 }
 
 func (t Taken[A, R]) end() {
-	owner := t.child.owner // the child may be reused as soon as it is done
+	owner := t.child.owner // read the spawning stack first: the child may be reused as soon as it is done
 	if t.child.state.Swap(childDone) == childAwaited {
-		t.job.pushReady(owner) // a waiting owner cannot have changed jobs
+		t.job.pushReady(owner) // a stack that waits for its child cannot have changed jobs
 	}
 	t.job.unitDone()
 }

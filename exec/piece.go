@@ -9,8 +9,8 @@ import (
 	"github.com/filchsched/filch/exec/deque"
 )
 
-// inboxDivisor returns the divisor for a worker that takes tasks from the inbox. It is twice the number of workers, so
-// pieces shrink as the inbox empties (guided self-scheduling, Polychronopoulos and Kuck 1987).
+// inboxDivisor returns n such that a worker takes at most 1/n of a job's queued tasks at once. It is twice the number
+// of workers, so pieces shrink as the queue empties (guided self-scheduling, Polychronopoulos and Kuck 1987).
 func (e *Engine) inboxDivisor() int64 { return 2 * e.numWorkers.Load() }
 
 // tasksPerSlice returns how many tasks of the job fit into one time slice, judging by their average duration.
@@ -22,8 +22,8 @@ func (j *Job) tasksPerSlice() int64 {
 	return min(max(1, int64(j.e.queue.Slice())/usual), maxSpan)
 }
 
-// runPiece runs the unit p. If p is a wide task that must wait behind another reservation, runPiece puts it back and
-// returns false.
+// runPiece runs the tasks of p. If p is a task that needs several cores and must wait while another task is reserving
+// cores, runPiece puts it back and returns false.
 func (c *Ctx) runPiece(p piece) bool {
 	if p.chunk.cores > 0 {
 		return c.admitAndRun(p)
@@ -32,7 +32,8 @@ func (c *Ctx) runPiece(p piece) bool {
 	return true
 }
 
-// runUnit runs as many tasks of the unit p as the turn allows, puts the rest back, and ends the unit.
+// runUnit runs as many tasks of the piece p as the turn allows, puts the rest back into the job's queue, and ends the
+// piece with endUnit.
 func (c *Ctx) runUnit(p piece) {
 	c.inUnit = true
 	if p.len() == 1 {
@@ -43,8 +44,9 @@ func (c *Ctx) runUnit(p piece) {
 	c.endUnit()
 }
 
-// endUnit runs any children of the current unit that were never joined, and then ends the unit. As in any fork-join,
-// the stack parks when the turn is over, and it periodically lets a piece from the inbox go first.
+// endUnit ends the piece, call or stolen child that the stack is running (its unit), after running any of its child
+// tasks that were never joined. As in any fork-join, the stack is suspended when the turn is over, and it periodically
+// lets a piece from the job's queue go first.
 func (c *Ctx) endUnit() {
 	for picks := 1; c.dq.Len() > 0; picks++ {
 		if c.turnIsOver() || picks%inboxCheckPeriod == 0 && c.reservation == nil && c.job.Load().prioritizePiece() {
@@ -70,14 +72,15 @@ func (c *Ctx) runSingle(p piece) {
 	c.recordDuration(start, 1)
 }
 
-// runSpan publishes p in the stack's span, where thieves can steal from it, and runs its tasks one by one.
+// runSpan publishes p as the stack's current range of tasks (span), where thieves can steal from it, and runs its tasks
+// one by one.
 func (c *Ctx) runSpan(p piece) {
 	j := c.job.Load()
 	c.span.open(p)
 	if c.place > 0 && !j.presence.Marked(c.place) {
 		c.markPresent()
 	}
-	n := int64(0) // tasks that ran
+	n := int64(0) // number of tasks that have run
 	defer func() { p.chunk.onEnd(p.chunk, n) }()
 	for more := true; more; {
 		if j.cancelled() { // checked before the first batch too, since p may have been stolen after the cancellation
@@ -93,12 +96,12 @@ func (c *Ctx) runSpan(p piece) {
 			return
 		}
 	}
-	c.span.close() // the span is empty; this drops its reference to the chunk
+	c.span.close() // the range is empty; this drops its reference to the arguments
 }
 
-// runBatch runs up to size tasks from the stack's span and adds their number to *n. It returns false when the span is
-// empty. It stops early if a task panics, if the watchdog flags the turn as overdue, or if a task may have been
-// suspended, because size is based on the time that tasks hold a worker, which excludes waiting.
+// runBatch runs up to size tasks from the stack's current range (span) and adds their number to *n. It returns false
+// when the span is empty. It stops early if a task panics, if the watchdog flags the turn as overdue, or if a task may
+// have been suspended, because size is based on the time that tasks hold a worker, which excludes waiting.
 func (c *Ctx) runBatch(h *chunk, size int64, n *int64) (more bool) {
 	finished := false
 	defer func() {
@@ -161,7 +164,7 @@ func (c *Ctx) recordDuration(start, n int64) {
 	}
 }
 
-// maxSpan is the maximum number of tasks in a span.
+// maxSpan is the maximum number of tasks in the piece that a stack is working on (see span).
 const maxSpan = deque.MaxSpan
 
 // A span is the piece that a stack is currently working on, and that thieves can steal from. It wraps deque.Span to
@@ -217,7 +220,8 @@ func (c *Ctx) onGoroutineExit() {
 	c.e.wg.Done()
 }
 
-// endInterruptedUnit finishes the unit, if any, that was interrupted when a task called runtime.Goexit.
+// endInterruptedUnit finishes the piece, call or stolen child, if any, that was interrupted when a task called
+// runtime.Goexit.
 func (c *Ctx) endInterruptedUnit() {
 	if c.inUnit {
 		c.job.Load().putBack(c.span.close())

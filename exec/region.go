@@ -35,26 +35,27 @@ import (
 // function, or a test's FailNow, would then unavoidably terminate the caller. A new goroutine for each region costs 0.5
 // µs more, and waking a goroutine through a channel makes Go wake another thread to look for more work.
 type region struct {
-	stack             *Ctx
-	switchToCall      func() (struct{}, bool) // runs the call on the stack's goroutine
-	stop              func()                  // stops that goroutine while it is waiting for a call
-	placeholderWorker worker                  // placeholder until the stack has a real worker; flagged overdue once there is a job
-	// hungryWorkers replaces Engine.hungryWorkers until the region enlists. No worker wants its children before it has
-	// a job.
+	stack        *Ctx
+	switchToCall func() (struct{}, bool) // runs the call on the stack's goroutine
+	stop         func()                  // stops the stack's goroutine while it is waiting for a call
+	// placeholderWorker stands in until the stack has a real worker. It is flagged overdue once there is a job.
+	placeholderWorker worker
+	// hungryWorkers replaces Engine.hungryWorkers until the call has joined an engine. No worker wants its child tasks
+	// before it has a job.
 	hungryWorkers atomic.Int32
 	// state is regionRetired, regionReturning or a time from regionNow. A positive time is when the current call
 	// started. A negative value -t means that the stack has been idle since about t.
 	state atomic.Int64
 
-	// The current call. These fields are set before it starts.
+	// These fields describe the current call, and are set before it starts.
 	ctx     context.Context
-	openJob Enter // called at most once, when the region needs a job
-	start   int64 // from regionNow
+	openJob Enter // opens a job; called at most once, when the call needs workers
+	start   int64 // when the call started, as returned by regionNow
 	task    *childRecord
 	// calledGoexit is set if the function called runtime.Goexit, and threadLocked if it left the goroutine locked to a
 	// thread.
 	calledGoexit, threadLocked bool
-	finishedAlone              bool // the function returned before the region had a job
+	finishedAlone              bool // the function returned without having needed a job or a worker
 
 	mu          sync.Mutex
 	job         *Job
@@ -62,26 +63,27 @@ type region struct {
 	jobFinished bool // the job has finished, or is about to
 }
 
-// States of a region.
+// Special values of region.state, the state of a call that starts without an engine.
 const (
-	regionRetired   = 0             // the region has a job or is being stopped, and will not be reused
+	regionRetired   = 0             // the call has a job or the stack is being stopped, so it is not reused
 	regionReturning = math.MinInt64 // the call has finished, and control is returning to the caller
 )
 
 const (
-	// maxRunAlone is how long a region may run alone. It is a few times the cost of enlisting.
+	// maxRunAlone is how long a call may run without a job and a worker. It is a few times the cost of acquiring them.
 	maxRunAlone = int64(500 * time.Microsecond)
 	// regionIdleTimeout is how long an idle stack waits for another call.
 	regionIdleTimeout = int64(2 * time.Millisecond)
-	// shortCallThreshold is the threshold for a call that ran on workers. If either its wall time or its slot time is
-	// lower, the next call starts alone. Slot time is considered because, next to a long call, the wait for a worker
-	// alone exceeds the threshold, so every short call would have to wait again.
+	// shortCallThreshold decides whether a call that ran on workers was short. If either its wall time or the time for
+	// which it held workers (slot time) is lower, the next call starts without a worker. Slot time is considered
+	// because, next to a long call, the wait for a worker alone exceeds the threshold, so every short call would have
+	// to wait again.
 	shortCallThreshold = 4 * time.Duration(maxRunAlone)
 )
 
 // Values of Fn.lastCall, which describes the function's previous call.
 const (
-	lastCallUnknown int32 = iota // there was no call, or it was long
+	lastCallUnknown int32 = iota // the function has not been called, or its last call was long
 	lastCallShort
 	lastCallLockedThread // a call left its goroutine locked to a thread, so all calls run on workers
 )
@@ -92,15 +94,16 @@ var regionEpoch = time.Now()
 // 2000.
 func regionNow() int64 { return int64(time.Since(regionEpoch)) }
 
-// regions lists the regions that have no job. While there are any, sweepRegions runs every maxRunAlone.
+// regions lists the stacks for calls that run without a job (see region). While there are any, sweepRegions runs every
+// maxRunAlone.
 var regions struct {
-	resting sync.Pool // idle regions; some may have been stopped since (regionRetired)
+	resting sync.Pool // regions that wait for a call; some may have been stopped since (regionRetired)
 	mu      sync.Mutex
 	all     []*region
 	timer   *time.Timer
 }
 
-// newRegion returns a region that waits for a call.
+// newRegion returns a stack that waits to run a call without an engine.
 func newRegion() *region {
 	r := &region{}
 	r.stack = newCtx(&r.hungryWorkers)
@@ -119,7 +122,8 @@ func newRegion() *region {
 	return r
 }
 
-// sweepRegions exposes long-running regions to thieves, and stops regions that have been idle for regionIdleTimeout.
+// sweepRegions checks the calls that run without an engine. It lets thieves steal from calls that have run for long,
+// and stops stacks that have been idle for regionIdleTimeout.
 func sweepRegions() {
 	var long, idle []*region
 	now := regionNow()
@@ -149,7 +153,7 @@ func sweepRegions() {
 	}
 }
 
-// claimRegion claims an idle or new region for a call that starts at now.
+// claimRegion claims an idle or new stack for a call that starts without an engine, at the time now.
 func claimRegion(ctx context.Context, enter Enter, now int64) *region {
 	for {
 		r, ok := regions.resting.Get().(*region)
@@ -213,7 +217,7 @@ func (f *Fn[A, R]) callOnWorker(ctx context.Context, a A, enter Enter) (res R, e
 	start, used := time.Now(), j.Stats().Service
 	res, err = f.Call(context.Background(), j, a)
 	if errors.Is(err, ErrTooDeep) {
-		j.Cancel(err) // the remaining children would recurse without end too
+		j.Cancel(err) // the remaining child tasks would recurse without end too
 	}
 	if time.Since(start) < shortCallThreshold || j.Stats().Service-used < shortCallThreshold {
 		f.lastCall.CompareAndSwap(lastCallUnknown, lastCallShort)
@@ -250,7 +254,7 @@ func (r *region) switchToCaller(yield func(struct{}) bool) (another bool) {
 	return yield(struct{}{})
 }
 
-// call runs the region's task.
+// call runs the function that was passed to Fn.Here.
 func (r *region) call() {
 	defer r.end() // also if the function calls runtime.Goexit
 	r.stack.dq.Fuel = maxFuel
@@ -296,7 +300,7 @@ func (r *region) leaveEngine() {
 	r.closeJob()
 }
 
-// ensureJob gives the region a job, if it has none. Any goroutine may call it.
+// ensureJob opens a job for a call that started without an engine, if it has none yet. Any goroutine may call it.
 func (r *region) ensureJob() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -314,7 +318,8 @@ func (r *region) ensureJob() {
 	r.placeholderWorker.overdue.Store(true)
 }
 
-// exposeToThieves lets thieves steal from the region even if its function never spawns or joins again.
+// exposeToThieves lets thieves steal from a call that started without an engine, even if its function never spawns or
+// joins again.
 func (r *region) exposeToThieves() {
 	r.ensureJob()
 	r.mu.Lock()
@@ -329,7 +334,8 @@ func (r *region) exposeToThieves() {
 	}
 }
 
-// enlist gives the stack of a region a job and a worker, and charges the job for the time that the region ran alone.
+// enlist gives a job and a worker to a stack that started without an engine (see region), and charges the job for the
+// time that the stack has run without them.
 func (c *Ctx) enlist() {
 	r := c.region
 	r.state.Store(regionRetired)
@@ -351,16 +357,16 @@ func (c *Ctx) enlist() {
 	c.advertiseChildren() // children spawned before enlisting
 }
 
-// ensureEnlisted enlists the stack if it is a region running alone. Call it before anything that needs the job or the
-// worker.
+// ensureEnlisted gives the stack a job and a worker if it is running without an engine (see region). Call it before
+// anything that needs the job or the worker.
 func (c *Ctx) ensureEnlisted() {
 	if c.region != nil {
 		c.enlist()
 	}
 }
 
-// enlistIfLong replaces refuelAndYield for a region that is running alone. It enlists the region once it has run for
-// maxRunAlone.
+// enlistIfLong replaces refuelAndYield for a stack that is running without an engine (see region). It gives the stack a
+// job and a worker once it has run for maxRunAlone.
 func (c *Ctx) enlistIfLong() {
 	if c.w.overdue.Load() || regionNow()-c.region.start > maxRunAlone {
 		c.enlist()

@@ -9,27 +9,27 @@ import "slices"
 // for it, because those tasks may themselves need a worker to resume after a join or the end of a turn.
 type wideAdmission struct {
 	collecting  *reservation
-	runningWide []*reservation // reservations with donors, of tasks that have started
-	// stalledJobs lists the jobs in which the next task is waiting behind the collecting reservation. Their inboxes
+	runningWide []*reservation // reservations of running tasks that hold more than one worker
+	// stalledJobs lists the jobs in which the next task is waiting while another task reserves workers. Their queues
 	// offer no pieces until a reservation completes, is dropped or releases its workers.
 	stalledJobs []*Job
 }
 
-// A reservation collects and then holds the workers for one wide task.
+// A reservation collects and then holds the workers for one task that needs several cores (a wide task).
 type reservation struct {
 	job         *Job
-	piece       piece // the single task, which already counts as a running unit
+	piece       piece // the single task, which Job.runningUnits already counts
 	cores       int
-	donors      []*worker // collected workers; while the task runs, each sleeps and holds a turn that pays for its core
-	suspendedAt int64     // when the task was suspended; on resumption the donors are charged from this time
+	donors      []*worker // the collected workers; each sleeps while the task runs, and its turn pays for a core
+	suspendedAt int64     // when the task was suspended; on resumption, donors are charged from this time
 }
 
-// admitAndRun runs p, a piece with a single wide task, as soon as its cores are available, which may be after
-// admitAndRun returns. It returns false if the task had to go back into the inbox.
+// admitAndRun runs p, a piece with a single task that needs several cores, as soon as its cores are available, which
+// may be after admitAndRun returns. It returns false if the task had to go back into the job's queue.
 func (c *Ctx) admitAndRun(p piece) bool {
 	switch c.e.tryReserve(c.job.Load(), p) {
 	case admitReserved:
-		return true // the worker that completes the reservation will run the unit
+		return true // the last worker that the task collects will run it
 	case admitDropped:
 		c.runUnit(p) // drops the task, since the job is cancelled
 		return true
@@ -43,12 +43,13 @@ func (c *Ctx) admitAndRun(p piece) bool {
 type admitResult int
 
 const (
-	admitReserved admitResult = iota // the task now holds the reservation
-	admitRefused                     // another task holds the reservation
+	admitReserved admitResult = iota // the task is now collecting its workers
+	admitRefused                     // another task is already collecting workers
 	admitDropped                     // the task's job was cancelled
 )
 
-// tryReserve tries to make a reservation for a wide task that a worker has taken from the inbox.
+// tryReserve tries to start collecting workers for a task that needs several cores, which a worker has taken from its
+// job's queue.
 func (e *Engine) tryReserve(j *Job, p piece) admitResult {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -64,8 +65,8 @@ func (e *Engine) tryReserve(j *Job, p piece) admitResult {
 	return admitReserved
 }
 
-// stallInbox returns p to the inbox and stops the inbox from offering pieces until unstallInbox is called. The job
-// stays in the fair queue for work that it has already started.
+// stallInbox returns p to the job's queue (inbox) and stops the inbox from offering pieces until unstallInbox is
+// called. The job stays in the fair queue for work that it has already started.
 func (j *Job) stallInbox(p piece) {
 	j.inbox.mu.Lock()
 	j.e.mu.Lock()
@@ -76,7 +77,7 @@ func (j *Job) stallInbox(p piece) {
 	j.putBack(p)
 }
 
-// unstallInbox lets the inbox offer its pieces again.
+// unstallInbox lets workers take pieces from the job's queue again, after stallInbox.
 func (j *Job) unstallInbox() {
 	j.inbox.mu.Lock()
 	j.inbox.stalled = false
@@ -87,12 +88,12 @@ func (j *Job) unstallInbox() {
 	}
 }
 
-// needsDonor reports whether the reservation may collect workers. The caller holds e.mu.
+// needsDonor reports whether a task that needs several cores may collect workers now. The caller holds e.mu.
 func (e *Engine) needsDonor() bool {
 	return e.collecting != nil && (e.collecting.cores == 1 || e.collecting.cores+e.wideCores() <= e.targetWorkers)
 }
 
-// wideCores returns the number of workers that the running wide tasks hold together.
+// wideCores returns the total number of workers held by running tasks that need several cores.
 func (e *Engine) wideCores() (n int) {
 	for _, r := range e.runningWide {
 		n += 1 + len(r.donors)
@@ -100,9 +101,9 @@ func (e *Engine) wideCores() (n int) {
 	return n
 }
 
-// donateWorker gives w to the pending reservation, if there is one. The last worker that the reservation needs takes a
-// turn and runs the task; earlier donors block in donateWorker until they are released. It returns true if the caller
-// should re-examine the state of w, which may now have a turn. The caller holds e.mu.
+// donateWorker gives w to the task that is reserving several cores, if there is one. The last worker that the task
+// needs takes a turn and runs it; earlier workers (donors) block in donateWorker until they are released. It returns
+// true if the caller should re-examine the state of w, which may now have a turn. The caller holds e.mu.
 func (e *Engine) donateWorker(w *worker) bool {
 	if !e.needsDonor() {
 		return false
@@ -133,7 +134,7 @@ func (e *Engine) donateWorker(w *worker) bool {
 	return true
 }
 
-// runReserved runs the task of a reservation that has collected all its workers.
+// runReserved runs a task that needs several cores, once it has collected all its workers.
 func (c *Ctx) runReserved(r *reservation) {
 	defer c.e.releaseReservation(r)
 	defer func() { c.reservation = nil }()
@@ -141,7 +142,8 @@ func (c *Ctx) runReserved(r *reservation) {
 	c.runUnit(r.piece)
 }
 
-// beginDonorTurns starts a turn for each donor of r, charged to r's job from the time since. The caller holds e.mu.
+// beginDonorTurns starts a turn for each worker that r has collected, charged to r's job from the time since. The
+// caller holds e.mu.
 func (e *Engine) beginDonorTurns(r *reservation, since int64) {
 	for _, d := range r.donors {
 		e.beginTurn(d, e.queue.TakeFor(r.job.fair))
@@ -149,9 +151,9 @@ func (e *Engine) beginDonorTurns(r *reservation, since int64) {
 	}
 }
 
-// suspendWide settles the donors' turns when the stack of a wide task gives up its worker. The suspended time is
-// charged later, in resumeWide. If the job were charged continuously, it might never get another turn, and the task
-// would never finish.
+// suspendWide settles the turns of the workers reserved for a task with several cores, when the task's stack gives up
+// its own worker. The suspended time is charged later, in resumeWide. If the job were charged continuously, it might
+// never get another turn, and the task would never finish.
 func (e *Engine) suspendWide(r *reservation) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -161,14 +163,15 @@ func (e *Engine) suspendWide(r *reservation) {
 	r.suspendedAt = e.now()
 }
 
-// resumeWide restarts the donors' turns when the stack of a wide task has a worker again.
+// resumeWide restarts the turns of the workers reserved for a task with several cores, when the task's stack has a
+// worker again.
 func (e *Engine) resumeWide(r *reservation) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.beginDonorTurns(r, r.suspendedAt)
 }
 
-// releaseReservation frees the donors of a wide task that has finished.
+// releaseReservation frees the workers reserved for a task with several cores that has finished.
 func (e *Engine) releaseReservation(r *reservation) {
 	e.mu.Lock()
 	e.runningWide = slices.DeleteFunc(e.runningWide, func(x *reservation) bool { return x == r })
@@ -179,7 +182,7 @@ func (e *Engine) releaseReservation(r *reservation) {
 	unstallJobs(stalled)
 }
 
-// releaseDonors releases all donors except the first keep. The caller holds e.mu.
+// releaseDonors releases the workers that r has collected, except for as many as keep specifies. The caller holds e.mu.
 func (r *reservation) releaseDonors(keep int) {
 	for _, w := range r.donors[keep:] {
 		w.wake <- struct{}{}
@@ -187,8 +190,8 @@ func (r *reservation) releaseDonors(keep int) {
 	r.donors = r.donors[:keep]
 }
 
-// takeStalledJobs clears and returns the list of stalled jobs. The caller holds e.mu, and passes the jobs to
-// unstallJobs after unlocking it.
+// takeStalledJobs clears and returns the list of jobs that wait while another task reserves workers. The caller holds
+// e.mu, and passes the jobs to unstallJobs after unlocking it.
 func (e *Engine) takeStalledJobs() []*Job {
 	stalled := e.stalledJobs
 	e.stalledJobs = nil
@@ -201,7 +204,8 @@ func unstallJobs(jobs []*Job) {
 	}
 }
 
-// wakeDonors wakes as many sleeping workers as the pending reservation still needs. The caller holds e.mu.
+// wakeDonors wakes as many sleeping workers as the task that is reserving several cores still needs. The caller holds
+// e.mu.
 func (e *Engine) wakeDonors() {
 	if !e.needsDonor() {
 		return
@@ -226,12 +230,12 @@ func (e *Engine) shrinkReservations() {
 	}
 	if e.collecting != nil {
 		e.collecting.cores = min(e.collecting.cores, max(1, e.targetWorkers))
-		e.collecting.releaseDonors(0) // they donate themselves again if they are still needed
+		e.collecting.releaseDonors(0) // the workers are collected again if the task still needs them
 		e.wakeDonors()
 	}
 }
 
-// dropReserved drops the reserved task of a job that was cancelled.
+// dropReserved drops a task that is reserving several cores, because its job was cancelled.
 func (e *Engine) dropReserved(j *Job) {
 	e.mu.Lock()
 	r := e.collecting

@@ -71,7 +71,7 @@ func (e *Engine) addWorker() *worker {
 // hasSurplusWorkers reports whether there are more workers than there should be.
 func (e *Engine) hasSurplusWorkers() bool { return len(e.workers) > e.wantedWorkers() }
 
-// wantedWorkers returns how many workers there should be, including substitutes.
+// wantedWorkers returns how many workers there should be, including those added for blocked tasks (substitutes).
 func (e *Engine) wantedWorkers() int { return e.targetWorkers + e.substitutes }
 
 // retireWorker removes w permanently. The caller holds e.mu, and the stack that holds w must drop it.

@@ -10,8 +10,8 @@ import (
 // maxStealRetries is how often a thief tries one victim, when it keeps losing races, before it chooses a victim again.
 const maxStealRetries = 4
 
-// steal takes work of the current job from another stack and runs it. It considers only places that are marked in the
-// job's presence, nearest first and in random order within a level.
+// steal takes work of the current job from another stack and runs it. It considers only stacks (places) that the job's
+// bitmap (presence) marks as having work, nearest first and in random order within a level.
 //
 // It returns false if it found nothing. In that case it has cleared every empty place, so the next stack to push will
 // announce the job. It also returns false if an announcement interrupted the worker's backoff (see awaitBackoff); the
@@ -57,9 +57,12 @@ func (c *Ctx) steal() bool {
 // Counting only the time during which work is visible towards the backoff was rejected. It removes the 15% that a
 // second worker costs the smallest trees, but makes 200 children of 10 µs each take a fifth longer.
 const (
-	stealBackoffFactor = 40                            // a victim loses at most 1/40 of its time to unprofitable steals
-	maxStealBackoff    = int64(time.Millisecond)       // caps the backoff: a thief that was preempted measures a long search
-	maxStealCredit     = int64(400 * time.Microsecond) // caps the credit from earlier profitable steals
+	// stealBackoffFactor lets a victim lose at most 1/40 of its time to steals that gain less than they cost.
+	stealBackoffFactor = 40
+	// maxStealBackoff limits the pause between steals, since a preempted thief measures a long search.
+	maxStealBackoff = int64(time.Millisecond)
+	// maxStealCredit limits the gain from earlier steals that can offset the cost of later ones.
+	maxStealCredit = int64(400 * time.Microsecond)
 )
 
 // recordSteal records that stolen work ran for loot nanoseconds after a search of search nanoseconds, half of which
@@ -71,8 +74,8 @@ func (w *worker) recordSteal(loot, search, now int64) {
 	}
 }
 
-// awaitBackoff spins until the worker's backoff has expired or no place is marked. It returns false if work was
-// announced in the meantime, since that work may belong to another job.
+// awaitBackoff spins until the worker may steal again, or no stack or queue of the job is marked as having work. It
+// returns false if work was announced in the meantime, since that work may belong to another job.
 func (w *worker) awaitBackoff(e *Engine) bool {
 	c := w.stack.Load()
 	for seen := e.announcements.Load(); e.now() < w.backoffUntil && (c == nil || c.seesWork()); busyWait(spinPause) {
@@ -83,9 +86,9 @@ func (w *worker) awaitBackoff(e *Engine) bool {
 	return true
 }
 
-// seesWork reports whether any other place of the job is marked. It first clears the mark of this stack, which has an
-// empty deque. Otherwise that mark alone would keep the worker spinning, on a core needed by the goroutines that wait
-// for the job to finish.
+// seesWork reports whether any other stack or the job's queue is marked as having work. It first clears the mark of
+// this stack, which has an empty deque. Otherwise that mark alone would keep the worker spinning, on a core needed by
+// the goroutines that wait for the job to finish.
 func (c *Ctx) seesWork() bool {
 	j := c.job.Load()
 	if c.presenceWord != nil && c.presenceWord.Load()&c.presenceMask != 0 {
@@ -95,8 +98,8 @@ func (c *Ctx) seesWork() bool {
 	return j.presence.Any()
 }
 
-// nearestVictim returns the marked place that runs nearest to this stack, breaking ties at random. It returns -1 if no
-// place is marked.
+// nearestVictim returns the index (place) of the nearest stack that is marked as having work, breaking ties at random.
+// It returns -1 if there is none.
 func (c *Ctx) nearestVictim(j *Job) int {
 	victim, equals := -1, uint64(0)
 	nearest := machine.LevelRemote
@@ -111,7 +114,7 @@ func (c *Ctx) nearestVictim(j *Job) int {
 		case level == nearest:
 			equals++
 			if c.w.rng.Uint64()%equals == 0 {
-				victim = place // reservoir sampling: each tied place is equally likely
+				victim = place // reservoir sampling: stacks at the same distance are equally likely
 			}
 		}
 		return true
@@ -119,8 +122,8 @@ func (c *Ctx) nearestVictim(j *Job) int {
 	return victim
 }
 
-// stealFrom steals a child, or part of the span, from the stack at place. The stolen work counts as a running unit. If
-// the place is empty, stealFrom clears its presence bit.
+// stealFrom steals a child task, or part of the current piece, from the stack with the index place. The stolen work
+// counts in Job.runningUnits. If the stack has no work, stealFrom clears the bit that marks it as having some.
 func (c *Ctx) stealFrom(j *Job, place int) (r *childRecord, p piece) {
 	v := c.e.byPlace[place].Load()
 	if v == nil {
@@ -150,8 +153,9 @@ func (c *Ctx) stealFrom(j *Job, place int) (r *childRecord, p piece) {
 	return nil, piece{}
 }
 
-// vacatePlace clears the presence bit of a place that was found empty, and reports whether the bit stays clear. Another
-// stack may have taken over the place and seen the bit set, so the second check looks up the place's current stack.
+// vacatePlace clears the bit that marks the stack with the index place as having work, after it was found empty, and
+// reports whether the bit stays clear. Another stack may have taken over the place and seen the bit set, so the second
+// check looks up the place's current stack.
 func (c *Ctx) vacatePlace(j *Job, place int) bool {
 	vacated, announce := j.presence.Vacate(place, func() bool {
 		v := c.e.byPlace[place].Load()
@@ -168,7 +172,7 @@ func (c *Ctx) vacatePlace(j *Job, place int) bool {
 // for work. A victim's record is at most one turn old, and the kernel rarely migrates a busy thread in that time.
 type cpuDistances struct {
 	cpus       []machine.CPU    // indexed by the kernel's CPU number
-	currentCPU func(*Ctx) int32 // returns the caller's CPU, negative if unknown; nil if all CPUs are equidistant
+	currentCPU func(*Ctx) int32 // returns the caller's CPU, or a negative number; nil if all CPUs are equidistant
 }
 
 // newCPUDistances returns the distances between the machine's CPUs. If all CPUs are equally far apart, stacks do not
@@ -206,8 +210,8 @@ func (c *Ctx) recordCPU() {
 	}
 }
 
-// distance returns the distance between the CPUs last recorded by c and by the stack at place, or LevelHost if it is
-// unknown.
+// distance returns the distance between the CPUs last recorded by c and by the stack with the index place, or LevelHost
+// if it is unknown.
 func (c *Ctx) distance(place int) machine.Level {
 	v := c.e.byPlace[place].Load()
 	if v == nil || c.e.cpuDistances.currentCPU == nil {

@@ -22,22 +22,22 @@ var errBadJoin = errors.New("exec: a child task was joined twice, or by a task t
 // errInsideBlock is the panic value of a spawn or join inside Ctx.Block, where the stack has no worker.
 var errInsideBlock = errors.New("exec: a task must not spawn or join child tasks inside a function passed to Block")
 
-// States of a childRecord. A child that is run by its owner's Join stays childPending.
+// States of a spawned child task (childRecord). A child that Join runs directly stays childPending.
 const (
 	childPending uint32 = iota
-	childAwaited        // not done, and the owner is suspended until it is
+	childAwaited        // the child is not done, and the stack that spawned it is suspended until it is
 	childDone
 )
 
 // A childRecord is the type-independent header of a Child. It is the only part that the deque and thieves use.
 type childRecord struct {
 	deque.Frame                              // must be first, so that a *deque.Frame can be converted to *childRecord
-	fn          unsafe.Pointer               // the *Fn; nil in closedFrame only
+	fn          unsafe.Pointer               // the *Fn that the child calls; nil only in closedFrame
 	run         func(c *Ctx, r *childRecord) // runFrame, instantiated for the child's types
-	pool        *framePool                   // free list to return the frame to when it leaves the deque
+	pool        *framePool                   // free list that this record returns to when it leaves the deque
 	owner       *Ctx                         // the stack that spawned the child; only that stack may join it
 	next        *childRecord                 // next in the pool's free list
-	panicErr    *PanicError                  // written by the runner before state becomes childDone
+	panicErr    *PanicError                  // the child's panic, or nil; written before state becomes childDone
 	state       atomic.Uint32
 }
 
@@ -48,16 +48,16 @@ var closedFrame childRecord
 type Fn[A, R any] struct {
 	fnHeader
 	body     func(*Ctx, A) R
-	lastCall atomic.Int32 // one of the lastCall constants; see Here
+	lastCall atomic.Int32 // how long the previous call took, as a lastCall constant; see Here
 }
 
 // fnHeader is the type-independent header of a Fn. It must be the first field.
 type fnHeader struct {
-	id          int                                          // index into Ctx.framePools
-	allocFrames func(c *Ctx, f unsafe.Pointer, s *framePool) // allocates more frames for the pool
+	id          int                                          // the function's number, which indexes Ctx.framePools
+	allocFrames func(c *Ctx, f unsafe.Pointer, s *framePool) // allocates more Child records for the free list s
 }
 
-// fnCount is the source of fnHeader.id.
+// fnCount counts the functions created by Define, and gives each its number (fnHeader.id).
 var fnCount atomic.Int32
 
 // Define makes fn spawnable. It is meant for package-level variables, because each call permanently uses up an id.
@@ -70,15 +70,15 @@ func Define[A, R any](fn func(*Ctx, A) R) *Fn[A, R] {
 type Child[A, R any] struct {
 	childRecord // must be first, so that a *childRecord can be converted to *Child[A, R]
 	arg         A
-	body        func(*Ctx, A) R // copy of Fn.body
-	slowPath    func(*Ctx, A) R // joinSlow
+	body        func(*Ctx, A) R // the function to call, copied from Fn.body
+	slowPath    func(*Ctx, A) R // joinSlow, instantiated for the child's types
 	res         R
 }
 
-// A framePool is a stack's list of free frames for one function.
+// A framePool is a stack's list of free Child records (frames) for one function.
 type framePool struct{ free *childRecord }
 
-// framesPerAlloc is the number of frames in one allocation.
+// framesPerAlloc is the number of Child records (frames) in one allocation.
 const framesPerAlloc = 32
 
 // Spawn and Join owe half of their speed to being inlined. The compiler's inlining budget is 80 nodes. It charges 57
@@ -147,22 +147,22 @@ func (t *Child[A, R]) joinSlow(c *Ctx, a A) R {
 	return res
 }
 
-// claimChild resolves the join of r, for which the caller has already decremented Next. If mine is true, the caller
-// must run r, unless deep reports that tasks are nested too deeply. If mine is false, r has already run; claimChild
-// waits for it if necessary.
+// claimChild decides which stack runs the joined child r, for which the caller has already decremented the deque's
+// Next. If mine is true, the caller must run r, unless deep reports that tasks are nested too deeply. If mine is false,
+// r has already run; claimChild waits for it if necessary.
 func (c *Ctx) claimChild(r *childRecord) (mine, deep bool) {
 	if r.owner != c || c.w == nil || c.dq.Fuel < 0 || c.w.overdue.Load() {
 		c.dq.Next++
 		if r.owner != c {
 			panic(errBadJoin)
 		}
-		c.advertiseChildren() // let thieves take the child if refuelAndYield parks the stack
+		c.advertiseChildren() // let thieves take the child if refuelAndYield suspends the stack
 		c.refuelAndYield()
 		deep = c.tooDeep()
 		c.dq.Next--
 	}
 	found := c.dq.Claim(&r.Frame)
-	c.advertiseChildren() // a thief may have found nothing while Next was lowered
+	c.advertiseChildren() // a thief may have found the deque empty while its Next was lowered
 	switch found {
 	case deque.Unknown:
 		panic(errBadJoin)
@@ -176,8 +176,8 @@ func (c *Ctx) claimChild(r *childRecord) (mine, deep bool) {
 	return false, deep
 }
 
-// installFrame is the slow path of Spawn. It installs a frame for the function f at the next position, when that
-// position is closed or holds a frame for another function.
+// installFrame is the slow path of Spawn. It installs a Child record (frame) for the function f at the deque's next
+// position, when that position is closed to the fast path or holds a frame for another function.
 func installFrame(c *Ctx, f unsafe.Pointer) {
 	if c.w == nil {
 		panic(errInsideBlock)
@@ -191,7 +191,7 @@ func installFrame(c *Ctx, f unsafe.Pointer) {
 	}
 }
 
-// allocFrame returns a free frame of the function f.
+// allocFrame returns a free Child record (frame) for the function f.
 func (c *Ctx) allocFrame(f unsafe.Pointer) *childRecord {
 	h := (*fnHeader)(f)
 	for len(c.framePools) <= h.id {
@@ -229,7 +229,7 @@ func runFrame[A, R any](c *Ctx, r *childRecord) {
 	t.res = t.body(c, t.arg)
 }
 
-// handleAlarm is called after a spawn that found the deque's alarm raised. It runs the child if the deque had no room
+// handleAlarm is called after a spawn that found the deque's Alarm flag set. It runs the child if the deque had no room
 // for it, advertises the deque to thieves, and checks whether the turn is over.
 //
 // It panics with ErrTooDeep if this task, or the child that it ran, is nested too deeply. The check is needed because
@@ -254,8 +254,8 @@ func handleAlarm(c *Ctx) {
 	}
 }
 
-// advertiseChildren sets the stack's presence bit if it is clear and the deque has children. If the deque is empty, it
-// arranges for the next spawn to set the bit.
+// advertiseChildren shows thieves that the stack has work, by setting its bit in the job's bitmap if the bit is clear
+// and the deque has child tasks. If the deque is empty, it arranges for the next spawn to set the bit.
 func (c *Ctx) advertiseChildren() {
 	switch {
 	case c.presenceWord == nil || c.presenceWord.Load()&c.presenceMask != 0:
@@ -266,7 +266,8 @@ func (c *Ctx) advertiseChildren() {
 	}
 }
 
-// markPresent sets the stack's presence bit, and announces the job if the bit was clear.
+// markPresent sets the bit that shows thieves that the stack has work, and tells workers about the job
+// (Engine.announce) if the bit was clear.
 func (c *Ctx) markPresent() {
 	j := c.job.Load()
 	if j.presence.Mark(c.place) && c.e.announce(j) {
@@ -278,8 +279,8 @@ func (c *Ctx) markPresent() {
 // GB, so 512 MB is the real maximum. Joins check the depth only periodically, and may use much of the margin between
 // two checks.
 const (
-	maxStackBytes   = 256 << 20 // bytes
-	maxCallDepth    = 1 << 19   // call frames; catches infinite recursion before it uses maxStackBytes bytes
+	maxStackBytes   = 256 << 20 // largest goroutine stack on which tasks may nest further, in bytes
+	maxCallDepth    = 1 << 19   // most call frames; catches an infinite recursion before maxStackBytes does
 	depthCheckBytes = 16 << 20  // bytes of stack growth between two counts of the frames
 )
 
@@ -323,7 +324,7 @@ func (j *Job) tooDeepPanic() *PanicError {
 	return nil
 }
 
-// finishChild marks r done, and makes its owner ready if it waits for r.
+// finishChild marks the child task r as done, and resumes the stack that spawned it if that stack is waiting for r.
 func (c *Ctx) finishChild(r *childRecord) {
 	owner := r.owner // r may be reused as soon as it is done
 	if r.state.Swap(childDone) == childAwaited {
@@ -366,7 +367,7 @@ func (f *Fn[A, R]) Call(ctx context.Context, j *Job, a A) (R, error) {
 	case t.panicErr != nil:
 		return none, t.panicErr
 	}
-	return none, context.Cause(j.ctx) // dropped by a cancel
+	return none, context.Cause(j.ctx) // the job was cancelled before the task started
 }
 
 // A callChunk is the single task of a Call.

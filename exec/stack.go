@@ -19,27 +19,27 @@ const maxSpareStacks = 64
 // spawned. It is valid until the task returns. No other goroutine may use it, except to call Current.
 //
 // Within this package a Ctx is called a stack. It holds a worker while it runs and none while it is blocked. Thieves
-// can steal from its deque at any time, but only the stack itself uses the owner's end.
+// can steal from its deque at any time, but only the stack itself uses the end with the newest children.
 type Ctx struct {
-	dq deque.Deque // first, because every spawn and join uses it
+	dq deque.Deque // the spawned child tasks; first, because every spawn and join uses it
 
-	// Owned by the stack.
+	// These fields are owned by the stack, so they need no lock.
 	presenceMask     uint64
-	presenceWord     *park.Word   // the word of the job's presence that holds this stack's bit (presenceMask)
-	framePools       []*framePool // free frames, indexed by fnHeader.id
+	presenceWord     *park.Word   // holds the bit (presenceMask) that shows thieves that this stack has work
+	framePools       []*framePool // free Child records for each function, indexed by fnHeader.id
 	hungryWorkers    *atomic.Int32
 	checkedStackSize uintptr // size of the goroutine's stack when tooDeep last counted its frames
 
 	e     *Engine
-	w     *worker       // nil while blocked; set by the goroutine that resumes the stack
-	wake  chan struct{} // capacity 1
-	place int           // index of the stack's presence bit; 0 if no place was free
+	w     *worker       // the stack's worker; nil while blocked; set by the goroutine that resumes it
+	wake  chan struct{} // wakes the stack when it has been given a worker; capacity 1
+	place int           // the stack's index in a job's bitmap of stacks with work; 0 if none was free
 
-	fuelPerRefill  int64        // the value that dq.Fuel was last refilled to
+	fuelPerRefill  int64        // joins between two readings of the clock, as last stored in dq.Fuel
 	lastClock      int64        // the last reading of the engine's clock
-	lastYieldPoint int64        // when the turn last had a chance to end: at a refuel or on resuming
-	inUnit         bool         // the stack is running a unit of job
-	reservation    *reservation // reservation of the current task; nil unless the task is wide
+	lastYieldPoint int64        // when the turn last had a chance to end: in refuelAndYield or on resuming
+	inUnit         bool         // the stack is running a piece, a call or a stolen child of job
+	reservation    *reservation // the workers reserved for the current task; nil unless it needs several cores
 
 	// job is the job of the stack's current or most recent task, and of every child in its deque. Only the stack writes
 	// it. Thieves check it after incrementing visitingThieves.
@@ -50,23 +50,23 @@ type Ctx struct {
 	// goroutine identifies the stack's goroutine (package gid), 0 while it has none. That goroutine writes it;
 	// any caller of Current reads it.
 	goroutine atomic.Uintptr
-	serial    uint64 // unique within the engine, unlike place, which is reused
+	serial    uint64 // identifies the stack within the engine; unlike place, it is never reused
 	span      span
 
-	ctx    context.Context // cached by Context
+	ctx    context.Context // the result of Context, cached
 	ctxJob *Job
 
-	region *region // set while the stack runs alone, outside an engine
+	region *region // set while the stack runs a call without an engine; see Fn.Here
 }
 
-// stackPool holds the spare stacks, which are waiting to be given a worker, and the index of stacks by place. It is
-// guarded by ctxMu, a leaf lock.
+// stackPool holds the spare stacks, which are waiting to be given a worker, and a table of all stacks by their index
+// (place). It is guarded by ctxMu, a leaf lock.
 type stackPool struct {
 	ctxMu        sync.Mutex
 	spare        []*Ctx
-	freePlaces   []int  // places available for reuse
-	highestPlace int    // highest place ever used
-	lastSerial   uint64 // serial of the newest stack
+	freePlaces   []int  // stack indices (Ctx.place) that are available for reuse
+	highestPlace int    // highest stack index ever used
+	lastSerial   uint64 // serial number of the newest stack
 	closing      bool   // the engine is closing, so spare stacks exit
 	byPlace      [park.Places]atomic.Pointer[Ctx]
 	wg           sync.WaitGroup
@@ -103,7 +103,8 @@ func newCtx(hungry *atomic.Int32) *Ctx {
 	return c
 }
 
-// registerStack registers c with e and assigns it a place, if one is free. The caller holds ctxMu.
+// registerStack registers c with e and assigns it an index by which thieves find it (Ctx.place), if one is free. The
+// caller holds ctxMu.
 func (e *Engine) registerStack(c *Ctx) {
 	c.e = e
 	e.stackPool.lastSerial++
@@ -113,7 +114,7 @@ func (e *Engine) registerStack(c *Ctx) {
 		e.freePlaces = e.freePlaces[:n-1]
 	} else if e.highestPlace+1 < park.Places {
 		e.highestPlace++
-		c.place = e.highestPlace // 0 is the inbox
+		c.place = e.highestPlace // index 0 stands for the job's queue (inboxPlace)
 	}
 	if c.place > 0 {
 		e.byPlace[c.place].Store(c)
@@ -121,7 +122,7 @@ func (e *Engine) registerStack(c *Ctx) {
 	e.wg.Add(1)
 }
 
-// retireStack frees the place of c when its goroutine exits. The deque of c must be empty.
+// retireStack frees the index (place) of c when its goroutine exits. The deque of c must be empty.
 func (e *Engine) retireStack(c *Ctx) {
 	e.ctxMu.Lock()
 	defer e.ctxMu.Unlock()

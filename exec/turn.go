@@ -7,13 +7,13 @@ import (
 
 const (
 	// inboxCheckPeriod is the number of children that a stack runs from its own deque before it lets a piece from the
-	// inbox go first, so that an endless chain of children cannot starve the inbox. The Go runtime also uses 61: a
-	// prime is unlikely to coincide with a period of the program.
+	// job's queue (inbox) go first, so that an endless chain of children cannot starve the inbox. The Go runtime also
+	// uses 61: a prime is unlikely to coincide with a period of the program.
 	inboxCheckPeriod = 61
 	// maxDirectResumes is how many stacks in a row a worker may resume directly after making them ready, before other
 	// work gets a chance (tokio#5712).
 	maxDirectResumes = 3
-	// batchDuration is the target time between two readings of the clock while a worker runs tasks of a bag. The batch
+	// batchDuration is the target time between two readings of the clock while a worker runs tasks of a Bag. The batch
 	// size follows from the job's average task duration.
 	batchDuration = int64(50 * time.Microsecond)
 	// maxBatch bounds the tasks between two readings of the clock.
@@ -60,7 +60,8 @@ func (c *Ctx) recordWorker(w *worker) {
 // turnIsOver reports whether the stack must give up its worker, because the slice has expired and the turn could not be
 // renewed.
 //
-// A wide task is never parked, because its donors would sit idle while another job ran on its worker.
+// A task with several cores is never suspended for this reason, because its other workers would sit idle while another
+// job ran on its worker.
 func (c *Ctx) turnIsOver() bool {
 	w := c.w
 	return w.turn.Job == nil || c.reservation == nil && (c.lastClock >= w.turnDeadline || w.overdue.Load()) && !c.e.renewTurn(w)
@@ -78,7 +79,7 @@ func (c *Ctx) endTurn(found bool) {
 }
 
 // runNextItem runs one item of the job's work and reports whether it found any. No task is in progress on the stack,
-// and its deque is empty, because a unit always ends with an empty deque.
+// and its deque is empty, because a piece, call or stolen child always ends with an empty deque.
 func (c *Ctx) runNextItem() bool {
 	j := c.w.job
 	s, p := j.takeFromInbox(c.e.inboxDivisor(), j.tasksPerSlice())
@@ -119,7 +120,7 @@ func (c *Ctx) runDetachedChild(r *childRecord) {
 	c.runRecord(r)
 }
 
-// switchTo hands the worker to the ready stack s, which leaves c a spare.
+// switchTo hands the worker to the ready stack s, after which c waits to be reused.
 func (c *Ctx) switchTo(s *Ctx) {
 	w := c.w
 	c.w = nil
@@ -127,7 +128,7 @@ func (c *Ctx) switchTo(s *Ctx) {
 }
 
 // makeReady schedules the suspended stack s to resume. If c is working for the same job and is about to finish its
-// unit, s runs next on the same worker. Otherwise s is queued in the inbox.
+// current piece or child task, s runs next on the same worker. Otherwise s is queued in the job's inbox.
 func (c *Ctx) makeReady(s *Ctx) {
 	w := c.w
 	j := s.job.Load()
@@ -161,8 +162,9 @@ const (
 	refuelInterval = int64(100 * time.Microsecond)
 )
 
-// refuelAndYield reads the clock and refills the fuel when it has run out. If the turn is over, the stack parks in its
-// job's inbox, where thieves can still steal from its deque, and its worker serves the next job.
+// refuelAndYield reads the clock when the countdown of joins (fuel) has run out, and restarts the countdown. If the
+// turn is over, the stack waits in its job's queue, where thieves can still steal from its deque, and its worker serves
+// the next job.
 func (c *Ctx) refuelAndYield() {
 	if c.w == nil {
 		panic(errInsideBlock)
@@ -176,7 +178,7 @@ func (c *Ctx) refuelAndYield() {
 	took := now - c.lastClock
 	switch {
 	case took < refuelInterval/2:
-		c.fuelPerRefill = min(c.fuelPerRefill*2+1, maxFuel) // the +1 lets it grow from 0
+		c.fuelPerRefill = min(c.fuelPerRefill*2+1, maxFuel) // the +1 lets the count grow from 0
 	case took > refuelInterval*2:
 		c.fuelPerRefill = max(c.fuelPerRefill/4, 0)
 	}

@@ -6,20 +6,22 @@ import (
 	"time"
 )
 
-// watchInterval is the time between two checks while any worker is busy. The watchdog sleeps while none is.
+// watchInterval is the time between two checks of the watchdog while any worker is busy. The watchdog sleeps while none
+// is.
 const watchInterval = 10 * time.Millisecond
 
-// maxSubstitutes limits the number of substitute workers, since each may block just like the task that it replaces.
+// maxSubstitutes limits the number of workers that are added to replace blocked tasks, since each may block just like
+// the task that it replaces.
 const maxSubstitutes = 1000
 
 // watchdog is the state of the engine's one background goroutine. Its fields
 // other than the channels are guarded by Engine.mu.
 type watchdog struct {
-	kick   chan struct{} // capacity 1; signals that a worker is busy again
+	kick   chan struct{} // wakes the watchdog when a worker is busy again; capacity 1
 	stop   chan struct{}
 	asleep bool
-	// strandedAt is 1 plus the value of Engine.announcements when the last check found stranded work, or 0 if it found
-	// none.
+	// strandedAt is 1 plus the value of Engine.announcements when the last check found queued work that no worker was
+	// looking for (hasStrandedWork), or 0 if it found none.
 	strandedAt      uint64
 	violationLogged bool // a violated invariant has been logged
 }
@@ -61,11 +63,11 @@ func (e *Engine) wakeWatchdog() {
 	}
 }
 
-// checkWorkers charges overruns, flags workers with an overdue turn, and adds or removes substitutes. It reports
-// whether any worker is busy. The caller holds e.mu.
+// checkWorkers charges jobs for turns that have run too long, flags their workers, and adds or removes the workers that
+// replace blocked tasks. It reports whether any worker is busy. The caller holds e.mu.
 func (e *Engine) checkWorkers(last *cpuSample) (busy bool) {
 	now := e.now()
-	inside := 0 // workers that are running tasks, and so should be using CPU time
+	inside := 0 // number of workers that are running tasks, and so should be using CPU time
 	for _, w := range e.workers {
 		if w.job == nil || w.turn.Job == nil {
 			continue
@@ -87,8 +89,8 @@ func (e *Engine) checkWorkers(last *cpuSample) (busy bool) {
 	return true
 }
 
-// assertInvariants logs the first violated invariant. It also repairs the worst possible effect: if work has been
-// stranded for two checks in a row, it wakes a worker. The caller holds e.mu.
+// assertInvariants logs the first violated invariant. It also repairs the worst possible effect: if two checks in a row
+// have found queued work that no worker is looking for, it wakes a worker. The caller holds e.mu.
 func (e *Engine) assertInvariants() {
 	err := e.checkInvariants()
 	stranded := e.hasStrandedWork()
@@ -98,7 +100,7 @@ func (e *Engine) assertInvariants() {
 	}
 	e.strandedAt = 0
 	if stranded {
-		e.strandedAt = e.announcements.Load() + 1 // 0 is reserved for "not stranded"
+		e.strandedAt = e.announcements.Load() + 1 // 0 means that no work is waiting unnoticed
 	}
 	if err != nil && !e.violationLogged {
 		e.violationLogged = true
@@ -121,7 +123,7 @@ func (e *Engine) chargeOverrun(w *worker, now int64) {
 
 // A cpuSample is a reading of the process's CPU time.
 type cpuSample struct {
-	at  int64 // engine time; 0 if no sample has been taken
+	at  int64 // when the CPU time was read, by the engine's clock; 0 if it has not been read yet
 	cpu time.Duration
 }
 
@@ -151,7 +153,7 @@ func (e *Engine) adjustSubstitutes(last *cpuSample, now int64, inside int) {
 	}
 }
 
-// setSubstitutes sets the number of substitutes. The caller holds e.mu.
+// setSubstitutes sets the number of extra workers that replace blocked tasks. The caller holds e.mu.
 func (e *Engine) setSubstitutes(n int) {
 	if n == e.substitutes {
 		return
@@ -198,7 +200,7 @@ func (e *Engine) checkInvariants() error {
 }
 
 // hasStrandedWork reports whether work is queued and workers are asleep, but no worker is searching. This is a bug only
-// if it persists, because a thread that has just marked a place may be about to announce it. The caller holds e.mu.
+// if it persists, because a thread that has just added work may be about to wake a worker. The caller holds e.mu.
 func (e *Engine) hasStrandedWork() bool {
 	return e.parkingLot.Idle() > 0 && e.parkingLot.Searching() == 0 && e.collecting == nil && e.hasBacklog()
 }

@@ -13,29 +13,30 @@ import (
 // stack blocks, it hands the worker to another stack. So a worker is a small
 // record that travels between goroutines, as a P does in the Go runtime.
 type worker struct {
-	id   int           // slot number, the lowest that was free
-	wake chan struct{} // capacity 1: an early wake-up is not lost
+	id   int           // the worker's number, the lowest that was free when it was created
+	wake chan struct{} // wakes the sleeping worker; capacity 1, so that an early wake-up is not lost
 
-	// Owned by the stack that holds the worker.
+	// These fields are owned by the stack that holds the worker.
 	rng           rand.PCG
 	nextStack     *Ctx // a stack that this worker has just made ready, and will resume next
 	directResumes int
-	reservation   *reservation // a completed reservation that this worker must run first in its turn
-	stealCredit   int64        // nanoseconds by which its steals have exceeded their cost, up to maxStealCredit
-	backoffUntil  int64        // engine time before which the worker does not steal
+	reservation   *reservation // a task with several cores that has all its workers, and runs first in the turn
+	// stealCredit is the nanoseconds by which stolen work has exceeded the cost of stealing, up to maxStealCredit.
+	stealCredit  int64
+	backoffUntil int64 // engine time before which the worker does not steal
 
-	// The current turn. The stack that holds the worker writes these fields under Engine.mu and reads them without it.
-	// The watchdog reads them under Engine.mu.
+	// These fields describe the current turn. The stack that holds the worker writes them under Engine.mu and reads
+	// them without it. The watchdog reads them under Engine.mu.
 	job          *Job
-	turn         fair.Turn // zero while job is set if the turn has already been settled
+	turn         fair.Turn // the job's advance charge; zero while job is set if it has already been settled
 	turnStart    int64     // when the turn began, engine time
 	turnDeadline int64     // when the turn expires, engine time
 
 	// Guarded by Engine.mu.
-	searching bool // counted in parkingLot and in hungryWorkers
-	asleep    bool // asleep, or a donor to a wide task
+	searching bool // the worker is looking for work; counted in parkingLot and in hungryWorkers
+	asleep    bool // the worker sleeps, either idle or reserved for a task with several cores
 
-	// overdue is set by the watchdog when the deadline has passed. The stack polls it between tasks.
+	// overdue is set by the watchdog when the worker's turn has expired. The stack polls it between tasks.
 	overdue atomic.Bool
 	stack   atomic.Pointer[Ctx] // the stack that holds or last held the worker; initially nil
 }
@@ -44,8 +45,8 @@ type worker struct {
 type workerSet struct {
 	workers       []*worker
 	targetWorkers int          // requested number of workers
-	substitutes   int          // substitutes for workers that are blocked outside Ctx.Block
-	idInUse       []bool       // slot numbers in use
+	substitutes   int          // number of extra workers that replace tasks blocked outside Ctx.Block
+	idInUse       []bool       // for each worker number (worker.id), whether a worker has it
 	numWorkers    atomic.Int64 // len(workers), for readers without the lock
 	parkingLot    park.Lot[*worker]
 	closed        bool
@@ -92,8 +93,8 @@ func (e *Engine) nextTurn(w *worker, found bool) bool {
 	}
 }
 
-// settleTurn ends the turn of w. If the worker found no work and no place is marked, it also takes the job out of the
-// fair queue. The caller holds e.mu.
+// settleTurn ends the turn of w. If the worker found no work and none of the job's stacks or its queue is marked as
+// having any, it also takes the job out of the fair queue. The caller holds e.mu.
 func (e *Engine) settleTurn(w *worker, found bool) {
 	j := w.job
 	if j == nil {
@@ -109,7 +110,7 @@ func (e *Engine) settleTurn(w *worker, found bool) {
 	w.job = nil
 }
 
-// slotTime returns the time that the turn of w has used so far.
+// slotTime returns the time that the turn of w has held its core so far.
 func (e *Engine) slotTime(w *worker) time.Duration { return time.Duration(e.now() - w.turnStart) }
 
 // takeTurn takes a turn for w if a job wants one. The caller holds e.mu.
@@ -179,7 +180,7 @@ func (e *Engine) foundFirstTask(w *worker) {
 func flushRunnext() { go func() {}() }
 
 // announce queues j as having work, and reports whether it woke a worker. It is called after the work has been
-// published and its presence bit has gone from clear to set.
+// published and the bit that shows where it is (park.Presence) has gone from clear to set.
 func (e *Engine) announce(j *Job) (woken bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -201,8 +202,8 @@ func (e *Engine) wakeOne() (woken bool) {
 	return ok
 }
 
-// beginSearch makes w a searcher unless there are enough already, and reports whether w is now searching. The caller
-// holds e.mu.
+// beginSearch counts w as looking for work unless enough workers already are, and reports whether w is now searching.
+// The caller holds e.mu.
 func (e *Engine) beginSearch(w *worker) bool {
 	if !w.searching && e.parkingLot.BeginSearch() {
 		w.searching = true
@@ -219,7 +220,7 @@ func (e *Engine) endSearch(w *worker) {
 	}
 }
 
-// spin releases e.mu for a few microseconds, or until the next announcement.
+// spin releases e.mu for a few microseconds, or until new work is announced.
 func (e *Engine) spin() {
 	seen := e.announcements.Load()
 	e.mu.Unlock()
