@@ -18,10 +18,11 @@ type Codec[T any] interface {
 	Decode(b []byte) (T, error)
 }
 
-// MsgPack returns the codec for the first form, which encodes T as MessagePack by the rules of vmihailenco/msgpack.
-// Exported fields are keyed by name or by their msgpack tag. Types that implement EncodeMsgpack and DecodeMsgpack,
-// MarshalMsgpack, MarshalBinary or MarshalText are encoded with these methods. Decoding never panics and uses bounded
-// memory (limits.go), and its errors give the path at which the value does not fit T.
+// MsgPack returns the codec for the original encoding of values (the first form), which encodes T as MessagePack by the
+// rules of vmihailenco/msgpack. Exported fields are keyed by name or by their msgpack tag. Types that implement
+// EncodeMsgpack and DecodeMsgpack, MarshalMsgpack, MarshalBinary or MarshalText are encoded with these methods.
+// Decoding never panics and uses bounded memory (limits.go), and its errors give the path at which the value does not
+// fit T.
 //
 // Some values do not survive a round trip unchanged:
 //
@@ -61,8 +62,8 @@ func (f *encodingForm) checkSupported(t reflect.Type) error {
 	return err
 }
 
-// Exact returns the codec for the exact form, which preserves every value of T that it can encode (see encode.go).
-// types lists the concrete types that interfaces may hold.
+// Exact returns the codec for the lossless encoding of values (the exact form), which preserves every value of T that
+// it can encode (see encode.go). types lists the concrete types that interfaces may hold.
 func Exact[T any](types *Types) Codec[T] { return newCodec[T](exactForm, types) }
 
 type valueCodec[T any] struct {
@@ -70,7 +71,7 @@ type valueCodec[T any] struct {
 	plan      *codecPlan
 	types     *Types
 	sortMaps  bool
-	statePool sync.Pool // of *holder[T]
+	statePool sync.Pool // reusable *encodeState[T] values
 }
 
 // An encodeState stores a value while it is being encoded. The value must be addressable, or methods with pointer
@@ -92,7 +93,7 @@ func (c *valueCodec[T]) Append(b []byte, v T) (out []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			out, err = b, &ValueError{What: fmt.Sprintf("an encoder panicked: %v", p)}
-			return // do not reuse the holder, which may be in any state
+			return // do not reuse h, which may be in any state
 		}
 		*h = encodeState[T]{}
 		c.statePool.Put(h)

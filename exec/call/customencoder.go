@@ -11,15 +11,16 @@ import (
 // customWriterPool pools the writers for EncodeMsgpack and MarshalMsgpack.
 var customWriterPool = sync.Pool{New: func() any { return &customEncoderWriter{enc: msgpack.NewEncoder(nil)} }}
 
-// A customEncoderWriter receives the output of a custom encoder. It tracks the nesting as the output is written, so
-// that a cyclic or too deeply nested value causes an error instead of a stack overflow.
+// A customEncoderWriter receives the output of a type's own EncodeMsgpack or MarshalMsgpack method. It tracks the
+// nesting as the output is written, so that a cyclic or too deeply nested value causes an error instead of a stack
+// overflow.
 type customEncoderWriter struct {
 	enc               *msgpack.Encoder
 	buf               []byte
 	startOffset       int // offset in buf of the outermost value
-	maxDepth          int // maximum number of open containers
+	maxDepth          int // maximum number of arrays and maps that may be open at once
 	started           bool
-	depth             int                    // number of open containers
+	depth             int                    // number of arrays and maps that are open
 	remainingElements [maxExactDepth + 1]int // elements remaining in each open container
 	remainingPayload  int                    // payload bytes remaining in the current value
 }

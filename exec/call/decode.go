@@ -16,10 +16,10 @@ import (
 type decoder struct {
 	input        []byte
 	offset       int
-	depth        int    // number of containers currently entered
+	depth        int    // number of arrays and maps that enclose the current value
 	extraDepth   int    // levels of nesting allowed beyond MaxDepth
 	memoryBudget int    // bytes of memory that may still be allocated
-	types        *Types // types allowed in interfaces; exact form only
+	types        *Types // types allowed in interfaces; used only by the Exact codec
 }
 
 // peekHeader returns the header of the next value without consuming it. It checks that the remaining input is long

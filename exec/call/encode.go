@@ -45,8 +45,8 @@ func unsendableError(format string, args ...any) error {
 	return &ValueError{What: fmt.Sprintf(format, args...), Err: ErrStays}
 }
 
-// maxExactDepth is the maximum nesting of containers in the exact form. It exceeds MaxDepth because an interface takes
-// up to two levels, where the first form takes one.
+// maxExactDepth is the maximum nesting of containers for the Exact codec. It exceeds MaxDepth because an interface
+// takes up to two levels, where the MsgPack codec takes one.
 const maxExactDepth = 4 * MaxDepth
 
 // An encoder appends values to buf. depth and decodedMemory mirror the counts that the decoder will make.
@@ -54,10 +54,10 @@ type encoder struct {
 	buf           []byte
 	startOffset   int
 	depth         int
-	pointerDepth  int // depth of pointers in the first form, where they are not containers
+	pointerDepth  int // nesting of pointers for the MsgPack codec, which writes no container for them
 	decodedMemory int
 	form          *encodingForm
-	types         *Types // types allowed in interfaces; exact form only
+	types         *Types // types allowed in interfaces; used only by the Exact codec
 	keepIntWidth  bool   // integers keep the width of their type
 	sortMaps      bool   // the entries of maps are sorted; see Canonical
 }
@@ -138,7 +138,7 @@ func encodeString(e *encoder, v reflect.Value) error { return e.writeString(v.St
 // encodeBytes encodes a slice or array of bytes.
 func encodeBytes(e *encoder, v reflect.Value) error { return e.writeBytes(v.Bytes()) }
 
-// encodeError writes the text of an error, in the first form.
+// encodeError writes the text of an error, for the MsgPack codec.
 func encodeError(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
 		e.writeNil()
@@ -147,7 +147,7 @@ func encodeError(e *encoder, v reflect.Value) error {
 	return e.writeString(v.Interface().(error).Error())
 }
 
-// encodeTime writes a time as MessagePack's timestamp extension, in the first form.
+// encodeTime writes a time as MessagePack's timestamp extension, for the MsgPack codec.
 func encodeTime(e *encoder, v reflect.Value) error {
 	t := addressable(v).Addr().Interface().(*time.Time)
 	seconds, nanos := uint64(t.Unix()), uint64(t.Nanosecond())
@@ -163,7 +163,7 @@ func encodeTime(e *encoder, v reflect.Value) error {
 	return nil
 }
 
-// encodeAny writes the value in an interface without its type, in the first form.
+// encodeAny writes the value in an interface without its type, for the MsgPack codec.
 func encodeAny(e *encoder, v reflect.Value) error {
 	if v.IsNil() {
 		e.writeNil()

@@ -69,7 +69,7 @@ func encodeExactError(e *encoder, v reflect.Value) error {
 		if e.writeTypedValue(c) == nil {
 			return nil
 		}
-		*e = before // the error cannot be sent whole, so fall back to its text
+		*e = before // the error cannot be sent as a value, so send its text instead
 	}
 	if len(is) == 0 {
 		return e.writeString(err.Error())
@@ -90,9 +90,8 @@ func (e *encoder) writeInt(n int) error {
 	return nil
 }
 
-// matchingSentinels returns the numbers of the known errors that err matches. If err is itself known error n, it
-// returns only
-// -1-n.
+// matchingSentinels returns the numbers of the registered sentinel errors that err matches. If err is itself sentinel
+// number n, it returns only -1-n.
 func (s *Types) matchingSentinels(err error) (is []int) {
 	for _, k := range s.sentinels {
 		if k.number >= firstPointerSentinel {
@@ -130,7 +129,8 @@ func decodeExactError(d *decoder, v reflect.Value) error {
 	return decodeError(d, v)
 }
 
-// readKnownError decodes either a single known error, or a text together with the known errors that it matches.
+// readKnownError decodes either a single registered sentinel error, or a text together with the sentinels that it
+// matches.
 func (d *decoder) readKnownError(v reflect.Value) error {
 	n, _, err := d.enterContainer(pack.Map)
 	if err == nil && n != 2 {

@@ -7,7 +7,7 @@ import (
 	"github.com/filchsched/filch/exec/pack"
 )
 
-// A fastCodec is the codec of a type that needs neither an encoder nor a plan.
+// A fastCodec is the codec of a type so simple that it needs neither an encoder nor compiled functions (codecPlan).
 type fastCodec[T any] struct {
 	append func([]byte, T) []byte
 	decode func(*decoder) (T, error)

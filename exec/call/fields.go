@@ -23,13 +23,13 @@ type structPlan struct {
 
 type structField struct {
 	name        string
-	encodedName []byte // the encoded name
+	encodedName []byte // the field's name, already encoded as MessagePack
 	position    int    // index in structPlan.fields, for detecting duplicates in the input
-	index       []int  // as for reflect.Value.FieldByIndex
+	index       []int  // the path to the field, as for reflect.Value.FieldByIndex
 	typ         reflect.Type
 	plan        *codecPlan
-	omitEmpty   bool // first form: omitted when empty
-	unexported  bool // exact form: unexported, and omitted when zero
+	omitEmpty   bool // the MsgPack codec omits the field when it is empty
+	unexported  bool // the field is unexported; the Exact codec omits it when it is zero
 }
 
 func (s *structPlan) add(f *structField) {
@@ -74,7 +74,7 @@ func (m *planCompiler) compileStruct(p *codecPlan, t reflect.Type) {
 	}
 }
 
-// exactFormFields returns the fields of t in the exact form, which include unexported fields. Embedded fields are not
+// exactFormFields returns the fields of t for the Exact codec, which include unexported fields. Embedded fields are not
 // inlined.
 func exactFormFields(t reflect.Type) *structPlan {
 	s := &structPlan{byName: make(map[string]*structField)}
@@ -101,9 +101,9 @@ func exactFormFields(t reflect.Type) *structPlan {
 	return s
 }
 
-// firstFormFields returns the fields of t in the first form. It follows the rules of vmihailenco/msgpack, which the
-// first release used: an embedded struct is inlined into its parent unless a name would be shadowed, and tags can
-// rename, alias or omit a field. parents lists the structs in which t is embedded.
+// firstFormFields returns the fields of t for the MsgPack codec (the first form). It follows the rules of
+// vmihailenco/msgpack, which the first release used: an embedded struct is inlined into its parent unless a name would
+// be shadowed, and tags can rename, alias or omit a field. parents lists the structs in which t is embedded.
 func firstFormFields(t reflect.Type, parents []reflect.Type) *structPlan {
 	s := &structPlan{byName: make(map[string]*structField)}
 	for _, p := range parents {
@@ -117,7 +117,7 @@ func firstFormFields(t reflect.Type, parents []reflect.Type) *structPlan {
 	for i := range t.NumField() {
 		f := t.Field(i)
 		tag := tagparser.Parse(f.Tag.Get("msgpack"))
-		if f.Name == "_msgpack" && tag.Name != "-" { // its options apply to all later fields
+		if f.Name == "_msgpack" && tag.Name != "-" { // the options of this marker field apply to all later fields
 			s.asArray = tag.HasOption("as_array") || tag.HasOption("asArray")
 			allEmpty = tag.HasOption("omitempty")
 		}
@@ -236,7 +236,7 @@ func isEmpty(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-var layoutCache sync.Map // reflect.Type to *structPlan, without the plans of fields
+var layoutCache sync.Map // maps a reflect.Type to its *structPlan, without the fields' codecs
 
 func layoutOf(t reflect.Type) *structPlan {
 	s, ok := layoutCache.Load(t)

@@ -7,9 +7,9 @@ import (
 	"github.com/vmihailenco/tagparser/v2"
 )
 
-// ExactMark is the suffix of a function's name when it is called in the exact form. A node that supports only the first
-// form has no such names, so it never receives such a call. It still takes part, under the unmarked name, in the calls
-// that it can decode.
+// ExactMark is the suffix of a function's name when it is called with the Exact codec. A node that supports only the
+// MsgPack codec has no such names, so it never receives such a call. It still takes part, under the unmarked name, in
+// the calls that it can decode.
 const ExactMark = "@exact"
 
 // Unchanged reports whether MsgPack preserves all values of the given types. If not, they need Exact.
@@ -33,8 +33,8 @@ func Readable(types ...reflect.Type) bool {
 	return true
 }
 
-// Careful returns a codec that writes the first form, but only for values that the first form preserves. It checks each
-// value against a round trip through exact, and fails with ErrStays if they differ.
+// Careful returns a codec that writes the encoding of MsgPack, but only for values that this encoding preserves. It
+// checks each value against a round trip through exact, and fails with ErrStays if they differ.
 func Careful[T any](first, exact Codec[T]) Codec[T] { return losslessCodec[T]{first, exact} }
 
 type losslessCodec[T any] struct{ first, exact Codec[T] }
@@ -44,7 +44,7 @@ func (c losslessCodec[T]) Append(b []byte, v T) ([]byte, error) {
 	if err != nil {
 		return b, err
 	}
-	want, err := c.exact.Decode(kept) // v without details that neither form keeps, such as a monotonic time
+	want, err := c.exact.Decode(kept) // v without details that neither codec preserves, such as a monotonic time
 	if err != nil {
 		return b, err
 	}
@@ -90,17 +90,17 @@ func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
 	}
 	seen[t] = true
 	if t == timeType {
-		return false // loses its zone
+		return false // a time loses its zone
 	}
 	if t == reflect.TypeFor[big.Int]() {
-		return true // its text form is lossless
+		return true // the text form of a big.Int is lossless
 	}
 	if write, _, err := firstFormMarshaler(t); write != nil && err == nil {
 		return !hasPromotedMarshaler(t) && (msgpackMarshaler(t) != nil || isOpaqueStruct(t) && bytesMarshaler(t) != nil && !implements(t, gobMethods.marshalerType))
 	}
 	switch t.Kind() {
 	case reflect.Interface:
-		return false // loses its dynamic type
+		return false // a value in an interface loses its dynamic type
 	case reflect.Pointer:
 		switch t.Elem().Kind() {
 		case reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface:
@@ -112,7 +112,7 @@ func firstFormPreserves(t reflect.Type, seen map[reflect.Type]bool) bool {
 	case reflect.Map:
 		return firstFormPreserves(t.Key(), seen) && firstFormPreserves(t.Elem(), seen)
 	case reflect.Struct:
-		all, _ := t.FieldByName("_msgpack") // its options apply to the other fields
+		all, _ := t.FieldByName("_msgpack") // the options of this marker field apply to the other fields
 		omits := len(all.Index) == 1 && omitsEmpty(&all)
 		for i := range t.NumField() {
 			if f := t.Field(i); isEncodedField(&f) && !firstFormPreservesField(&f, omits, seen) {
@@ -130,9 +130,9 @@ func omitsEmpty(f *reflect.StructField) bool {
 func firstFormPreservesField(f *reflect.StructField, omits bool, seen map[reflect.Type]bool) bool {
 	switch {
 	case !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct && hasExportedFields(f.Type)):
-		return false // the field is omitted
+		return false // an unexported field is omitted
 	case f.Anonymous && f.Type.Kind() == reflect.Pointer:
-		return false // if all its fields are nil, it comes back as a nil
+		return false // an embedded pointer comes back as nil if all its fields are nil
 	}
 	if omits || omitsEmpty(f) {
 		switch f.Type.Kind() { // other kinds have empty values that differ from the zero value

@@ -127,11 +127,11 @@ func addressable(v reflect.Value) reflect.Value {
 	return to
 }
 
-// firstFormMarshaler returns the methods with which t encodes and decodes itself in the first form, and an error if
+// firstFormMarshaler returns the methods with which t encodes and decodes itself for the MsgPack codec, and an error if
 // they do not match.
 func firstFormMarshaler(t reflect.Type) (write, read *marshalMethods, err error) {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface {
-		return nil, nil, nil // the methods are found on the element
+		return nil, nil, nil // the methods are found on the value that t points to or holds
 	}
 	for _, holder := range []reflect.Type{t, reflect.PointerTo(t)} { // in msgpack's order
 		for i := range allMarshalMethods[:4] {
@@ -158,8 +158,8 @@ func firstFormMarshaler(t reflect.Type) (write, read *marshalMethods, err error)
 
 type customMarshaler struct{ write, read *marshalMethods }
 
-// exactFormMarshaler returns the methods with which t encodes and decodes itself in the exact form, or nil if they are
-// not used.
+// exactFormMarshaler returns the methods with which t encodes and decodes itself for the Exact codec, or nil if they
+// are not used.
 func exactFormMarshaler(t reflect.Type) *customMarshaler {
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Interface || t == timeType {
 		return nil
@@ -277,9 +277,9 @@ func isOpaqueStruct(t reflect.Type) bool {
 	return t.Kind() == reflect.Struct && t.Name() != "" && t.Size() > 0 && t != timeType && !hasExportedFields(t)
 }
 
-// isSealedStruct reports whether t is an opaque struct that is not encoded by its fields. Either it has its own
-// marshaling methods, or it comes from the standard library, where the fields of a mutex or an open file are meaningful
-// only within their process.
+// isSealedStruct reports whether t is a struct without exported fields that is not encoded by its fields. Either it has
+// its own marshaling methods, or it comes from the standard library, where the fields of a mutex or an open file are
+// meaningful only within their process.
 func isSealedStruct(t reflect.Type) bool {
 	return isOpaqueStruct(t) && (exactFormMarshaler(t) != nil || isStdlibType(t))
 }

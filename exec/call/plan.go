@@ -13,7 +13,7 @@ import (
 type encodingForm struct {
 	exact    bool
 	maxDepth int      // maximum nesting of containers
-	plans    sync.Map // reflect.Type to *plan
+	plans    sync.Map // maps a reflect.Type to its *codecPlan
 }
 
 var (
@@ -21,20 +21,22 @@ var (
 	exactForm = &encodingForm{maxDepth: maxExactDepth, exact: true}
 )
 
-// A codecPlan holds the functions that encode and decode one type in one form. It is built once and is then read-only.
+// A codecPlan holds the functions that encode and decode one type for either the MsgPack or the Exact codec. It is
+// built once and is then read-only.
 type codecPlan struct {
-	encode func(e *encoder, v reflect.Value) error // structs and arrays are addressable
-	decode func(d *decoder, v reflect.Value) error // v is zero and addressable
+	encode func(e *encoder, v reflect.Value) error // encodes v, which is addressable if it is a struct or an array
+	decode func(d *decoder, v reflect.Value) error // decodes into v, which is zero and addressable
 
 	mayEncodeAsNil bool // some value of the type is encoded as nil
-	containsAny    bool // first form: the type contains an any, where only its width records an integer's type
-	// err explains why only empty values of the type can be sent, or is nil. In the first form such a value may still
-	// be inside an any, which is decoded without its type.
+	containsAny    bool // the type contains an any, in which MsgPack records an integer's type only by its width
+	// err explains why only empty values of the type can be sent, or is nil. With the MsgPack codec, such a value may
+	// still be inside an any, which is decoded without its type.
 	err error
 }
 
-// A planCompiler builds the plans for a type and all its parts. Plans of recursive types refer to each other before
-// they are complete, so only the outermost plan has correct containsAny and err fields, and only that plan is cached.
+// A planCompiler builds the encoding and decoding functions (plans) for a type and all its parts. Plans of recursive
+// types refer to each other before they are complete, so only the outermost plan has correct containsAny and err
+// fields, and only that plan is cached.
 type planCompiler struct {
 	*encodingForm
 	planByType map[reflect.Type]*codecPlan
@@ -59,8 +61,8 @@ func (m *planCompiler) compile(t reflect.Type) *codecPlan {
 	return p
 }
 
-// compilePart returns the plan for t, a part of p's type at the path step, and merges its containsAny and err fields
-// into p.
+// compilePart returns the encoding and decoding functions (plan) for t, a part of p's type at the path step, and merges
+// its containsAny and err fields into p.
 func (m *planCompiler) compilePart(p *codecPlan, t reflect.Type, step string) *codecPlan {
 	q := m.compile(t)
 	p.containsAny = p.containsAny || q.containsAny
@@ -118,8 +120,8 @@ func (m *planCompiler) fillPlan(p *codecPlan, t reflect.Type) {
 	}
 }
 
-// compileZeroOnly fills in the plan of a type that the exact form can send only as its zero value, and the first form
-// not at all.
+// compileZeroOnly fills in the functions for a type that the Exact codec can send only as its zero value, and the
+// MsgPack codec not at all.
 func (m *planCompiler) compileZeroOnly(p *codecPlan, t reflect.Type) {
 	p.mayEncodeAsNil = true
 	p.err = wrongTypeError("a %s (%s) cannot be sent to another node", t.Kind(), t)
@@ -162,8 +164,8 @@ func (m *planCompiler) compileInterface(p *codecPlan, t reflect.Type) {
 	}
 }
 
-// compilePointer fills in the plan of a pointer type, which is encoded as nil or as its element. The exact form writes
-// [element] if the element can itself be nil.
+// compilePointer fills in the functions for a pointer type, which is encoded as nil or as its element. The Exact codec
+// writes [element] if the element can itself be nil.
 func (m *planCompiler) compilePointer(p *codecPlan, t reflect.Type) {
 	p.mayEncodeAsNil = true
 	for e, n := t.Elem(), 0; e.Kind() == reflect.Pointer; e, n = e.Elem(), n+1 {
@@ -219,7 +221,7 @@ func (m *planCompiler) compilePointer(p *codecPlan, t reflect.Type) {
 	}
 }
 
-// compileSliceOrArray fills in the plan of a slice or array type.
+// compileSliceOrArray fills in the functions that encode and decode a slice or array type.
 func (m *planCompiler) compileSliceOrArray(p *codecPlan, t reflect.Type) {
 	slice, least := t.Kind() == reflect.Slice, 0
 	if p.mayEncodeAsNil = slice; m.exact && !slice {
@@ -273,7 +275,7 @@ func (m *planCompiler) compileMap(p *codecPlan, t reflect.Type) {
 			return err
 		}
 		k, x := reflect.New(kt).Elem(), reflect.New(et).Elem()
-		var starts []int // of the entries in e.buf, if they are to be sorted
+		var starts []int // offsets of the map's entries in e.buf, if they are to be sorted
 		for at := v.MapRange(); at.Next(); {
 			if e.sortMaps && v.Len() > 1 {
 				starts = append(starts, len(e.buf))

@@ -23,10 +23,10 @@ import (
 // Go cannot look up a type by name.
 type Types struct {
 	names     map[reflect.Type]string
-	byName    map[string]reflect.Type // nil if two types share the name
+	byName    map[string]reflect.Type // types by name; the value is nil if two types share the name
 	sentinels []sentinelError         // sentinel errors that keep their identity when sent
 
-	nameCache sync.Map // reflect.Type to its name; "" if it has none
+	nameCache sync.Map // maps a reflect.Type to its name, or to "" if it has none
 }
 
 // TypesOf returns the set that contains types and all their parts. known lists sentinel errors, which are recognised by

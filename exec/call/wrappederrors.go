@@ -14,7 +14,8 @@ import (
 // maxWrappedBytes limits the bytes of wrapped error values that are sent with the text of one error.
 const maxWrappedBytes = 16 << 10
 
-// A Wrapping is an error that a function returned, together with the encoding of the known errors that it wraps.
+// A Wrapping is an error that a function returned, together with the encoding of the errors in it that the caller can
+// test for (known errors).
 type Wrapping struct {
 	Err   error
 	Known []byte
@@ -26,20 +27,20 @@ func (w *Wrapping) Error() string { return w.Err.Error() }
 // Unwrap returns the function's error.
 func (w *Wrapping) Unwrap() error { return w.Err }
 
-// wrappedErrors is the wire format of the known errors. Decoders skip fields, numbers and types that they do not
-// recognise.
+// wrappedErrors is the wire format of the sentinels and typed errors that a function's error wraps. Decoders skip
+// fields, numbers and types that they do not recognise.
 type wrappedErrors struct {
 	Is []int    // numbers of sentinel errors
-	As [][]byte // error values, each encoded as an any in the exact form
+	As [][]byte // errors of registered types, each encoded as an any by the Exact codec
 
 	PassedOn []PassedOn `msgpack:",omitempty"`
 }
 
-// A PassedOn holds known errors of another function, whose failure the failing function has wrapped or returned. Their
-// numbers and type names are those of the other function's Types.
+// A PassedOn holds the sentinels and typed errors in the failure of another function, which the failing function has
+// wrapped or returned. Their numbers and type names are those of the other function's Types.
 type PassedOn struct {
-	Function string // name and version
-	Known    []byte // the output of EncodeWrapped
+	Function string // name and version of the function that the errors came from
+	Known    []byte // that function's errors, as EncodeWrapped encodes them
 }
 
 // PassedOnIn returns the errors of other functions in the output of EncodeWrapped.
@@ -54,7 +55,7 @@ func decodeWrapped(b []byte) wrappedErrors {
 	return w
 }
 
-// Wrapped returns the known errors that err is or wraps, or nil if there are none.
+// Wrapped returns the sentinels and errors of registered types that err is or wraps, or nil if there are none.
 func (s *Types) Wrapped(err error) (all []error) {
 	for _, k := range s.sentinels {
 		if errors.Is(err, k.err) {
@@ -64,7 +65,8 @@ func (s *Types) Wrapped(err error) (all []error) {
 	return s.appendTypedErrors(err, all)
 }
 
-// AsElsewhere returns the known errors that err is or wraps, as another process would receive them.
+// AsElsewhere returns the sentinels and errors of registered types that err is or wraps, as another process would
+// receive them.
 func (s *Types) AsElsewhere(err error) []error {
 	if known := s.Wrapped(err); len(known) > 0 {
 		return s.DecodeWrapped(s.EncodeWrapped(known))
@@ -92,7 +94,7 @@ func (s *Types) appendTypedErrors(err error, all []error) []error {
 	return all
 }
 
-// maxKnownErrors limits the number of known errors that appendTypedErrors collects from one error.
+// maxKnownErrors limits the number of errors of registered types that appendTypedErrors collects from one error.
 const maxKnownErrors = 64
 
 // EncodeWrapped encodes the result of Wrapped, followed by as many errors of other functions as fit. It returns nil if
