@@ -7,7 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// The types of the words that goroutines share. Builds for the stepper replace all of them.
+// The types of the words that goroutines share. Builds for the interleaving checker (build tag stepper) replace all of
+// them.
 type (
 	atomicInt64          = atomic.Int64
 	atomicUint64         = atomic.Uint64
@@ -16,21 +17,21 @@ type (
 	frameModel           struct{}
 )
 
-// A model is empty except in builds for the stepper.
+// A model is empty except in builds for the interleaving checker (build tag stepper).
 //
 //lint:ignore U1000 builds for the stepper use it
 type model struct{}
 
-// numPositions is the number of values of uint8(Next). The last of them always stays closed, because a join on an empty
-// deque wraps around to it.
+// numPositions is the number of positions in a Deque, which are the values of uint8(Next). The last of them always
+// stays closed to the fast path, because a join on an empty deque wraps around to it.
 const (
 	numPositions = 1 << 8
 	lastPosition = numPositions - 2
 )
 
-// The following accesses are not atomic, and race with the owner's on purpose. On systems where thieves use them, the
-// processor preserves the order among stores and among loads, and barrier provides the remaining ordering. On other
-// systems fenced is set, and only the owner uses them.
+// The following accesses are not atomic, and race with those of the deque's owning goroutine (owner) on purpose. On
+// systems where thieves use them, the processor preserves the order among stores and among loads, and barrier provides
+// the remaining ordering. On other systems fenced is set, and only the owner uses them.
 
 func (d *Deque) visibleEnd() int64 {
 	if d.fenced {

@@ -24,18 +24,18 @@ const (
 	lastPosition = numPositions - 2
 )
 
-// Fenced makes deques that are initialised afterwards run in fenced mode.
+// Fenced makes deques that are initialised afterwards lock their mutex for every spawn and join (fenced mode).
 var Fenced bool
 
 func membarrierUnavailable() bool { return Fenced }
 
-// A model simulates the fields that the owner and thieves access without a lock. The owner's stores are not atomic, so
-// they wait in a store buffer until Drain or a fence moves them to memory.
+// A model simulates the fields that the owning goroutine and thieves access without a lock. The owner's stores are not
+// atomic, so they wait in a store buffer until Drain or a fence moves them to memory.
 type model struct {
-	next   stepper.Int64 // Next, as other threads see it
+	next   stepper.Int64 // Deque.Next, as other threads see it
 	open   [numPositions]stepper.Pointer[Frame]
 	alarm  stepper.Int32
-	buffer *storeBuffer // nil if every store is visible immediately
+	buffer *storeBuffer // stores that have not reached memory; nil if every store is visible immediately
 }
 
 // A storeBuffer simulates a processor's store buffer: stores that have not reached memory yet, in program order.
@@ -85,7 +85,7 @@ func (d *Deque) Drain() {
 	}
 }
 
-// store is a plain store of the owner.
+// store simulates a non-atomic store by the goroutine that owns the deque.
 func (d *Deque) store(do func()) {
 	if d.buffer == nil {
 		do()
@@ -95,8 +95,8 @@ func (d *Deque) store(do func()) {
 	d.buffer.pending.Add(1)
 }
 
-// barrier simulates a fence forced on the owner, by waiting for its store buffer to empty. flush is the fence that the
-// owner executes itself before each method that locks.
+// barrier simulates a fence forced on the owning goroutine, by waiting for its store buffer to empty. flush is the
+// fence that the owner executes itself before each method that locks.
 func (d *Deque) barrier() {
 	if d.buffer != nil {
 		d.buffer.pending.Await(func(n int64) bool { return n == 0 })
@@ -105,8 +105,8 @@ func (d *Deque) barrier() {
 
 func (d *Deque) flush() { d.barrier() }
 
-// Spawn mirrors Fn.Spawn and installFrame. kind stands for the function. It reports whether the owner has to call
-// Attend.
+// Spawn mirrors Fn.Spawn and installFrame. kind stands for the function. It reports whether the owning goroutine has to
+// call Attend.
 func (d *Deque) Spawn(child any, kind int) (alarmed bool) {
 	var f *Frame
 	for {

@@ -14,8 +14,9 @@ var barrierState struct {
 }
 
 // barrier returns once every thread of the process has executed a full memory fence since the call began. If membarrier
-// is unavailable, it stops the world instead, which has that effect too but costs a hundred times as much. Owners then
-// see that membarrierUnavailable is true and switch to fenced mode.
+// is unavailable, it stops the world instead, which has that effect too but costs a hundred times as much. The
+// goroutines that own deques then see that membarrierUnavailable is true, and lock for every spawn and join (fenced
+// mode).
 func barrier() {
 	barrierState.run(func() {
 		if !barrierState.failed.Load() && membarrier() == nil {
@@ -27,6 +28,6 @@ func barrier() {
 	})
 }
 
-// membarrierUnavailable reports whether membarrier is unavailable, so that the owner of a Deque must order its own
-// accesses.
+// membarrierUnavailable reports whether membarrier is unavailable, so that the goroutine that owns a Deque must order
+// its own accesses.
 func membarrierUnavailable() bool { return !useMembarrier || barrierState.failed.Load() }

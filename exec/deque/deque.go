@@ -91,21 +91,21 @@
 // This package is not stable API. It may change in any release, except for the types that a stable package exposes.
 package deque
 
-// cacheLinePad keeps the words that thieves write away from the words that the owner writes. 128 bytes, not 64: the
-// adjacent-line prefetcher loads pairs of lines; sync.Pool pads to 128 for the same reason.
+// cacheLinePad keeps the words that thieves write away from the words that the owning goroutine writes. 128 bytes, not
+// 64: the adjacent-line prefetcher loads pairs of lines; sync.Pool pads to 128 for the same reason.
 const cacheLinePad = 128
 
 // A Frame is the memory of a child, or the first field of that memory. It sits at a position of a Deque and is reused
 // by successive children. A frame never moves to another Deque.
 type Frame struct {
 	frameModel
-	pos    int16  // its position, or one of the constants below
-	number uint64 // assigned by Oldest and valid while the child is closed to the owner; 0 if none
+	pos    int16  // the frame's position in the deque, or posFree or posEvicted
+	number uint64 // identifies the child; set by Oldest, 0 if none, valid while its position is closed
 }
 
 const (
-	posFree    int16 = -1 - iota // free and not at any position; never 0, which is a valid position
-	posEvicted                   // not at any position, but its child has not been joined yet
+	posFree    int16 = -1 - iota // the frame is free and at no position; never 0, which is a valid position
+	posEvicted                   // the frame is at no position, but its child has not been joined yet
 )
 
 // Init prepares a free frame.
@@ -116,33 +116,34 @@ func (f *Frame) Init() { f.pos = posFree }
 // Ring, Claim, Release, Pop, Len and Reset. Any goroutine may call Steal, Oldest, StealAt, Alert and Idle.
 type Deque struct {
 	Next  uint64               // the position of the next child
-	Alarm uint32               // if nonzero, the owner must call Attend after its next spawn
-	Fuel  int64                // joins left until the owner reads the clock; Alert makes it negative
-	Open  [numPositions]*Frame // the frame at each position if the owner may use it without mu, else sentinel
+	Alarm uint32               // if nonzero, the owning goroutine must call Attend after its next spawn
+	Fuel  int64                // joins left until the owning goroutine reads the clock; Alert makes it negative
+	Open  [numPositions]*Frame // each position's frame if the owning goroutine may use it without mu, else sentinel
 	model                      //lint:ignore U1000 of the tests that enumerate interleavings
 	_     [cacheLinePad]byte
 
 	mu          mutex
-	frames      [numPositions]*Frame // the frame at each position, or nil; written by the owner under mu
+	frames      [numPositions]*Frame // the frame at each position, or nil; written by the owning goroutine under mu
 	head        atomicInt64          // position of the oldest unstolen child; written under mu
-	closedBelow int64                // positions below closedBelow are closed, so absent from Open; guarded by mu
-	fenced      bool                 // fenced mode (see the package comment); guarded by mu
-	lastNumber  uint64               // the last number assigned by Oldest; guarded by mu
-	sentinel    *Frame               // sentinel for closed positions in Open; immutable
+	closedBelow int64                // positions below this may be used only under mu (are closed); guarded by mu
+	fenced      bool                 // every spawn and join locks mu, for lack of membarrier; guarded by mu
+	lastNumber  uint64               // the last number that Oldest assigned to a child; guarded by mu
+	sentinel    *Frame               // stands in Open for frames that may be used only under mu; immutable
 	_           [cacheLinePad]byte
 }
 
-// Init prepares an empty Deque. closed is the sentinel that Open holds at positions that the owner must not use.
+// Init prepares an empty Deque. closed is the sentinel that Open holds at positions that the owning goroutine must not
+// use.
 func (d *Deque) Init(closed *Frame) {
 	d.sentinel = closed
 	for p := range d.Open {
 		d.Open[p] = closed
 	}
-	d.Alarm = 1 // the first spawn must announce its work
+	d.Alarm = 1 // the first spawn must tell thieves that there is work
 	d.fenced = membarrierUnavailable()
 }
 
-// Len returns how many children are queued, by the owner's count: thieves may be taking some of them.
+// Len returns how many children are queued, by the owning goroutine's count: thieves may be taking some of them.
 func (d *Deque) Len() int { return int(max(0, int64(d.Next)-d.head.Load())) }
 
 // Bound returns the frame at the position of the next child, or nil.
@@ -174,8 +175,8 @@ func (d *Deque) Place(f *Frame) (old *Frame) {
 	return old
 }
 
-// Attend is called by the owner when it finds Alarm raised after a spawn. If the deque had no room for the new child,
-// Attend returns it, and the owner must run it.
+// Attend is called by the owning goroutine when it finds Alarm raised after a spawn. If the deque had no room for the
+// new child, Attend returns it, and the owner must run it.
 func (d *Deque) Attend() (spilt *Frame) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -198,8 +199,8 @@ func (d *Deque) Attend() (spilt *Frame) {
 	return spilt
 }
 
-// Bar forces the owner onto the slow paths: its next spawn calls Place before thieves can see the child, and its next
-// join calls Claim. Only the owner may call it.
+// Bar forces the owning goroutine onto the slow paths: its next spawn calls Place before thieves can see the child, and
+// its next join calls Claim. Only the owner may call it.
 func (d *Deque) Bar() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -207,18 +208,18 @@ func (d *Deque) Bar() {
 	d.exhaustFuel()
 }
 
-// Ring raises the alarm, so that the owner's next spawn calls Attend. Only the owner may call it.
+// Ring raises the alarm, so that the owning goroutine's next spawn calls Attend. Only the owner may call it.
 func (d *Deque) Ring() { d.raiseAlarm() }
 
-// Results of Claim.
+// Results of Claim, which tell a join where its child is.
 const (
 	Unknown   = iota // no such child is queued
-	Mine             // the owner must run the child; its frame is free
+	Mine             // the caller must run the child, and its frame is free
 	Elsewhere        // the child has run or was stolen; wait until it is done, then call Release
 )
 
-// Claim is the slow path of a join. The owner calls it when Open[Next] is not f, the frame of the child to be joined.
-// As for every join, the caller has already decremented Next; Claim first undoes that.
+// Claim is the slow path of a join. The owning goroutine calls it when Open[Next] is not f, the frame of the child to
+// be joined. As for every join, the caller has already decremented Next; Claim first undoes that.
 func (d *Deque) Claim(f *Frame) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -275,7 +276,7 @@ func (d *Deque) Pop() *Frame {
 	return f
 }
 
-// Reset forgets the stolen children that the owner will never join. No queued children may remain.
+// Reset forgets the stolen children that the owning goroutine will never join. No queued children may remain.
 func (d *Deque) Reset() {
 	if d.Next == 0 {
 		return
@@ -335,8 +336,9 @@ func (d *Deque) syncOpen(p int64) {
 	d.setOpen(p, f)
 }
 
-// reopen reopens positions once the owner has reached the closed part of the deque. It reopens the newer half of the
-// remaining children, so that the owner takes the slow path, and thieves need a barrier, only once per halving.
+// reopen makes positions usable without the lock again, once the owning goroutine has reached the part of the deque
+// that thieves have closed. It reopens the newer half of the remaining children, so that the owner takes the slow path,
+// and thieves need a barrier, only once per halving.
 func (d *Deque) reopen() {
 	end := int64(d.Next)
 	if d.closedBelow <= end {
@@ -365,7 +367,7 @@ func (d *Deque) Steal() *Frame {
 	return d.takeOldest()
 }
 
-// takeOldest takes the oldest child, which is closed to the owner.
+// takeOldest takes the oldest child, which the owning goroutine can no longer reach without the lock.
 func (d *Deque) takeOldest() *Frame {
 	h := d.head.Load()
 	f := d.frames[h]
@@ -374,7 +376,8 @@ func (d *Deque) takeOldest() *Frame {
 	return f
 }
 
-// closeOldest closes the oldest child to the owner, and reports whether there is one.
+// closeOldest makes the oldest child unreachable for the owning goroutine without the lock, and reports whether there
+// is such a child.
 func (d *Deque) closeOldest() bool {
 	h := d.head.Load()
 	if h < d.closedBelow || d.fenced {
@@ -384,7 +387,7 @@ func (d *Deque) closeOldest() bool {
 	if h >= n {
 		return false
 	}
-	// Close half of the children, so that a flat loop costs one barrier per halving.
+	// Close half of the children to the fast path, so that a flat loop costs one barrier per halving.
 	for upto := h + (n-h+1)/2; d.closedBelow < upto; d.closedBelow++ {
 		d.setOpen(d.closedBelow, d.sentinel)
 	}
@@ -396,8 +399,8 @@ func (d *Deque) closeOldest() bool {
 }
 
 // Oldest returns a number that identifies the oldest child, or false if there is none. No other child of this Deque
-// ever gets that number. Repeated calls return the same number for a child unless the owner has reopened its position
-// in between.
+// ever gets that number. Repeated calls return the same number for a child unless the owning goroutine has reopened its
+// position in between.
 func (d *Deque) Oldest() (number uint64, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -422,18 +425,18 @@ func (d *Deque) StealAt(number uint64) *Frame {
 	return d.takeOldest()
 }
 
-// Alert forces the owner onto the slow path at its next spawn or join. The alert can be lost if the owner is joining at
-// that very moment, but an owner that joins so often will read the clock soon anyway.
+// Alert forces the owning goroutine onto the slow path at its next spawn or join. The alert can be lost if the owner is
+// joining at that very moment, but an owner that joins so often will read the clock soon anyway.
 func (d *Deque) Alert() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.fenced { // in fenced mode the owner always takes the slow path
+	if !d.fenced { // without membarrier, every spawn and join takes the slow path anyway
 		d.raiseAlarm()
 		d.exhaustFuel()
 	}
 }
 
-// Idle reports whether nothing is queued. If so, the owner calls Attend after its next spawn.
+// Idle reports whether nothing is queued. If so, the owning goroutine calls Attend after its next spawn.
 func (d *Deque) Idle() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

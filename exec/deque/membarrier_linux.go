@@ -4,8 +4,8 @@ package deque
 
 import "syscall"
 
-// useMembarrier reports whether owners may leave fences to thieves. That is safe on amd64, which reorders no memory
-// accesses except a store and a later load.
+// useMembarrier reports whether the goroutine that owns a deque may omit memory fences, which thieves then force with
+// membarrier(2). That is safe on amd64, which reorders no memory accesses except a store and a later load.
 const useMembarrier = true
 
 const (
@@ -18,7 +18,7 @@ const (
 // membarrier makes every running thread of the process execute a full fence. Calls must not overlap.
 func membarrier() error {
 	_, _, e := syscall.RawSyscall(sysMembarrier, cmdPrivateExpedited, 0, 0)
-	if e == syscall.EPERM { // not registered yet; registering may take a millisecond
+	if e == syscall.EPERM { // the process is not registered yet; registering may take a millisecond
 		if _, _, e = syscall.Syscall(sysMembarrier, cmdRegister, 0, 0); e == 0 {
 			_, _, e = syscall.RawSyscall(sysMembarrier, cmdPrivateExpedited, 0, 0)
 		}

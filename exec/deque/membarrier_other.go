@@ -4,7 +4,8 @@ package deque
 
 import "errors"
 
-// useMembarrier reports whether owners may leave fences to thieves.
+// useMembarrier reports whether the goroutine that owns a deque may omit memory fences, which thieves then force with
+// membarrier(2).
 const useMembarrier = false
 
 func membarrier() error { return errors.ErrUnsupported }

@@ -3,13 +3,13 @@ package deque
 // MaxSpan is the most indices that a Span holds: its ends are 16 bits each.
 const MaxSpan = 1<<16 - 1
 
-// MaxSpanSteal is the most indices that one Steal takes from a Span. With more, a few thieves would leave the
-// owner without work.
+// MaxSpanSteal is the most indices that one Steal takes from a Span. With more, a few thieves would leave the owning
+// goroutine without work.
 const MaxSpanSteal = 32
 
-// A Span is a range of indices into a value of type T, called its body. The owner takes single indices from the low
-// end, and thieves take half of the rest from the high end. Only one goroutine, the owner, may call Open, Next and
-// Close. Any goroutine may call Steal and Empty. The zero Span is empty.
+// A Span is a range of indices into a value of type T, called its body. The goroutine that owns the Span takes single
+// indices from the low end, and thieves take half of the rest from the high end. Only one goroutine, the owner, may
+// call Open, Next and Close. Any goroutine may call Steal and Empty. The zero Span is empty.
 //
 // Both ends and a generation share one word, so each take is one atomic instruction, and a slow thief cannot mistake a
 // new range for the range that it read earlier:
@@ -19,8 +19,8 @@ const MaxSpanSteal = 32
 // The Span never reads the body.
 type Span[T any] struct {
 	word atomicUint64
-	body atomicPointer[T] // written by the owner before word, while the Span is empty
-	base atomicInt64      // written like body
+	body atomicPointer[T] // the value that the indices refer to; written before word, while the Span is empty
+	base atomicInt64      // added to the ends in word; written before word, while the Span is empty
 }
 
 const (
