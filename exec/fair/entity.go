@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// maxCreditSlices limits the credit that an entity keeps from a period in which it could not use its share. It is
-// measured in slices at the entity's own weight. Any positive limit keeps such an entity first in line for as much as
-// it can use, and a small limit stops it from monopolising the machine when it can suddenly use more.
+// maxCreditSlices limits the credit that a job or group (entity) keeps from a period in which it could not use its
+// share. It is measured in slices at the entity's own weight. Any positive limit keeps such an entity first in line for
+// as much as it can use, and a small limit stops it from monopolising the machine when it can suddenly use more.
 const maxCreditSlices = 4
 
 // An entity is a job or a group: the unit of fairness at one level of the tree.
 type entity struct {
 	q           *Queue
-	parent      *Group // nil for the root
+	parent      *Group // the enclosing group; nil for the root
 	weight      int64
 	vruntime    int64 // virtual runtime: nanoseconds × defaultWeight ÷ weight, compared by difference
 	heapIndex   int   // index in the parent's heap; -1 if not queued
-	turnsOut    int   // outstanding turns of the job, or of all jobs below the group
-	away        bool  // not queued and without outstanding turns; vruntime keeps its last value
-	wantsTurn   bool  // jobs only: has work for another turn
-	capped      bool  // jobs only: listed in some Group.cappedJobs
-	pausedTurns int32 // jobs only: number of paused turns; see Pause
-	savedLag    int64 // ≤ 0: how far vruntime was below the floor when the entity went away
+	turnsOut    int   // turns taken and not yet settled by the job, or by all jobs below the group
+	away        bool  // inactive: not queued and without unsettled turns; vruntime keeps its last value
+	wantsTurn   bool  // the job has work for another turn; unused for groups
+	capped      bool  // the job is blocked by a ceiling and listed in a Group.cappedJobs; unused for groups
+	pausedTurns int32 // number of the job's paused turns (see Pause); unused for groups
+	savedLag    int64 // how far vruntime was below the parent's minVruntime on becoming inactive; ≤ 0
 	group       *Group
 	job         *Job
 }
@@ -32,8 +32,8 @@ func (e *entity) setup(q *Queue, parent *Group, weight int64) {
 	e.heapIndex = -1
 	e.away = true
 	if parent != nil {
-		// A new entity starts one slice in debt. Otherwise a stream of one-task jobs, each starting at the floor, would
-		// starve all other jobs.
+		// A new job or group starts one slice in debt. Otherwise a stream of one-task jobs, each starting at the
+		// group's minVruntime, would starve all other jobs.
 		e.vruntime = parent.minVruntime + e.toVruntime(int64(q.slice))
 	}
 }
@@ -44,7 +44,7 @@ func (e *entity) toVruntime(ns int64) int64 {
 	return ns/e.weight*defaultWeight + ns%e.weight*defaultWeight/e.weight
 }
 
-// charge charges e and all groups above it for ns of service.
+// charge charges e and all groups above it for ns nanoseconds on a worker.
 func (e *entity) charge(ns int64) { e.settle(0, ns) }
 
 // settle replaces a charge of paid with a charge of used, in e and all groups above it. The two are converted
@@ -58,8 +58,8 @@ func (e *entity) settle(paid, used int64) {
 	}
 }
 
-// enqueue adds e and the groups above it to their parents' heaps. It also restores lag: an entity that was away returns
-// with no more credit than it left with, and its absence counts towards paying off its debt.
+// enqueue adds e and the groups above it to their parents' heaps. It also restores lag: a job or group that was
+// inactive (away) returns with no more credit than it left with, and its absence counts towards paying off its debt.
 func (e *entity) enqueue() {
 	p := e.parent
 	if p == nil || e.heapIndex >= 0 {
@@ -77,7 +77,7 @@ func (e *entity) enqueue() {
 	p.enqueue()
 }
 
-// markActive marks e and the groups above it as no longer away, and restores their lag.
+// markActive marks e and the groups above it as active, and restores their lag.
 func (e *entity) markActive() {
 	for ; e.parent != nil && e.away; e = &e.parent.entity {
 		e.away = false
@@ -103,8 +103,8 @@ func (e *entity) dequeue() {
 	}
 }
 
-// markAway marks e and the groups above it as away and saves their lag, stopping at the first that is queued or has
-// outstanding turns.
+// markAway marks e and the groups above it as inactive (away) and saves their lag, stopping at the first that is queued
+// or has outstanding turns.
 func (e *entity) markAway() {
 	for ; e.parent != nil && e.heapIndex < 0 && e.turnsOut == 0 && !e.away; e = &e.parent.entity {
 		e.away = true
@@ -124,13 +124,13 @@ func (e *entity) addTurnsOut(n int) {
 // A Group is a set of jobs and groups that divide the group's share among themselves. Tenants are groups.
 type Group struct {
 	entity
-	heap         []*entity // binary min-heap by vruntime
-	minVruntime  int64     // the floor: vruntime of the child most recently chosen as the least; never decreases
-	activeWeight int64     // total weight of the children that are not away
+	heap         []*entity // the queued jobs and subgroups, as a binary min-heap by vruntime
+	minVruntime  int64     // vruntime of the child last chosen as the least served (the floor); never decreases
+	activeWeight int64     // total weight of the children that are queued or have unsettled turns
 
 	name       string            // path from the root, if Child created the group
 	subgroups  map[string]*Group // subgroups created by Child
-	share      Share             // minimum and ceiling; see SetShare
+	share      Share             // guaranteed minimum and ceiling of each resource; see SetShare
 	scaledMin  []int64           // share.Min, scaled down to fit the capacity
 	held       []int64           // amount of each resource held by turns below the group
 	cappedJobs []*Job            // jobs dequeued because another turn would exceed this group's ceiling
@@ -156,7 +156,7 @@ func (g *Group) init(q *Queue, parent *Group, weight int64) {
 	g.entity.group = g
 }
 
-// leastServedChild returns the queued child with the least vruntime and raises the floor to it.
+// leastServedChild returns the queued child with the least vruntime and raises g.minVruntime to that value.
 func (g *Group) leastServedChild() *entity {
 	e := g.heap[0]
 	g.raiseFloor(e.vruntime)
@@ -169,8 +169,8 @@ func (g *Group) raiseFloor(v int64) {
 	}
 }
 
-// confirmLeastServed reports whether no queued entity is further behind than e and the groups above it, and if so
-// raises the floors to them.
+// confirmLeastServed reports whether no queued job or group is further behind than e and the groups above it, and if so
+// raises each parent's minVruntime to their vruntime.
 func (e *entity) confirmLeastServed() bool {
 	for x := e; x.parent != nil; x = &x.parent.entity {
 		if h := x.parent.heap; len(h) > 0 && h[0].vruntime-x.vruntime < 0 {
@@ -186,10 +186,10 @@ func (e *entity) confirmLeastServed() bool {
 // A Job is a leaf of the tree: it takes turns. All of its methods need the queue's lock.
 type Job struct {
 	entity
-	maxTurns       int      // maximum outstanding turns; 0 means no limit
+	maxTurns       int      // maximum number of turns in progress; 0 means no limit
 	needs          *[]int64 // resources held by each turn, or nil; a pointer so that a Job fits in two cache lines
-	usualTaskNanos int64    // nanoseconds that one of its tasks usually takes
-	usedNanos      int64    // total nanoseconds used by settled turns
+	usualTaskNanos int64    // nanoseconds that a task of the job usually takes
+	usedNanos      int64    // total nanoseconds used by the job's finished turns
 	Owner          any      // the caller's reference to the job; the queue does not read it
 }
 
@@ -208,12 +208,12 @@ func (j *Job) SetWant(want bool) {
 	j.updateQueued()
 }
 
-// Service returns the slot time of all turns of the job that were settled.
+// Service returns the total time for which the job's finished turns have held workers.
 func (j *Job) Service() time.Duration { return time.Duration(j.usedNanos) }
 
 // Levels yields one pair for the job and then for each enclosing group below the root. The first value is the fraction
 // of its parent's service that the entity is entitled to. The second holds the entity's outstanding turns and the total
-// of its siblings'. Levels yields nothing while the job is away.
+// of its siblings'. Levels yields nothing while the job is neither queued nor has an outstanding turn.
 func (j *Job) Levels() iter.Seq2[float64, [2]int] {
 	return func(yield func(float64, [2]int) bool) {
 		for e := &j.entity; e.parent != nil && !j.away; e = &e.parent.entity {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// This file decides which turns to preempt when a job holds less than its share. The entities that are not away divide
-// each resource by weight, subject to minima and ceilings.
+// This file decides which turns to preempt when a job holds less than its share. The jobs and groups that are queued or
+// running divide each resource by weight, subject to minima and ceilings.
 
 // TakeBack chooses turns to preempt so that at least amount of resource r becomes free for another turn of j. turns
 // holds the job of each candidate turn, in the order in which they should be preempted. TakeBack returns indices into
@@ -91,7 +91,8 @@ func (j *Job) addHoldings(n int) {
 	}
 }
 
-// Pause settles a turn that will be resumed later. The turn releases resource 0 but keeps its other resources.
+// Pause settles a turn that will be resumed later. The turn releases resource 0, which turns share over time, but keeps
+// its other resources.
 func (q *Queue) Pause(t Turn, used time.Duration) {
 	q.Settle(t, used)
 	t.Job.addPaused(1)
@@ -111,7 +112,7 @@ func (q *Queue) Quit(j *Job) {
 	}
 }
 
-// addPaused adds n to the job's paused turns, which hold every resource except resource 0.
+// addPaused adds n to the job's paused turns, which hold every resource except resource 0, which turns share over time.
 func (j *Job) addPaused(n int32) {
 	j.pausedTurns += n
 	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
@@ -161,7 +162,8 @@ func (e *entity) amountHeld(r int) int64 {
 	return e.group.Held(r)
 }
 
-// entitlement returns the entity's share of resource r, given the entities that are not away.
+// entitlement returns the share of resource r that is due to a job or group, given the others that are queued or
+// running.
 func (e *entity) entitlement(r int) float64 {
 	if e.parent == nil {
 		return float64(elementOr(e.q.capacity, r, 0))
@@ -169,7 +171,7 @@ func (e *entity) entitlement(r int) float64 {
 	return e.clampShare(r, e.parent.amountPerWeight(r, e.parent.entitlement(r))*float64(e.weight))
 }
 
-// clampShare clamps n to the entity's minimum and ceiling for resource r.
+// clampShare clamps n to the minimum and ceiling of a job or group for resource r.
 func (e *entity) clampShare(r int, n float64) float64 {
 	if e.group == nil {
 		return n
@@ -180,8 +182,8 @@ func (e *entity) clampShare(r int, n float64) float64 {
 	return max(n, float64(elementOr(e.group.scaledMin, r, 0)))
 }
 
-// amountPerWeight divides amount among the children of g that are not away, and returns the amount per unit of weight.
-// It chooses the value at which the children's shares, clamped to their minima and ceilings, add up to amount.
+// amountPerWeight divides amount among the children of g that are queued or running, and returns the amount per unit of
+// weight. It chooses the value at which the children's shares, clamped to their minima and ceilings, add up to amount.
 func (g *Group) amountPerWeight(r int, amount float64) float64 {
 	var special []*Group
 	free := g.activeWeight

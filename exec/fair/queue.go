@@ -60,8 +60,8 @@ type Queue struct {
 	root         Group
 	slice        time.Duration
 	queuedJobs   int   // number of queued jobs
-	turnsOut     int   // number of outstanding turns
-	prepaidNanos int64 // nanoseconds prepaid by the outstanding turns
+	turnsOut     int   // number of turns that have been taken and not yet settled
+	prepaidNanos int64 // nanoseconds charged in advance for the unsettled turns
 
 	boundedGroups []*Group // groups that have a minimum or a ceiling
 	capacity      []int64  // capacity of each resource; unknown if missing or less than 1
@@ -87,7 +87,7 @@ func (q *Queue) TurnsOut() int { return q.turnsOut }
 // spread over the jobs instead of all choosing the least served job.
 type Turn struct {
 	Job  *Job
-	paid int64 // nanoseconds
+	paid int64 // time charged for the turn so far, in nanoseconds
 }
 
 // Paid returns the time that has been charged for the turn so far.
@@ -217,8 +217,7 @@ const (
 	NiceMax = 19
 )
 
-// defaultWeight is the weight of nice 0. Virtual time of an entity of this weight runs
-// as fast as real time.
+// defaultWeight is the weight of nice 0. Virtual time of a job or group of this weight runs as fast as real time.
 const defaultWeight = 1024
 
 // niceWeights is the Linux kernel's sched_prio_to_weight (kernel/sched/core.c):

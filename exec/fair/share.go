@@ -13,7 +13,7 @@ import (
 // A Share is a group's entitlement relative to its siblings. Min and Max are indexed by resource, and resources beyond
 // their length have no bound.
 type Share struct {
-	Weight int64   // 1024 is nice 0
+	Weight int64   // the group's weight; 1024 is that of nice 0
 	Min    []int64 // guarantee: while the group holds less and wants more, it takes priority
 	Max    []int64 // ceiling on the total held by the group's turns; negative means none
 }
@@ -25,7 +25,7 @@ type Excess struct {
 }
 
 // maxSubgroups limits the named subgroups for which a group remembers past usage. At the limit, Child forgets subgroups
-// that are away and have no declared share.
+// that are inactive and have no declared share.
 const maxSubgroups = 1024
 
 // Child returns the group of that name in g. It makes one with the weight of nice 0 if there is none.
@@ -167,7 +167,7 @@ func (j *Job) need(r int) int64 {
 }
 
 // Capped returns the group with a ceiling that forbids another turn of the job, or nil. If the job has a paused turn,
-// its next turn resumes that turn and so needs only resource 0.
+// its next turn resumes that turn and so needs only resource 0, which a paused turn releases.
 func (j *Job) Capped() *Group {
 	for g := j.parent; g != nil && j.needs != nil; g = g.parent {
 		for r, most := range g.share.Max {
