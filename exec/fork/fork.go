@@ -181,7 +181,7 @@ var workers sharedEngine
 
 type sharedEngine struct {
 	mu     sync.Mutex
-	engine *exec.Engine // nil while calls is 0
+	engine *exec.Engine // the shared engine; nil while calls is 0
 	calls  int
 }
 
