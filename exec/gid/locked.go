@@ -17,15 +17,15 @@ func Locked() bool {
 	return word(i) != 0
 }
 
-// word returns the i-th word of the calling goroutine's g.
+// word returns the i-th word of the calling goroutine's structure in the Go runtime (g).
 func word(i int) uintptr
 
-// lockedWordIndex returns the index of the word in g that is nonzero only while the goroutine is locked, or -1 if it
-// cannot find exactly one such word.
+// lockedWordIndex returns the index of the word in the runtime's goroutine structure (g) that is nonzero only while the
+// goroutine is locked, or -1 if it cannot find exactly one such word.
 var lockedWordIndex = sync.OnceValue(func() int {
 	const (
-		words = 50 // fewer than a g has
-		times = 8  // repeated, because some words change for other reasons
+		words = 50 // how many words to examine; the goroutine structure has more
+		times = 8  // how often to lock and unlock, because some words change for other reasons
 	)
 	var follows [words]int
 	look := func(locked bool) {
