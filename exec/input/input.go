@@ -10,12 +10,12 @@ type Question struct {
 	Waits bool  // one of the command's processes is blocked waiting for input
 }
 
-// A Part is the answer to a Question. The zero Part means that no input is available yet. The home returns it without
+// A Part is the answer to a Question. The zero Part means that no input is available yet. The Source returns it without
 // waiting if the command has not read everything that it was sent.
 type Part struct {
 	Data   []byte // the next bytes of the input
 	End    bool   // the input has ended
-	Hidden bool   // input is available but cannot be peeked; ask again with Waits set once a process waits
+	Hidden bool   // input is available but reading would consume it; ask again with Waits once a process waits
 }
 
 // MaxPart is the maximum size of a Part in bytes.

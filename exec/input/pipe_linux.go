@@ -19,7 +19,7 @@ type Pipe struct {
 	writeEnd     *os.File // the write end
 	cancel       context.CancelFunc
 	fillDone     chan struct{} // closed when fill has returned
-	reportedRead int64         // bytes read by the command, as last reported to the home
+	reportedRead int64         // bytes read by the command, as last reported to the Source
 	sent         int64         // bytes written to the pipe
 }
 
@@ -127,7 +127,7 @@ func (p *Pipe) unreadBytes() int64 {
 	return int64(n)
 }
 
-// Close reports to the home how much the command has read, and closes the pipe. Call it after the command has exited.
+// Close reports to the Source how much the command has read, and closes the pipe. Call it after the command has exited.
 func (p *Pipe) Close(ctx context.Context) error {
 	p.cancel()
 	_ = p.writeEnd.SetWriteDeadline(time.Unix(1, 0)) // so that fill returns

@@ -12,7 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Source is the home's end of a forwarded input. It is safe for concurrent use.
+// A Source reads this process's standard input on behalf of a command, which may run on another machine. It is safe for
+// concurrent use.
 type Source struct {
 	file        *os.File
 	fileType    uint32 // file type (S_IFMT bits) from stat(2)
@@ -20,14 +21,14 @@ type Source struct {
 
 	mu        sync.Mutex
 	consumed  int64    // bytes consumed from the input; for a file, the offset from startOffset, or -1 if unknown
-	peeked    []byte   // bytes after the consumed ones that have been peeked at
+	peeked    []byte   // bytes that follow the consumed ones, and were read without being consumed
 	ended     bool     // the end of the input was reached
 	err       error    // sticky error that makes the input unusable
 	saved     []byte   // the consumed bytes, while they fit in maxSavedInMemory
 	spill     *os.File // the consumed bytes, once they exceed maxSavedInMemory; nil until then
 	saveErr   error    // why the consumed bytes could not be saved
 	teePipe   [2]int   // scratch pipe for peeking at a pipe with tee
-	localPipe *Pipe    // feeds a command at the home; nil if that command reads the input directly
+	localPipe *Pipe    // feeds a command on this machine; nil if that command reads the input directly
 }
 
 // maxSavedInMemory is the number of consumed bytes that are saved in memory before they spill to a file.
@@ -213,7 +214,8 @@ func (s *Source) nextPart(q *Question) (Part, error) {
 	}
 	sent := int(q.From - s.consumed)
 	data, err := s.peek(sent + most)
-	if err == nil && len(data) > len(s.peeked) { // never shrink next: two attempts of the command may be asking at once
+	// Never shrink s.peeked: two attempts of the command may be asking at once.
+	if err == nil && len(data) > len(s.peeked) {
 		s.peeked = data
 	}
 	if err == nil && sent > 0 {
@@ -287,7 +289,7 @@ func (s *Source) peek(most int) ([]byte, error) {
 	}
 	n, err := unix.Tee(fd, s.teePipe[1], most, unix.SPLICE_F_NONBLOCK)
 	switch {
-	case err == unix.EINVAL || err == unix.ENOSYS: // gVisor
+	case err == unix.EINVAL || err == unix.ENOSYS: // tee(2) is unsupported, as under gVisor
 		return nil, errCannotPeek
 	case err != nil || n == 0:
 		return nil, err
@@ -333,7 +335,7 @@ func (s *Source) waitReadable(ctx context.Context) bool {
 	return err == nil && fds[0].Revents != 0
 }
 
-// Open returns the input, from its beginning, for a command that runs at the home. If the input later cannot be
+// Open returns the input, from its beginning, for a command that runs on this machine. If the input later cannot be
 // delivered completely, failed is called. The caller must close the file.
 func (s *Source) Open(failed func(error)) (*os.File, error) {
 	s.closeLocalPipe()
@@ -360,7 +362,7 @@ func (s *Source) Open(failed func(error)) (*os.File, error) {
 	return os.NewFile(uintptr(fd), from.Name()), nil
 }
 
-// closeLocalPipe closes the Pipe, if any, that feeds a command at the home.
+// closeLocalPipe closes the Pipe, if any, that feeds a command on this machine.
 func (s *Source) closeLocalPipe() {
 	s.mu.Lock()
 	p := s.localPipe
@@ -371,7 +373,7 @@ func (s *Source) closeLocalPipe() {
 	}
 }
 
-// Close consumes the input that a command at the home has read, and releases the Source's resources. It must not be
+// Close consumes the input that a command on this machine has read, and releases the Source's resources. It must not be
 // called concurrently with Next. s may be nil.
 func (s *Source) Close() error {
 	if s == nil {
