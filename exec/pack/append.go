@@ -17,7 +17,7 @@ var lengthFormats = [...]struct {
 	Map:    {16, 0x80, 0, 0xde, 0xdf},
 }
 
-// AppendHead appends the head of a String, Bytes, Array or Map with n bytes, elements or pairs.
+// AppendHead appends the header of a String, Bytes, Array or Map with n bytes, elements or pairs.
 func AppendHead(b []byte, k Kind, n int) []byte {
 	f := &lengthFormats[k]
 	switch {

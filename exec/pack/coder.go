@@ -58,13 +58,13 @@ func (c *Coder) readScalar(wanted kindSet, what string) (k Kind, body []byte) {
 		return Nil, nil
 	}
 	if body = c.B[h.N:end]; h.Skip == 0 && h.Kind <= Uint {
-		body = c.B[:end] // a small number is stored in its head
+		body = c.B[:end] // a small number is stored in its header
 	}
 	c.B = c.B[end:]
 	return h.Kind, body
 }
 
-// readArrayLen reads the head of an array and returns its length.
+// readArrayLen reads the header of an array and returns its length.
 func (c *Coder) readArrayLen() int {
 	h := HeadOf(c.B)
 	if h.N == 0 || h.Kind != Array {
@@ -174,7 +174,7 @@ func codeUnsigned[T uint8 | uint32 | uint64](c *Coder, v *T, most uint64) {
 		c.B = AppendUint(c.B, uint64(*v))
 		return
 	}
-	if c.Err == nil && len(c.B) > 0 && c.B[0] <= 0x7f { // most are small
+	if c.Err == nil && len(c.B) > 0 && c.B[0] <= 0x7f { // most numbers fit in one byte
 		*v, c.B = T(c.B[0]), c.B[1:]
 		return
 	}

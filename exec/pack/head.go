@@ -31,7 +31,7 @@ type Kind uint8
 const (
 	Nil Kind = iota
 	Bool
-	Int // negative values are in two's complement
+	Int // a signed integer; negative values are in two's complement
 	Uint
 	Float32
 	Float64
@@ -39,7 +39,7 @@ const (
 	Bytes
 	Array
 	Map
-	Ext // Skip includes the extension's type byte
+	Ext // an extension; Head.Skip includes its type byte
 )
 
 // String describes the kind for error messages.
