@@ -4,10 +4,11 @@ package park
 
 import "github.com/filchsched/filch/exec/stepper"
 
-// Places is small in builds for the stepper: each word of a Presence that a worker reads is a step.
+// Places is the number of bits in a Presence. It is small in builds for the interleaving checker, because each word
+// that a worker reads multiplies the interleavings.
 const Places = 64
 
-// Word is the stepper's bit set.
+// Word is an atomic bit set that the interleaving checker (package stepper) can observe.
 type Word = stepper.Uint64
 
 // Name names the presence for traces.

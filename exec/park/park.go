@@ -100,9 +100,9 @@ package park
 
 import "math/bits"
 
-// Presence is a bitmap with one bit per place, which records where a job may have work. A set bit means that the place
-// is worth checking. A clear bit means that the place is empty, and that the next producer to add work to it will set
-// the bit and announce the job.
+// Presence is a bitmap with one bit per place (a stack, or the job's queue of submitted tasks), which records where a
+// job may have work. A set bit means that the place is worth checking. A clear bit means that the place is empty, and
+// that the next producer to add work to it will set the bit and announce the job.
 //
 // The two sides pair as in Dekker's algorithm. A producer publishes work and then reads the bit; a searcher
 // clears the bit and then looks for work once more. Both pairs are sequentially consistent, so at least one
@@ -111,35 +111,36 @@ type Presence struct {
 	words [Places / 64]Word
 }
 
-// Word returns the word that holds the bit of a place, and the bit's mask. An owner caches both, so that its check
-// after each push is a single load.
+// Word returns the word that holds the bit of a stack or queue (place), and the bit's mask. A stack caches both, so
+// that its check after each push is a single load.
 func (p *Presence) Word(place int) (w *Word, mask uint64) {
 	return &p.words[place/64], uint64(1) << (place % 64)
 }
 
-// Marked reports whether the bit is set.
+// Marked reports whether the stack or queue with the index place is marked as having work.
 func (p *Presence) Marked(place int) bool {
 	w, m := p.Word(place)
 	return w.Load()&m != 0
 }
 
-// Mark sets the bit and reports whether it was clear; if so, the caller announces the job.
+// Mark marks the stack or queue with the index place as having work. It reports whether the bit was clear, in which
+// case the caller must tell workers about the job.
 func (p *Presence) Mark(place int) (first bool) {
 	w, m := p.Word(place)
 	return w.Or(m)&m == 0
 }
 
-// Clear clears the bit of a place that cannot gain work concurrently, because only the caller fills it or because a
-// lock guards it. Other callers must use Vacate.
+// Clear clears the bit of a stack or queue (place) that cannot gain work concurrently, because only the caller fills it
+// or because a lock guards it. Other callers must use Vacate.
 func (p *Presence) Clear(place int) {
 	w, m := p.Word(place)
 	w.And(^m)
 }
 
-// Vacate clears the bit of a place that the caller has found empty, and then calls empty once more. If the
-// place has work after all, its producer may have seen the bit still set and not announced it, so Vacate sets
-// the bit again. vacated reports whether the bit stays clear. If announce is true the caller must announce the
-// job, as after Mark: while the bit was clear another worker may have taken the job off the list.
+// Vacate clears the bit of a stack or queue (place) that the caller has found empty, and then calls empty once more. If
+// the place has work after all, its producer may have seen the bit still set and not announced it, so Vacate sets the
+// bit again. vacated reports whether the bit stays clear. If announce is true the caller must announce the job, as
+// after Mark: while the bit was clear another worker may have taken the job off the list.
 func (p *Presence) Vacate(place int, empty func() bool) (vacated, announce bool) {
 	p.Clear(place)
 	if empty() {
@@ -175,7 +176,7 @@ func (p *Presence) Each(visit func(place int) bool) {
 //
 // W identifies a worker.
 type Lot[W comparable] struct {
-	idle      []W // last in, first out, so the worker with the warmest cache wakes first
+	idle      []W // the sleeping workers; the last one in wakes first, because its cache is warmest
 	searching int
 	limit     int
 }
@@ -189,8 +190,9 @@ func (l *Lot[W]) Idle() int { return len(l.idle) }
 // Searching returns the number of searching workers.
 func (l *Lot[W]) Searching() int { return l.searching }
 
-// Wake is called after a job was listed. It picks a sleeper to wake unless a worker searches already, and
-// counts it as a searcher from now on: the next listing need not wake another one for the same work.
+// Wake is called after a job was added to the list of jobs with work. It picks a sleeping worker to wake, unless a
+// worker is already searching for work. The chosen worker counts as searching from now on, so the next call need not
+// wake another one for the same work.
 func (l *Lot[W]) Wake() (w W, ok bool) {
 	if l.searching > 0 {
 		return w, false
@@ -201,7 +203,7 @@ func (l *Lot[W]) Wake() (w W, ok bool) {
 	return w, ok
 }
 
-// Pop removes the worker that most recently went to sleep, if any, without counting it as a searcher.
+// Pop removes the worker that most recently went to sleep, if any, without counting it as searching for work.
 func (l *Lot[W]) Pop() (w W, ok bool) {
 	if len(l.idle) == 0 {
 		return w, false
@@ -214,7 +216,7 @@ func (l *Lot[W]) Pop() (w W, ok bool) {
 	return w, true
 }
 
-// BeginSearch counts the caller as a searcher and returns true, unless the limit has been reached.
+// BeginSearch counts the caller as searching for work and returns true, unless the limit has been reached.
 func (l *Lot[W]) BeginSearch() bool {
 	if l.searching >= l.limit {
 		return false
@@ -223,8 +225,8 @@ func (l *Lot[W]) BeginSearch() bool {
 	return true
 }
 
-// EndSearch is called by a searcher that found work or gives up.
+// EndSearch stops counting the caller as searching for work. A worker calls it when it has found work or gives up.
 func (l *Lot[W]) EndSearch() { l.searching-- }
 
-// Sleep adds w to the sleepers. w must have stopped searching and found no job listed.
+// Sleep adds w to the sleeping workers. w must have stopped searching and found no job with work.
 func (l *Lot[W]) Sleep(w W) { l.idle = append(l.idle, w) }
