@@ -40,7 +40,7 @@ const (
 	// boardSlots is the number of command slots in a sharedBoard. It allows one for every command that may run, and one
 	// for every thread that is between two commands.
 	boardSlots = 2 * maxRunningCommands
-	// Where sharedBoard.signalledAt is stored, after the leashes.
+	// signalledAtOffset is the byte offset of sharedBoard.signalledAt in the shared memory, after the leashes.
 	signalledAtOffset = boardSlots * int(unsafe.Sizeof(atomic.Int64{}))
 	slotsOffset       = signalledAtOffset + int(unsafe.Sizeof(atomic.Int64{}))
 	boardSize         = slotsOffset + boardSlots*int(unsafe.Sizeof(atomic.Int32{}))

@@ -57,7 +57,7 @@ func (g cgroup) limitMemory(request, most int64) error {
 	files := []string{"memory.limit_in_bytes", "memory.memsw.limit_in_bytes", "memory.soft_limit_in_bytes"}
 	if g.unified {
 		files = []string{"memory.max", "memory.swap.max", "memory.low"}
-		// An OOM kill takes the whole cgroup (Linux 4.19); filch kills any survivors anyway.
+		// Since Linux 4.19, this makes the OOM killer kill the whole cgroup. filch kills any survivors anyway.
 		g.write("memory.oom.group", "1")
 	}
 	if most > 0 {
@@ -70,7 +70,7 @@ func (g cgroup) limitMemory(request, most int64) error {
 		}
 		g.write(files[1], limit) // the swap limit; fails harmlessly without swap accounting
 	}
-	// Protects the requested memory; the limit holds even if this fails.
+	// Protect the requested memory. The limit holds even if this fails.
 	g.write(files[2], strconv.FormatInt(request, 10))
 	return nil
 }

@@ -77,7 +77,7 @@ type forwardSink struct {
 	w         io.Writer
 	groupGone <-chan struct{}
 
-	// Copy of the data for w, which uses it during Write, and possibly forever once groupGone is closed.
+	// buf is a copy of the data for w, which uses it during Write, and possibly forever once groupGone is closed.
 	buf     []byte
 	chunks  chan []byte // passes data to the goroutine that calls w; nil before the first Write
 	results chan error

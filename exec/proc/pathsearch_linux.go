@@ -15,7 +15,7 @@ type programSearch struct {
 	shellPath, shellName *byte     // the shell's path and its argv[0]
 	scriptArgv           []uintptr // the shell's argv; element 1 is the path of the script
 	selfPath             *byte     // the path of this program; nil if it does not run WebAssembly programs
-	// This program's argv for WebAssembly; element 2 is the path of the WebAssembly program.
+	// wasmArgv is this program's argv for running a WebAssembly program. Element 2 is that program's path.
 	wasmArgv  []uintptr
 	keepAlive [2]*byte  // keeps the garbage collector from freeing the first two strings of wasmArgv
 	fileHead  [512]byte // buffer for the beginning of a possible script
