@@ -49,10 +49,10 @@ const DefaultMaxSteps = 5000
 
 // Stats counts the runs and steps of an exploration.
 type Stats struct {
-	Runs  int64 // runs that completed
-	Cut   int64 // runs cut short because they would repeat an earlier run
-	Steps int64 // total steps of all runs
-	Depth int   // steps of the longest run
+	Runs  int64 // executions of the program that completed
+	Cut   int64 // executions cut short because they would repeat an earlier one
+	Steps int64 // operations on shared variables (steps) in all executions
+	Depth int   // operations in the longest execution
 }
 
 // Add adds the figures of another exploration.
@@ -102,7 +102,7 @@ type explorer struct {
 	search
 	coroutines []*coroutine
 
-	// The current run.
+	// These fields describe the current execution of the program (run).
 	runID      uint64 // the run's number, counted from 1
 	threads    []*thread
 	finally    []func()
@@ -112,7 +112,7 @@ type explorer struct {
 	completed  bool    // the run completed rather than being cut short
 	failure    string
 
-	// For traces only.
+	// These fields are used only to print a trace of a failure.
 	tracing      bool
 	trace        []string
 	numUnnamed   int
@@ -133,14 +133,14 @@ func (x *explorer) add(name string, run func(), daemon bool) {
 	x.threads = append(x.threads, t)
 }
 
-// enroll makes the variable part of the run.
+// enroll makes a shared variable part of the current execution of the program.
 func (x *explorer) enroll(v *variable) {
 	if v.runID != x.runID {
 		v.runID, v.lastStep, v.syncClock = x.runID, 0, vectorClock{}
 	}
 }
 
-// runOnce performs one run.
+// runOnce executes the program once, in one interleaving.
 func (x *explorer) runOnce() {
 	x.runID = nextRunID()
 	x.threads, x.finally = x.threads[:0], x.finally[:0]
@@ -149,7 +149,7 @@ func (x *explorer) runOnce() {
 	x.depth = 0
 	x.program(&Scene{x})
 	for _, t := range x.threads {
-		t.resume() // up to its first step
+		t.resume() // runs the thread up to its first operation on a shared variable
 	}
 	x.running = true
 	x.nextThread = x.choose()

@@ -9,25 +9,25 @@ import (
 // search is the tree of choices: the path from its root to the current run, with the alternatives that are left to try.
 type search struct {
 	path         []choicePoint
-	depth        int // length of the part of path that the current run has taken
+	depth        int // number of choices in path that the current execution has made
 	firstNewStep int // index of the first step that differs from the previous run
 	rng          *rand.Rand
-	schedule     []int // the schedule, if one is given
+	schedule     []int // the thread for each step, if Options.Schedule replays one execution
 }
 
 // A choicePoint is a node of the search tree: a state of the program, and the step chosen in that state.
 type choicePoint struct {
-	// The choice.
+	// These fields describe the choice of a thread.
 	enabled   threadSet // threads that could take a step
-	asleep    threadSet // threads that need not be tried: an earlier run covers them
+	asleep    threadSet // threads that need not be tried, because an earlier execution covers them
 	backtrack threadSet // threads that must be tried
 	tried     threadSet // threads that have been tried before the current one
 	chosen    int
 
-	// The step.
+	// These fields describe the operation (step) that the chosen thread performs.
 	kind        opKind
 	on          *variable
-	valueBefore uint64      // the value before the step
+	valueBefore uint64      // the variable's value before the operation
 	prevStep    int         // number of the previous step on this variable, counted from 1
 	deps        vectorClock // this step and the steps that it depends on
 }
@@ -106,8 +106,8 @@ func (x *explorer) enabledThreads() (able threadSet) {
 	return able
 }
 
-// extendPath appends a choicePoint to the path. It returns false if all enabled threads are asleep, or if the given
-// schedule does not fit.
+// extendPath appends a choicePoint to the path. It returns false if all enabled threads are covered by earlier runs
+// (asleep), or if the given schedule does not fit.
 func (x *explorer) extendPath(able threadSet) bool {
 	p := choicePoint{enabled: able}
 	last := -1
@@ -157,8 +157,8 @@ func (x *explorer) followSchedule(p choicePoint) bool {
 	return true
 }
 
-// stillAsleep returns the sleep set after the step of p: the threads that were asleep or already tried at p, and do not
-// conflict with that step.
+// stillAsleep returns the threads that need not be tried after the step of p (the sleep set): those that were in that
+// set or already tried at p, and do not conflict with that step.
 func (x *explorer) stillAsleep(p *choicePoint) (asleep threadSet) {
 	if x.options.Full || x.rng != nil {
 		return 0
@@ -212,7 +212,7 @@ func (x *explorer) computeDependencies(t *thread, p *choicePoint) {
 		if conflicts(e.kind, p.kind) {
 			p.deps.join(&e.deps)
 			if e.kind.exclusive() {
-				break // earlier steps are included through it
+				break // earlier steps are included through this one
 			}
 		}
 	}
@@ -232,8 +232,8 @@ func (x *explorer) findRaces(t *thread) {
 		if !conflicts(e.kind, o.kind) {
 			continue
 		}
-		// If t has seen e, its order is fixed, and so is that of all steps before e. If t could not have gone
-		// before e, because e enables it, an older state may have enabled it.
+		// If t already depends on the step e, their order is fixed, and so is that of all steps before e. If t could
+		// not have gone before e, because e enables it, an older state may have enabled it.
 		reversible := false
 		if t.deps[e.chosen] < e.deps[e.chosen] {
 			if reversible = o.isEnabled(e.valueBefore); reversible {
@@ -252,7 +252,7 @@ func (x *explorer) findRaces(t *thread) {
 // steps that do not depend on step i, followed by the step of t. Any thread that can go first in that sequence will do.
 func (x *explorer) scheduleReversal(i int, t *thread) {
 	e := &x.path[i]
-	var first [MaxThreads]uint16 // each thread's first such step, or 0
+	var first [MaxThreads]uint16 // each thread's first later step that does not depend on step i, or 0
 	var initial threadSet
 	independent := func(seen *vectorClock) bool {
 		for id, n := range first {
@@ -265,7 +265,7 @@ func (x *explorer) scheduleReversal(i int, t *thread) {
 	for k := i + 1; k < x.depth; k++ {
 		s := &x.path[k]
 		if s.deps[e.chosen] >= e.deps[e.chosen] {
-			continue // depends on step i
+			continue // this step depends on step i
 		}
 		if first[s.chosen] == 0 {
 			if independent(&s.deps) {

@@ -30,9 +30,9 @@ type thread struct {
 	daemon bool
 	done   bool
 
-	next      operation   // its next operation
-	deps      vectorClock // the steps that its last step depends on, and that step
-	syncClock vectorClock // the steps that it has synchronised with; own steps counted
+	next      operation   // the operation that the thread performs next
+	deps      vectorClock // the thread's last operation (step), and the steps that it depends on
+	syncClock vectorClock // the steps that the thread has synchronised with, including its own
 	coroutine *coroutine
 }
 

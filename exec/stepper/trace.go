@@ -9,9 +9,9 @@ import (
 // A Failure is a run that failed.
 type Failure struct {
 	Reason   string
-	Schedule string   // repeats the run, as Options.Schedule
-	Trace    []string // one line per step and plain access
-	Stats    Stats    // of the exploration up to and including this run
+	Schedule string   // the order of the threads; pass it as Options.Schedule to repeat the failure
+	Trace    []string // one line per access to a shared variable
+	Stats    Stats    // counts of the exploration up to and including the failure
 }
 
 func (f *Failure) Error() string {

@@ -6,16 +6,16 @@ import "fmt"
 type opKind uint8
 
 const (
-	opLoad    opKind = iota // reads
-	opAwait                 // reads, once the value satisfies a condition
-	opEnter                 // Order.Enter
-	opLeave                 // Order.Leave
-	opStore                 // writes without reading
-	opUpdate                // reads, and may write
-	opLock                  // waits until the mutex is free, takes it
-	opUnlock                // frees it
-	opSend                  // waits until the signal is not set, sets it
-	opReceive               // waits until it is set, takes it
+	opLoad    opKind = iota // reads the variable
+	opAwait                 // reads the variable once its value satisfies a condition
+	opEnter                 // records the start of a call (Order.Enter)
+	opLeave                 // records the end of a call (Order.Leave)
+	opStore                 // writes the variable without reading it
+	opUpdate                // reads the variable, and may write it
+	opLock                  // waits until the mutex is free, and takes it
+	opUnlock                // frees the mutex
+	opSend                  // waits until the signal is not set, and sets it
+	opReceive               // waits until the signal is set, and clears it
 )
 
 // conflicts reports whether two operations on one variable do not commute.
@@ -37,7 +37,7 @@ func (k opKind) exclusive() bool { return k >= opStore }
 type operation struct {
 	kind  opKind
 	on    *variable
-	until func(value uint64) bool // for opAwait
+	until func(value uint64) bool // the condition that an opAwait waits for
 }
 
 // isEnabled reports whether the operation can proceed without waiting if the variable has this value.
@@ -61,10 +61,10 @@ func (o *operation) conflictsWith(p *operation) bool {
 // variable is the common part of all types that threads synchronise with. It belongs to the run in which it was
 // used first.
 type variable struct {
-	value     uint64 // integers and bits; unused for pointers
+	value     uint64 // the current value of an integer, mutex or signal; unused for pointers
 	name      string
-	runID     uint64      // number of the run in which the rest is valid
-	lastStep  int         // number of the last step on it, from 1; 0: none
+	runID     uint64      // number of the execution (run) in which the other fields are valid
+	lastStep  int         // number of the last operation on the variable, counted from 1; 0 if none
 	syncClock vectorClock // the steps that happen before any read of the value
 }
 
