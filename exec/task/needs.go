@@ -53,7 +53,7 @@ type Need struct {
 // Resources describes the resources that a task holds while it runs. The zero value means one core and no declared
 // memory. Copies share the Named slice, which must not be modified.
 type Resources struct {
-	Cores       Amount // 0 means One
+	Cores       Amount // cores that the task holds, in thousandths; 0 means One
 	Memory      int64  // bytes reserved for the task; 0 means undeclared
 	MemoryLimit int64  // most bytes that the task may use; 0 means Memory
 	Named       []Need // other resources, sorted by name, without duplicates or zero amounts

@@ -13,30 +13,30 @@ import (
 // type of node identifiers.
 type Bounds[ID ~string] struct {
 	Kind    Kind
-	Needs   *Resources // nil skips the check of resources
+	Needs   *Resources // resources that each task needs; nil skips the check of resources
 	Require []string   // labels, each "key=value", that a node must have
 	Prefer  []string   // preferred labels; treated like Require while the job waits for such a node
 	On      []ID       // the only nodes allowed; empty allows all
 	Avoid   []ID       // excluded nodes, or labels of excluded nodes
 	Local   bool       // run only on the home node
-	Shares  bool       // uses a directory shared with the home node, so accepting only KindWasm is not enough
+	Shares  bool       // the job uses a directory shared with the home node, so accepting only KindWasm is not enough
 }
 
 // A Site describes a node for the purpose of checking Bounds.
 type Site[ID ~string] struct {
 	ID     ID
-	Home   bool   // the job's home node, which runs its own tasks regardless of Kinds
-	Kinds  []Kind // kinds of task that it accepts from other nodes
+	Home   bool   // the node is the job's home node, which runs its own tasks regardless of Kinds
+	Kinds  []Kind // kinds of task that the node accepts from other nodes
 	Labels []string
-	Cores  int   // 0 if unknown
-	Memory int64 // bytes; 0 if unknown
+	Cores  int   // the node's number of cores; 0 if unknown
+	Memory int64 // the node's memory in bytes; 0 if unknown
 	Has    []Supply
 }
 
 // A Bar is the reason why a job's tasks may not run on a node. The empty Bar means that they may.
 type Bar string
 
-// The reasons, in the order in which Bounds.Bar checks them.
+// The reasons why a task may not run on a node, in the order in which Bounds.Bar checks them.
 const (
 	BarOn     Bar = "the node is not listed in --on"
 	BarAvoid  Bar = "the node is excluded by --avoid"
@@ -46,8 +46,8 @@ const (
 	BarMemory Bar = "not enough memory"
 	BarCores  Bar = "not enough cores"
 	BarNamed  Bar = "not enough " // followed by the name of the resource
-	// BarKept is followed by a label. It is checked last, because requiring that label helps only if no other reason
-	// applies.
+	// BarKept is followed by the label that a job must require to use the node. It is checked last, because requiring
+	// that label helps only if no other reason applies.
 	BarKept Bar = "the node is reserved for jobs that require "
 )
 
@@ -120,8 +120,8 @@ func (b *Bounds[ID]) checkIDAndLabels(id ID, labels []string) (why Bar, of strin
 
 // Size limits of labels.
 const (
-	maxLabelKey   = 64  // bytes
-	maxLabelValue = 128 // bytes
+	maxLabelKey   = 64  // longest key of a label, in bytes
+	maxLabelValue = 128 // longest value of a label, in bytes
 )
 
 // CheckLabel returns an error if key and value do not form a valid label.

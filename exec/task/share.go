@@ -11,10 +11,10 @@ import (
 // A Share is a tenant's entitlement on a machine. The tenant gets a part that is proportional to Weight, but at least
 // Min and at most Max of each resource.
 type Share struct {
-	Tenant string  // a path, such as lab/vision
-	Weight float64 // tenants without a Share have weight 1
+	Tenant string  // the tenant's name, which is a path such as lab/vision
+	Weight float64 // relative size of the share; tenants without a Share have weight 1
 	Min    []Need  // guaranteed amounts, one per name; memory is in bytes
-	Max    []Need  // ceilings, which may be 0
+	Max    []Need  // most that the tenant may hold of each resource, which may be 0
 }
 
 // Tenants that every node has.
@@ -24,8 +24,8 @@ const (
 )
 
 const (
-	maxTenantBytes = 128 // bytes
-	maxTenantDepth = 8   // names in a path
+	maxTenantBytes = 128 // longest path of a tenant, in bytes
+	maxTenantDepth = 8   // most names in a tenant's path
 	minWeight      = 0.001
 	maxWeight      = 1000
 )

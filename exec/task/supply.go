@@ -11,7 +11,7 @@ import (
 // assigned to one task at a time. Copies share the Indices slice, which must not be modified.
 type Supply struct {
 	Name    string
-	Amount  Amount // for devices, their count
+	Amount  Amount // how much the machine has; for devices, their count
 	Indices []int  // device indices in ascending order; nil for a plain amount
 }
 

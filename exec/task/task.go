@@ -33,8 +33,8 @@ type ID uint64
 // An Attempt is one try at a task, ordered by (Incarnation, N). It is never
 // issued twice, which makes it the fencing token of the task.
 type Attempt struct {
-	Incarnation uint64 // incarnation of the home node that issued it
-	N           uint32 // counted from 1 within the incarnation
+	Incarnation uint64 // identifies the start of the home node (incarnation) that issued the attempt
+	N           uint32 // the attempt's number, counted from 1 within the incarnation
 }
 
 // Before reports whether a was issued before b.
@@ -52,7 +52,7 @@ type State uint8
 const (
 	Done      State = iota + 1 // ran and succeeded
 	Failed                     // ran and failed, or could not be started
-	Cancelled                  // its job was cancelled before it committed
+	Cancelled                  // the task's job was cancelled before an outcome was recorded
 )
 
 func (s State) String() string {
