@@ -15,8 +15,8 @@ import (
 // with O_APPEND. For an ordinary directory, a seccomp filter reports them.
 type appendTracker struct {
 	mu           sync.Mutex       // guards sizeByPath
-	upperDir     string           // the overlay's upper layer, or the ordinary directory
-	initialFiles map[string]Entry // the initial contents of the ordinary directory, by path
+	upperDir     string           // the directory that receives the command's changes
+	initialFiles map[string]Entry // the directory's initial contents by path, if the command runs without an overlay
 	sizeByPath   map[string]int64
 }
 
@@ -31,12 +31,13 @@ func (a *appendTracker) recordAppend(path string) {
 	a.sizeByPath[path] = 0
 }
 
-// recordOpen records that a thread is about to open a path in an ordinary directory. The flags include O_APPEND.
+// recordOpen records that a thread is about to open a path in a directory without an overlay. The flags include
+// O_APPEND.
 func (a *appendTracker) recordOpen(path string, flags uint64) {
 	var st unix.Stat_t
 	err := unix.Lstat(filepath.Join(a.upperDir, path), &st)
 	if e, ok := a.initialFiles[strings.TrimPrefix(path, "/")]; err == nil && ok && e.Size == st.Size && e.MTime == st.Mtim.Nano() {
-		err = unix.ENOENT // the command has not written it yet
+		err = unix.ENOENT // the command has not written the file yet
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -82,7 +83,7 @@ func (c *pathSyscall) targetPath(n *seccompNotification) string {
 	return ""
 }
 
-// absolutePathArg returns the path in the argument pathArg of a waiting thread's system call, or "" if it is empty or
+// absolutePathArg returns the path in the argument pathArg of an intercepted system call, or "" if it is empty or
 // cannot be read. A relative path starts at the descriptor in dirfdArg, or at the working directory for noArg.
 func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
 	path, err := readPath(int(n.thread), n.args[pathArg])
@@ -104,13 +105,14 @@ func absolutePathArg(n *seccompNotification, dirfdArg, pathArg int) string {
 	return base + "/" + path
 }
 
-// descriptorPath returns the path of the descriptor in an argument of a waiting thread's system call, or "".
+// descriptorPath returns the path of the descriptor in an argument of an intercepted system call, or "".
 func descriptorPath(n *seccompNotification, arg int) string {
 	path, _ := os.Readlink("/proc/" + strconv.Itoa(int(n.thread)) + "/fd/" + strconv.Itoa(int(int32(n.args[arg]))))
 	return path
 }
 
-// openRootOf opens the root directory of a waiting thread. The caller closes the descriptor.
+// openRootOf opens the root directory of a thread that waits in an intercepted system call. The caller closes the
+// descriptor.
 func openRootOf(n *seccompNotification) (int, error) {
 	return unix.Open("/proc/"+strconv.Itoa(int(n.thread))+"/root", unix.O_PATH|unix.O_CLOEXEC, 0)
 }

@@ -33,13 +33,14 @@ const (
 type callTarget int
 
 const (
-	byPath     callTarget = iota // a path
-	byLinkPath                   // a path, and a symbolic link at its end is not followed
-	byFD                         // a descriptor
-	byDirFD                      // a directory's descriptor and a path, as in fchownat(2)
+	byPath     callTarget = iota // the call takes a path
+	byLinkPath                   // the call takes a path, and does not follow a symbolic link at its end
+	byFD                         // the call takes a descriptor
+	byDirFD                      // the call takes a directory's descriptor and a path, as fchownat(2) does
 )
 
-// attributeSyscalls omits setxattrat(2), removexattrat(2) and the calls with 16-bit IDs.
+// attributeSyscalls lists, by architecture, the system calls that change owners or extended attributes. It omits
+// setxattrat(2), removexattrat(2) and the calls with 16-bit IDs.
 var attributeSyscalls = map[string][]attributeSyscall{
 	"amd64": slices.Concat(
 		attributeSyscallsOf(unix.AUDIT_ARCH_X86_64, [4]int32{92, 94, 93, 260}, 188, 197),
@@ -88,7 +89,8 @@ const (
 	minNamedACLSize = 4 + 5*8
 )
 
-// harmless returns the IDs that a command may pass to chown(2) and still run in the view, given the mapped one.
+// harmless returns the IDs that a command may pass to chown(2) and still run in the view, given the only ID that the
+// user namespace maps.
 func (m *mappedIDs) harmless(mapped uint32) []uint32 {
 	if m.ignoresOverflow {
 		return []uint32{unchangedID, mapped, overflowID}
@@ -163,7 +165,7 @@ func (c *attributeSyscall) targetPath(n *seccompNotification) string {
 	if c.target == byDirFD {
 		dirfdArg, pathArg = 0, 1
 	}
-	const flagsArg = 4 // of fchownat
+	const flagsArg = 4 // position of the flags among the arguments of fchownat
 	if c.target == byLinkPath || c.target == byDirFD && n.args[flagsArg]&unix.AT_SYMLINK_NOFOLLOW != 0 {
 		flags = unix.O_NOFOLLOW
 	}

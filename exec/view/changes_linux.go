@@ -19,32 +19,34 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// A changeCollector scans the upper layer of a command that has ended, and turns it into a list of changes.
+// A changeCollector scans the overlay's writable (upper) layer after a command has ended, and turns it into a list of
+// changes.
 type changeCollector struct {
 	moment          moment
-	upperDir        string // the overlay's upper layer
+	upperDir        string // the overlay's writable layer, which holds the command's changes
 	xattrPrefix     string // prefix of the overlay's extended attributes
 	startTime       int64  // when the command started, in nanoseconds since 1970
 	appends         *appendTracker
-	fileCreator     *proc.User // see View.fileCreator
+	fileCreator     *proc.User // the user that owns new files; nil if commands cannot change owners
 	commandFailed   bool
-	copiedHardLinks []string // see Result.copiedHardLinks
+	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing
 
 	needs        []Need // reasons why the command has to run on the home node
 	present      []upperEntry
 	deleted      []Change
-	mtimeChanges []Change // see Result.Times
+	mtimeChanges []Change // directories and links with a new modification time; see Result.Times
 	// deletedHardLinks holds the hard-linked files of which the command deleted one name. The overlay does not mark
 	// copies of such files as copied up.
 	deletedHardLinks map[fileVersion]bool
 }
 
-// An upperEntry is a path that exists in the upper layer, or that was moved along with a renamed directory.
+// An upperEntry is a path that exists in the overlay's writable (upper) layer, or that was moved along with a renamed
+// directory.
 type upperEntry struct {
 	Change
 	original    *tree.Entry // the home node's entry at this path, or nil
 	linkedInode uint64      // the inode if the file has several hard links, otherwise 0
-	isCopiedUp  bool        // the overlay copied the file up for a write, a rename or new attributes
+	isCopiedUp  bool        // the overlay copied the file from the home node for a write, a rename or new attributes
 	sourcePath  string      // the path on the home node that the file probably came from, or ""
 }
 
@@ -90,10 +92,12 @@ func (l *changeCollector) collect(ctx context.Context, before string) ([]Change,
 	return slices.Clip(all), nil
 }
 
-// listWrittenTimeout bounds how long listWritten waits for the home node, which the upper layer is compared with.
+// listWrittenTimeout bounds how long listWritten waits for the home node, which the overlay's upper layer is compared
+// with.
 const listWrittenTimeout = 2 * time.Second
 
-// listWritten returns the value of Result.Abandoned. Unlike collect, it reads no contents.
+// listWritten returns the paths that an aborted command had created or written (Result.Abandoned). Unlike collect, it
+// reads no contents.
 func (l *changeCollector) listWritten(ctx context.Context) (all []Change) {
 	ctx, cancel := context.WithTimeout(ctx, listWrittenTimeout)
 	defer cancel()
@@ -106,8 +110,9 @@ func (l *changeCollector) listWritten(ctx context.Context) (all []Change) {
 	return all
 }
 
-// scanDir scans the directory that the command sees at path. at is its location in the upper layer. shows is the home
-// node's directory that the overlay merges with it, or "". before is the entry that was originally at path, or nil.
+// scanDir scans the directory that the command sees at path. at is its location in the overlay's upper layer. shows is
+// the home node's directory that the overlay merges with it, or "". before is the entry that was originally at path, or
+// nil.
 func (l *changeCollector) scanDir(ctx context.Context, path, at, shows string, before *tree.Entry) error {
 	names, err := os.ReadDir(at)
 	if errors.Is(err, fs.ErrPermission) { // the command has made the directory unreadable
@@ -152,8 +157,8 @@ func (l *changeCollector) findOriginal(ctx context.Context, folder *tree.Entry, 
 func isDir(e *tree.Entry) bool { return e != nil && e.Mode&unix.S_IFMT == unix.S_IFDIR }
 
 // scanReplacedDir handles a directory that replaced another directory or was moved to path. It records the entries of
-// the home node's directory shows as moved, except for the names in seen, which the upper layer has. It records the
-// remaining entries of the replaced directory as deleted.
+// the home node's directory shows as moved, except for the names in seen, which the overlay's upper layer has. It
+// records the remaining entries of the replaced directory as deleted.
 func (l *changeCollector) scanReplacedDir(ctx context.Context, path, shows string, before *tree.Entry, seen map[string]bool) error {
 	if shows != "" {
 		moved, err := l.moment.List(ctx, shows)
@@ -241,15 +246,15 @@ func (l *changeCollector) homeEntry(path string, e *tree.Entry) Entry {
 	return is
 }
 
-// scanEntry records the upper layer's entry for path, which is stored at the location at, and reports whether the path
-// exists for the command. shows is the home node's directory that is merged into the parent, before is the original
-// entry at path, and above describes the parent in the upper layer.
+// scanEntry records the entry for path in the overlay's upper layer, where it is stored at the location at, and reports
+// whether the path exists for the command. shows is the home node's directory that is merged into the parent, before is
+// the original entry at path, and above describes the parent in the upper layer.
 func (l *changeCollector) scanEntry(ctx context.Context, path, at, shows string, before *tree.Entry, above *unix.Stat_t) (there bool, err error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(at, &st); err != nil {
 		return false, &fs.PathError{Op: "stat", Path: at, Err: err}
 	}
-	if st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == 0 { // a whiteout
+	if st.Mode&unix.S_IFMT == unix.S_IFCHR && st.Rdev == 0 { // the overlay's marker for a deleted name (a whiteout)
 		if before != nil {
 			err = l.recordDeletion(ctx, path, before)
 		}
@@ -355,7 +360,7 @@ func (l *changeCollector) mergedHomeDir(ctx context.Context, at, above string) (
 	return path, nil
 }
 
-// overlayXattr returns an extended attribute that the overlay has set on a file in the upper layer.
+// overlayXattr returns an extended attribute that the overlay has set on a file in its upper layer.
 func (l *changeCollector) overlayXattr(path, name string) (string, bool) {
 	var b [unix.PathMax]byte
 	n, err := unix.Lgetxattr(path, l.xattrPrefix+name, b[:])

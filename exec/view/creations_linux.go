@@ -21,7 +21,7 @@ const (
 // A creationTracker records the names that a command has tried to create.
 type creationTracker struct {
 	mu        sync.Mutex
-	paths     []string               // in the order of their first creation
+	paths     []string               // the created names, in the order of their first creation
 	requested map[string]fs.FileMode // the type and permissions of the latest creation, by path
 }
 
@@ -40,11 +40,13 @@ func (t *creationTracker) record(path string, requested fs.FileMode) {
 	t.requested[path] = requested
 }
 
-// absentNames returns Result.Absent for a command that has ended with the changes and locks in res.
+// absentNames returns the paths that were created and removed again (Result.Absent) by a command that has ended with
+// the changes and locks in res.
 func (t *creationTracker) absentNames(ctx context.Context, m moment, res *Result) (absent []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	isCovered := make(map[string]bool, len(res.Changes)) // by a change, or by an element of absent
+	// Paths that a change or an element of absent already accounts for.
+	isCovered := make(map[string]bool, len(res.Changes))
 	for i := range res.Changes {
 		isCovered[res.Changes[i].Path] = true
 	}

@@ -72,17 +72,18 @@ func isDriverLibrary(name string) bool {
 // each driver file that the home node lacks, because a bind mount needs an existing target.
 const driverLayer = "driver"
 
-// A driverPlacer works out at which paths commands will look for the driver's files, and builds the driver layer.
+// A driverPlacer works out at which paths commands will look for the GPU driver's files, and builds the overlay layer
+// that holds their mount points.
 type driverPlacer struct {
 	ctx         context.Context
 	moment      moment
 	layerDir    string
 	bindSources map[string]string      // for each path that commands see, the local file to mount on it
-	layerDirs   map[string]*tree.Entry // the layer's directories with the home node's entries; nil if it has none
+	layerDirs   map[string]*tree.Entry // directories created in the layer, each with the home node's entry or nil
 }
 
 // placeDriver mounts this machine's driver files at the paths where the home node has a driver, or would have one. m is
-// the moment of the view's first command.
+// the snapshot of the home node's files for the view's first command.
 func (v *View) placeDriver(ctx context.Context, m moment) error {
 	p := &driverPlacer{ctx: ctx, moment: m, layerDir: filepath.Join(v.dir, driverLayer), bindSources: make(map[string]string), layerDirs: map[string]*tree.Entry{"/": nil}}
 	err := removeAll(p.layerDir) // a cancelled command may have left an incomplete layer
@@ -171,8 +172,8 @@ func (p *driverPlacer) makeDir(dir string) (ok bool, err error) {
 	return true, os.Mkdir(p.layerDir+dir, 0o755)
 }
 
-// copyDirAttributes gives the layer's directories the attributes that they have on the home node, because the overlay
-// shows the attributes of the uppermost layer.
+// copyDirAttributes gives the directories that hold the GPU driver's mount points the attributes that they have on the
+// home node, because the overlay shows the attributes of the uppermost layer.
 func (v *View) copyDirAttributes(p *driverPlacer) error {
 	// Handle children first, because creating an entry changes the modification time of its directory.
 	for _, dir := range slices.Backward(slices.Sorted(maps.Keys(p.layerDirs))) {

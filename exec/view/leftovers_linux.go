@@ -18,10 +18,10 @@ import (
 type leftoverReaper struct {
 	ctx            context.Context // is done when the command's results are no longer wanted
 	mountNamespace uint64          // inode of the command's mount namespace
-	waitingThreads func() []uint32 // returns the threads that are waiting for the home node; may be nil
+	waitingThreads func() []uint32 // returns the threads that are waiting for the home node's files; may be nil
 
 	killedBusyName string    // name of a process that was killed while it was busy, or ""
-	waitStart      time.Time // when leftoverWorkTimeout began to run
+	waitStart      time.Time // when the wait for busy processes began; leftoverWorkTimeout counts from here
 	firstKillTime  time.Time
 	cpuTicks       uint64 // total CPU time of the processes at the last poll
 	idlePolls      int    // consecutive polls that found no busy process
@@ -66,7 +66,7 @@ func (r *leftoverReaper) poll() (wait time.Duration, ok bool) {
 	if r.firstKillTime.IsZero() {
 		r.firstKillTime = time.Now()
 	}
-	killAll(all) // repeated at every poll, because they may have started others
+	killAll(all) // repeated at every poll, because the processes may have started new ones
 	return time.Millisecond, time.Since(r.firstKillTime) < killTimeout
 }
 
@@ -104,7 +104,7 @@ func (r *leftoverReaper) busyProcessName(all []process) (name string) {
 type process struct {
 	name        string
 	pid, parent int
-	isBusy      bool   // it is running or waiting for a disk
+	isBusy      bool   // the process is running or waiting for a disk
 	cpuTicks    uint64 // user and system time, in clock ticks
 }
 

@@ -40,7 +40,7 @@ func lockFilter() (program []unix.SockFilter) {
 		load        = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		ifEqual     = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
 		ifAny       = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
-		atNumber    = 0 // offsets in struct seccomp_data
+		atNumber    = 0 // this and the following are offsets in struct seccomp_data
 		atArch      = 4
 		atOperation = 24
 	)
@@ -64,8 +64,8 @@ func lockFilter() (program []unix.SockFilter) {
 	return program
 }
 
-// lockOf returns the lock that a waiting thread is about to take on one of the home node's files, which are mounted at
-// the path at. It returns false for any other system call.
+// lockOf returns the lock that a thread in an intercepted system call is about to take on one of the home node's files,
+// which are mounted at the path at. It returns false for any other system call.
 func lockOf(n *seccompNotification, at string) (l Lock, ok bool) {
 	i := slices.IndexFunc(lockSyscalls, func(c lockSyscall) bool { return c.arch == n.arch && c.number == n.number })
 	if i < 0 {

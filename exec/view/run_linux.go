@@ -25,7 +25,7 @@ type runningCommand struct {
 
 	mu              sync.Mutex
 	needs           []Need
-	copiedHardLinks []string // see Result.copiedHardLinks
+	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing
 }
 
 // errMustRunAtHome is the cancellation cause of a command that has to run on the home node.
@@ -51,7 +51,7 @@ func (v *View) execute(ctx context.Context, r *proc.Runner, c proc.Command, m mo
 			}
 		}
 	}
-	locks := make(map[Lock]bool) // only the seccomp server uses it until its shutdown
+	locks := make(map[Lock]bool) // only the seccomp server uses this map until it has shut down
 	s, socket, err := newSeccompServer(a, at, renames, func(l Lock) {
 		if !locks[l] {
 			locks[l] = true

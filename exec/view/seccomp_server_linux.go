@@ -14,12 +14,13 @@ import (
 // A seccompServer answers the seccomp notifications of one command. It receives the filter's listener descriptors over
 // a socket. A listener hangs up when the last process under its filter has exited.
 type seccompServer struct {
-	mountPoint     string                     // where the home node's files are mounted; "" if they are the root
-	appends        *appendTracker             // read it after shutdown
+	mountPoint string // where the home node's files are mounted; "" if they are the root
+	// appends records the files that the command only appends to. Read it after shutdown.
+	appends        *appendTracker
 	onRename       func(string)               // called before a file is renamed; nil if the filter does not report renames
 	onLock         func(Lock)                 // called before a lock is taken
-	onOther        func(*seccompNotification) // called before any other reported call
-	listenerSocket int                        // delivers the listener descriptors
+	onOther        func(*seccompNotification) // called before any other intercepted system call
+	listenerSocket int                        // socket on which the command sends its seccomp listener descriptors
 	stopFD         int                        // an eventfd that becomes readable when the server has to stop
 	done           chan struct{}              // closed when serve returns
 }

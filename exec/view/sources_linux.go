@@ -38,7 +38,7 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 	names := make(map[uint64]string) // by inode of a hard-linked file, the home node's path with its contents
 	for n := range l.present {
 		i := &l.present[n]
-		if i.File == "" { // it is not a regular file, or it has moved along with its directory and has From already
+		if i.File == "" { // not a regular file, or a file that moved with its directory and already has From
 			continue
 		}
 		if !i.isCopiedUp && !l.deletedHardLinks[fileVersion{i.Size, i.MTime}] || i.linkedInode != 0 && names[i.linkedInode] != "" {
@@ -101,7 +101,7 @@ func (l *changeCollector) findSources(ctx context.Context) error {
 }
 
 // classifyModified examines a file with new contents. It sets fs.ModeAppend if the command has only appended to the
-// file, and records a Need if the original has several hard links.
+// file, and records that the command must run on the home node if the original has several hard links.
 func (l *changeCollector) classifyModified(ctx context.Context, i *upperEntry) error {
 	was := i.original != nil && i.original.Type() == tree.TypeFile
 	if was && i.original.Nlink > 1 {

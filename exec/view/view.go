@@ -11,8 +11,8 @@ import (
 	"github.com/filchsched/filch/exec/view/holder"
 )
 
-// ErrGone is wrapped by the error of every Run once the View's mount holder has been killed. The caller then closes the
-// View and creates a new one.
+// ErrGone is wrapped by the error of every Run once the helper process that holds the View's mounts has been killed.
+// The caller then closes the View and creates a new one.
 var ErrGone = holder.ErrGone
 
 // ErrCollect is wrapped by the error of a command that has run, but whose changes could not be determined.
@@ -20,9 +20,9 @@ var ErrCollect = errors.New("cannot collect the command's result files")
 
 // An Entry describes a file, a directory or a symbolic link.
 type Entry struct {
-	Path  string      // absolute, as the command sees it
+	Path  string      // absolute path, as the command sees it
 	Mode  fs.FileMode // type, permissions and special bits
-	Size  int64       // in bytes, for a regular file
+	Size  int64       // size in bytes of a regular file
 	MTime int64       // modification time in nanoseconds since 1970
 	// Link is the target of a symbolic link. For a new file with several hard links, it is the path of the change that
 	// carries the contents.
@@ -47,7 +47,7 @@ type Change struct {
 	File string
 
 	Fresh     bool // the command created this entry, instead of modifying or renaming one of the home node's
-	Retouched bool // the mode may come from chmod(2) or another path, instead of from the creation at this path
+	Retouched bool // the mode may come from chmod(2) or from another path, not from creating this one
 
 	// Requested holds the permissions with which the command created the entry, before the umask was applied. It is 0
 	// if they are unknown.
@@ -73,8 +73,8 @@ func (o Op) String() string {
 
 // A Lock describes a lock that a command has taken, or tried to take, on a file or directory.
 type Lock struct {
-	Path      string // absolute within the home node's files
-	Record    bool   // it was taken with fcntl(2) instead of flock(2)
+	Path      string // absolute path of the locked file within the home node's files
+	Record    bool   // the lock was taken with fcntl(2) instead of flock(2)
 	Exclusive bool
 }
 
@@ -102,7 +102,7 @@ func (n *Need) AtHome() bool {
 	})
 }
 
-// Reasons for a Need that do not arise when the command runs in an ordinary directory.
+// Reasons why a command cannot run in an overlay (see Need). They do not arise when it runs in an ordinary directory.
 var (
 	ErrNames             = errors.New("the file has several hard links, and a change made on another node would reach only one of the file's names")
 	errOwnerChange       = errors.New("the command changes the file's owner, which is not possible from another node")
@@ -111,7 +111,8 @@ var (
 	errBackgroundProcess = errors.New("the command has exited, but a background process that it started is still active")
 )
 
-// ErrAttributes is the reason for a Need if the command gave a file attributes that cannot be copied back.
+// ErrAttributes is the reason why a command has to run on the home node if it gave a file attributes that cannot be
+// copied back.
 var ErrAttributes = errors.New("the command sets the file's group, ACL or extended attributes, which is not possible from another node")
 
 // deepRenameError is the form that ErrRename takes on a node that runs as root.
@@ -129,7 +130,7 @@ type Result struct {
 	Changes []Change
 	Times   []Change // existing directories and symbolic links with a new modification time, as Attributes
 	Locks   []Lock
-	Aside   error  // why the files could not be mounted at View.At's path, so that only relative paths worked
+	Aside   error  // why the files are not at the path given to View.At, so that only relative paths worked
 	Needs   []Need // if not empty, the command was aborted, has no results and has to run elsewhere
 	// Abandoned lists the paths that a command had created or written when it was aborted. It may be incomplete, and
 	// only Entry and Op are meaningful.
@@ -139,7 +140,7 @@ type Result struct {
 	Absent []string
 
 	removeFiles     func()
-	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied up
+	copiedHardLinks []string // the home node's hard-linked files that the overlay has copied for writing
 }
 
 // Close deletes the files that hold the contents of the changes. Call it once they are no longer needed.

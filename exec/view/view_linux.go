@@ -27,25 +27,27 @@ import (
 // A View runs commands on this machine with the files of a home node. It is safe for concurrent use.
 type View struct {
 	dir            string
-	user           *proc.User // runs the commands; nil means this process's user
-	layerOwner     *proc.User // owns the upper layers, by local IDs; nil means this process's user
+	user           *proc.User // the user that runs the commands; nil means this process's user
+	layerOwner     *proc.User // local owner of the overlays' writable layers; nil means this process's user
 	holder         *holder.Holder
 	xattrPrefix    string // prefix of the overlay's extended attributes
 	lower          lowerSource
-	lastCommandID  atomic.Int64      // names the scratch directory of the latest command
-	gpuDriver      *gpuDriver        // nil if this machine has no NVIDIA GPU
-	isDriverPlaced bool              // placeDriver has succeeded; guarded by driverMu
-	notifyAppend   func(path string) // nil unless the files.Home is a files.Appender
-	locker         Locker            // nil unless the files.Home is a Locker
-	mountPoint     string            // see At
-	mappedIDs      *mappedIDs        // nil if there is no user namespace
-	fileCreator    *proc.User        // owns the files that commands create; nil if commands cannot change owners
+	lastCommandID  atomic.Int64 // number of the latest command, which names its scratch directory
+	gpuDriver      *gpuDriver   // nil if this machine has no NVIDIA GPU
+	isDriverPlaced bool         // the GPU driver's mounts have been set up (placeDriver); guarded by driverMu
+	// notifyAppend tells the home node that a file is opened to append. It is nil unless the Home is a files.Appender.
+	notifyAppend func(path string)
+	// locker asks the home node before a command locks a file. It is nil unless the Home is a Locker.
+	locker      Locker
+	mountPoint  string     // path at which commands see the home node's files; see At
+	mappedIDs   *mappedIDs // the IDs that the user namespace maps; nil if there is no such namespace
+	fileCreator *proc.User // the user that owns new files; nil if commands cannot change owners
 
 	driverMu sync.Mutex
 	cleanups sync.WaitGroup // goroutines that delete the scratch directories of finished commands
 
 	mu      sync.Mutex
-	running map[uint64]*runningCommand // by the inode of their mount namespace
+	running map[uint64]*runningCommand // commands in progress, by the inode of their mount namespace
 }
 
 // The prefixes of an overlay's extended attributes, when it is mounted by root and in a user namespace.
@@ -98,7 +100,7 @@ func newPlan(dir string, o *files.Owner, u *proc.User) *holder.Plan {
 	return p
 }
 
-// startView starts the mount holder and returns a View that has no lower layers yet.
+// startView starts the helper process that holds the mounts, and returns a View that shows no files yet.
 func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	dir, err := filepath.Abs(p.Dir)
 	if err != nil {
@@ -108,7 +110,8 @@ func startView(p *holder.Plan, o *files.Owner) (*View, error) {
 	v := &View{dir: dir, xattrPrefix: rootXattrPrefix, running: make(map[uint64]*runningCommand)}
 	if p.Own {
 		v.xattrPrefix = userXattrPrefix
-		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, ignoresOverflow: o.UID != 0} // root owns all files that it sees
+		// Root sees itself as the owner of all files.
+		v.mappedIDs = &mappedIDs{uid: o.UID, gid: o.GID, ignoresOverflow: o.UID != 0}
 		if int(p.Runs.UID) != os.Geteuid() {
 			v.layerOwner = &p.Runs
 		}
@@ -217,7 +220,7 @@ func (v *View) Run(ctx context.Context, r *proc.Runner, c proc.Command) (res Res
 	return res
 }
 
-// lowerLayers returns the directories that lie below a command's upper layer, the uppermost first.
+// lowerLayers returns the directories that lie below the writable layer in a command's overlay, the uppermost first.
 func (v *View) lowerLayers(ctx context.Context, m moment) (all []string, err error) {
 	if v.gpuDriver != nil && v.mountPoint == "" {
 		v.driverMu.Lock()
