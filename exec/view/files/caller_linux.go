@@ -118,7 +118,8 @@ func (s *Server) singleFlight(c caller, name string, f func(context.Context) err
 	return q.err
 }
 
-// resolve calls try with s.mu held. As long as try returns a question, resolve asks the home node and calls try again.
+// resolve calls try with s.mu held. As long as try returns a question for the home node (tree.Question), resolve asks
+// the home node and calls try again.
 func (s *Server) resolve(c caller, try func() *tree.Question) error {
 	for {
 		s.mu.Lock()
@@ -141,7 +142,7 @@ type pathError struct {
 
 func (f *pathError) Unwrap() error { return f.error }
 
-// askHome sends a question to the home node and gives the answer to the tree.
+// askHome sends a question to the home node and gives the answer to the cache of its files, s.tree.
 func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 	if !q.Name {
 		l, err := s.home.List(ctx, q.Path)
@@ -166,7 +167,7 @@ func (s *Server) askHome(ctx context.Context, q *tree.Question) error {
 }
 
 // reportFailure handles a request that cannot be served, and returns its FUSE status. Unless the thread was killed, the
-// server is closing or the error is an ordinary lack of permission, it first calls s.onNeed.
+// server is closing or the error is an ordinary lack of permission, it first reports the failure to s.onNeed.
 func (s *Server) reportFailure(c caller, path string, why error) fuse.Status {
 	var at *pathError
 	switch {

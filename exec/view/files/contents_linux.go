@@ -15,7 +15,7 @@ import (
 // maxOpen is the number of files that stay open for later reads, in addition to files that are being read.
 const maxOpen = 256
 
-// openFiles is an LRU cache of open file contents, by node ID.
+// openFiles is an LRU cache of open file contents, by FUSE node ID.
 type openFiles struct {
 	mu       sync.Mutex
 	byNode   map[uint64]*openFile
@@ -26,7 +26,7 @@ type openFile struct {
 	Contents
 	lastUse   uint64 // the value of openFiles.useCount at the latest use
 	readers   int
-	isEvicted bool // the last reader closes the file
+	isEvicted bool // the file has left the cache, so its last reader closes it
 }
 
 // acquireContents returns the contents of a file, and fetches them from the home node if they are not cached. The
@@ -37,8 +37,8 @@ func (s *Server) acquireContents(c caller, n tree.Node) (*openFile, error) {
 			return f, nil
 		}
 		if s.owner.mayWrite(n.Entry) {
-			// A copy-up reads the contents first, and the home node serves a file differently if it is only appended
-			// to.
+			// The overlay reads a file to copy it before a write, and the home node serves a file differently if it is
+			// only appended to.
 			s.reportOpen(c, n.Path)
 		}
 		err := s.singleFlight(c, fmt.Sprint("contents ", n.ID), func(ctx context.Context) error {

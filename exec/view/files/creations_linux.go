@@ -15,12 +15,12 @@ import (
 // A nameCall is a system call that opens a file, or creates, removes or tests a name. The zero nameCall stands for any
 // other call.
 type nameCall struct {
-	removes bool // it is unlink, rmdir or rename
-	probes  bool // it is stat or access
+	removes bool // the call is unlink, rmdir or rename
+	probes  bool // the call is stat or access
 
 	flags uint64      // as for open(2); O_CREAT is set for every call that may create a name
 	mode  fs.FileMode // the requested type and permissions; a link has no permissions
-	dirfd int32       // the directory to which the path is relative
+	dirfd int32       // descriptor of the directory to which the path is relative
 	path  uint64      // the address of the path in the thread's memory
 }
 
@@ -29,8 +29,10 @@ var fstatat = map[string]int{"amd64": 262, "arm64": 79}[runtime.GOARCH]
 
 // nameCall returns the system call that the thread is in.
 func (c caller) nameCall() nameCall {
-	const open, creat, mkdir, link, symlink, open32, openat32 = 2, 85, 83, 86, 88, 5, 295 // on amd64 and i386
-	const unlink, rmdir, rename, stat, lstat, access = 87, 84, 82, 4, 6, 21               // on amd64
+	// System call numbers on amd64 and i386.
+	const open, creat, mkdir, link, symlink, open32, openat32 = 2, 85, 83, 86, 88, 5, 295
+	// System call numbers on amd64.
+	const unlink, rmdir, rename, stat, lstat, access = 87, 84, 82, 4, 6, 21
 	perm := func(arg uint64) fs.FileMode { return fs.FileMode(arg).Perm() }
 	switch number, args, ok := c.currentSyscall(); {
 	case !ok:
@@ -91,7 +93,7 @@ const (
 	// maxProbes is how often commands may test for a missing name, without creating it, before the kernel caches that it
 	// is missing. Each such test costs a request, and compilers and shells repeat theirs in every command.
 	maxProbes = 16
-	// maxProbedNames limits the memory of a probeCounter.
+	// maxProbedNames limits the missing names that a probeCounter tracks, to bound its memory.
 	maxProbedNames = 1 << 16
 )
 
@@ -100,7 +102,7 @@ const (
 // the name is not cached.
 type probeCounter struct {
 	mu     sync.Mutex
-	counts map[string]int // by path, the tests since the name was last created or removed
+	counts map[string]int // by path, how often it was tested for since it was last created or removed
 }
 
 // mayCache records that a call has looked up a missing path, and reports whether the kernel may cache the answer.

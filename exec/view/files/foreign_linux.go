@@ -8,27 +8,28 @@ import (
 	"github.com/filchsched/filch/exec/view/tree"
 )
 
-// foreignNodes tracks the nodes that are shown with their true mode and an owner that the user namespace lacks, so that
-// copies of them get the same permissions as on the home node. All other entries of other users appear to belong to the
-// user (see Owner.shownOwnership).
+// foreignNodes tracks the files and directories (FUSE nodes), called foreign, that are shown with their true mode and
+// an owner that the user namespace lacks, so that copies of them get the same permissions as on the home node. All
+// other entries of other users appear to belong to the user (see Owner.shownOwnership).
 //
 // An overlay can neither copy up nor remove an entry with such an owner. Entries are therefore foreign only in
 // directories that the user may not change, and a directory stops being foreign when a writable entry is found below
 // it.
 type foreignNodes struct {
 	mu          sync.Mutex
-	pathByNode  map[uint64]string          // the paths of foreign nodes
-	nodesByDir  map[string]map[uint64]bool // the node IDs of each foreign directory, one for each layer
+	pathByNode  map[uint64]string          // paths of the entries shown with their true owner, by FUSE node ID
+	nodesByDir  map[string]map[uint64]bool // FUSE node IDs of each such directory, one for each layer
 	hasWritable map[string]bool            // directories with a writable entry somewhere below them
 }
 
-// isSystemPath reports whether a path is below /usr, /etc or /opt. Other directories are never foreign, because most
-// directories that commands traverse lead to the user's files.
+// isSystemPath reports whether a path is below /usr, /etc or /opt. Other directories are never shown with their true
+// owner, because most directories that commands traverse lead to the user's files.
 func isSystemPath(path string) bool {
 	return strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/etc/") || strings.HasPrefix(path, "/opt/")
 }
 
-// classifyOwner decides whether the node n in the directory dir is foreign. It runs before the kernel learns of n.
+// classifyOwner decides whether the entry n in the directory dir is shown with its true owner (is foreign). It runs
+// before the kernel learns of n.
 func (s *Server) classifyOwner(dir, n *tree.Node) {
 	if s.owner.All || s.owner.UID == 0 || n.Path == "" || dir.Entry == nil {
 		return
@@ -61,7 +62,7 @@ func (s *Server) classifyOwner(dir, n *tree.Node) {
 	}
 }
 
-// isForeign reports whether a node is shown with its true owner.
+// isForeign reports whether a file or directory is shown with its true owner.
 func (s *Server) isForeign(n *tree.Node) bool {
 	if !s.owner.mayShowOwner(n.Entry) {
 		return false

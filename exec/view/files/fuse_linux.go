@@ -58,23 +58,23 @@ func (k *fuseHandler) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name str
 	return fuse.OK
 }
 
-// reportMissing tells a Noticer that a name does not exist. It returns true if the Noticer wants to hear of later
-// lookups, in which case the kernel must not cache the result.
+// reportMissing tells the Home, if it is a Noticer, that a name does not exist. It returns true if the Noticer wants to
+// hear of later lookups, in which case the kernel must not cache the result.
 func (k *fuseHandler) reportMissing(dir *tree.Node, name string) bool {
 	h, ok := k.home.(Noticer)
 	return ok && dir.Entry != nil && h.Missed(path.Join(dir.Path, name))
 }
 
-// isWhiteout reports whether a node is a whiteout, which hides a name in the layer below.
+// isWhiteout reports whether an entry is a whiteout, the marker that hides a deleted name in an overlay's lower layer.
 func isWhiteout(n *tree.Node) bool { return n.Path == "" && n.Entry.Type() == tree.TypeDevice }
 
-// isSpecial reports whether a node is a pipe, a socket or a device on the home node.
+// isSpecial reports whether an entry is a pipe, a socket or a device on the home node.
 func isSpecial(n *tree.Node) bool {
 	switch n.Entry.Type() {
 	case tree.TypeFolder, tree.TypeFile, tree.TypeLink:
 		return false
 	}
-	return n.Path != "" // a node without a path is a whiteout
+	return n.Path != "" // an entry without a path only marks a deleted name (a whiteout)
 }
 
 func (k *fuseHandler) fillEntry(dir, n *tree.Node, out *fuse.EntryOut) {
@@ -99,7 +99,7 @@ func (k *fuseHandler) fillAttributes(n *tree.Node, out *fuse.Attr) {
 	out.SetTimes(&modified, &modified, &changed)
 	out.Rdev = uint32(e.Rdev)
 	if isSpecial(n) && out.Rdev == 0 {
-		out.Rdev = 1 // an overlay would treat device number 0 as a whiteout
+		out.Rdev = 1 // an overlay would treat device number 0 as the marker of a deleted name
 	}
 }
 
@@ -223,7 +223,7 @@ func (k *fuseHandler) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) 
 	return fuse.ReadResultVector([][]byte{buf[:size]}), fuse.OK // go-fuse would send other results through a pipe
 }
 
-// openForRead returns the contents of a node. The caller releases them with openFiles.release.
+// openForRead returns the contents of a file. The caller releases them with openFiles.release.
 func (k *fuseHandler) openForRead(c caller, id uint64) (*openFile, tree.Node, fuse.Status) {
 	n, ok := k.node(id)
 	if !ok {

@@ -17,7 +17,8 @@ import (
 type Home interface {
 	// List returns the entries of a directory. From then on, Changed reports every change in that directory.
 	List(ctx context.Context, dir string) (tree.Folder, error)
-	// Look returns one entry of a Partial directory. The error wraps fs.ErrNotExist if the path does not exist.
+	// Look returns one entry of a directory that cannot be listed completely (tree.Folder.Partial). The error wraps
+	// fs.ErrNotExist if the path does not exist.
 	Look(ctx context.Context, path string) (tree.Entry, error)
 	// Open returns exactly the contents that the path had when the home node described it as e. The Server closes them,
 	// possibly much later.

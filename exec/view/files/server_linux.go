@@ -30,14 +30,14 @@ type Server struct {
 	fuseFD     int           // a descriptor of /dev/fuse
 	serveDone  chan struct{} // closed when go-fuse has stopped reading requests
 
-	ctx        context.Context // for requests to the home node
+	ctx        context.Context // context of the requests to the home node
 	cancel     context.CancelFunc
-	goroutines sync.WaitGroup // requests to the home node, and calls of onNeed
+	goroutines sync.WaitGroup // counts the goroutines that ask the home node or call onNeed
 
 	beginMu         sync.Mutex // held by Begin while it asks the home node for changes
 	mu              sync.Mutex
 	tree            *tree.Tree
-	pendingRequests map[string]*homeRequest // requests in progress, by name
+	pendingRequests map[string]*homeRequest // requests to the home node that are in progress, by name
 	waitsByThread   map[uint32]int          // the number of answers that each thread is waiting for
 	openFiles       openFiles
 
@@ -53,7 +53,7 @@ type Server struct {
 // Mount the file system read-only, with allow_other and without default_permissions. A Go program must not open files
 // below its own mount until some thread has called poll(2) on a file there.
 func Serve(fd *os.File, h Home, o Owner, n Needs) (*Server, error) {
-	var copies [2]int // one for go-fuse and one for Close
+	var copies [2]int // duplicates of fd: one for go-fuse and one for Close
 	for i := range copies {
 		one, err := unix.FcntlInt(fd.Fd(), unix.F_DUPFD_CLOEXEC, 3)
 		if err == nil {
@@ -146,7 +146,7 @@ func (s *Server) Begin(ctx context.Context) (*Moment, error) {
 	return &Moment{s, m}, nil
 }
 
-// invalidate removes stale names and nodes from the kernel's cache. That takes kernel locks which pending requests may
+// invalidate removes stale names and files from the kernel's cache. That takes kernel locks which pending requests may
 // hold, so the caller must not hold s.mu.
 func (s *Server) invalidate(all []tree.Stale) {
 	for _, stale := range all {
@@ -190,8 +190,8 @@ func (m *Moment) Owner(e *tree.Entry) (mode, uid, gid uint32) {
 	return m.server.owner.shownOwnership(e)
 }
 
-// End releases the layers. The caller must first end the processes that use them and unmount the overlay. Call End only
-// once.
+// End releases the overlay layers that make up the snapshot. The caller must first end the processes that use them and
+// unmount the overlay. Call End only once.
 func (m *Moment) End() {
 	m.server.mu.Lock()
 	stale := m.server.tree.End(m.treeMoment)

@@ -71,8 +71,8 @@ func (k *fuseHandler) reportCreation(c caller, dir *tree.Node, name string) bool
 	return !k.probes.mayCache(at, call)
 }
 
-// ListXAttr answers that extended attributes are not supported, and uses the request to notify the Watcher of a
-// copy-up. It avoids ENOSYS, which would stop the kernel from asking again.
+// ListXAttr answers that extended attributes are not supported, and uses the request to notify the Watcher that the
+// overlay is copying a file for writing. It avoids ENOSYS, which would stop the kernel from asking again.
 func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []byte) (uint32, fuse.Status) {
 	n, ok := k.node(in.NodeId)
 	switch c, w := callerOf(cancel, in), k.watcher.Load(); {
@@ -97,7 +97,7 @@ func (k *fuseHandler) ListXAttr(cancel <-chan struct{}, in *fuse.InHeader, _ []b
 
 // isMovingOut reports whether the thread is renaming an entry with this name into another directory.
 func (c caller) isMovingOut(name string) bool {
-	const rename = 82 // on amd64
+	const rename = 82 // the system call's number on amd64
 	number, args, ok := c.currentSyscall()
 	switch {
 	case ok && runtime.GOARCH == "amd64" && number == rename:
