@@ -19,24 +19,25 @@ const (
 	// selfExecutable is the running program. Its ordinary path may refer to a newer version by now.
 	selfExecutable = "/proc/self/exe"
 
-	// holderName is the first argument of a holder process. The arguments from Plan.args follow it.
+	// holderName is the first argument of the helper process that holds the mounts. The arguments from Plan.args follow
+	// it.
 	holderName = "filch-holder"
 )
 
-// init runs the holder and exits if this process was started as one. Go initialises packages in the order of their
-// import paths, as far as their imports allow, so this runs before the slow initialisation of a node.
+// init runs the mount holder and exits if this process was started as one. Go initialises packages in the order of
+// their import paths, as far as their imports allow, so this runs before the slow initialisation of a node.
 func init() {
 	if len(os.Args) == 2+planArgCount && os.Args[0] == selfExecutable && os.Args[1] == holderName {
 		os.Exit(runHolder(os.Args[2:]))
 	}
 }
 
-// A Plan describes what a holder mounts, and for which user.
+// A Plan describes what the helper process (Holder) mounts, and for which user.
 type Plan struct {
 	Dir string // absolute path of the directory for upper layers and mount points; it contains View
 
-	// Lower is the directory with the lower layers. If it is empty, the holder mounts a FUSE file system, which the
-	// caller serves (see Holder.Fuse).
+	// Lower is the directory with the lower layers. If it is empty, the mount holder mounts a FUSE file system, which
+	// the caller serves (see Holder.Fuse).
 	Lower string
 
 	// Own makes the commands run in a user namespace with a single user, which maps UID and GID to the local user Runs.
@@ -63,17 +64,17 @@ func (p *Plan) args() []string {
 // however that happens. Its methods may be called concurrently.
 type Holder struct {
 	Fuse     *os.File // the FUSE device of the mount, which the caller takes over and serves; may be nil
-	PID      int      // process ID of the holder
+	PID      int      // process ID of the helper process
 	MaxFiles uint64   // the limit on open files for programs that this process starts
 
-	userNamespace *os.File // nil if the holder shares this process's user namespace
+	userNamespace *os.File // the helper's user namespace; nil if it shares this process's
 	socket        *os.File
-	exited        chan struct{} // closed when the holder process has exited
+	exited        chan struct{} // closed when the helper process has exited
 	closeOnce     sync.Once
 }
 
-// Start starts a holder. If Holder.Fuse is set, the caller serves it and then calls Ready. The error wraps
-// errors.ErrUnsupported if this machine does not support views.
+// Start starts the helper process that holds the mounts. If Holder.Fuse is set, the caller serves it and then calls
+// Ready. The error wraps errors.ErrUnsupported if this machine does not support views.
 func Start(p *Plan) (*Holder, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -103,7 +104,7 @@ func Start(p *Plan) (*Holder, error) {
 	return h, nil
 }
 
-// environment returns the holder's environment, which includes the variables that Hides reads.
+// environment returns the mount holder's environment, which includes the variables that Hides reads.
 func environment() []string {
 	env := []string{"GOMAXPROCS=2"}
 	for _, name := range []string{"HOME", "PATH", "TMPDIR"} {
@@ -132,8 +133,8 @@ func (p *Plan) sysProcAttr() *syscall.SysProcAttr {
 	return a
 }
 
-// receiveHandshake reads the holder's first message, which has the limit on open files and the descriptors of the user
-// namespace and the FUSE device.
+// receiveHandshake reads the mount holder's first message, which has the limit on open files and the descriptors of the
+// user namespace and the FUSE device.
 func (h *Holder) receiveHandshake(p *Plan) error {
 	text, files, err := receive(int(h.socket.Fd()))
 	if err != nil {
@@ -153,7 +154,7 @@ func (h *Holder) receiveHandshake(p *Plan) error {
 	return nil
 }
 
-// Ready tells the holder that Fuse is being served, and returns once files in the mount can be opened.
+// Ready tells the mount holder that Fuse is being served, and returns once files in the mount can be opened.
 func (h *Holder) Ready() error {
 	_, err := h.request("ready")
 	return err
@@ -191,7 +192,8 @@ func (h *Holder) requestNamespaces(question string) (namespaces []*os.File, err 
 	return append(namespaces, files...), nil
 }
 
-// request sends a request to the holder, along with a socket for the reply, and returns the descriptors in the reply.
+// request sends a request to the mount holder, along with a socket for the reply, and returns the descriptors in the
+// reply.
 func (h *Holder) request(question string) ([]*os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -215,7 +217,8 @@ func (h *Holder) request(question string) ([]*os.File, error) {
 	return files, nil
 }
 
-// Close ends the holder process. Commands that are still running retain their files, except for those that Fuse serves.
+// Close ends the mount holder process. Commands that are still running retain their files, except for those that Fuse
+// serves.
 func (h *Holder) Close() {
 	h.closeOnce.Do(func() {
 		h.socket.Close()
@@ -250,8 +253,8 @@ func send(socket int, text string, fds ...int) error {
 }
 
 const (
-	maxMessageSize = 16 << 10 // in bytes
-	maxPassedFDs   = 4        // for one message
+	maxMessageSize = 16 << 10 // largest message to or from the helper process, in bytes
+	maxPassedFDs   = 4        // most file descriptors in one message
 )
 
 // receive reads a message and its file descriptors. The text is empty once the other end has been closed.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file runs in the holder process. It mounts a directory of another machine into this machine's file system, at
-// the path that it has on the other machine.
+// This file runs in the mount holder process. It mounts a directory of another machine into this machine's file system,
+// at the path that it has on the other machine.
 
 // mountIntoHostRoot mounts the layers at the path at in the thread's namespace. dir is the command's working directory
 // below that path. If the mount would hide files that programs need, only parts of the layers are mounted.
@@ -83,7 +83,7 @@ type missingMount struct {
 // mountParts bind-mounts parts of the directory box, which corresponds to the path at, at their paths. If a mount point
 // is missing, its deepest existing ancestor is replaced by a tmpfs that has room for it (see extendDir).
 func mountParts(box, at string, parts []string) error {
-	extended := make(map[string][]missingMount) // by deepest existing ancestor
+	extended := make(map[string][]missingMount) // mounts without a mount point, by their deepest existing ancestor
 	for _, path := range parts {
 		within, err := filepath.Rel(at, path)
 		if err != nil {
@@ -111,7 +111,7 @@ func mountParts(box, at string, parts []string) error {
 			extended[exists] = append(extended[exists], m)
 		}
 	}
-	// Extend the deepest directories first, so that the mirror of a parent includes their mounts.
+	// Extend the deepest directories first, so that the tmpfs that replaces a parent includes their mounts.
 	for _, exists := range slices.Backward(slices.Sorted(maps.Keys(extended))) {
 		if err := extendDir(exists, extended[exists]); err != nil {
 			return err
@@ -132,8 +132,8 @@ func findExistingPrefix(at string, part int) (exists string, m missingMount, err
 		if m.missingPath == "" && !m.isDir {
 			info, err = os.Lstat(exists) // mount on a symbolic link itself, not on its target
 		}
-		// An entry of the wrong type, such as a file in place of a directory, counts as missing. The mirror of its
-		// parent then replaces it.
+		// An entry of the wrong type, such as a file in place of a directory, counts as missing. The tmpfs that
+		// replaces its parent then holds an entry of the right type.
 		isOther := err == nil && info.IsDir() != (m.isDir || m.missingPath != "")
 		if !isOther && (err == nil || !errors.Is(err, fs.ErrNotExist)) {
 			return exists, m, err

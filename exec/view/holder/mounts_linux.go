@@ -17,7 +17,7 @@ import (
 	"github.com/filchsched/filch/exec/proc"
 )
 
-// This file runs in the holder process.
+// This file runs in the mount holder process.
 
 // View is the subdirectory of Plan.Dir where the lower layers are mounted.
 const View = "view"
@@ -42,8 +42,8 @@ var defaultHostMounts = []hostMount{
 	{"/etc/hosts", "/etc/hosts"}, {"/etc/resolv.conf", "/etc/resolv.conf"}, {"/etc/hostname", "/etc/hostname"},
 }
 
-// runHolder is the main function of the holder process, and returns its exit code. It serves requests until the other
-// end of its socket is closed.
+// runHolder is the main function of the mount holder process, and returns its exit code. It serves requests until the
+// other end of its socket is closed.
 func runHolder(args []string) int {
 	const socket = 0
 	if kind, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_TYPE); err != nil || kind != unix.SOCK_SEQPACKET {
@@ -83,8 +83,8 @@ func runHolder(args []string) int {
 	}
 }
 
-// fileLimit returns the limit on open files for programs that the holder's parent starts. The Go runtime raises the
-// limit at startup, and only an exec, even a failed one, restores the original value.
+// fileLimit returns the limit on open files for programs that the mount holder's parent starts. The Go runtime raises
+// the limit at startup, and only an exec, even a failed one, restores the original value.
 func fileLimit() uint64 {
 	_ = syscall.Exec("", nil, nil)
 	var limit unix.Rlimit
@@ -94,8 +94,8 @@ func fileLimit() uint64 {
 	return limit.Cur
 }
 
-// mountLower mounts the lower layers on the subdirectory View of dir. It returns the descriptors that the holder's
-// parent needs: the user namespace and the FUSE device, if they are used.
+// mountLower mounts the lower layers on the subdirectory View of dir. It returns the descriptors that the mount
+// holder's parent needs: the user namespace and the FUSE device, if they are used.
 func (m *mounter) mountLower(dir, lower, user string) (passed []int, err error) {
 	// Let the machine's future mounts propagate into this namespace, but not the other way round.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
@@ -129,7 +129,7 @@ func (m *mounter) mountLower(dir, lower, user string) (passed []int, err error) 
 }
 
 // switchUser switches this process to the user that commands run as, given as "UID GID". It does nothing if user is
-// empty. The switch comes late because the holder needs root's rights to enter its directory.
+// empty. The switch comes late because the mount holder needs root's rights to enter its directory.
 func switchUser(user string) error {
 	if user == "" {
 		return nil
@@ -155,7 +155,8 @@ func wrapError(what string, err error) error {
 	return nil
 }
 
-// handleRequest carries out a request from the holder's parent, and appends the descriptors for the reply to made.
+// handleRequest carries out a request from the mount holder's parent, and appends the descriptors for the reply to
+// made.
 func (m *mounter) handleRequest(question string, made *[]int) error {
 	what, rest, _ := strings.Cut(question, " ")
 	switch what {
