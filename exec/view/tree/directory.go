@@ -11,17 +11,18 @@ import (
 // versions of a tree thus differ only where their pointers do, and a listing that arrives later applies to all versions
 // that share the directory.
 type dirVersion struct {
-	id          uint64 // the same in all versions, until another directory replaces this one
+	id          uint64 // identifies the directory in all its versions, until another directory replaces it
 	ino, dev    uint64
 	generation  int  // the Tree.generation that created this version; only that Begin may modify it
-	ownsEntries bool // no other version shares the array of entries
+	ownsEntries bool // no other version of the directory shares the array behind entries
 
-	isListed  bool // the fields below are set, and only lookups of further names change them
+	isListed  bool // the directory was listed: the fields below are set, and only lookups change them
 	isMissing bool // the directory did not exist when it was listed
 	isPartial bool
-	entries   []Entry                // sorted by name
-	lookedUp  map[string]*Entry      // results of lookups in a partial directory; nil for a missing name
-	subdirs   map[string]*dirVersion // by name
+	entries   []Entry // the directory's entries, sorted by name
+	// lookedUp holds the results of lookups in a directory that cannot be listed fully. A missing name maps to nil.
+	lookedUp map[string]*Entry
+	subdirs  map[string]*dirVersion // subdirectories by name
 }
 
 // get returns the entry with a name, or nil if there is none. known is false if the home node has to be asked.
@@ -70,7 +71,7 @@ func (t *Tree) fillListing(f *dirVersion, l Folder, was *dirVersion) {
 	f.isListed, f.isMissing, f.isPartial, f.entries, f.ownsEntries = true, l.Missing, l.Partial, normalizeEntries(l.Entries), true
 	f.lookedUp, f.subdirs = nil, make(map[string]*dirVersion)
 	if was != nil && l.Partial {
-		maps.Copy(f.subdirs, was.subdirs) // later lookups will check whether they still exist
+		maps.Copy(f.subdirs, was.subdirs) // later lookups will check whether the subdirectories still exist
 	}
 	for i := range f.entries {
 		t.linkSubdir(f, &f.entries[i], was)

@@ -11,8 +11,8 @@ type Entry struct {
 	Mode         uint32 // type, permissions and special bits, as in stat(2)
 	UID, GID     uint32
 	Nlink        uint32
-	Size, Blocks int64 // in bytes, and in blocks of 512 bytes
-	MTime, CTime int64 // nanoseconds since 1970, by the home node's clock
+	Size, Blocks int64 // the file's length in bytes, and its disk space in blocks of 512 bytes
+	MTime, CTime int64 // modification and change times in nanoseconds since 1970, by the home node's clock
 	Ino, Dev     uint64
 	Rdev         uint64 // device number, for a device file
 	Link         string // target of a symbolic link
@@ -43,7 +43,7 @@ func Find(all []Entry, name string) (at int, ok bool) {
 
 // A Folder is the listing of a directory on the home node.
 type Folder struct {
-	Entries []Entry // sorted by Name
+	Entries []Entry // the directory's entries, sorted by Name
 	Own     Entry   // the directory's own entry; Ino is 0 if the home node does not report it
 	Partial bool    // the directory has further names, which can be looked up but not listed
 	Missing bool    // the directory does not exist

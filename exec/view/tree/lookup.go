@@ -37,7 +37,7 @@ func (t *Tree) Looked(q *Question, e *Entry) {
 	q.folder.recordLookup(name, e, q.folder.subdirs[name])
 }
 
-// recordLookup stores the result of a lookup in a partial directory.
+// recordLookup stores the result of a lookup in a directory that the home node does not list completely.
 func (f *dirVersion) recordLookup(name string, e *Entry, sub *dirVersion) {
 	if f.lookedUp == nil {
 		f.lookedUp = make(map[string]*Entry)
@@ -76,8 +76,8 @@ func (t *Tree) findEntry(f *dirVersion, dir, name string) (*Entry, *Question) {
 	return e, nil
 }
 
-// layerEntry returns the entry that the layer l shows for a name in the directory f, or nil. A delta layer shows only
-// entries that differ from its base, and a whiteout for each deleted entry.
+// layerEntry returns the entry that the layer l shows for a name in the directory f, or nil. A layer of changes (delta)
+// shows only entries that differ from its base, and a marker (whiteout) for each deleted entry.
 func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*Entry, *Question) {
 	e, q := t.findEntry(f, dir, name)
 	if l.under == nil || q != nil {
@@ -101,8 +101,8 @@ func (t *Tree) layerEntry(l *layer, dir string, f *dirVersion, name string) (*En
 	return e, nil
 }
 
-// openDir returns the directory with a node ID, along with its layer and path. It returns a question if this directory,
-// or its counterpart in the base layer, is not listed yet.
+// openDir returns the directory with a FUSE node ID, along with its layer and path. It returns a question if this
+// directory, or its counterpart in the base layer, is not listed yet.
 func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Question) {
 	l, dir, f = t.dirOfNode(id)
 	if f == nil {
@@ -116,8 +116,8 @@ func (t *Tree) openDir(id uint64) (l *layer, dir string, f *dirVersion, q *Quest
 	return l, dir, f, q
 }
 
-// Lookup returns the node for a name in the directory parent, or nil if there is none. It counts one kernel reference
-// to the node, which Forget releases.
+// Lookup returns the FUSE node for a name in the directory parent, or nil if there is none. It counts one kernel
+// reference to the node, which Forget releases.
 func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	if parent == RootNode {
 		if l := t.layers[name]; l != nil {
@@ -145,8 +145,8 @@ func (t *Tree) Lookup(parent uint64, name string) (*Node, *Question) {
 	return t.referenceNode(k, e), nil
 }
 
-// List returns the entries of the directory with a node ID, sorted by name. partial is true if the home node does not
-// list all names.
+// List returns the entries of the directory with a FUSE node ID, sorted by name. partial is true if the home node does
+// not list all names.
 func (t *Tree) List(id uint64) (all []Entry, partial bool, q *Question) {
 	l, dir, f, q := t.openDir(id)
 	if f == nil || q != nil {
@@ -200,7 +200,7 @@ func (t *Tree) Names(m *Moment, p string) ([]string, *Question) {
 	return f.names(), nil
 }
 
-// walk returns the entry at a path and, if it is a directory, its version in the moment m.
+// walk returns the entry at a path and, if it is a directory, its version in the snapshot m.
 func (t *Tree) walk(m *Moment, p string) (*Entry, *dirVersion, *Question) {
 	if p == "/" {
 		return rootEntry, m.root(), nil

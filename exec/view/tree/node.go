@@ -2,10 +2,11 @@ package tree
 
 import "path"
 
-// RootNode is the node ID of the mount's root directory, which contains the layers.
+// RootNode is the FUSE node ID of the mount's root directory, which contains the layers.
 const RootNode = 1
 
-// whiteoutNode is the node ID that all whiteouts share. A whiteout is a device that hides a name in the layer below.
+// whiteoutNode is the FUSE node ID that all whiteouts share. A whiteout is a device that hides a name in the layer
+// below.
 const whiteoutNode = 2
 
 var (
@@ -16,18 +17,18 @@ var (
 // A Node is a file or directory that the kernel knows by a FUSE node ID.
 type Node struct {
 	ID    uint64
-	Path  string // on the home node
-	Entry *Entry // must not be modified
+	Path  string // the file's path on the home node
+	Entry *Entry // the file's attributes, which must not be modified
 }
 
 type kernelNode struct {
 	nodeKey
 	entry       *Entry
-	lookupCount uint64 // how often a lookup has returned the node, less what the kernel has forgotten
+	lookupCount uint64 // how often a lookup has returned the file, less what the kernel has forgotten
 }
 
-// A nodeKey identifies a node. A directory node belongs to one layer. Each version of a file is a single node in all
-// layers, so that the kernel reads its contents only once.
+// A nodeKey identifies a file or directory that the kernel knows (a FUSE node). A directory node belongs to one layer.
+// Each version of a file is a single node in all layers, so that the kernel reads its contents only once.
 type nodeKey struct {
 	layer       *layer
 	path        string
@@ -36,7 +37,7 @@ type nodeKey struct {
 	ctime, size int64
 }
 
-// referenceNode returns the node with the key k, creating it if needed, and increments its lookup count.
+// referenceNode returns the FUSE node with the key k, creating it if needed, and increments its lookup count.
 func (t *Tree) referenceNode(k nodeKey, e *Entry) *Node {
 	id, ok := t.nodeIDs[k]
 	if !ok {
@@ -50,13 +51,13 @@ func (t *Tree) referenceNode(k nodeKey, e *Entry) *Node {
 	return &Node{id, k.path, e}
 }
 
-// File returns the node ID of a version of a file, or false if the kernel does not know that version.
+// File returns the FUSE node ID of a version of a file, or false if the kernel does not know that version.
 func (t *Tree) File(path string, e *Entry) (id uint64, ok bool) {
 	id, ok = t.nodeIDs[nodeKey{path: path, ino: e.Ino, dev: e.Dev, ctime: e.CTime, size: e.Size}]
 	return id, ok
 }
 
-// Forget subtracts count from a node's lookup count, and drops the node when that reaches zero.
+// Forget subtracts count from a FUSE node's lookup count, and drops the node when that reaches zero.
 func (t *Tree) Forget(id, count uint64) {
 	n := t.nodes[id]
 	if n == nil {
@@ -69,7 +70,7 @@ func (t *Tree) Forget(id, count uint64) {
 	}
 }
 
-// Node returns the node with an ID, or false if the kernel has forgotten it.
+// Node returns the FUSE node with an ID, or false if the kernel has forgotten it.
 func (t *Tree) Node(id uint64) (Node, bool) {
 	switch id {
 	case RootNode:
@@ -92,8 +93,8 @@ func (t *Tree) Node(id uint64) (Node, bool) {
 	return Node{id, n.path, n.entry}, true
 }
 
-// dirOfNode returns the layer, path and version of a directory node. It returns nil if the node is not a directory, or
-// if the directory has been replaced.
+// dirOfNode returns the layer, path and version of a directory that the kernel knows as a FUSE node. It returns nil if
+// the node is not a directory, or if the directory has been replaced.
 func (t *Tree) dirOfNode(id uint64) (*layer, string, *dirVersion) {
 	n := t.nodes[id]
 	if n == nil || n.layer == nil {

@@ -9,8 +9,8 @@ type Stale struct {
 	Name string
 }
 
-// updateBase brings the base layer up to date with the home node, and returns what the kernel must invalidate.
-// Everything unchanged stays cached. No command may be using the base.
+// updateBase brings the overlay layer that all commands share (base) up to date with the home node, and returns what
+// the kernel must invalidate. Everything unchanged stays cached. No command may be using the base.
 func (t *Tree) updateBase() []Stale {
 	f := staleCollector{tree: t}
 	f.compareDirs("/", t.base.root, t.currentRoot)

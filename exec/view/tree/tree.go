@@ -11,14 +11,14 @@ import (
 // answers FUSE requests from it. When a method returns a Question, the caller asks the home node, passes on the answer
 // and calls the method again. A Tree is not safe for concurrent use.
 type Tree struct {
-	currentRoot     *dirVersion      // the root as of the last Begin, plus later listings
+	currentRoot     *dirVersion      // the root directory as of the last Begin, plus later listings
 	pendingDirAttrs map[string]Entry // directories' own entries from listings, by path, for the next Begin
 	generation      int
 
-	base               *layer // the newest base layer
-	delta              *layer // the newest delta over base; nil if base is up to date
+	base               *layer // the newest complete layer of files, which commands share
+	delta              *layer // the newest layer of changes on top of base; nil if base is up to date
 	layers             map[string]*layer
-	layerCount         int // numbers the names of new layers
+	layerCount         int // number of layers created so far, used to name new layers
 	changedListings    int // upper bound on the listings that differ between currentRoot and base
 	maxChangedListings int
 
@@ -28,23 +28,23 @@ type Tree struct {
 	lastDirID  uint64
 }
 
-// maxChangedListings is the number of listings that may differ between the base and the current tree. Beyond that, a
-// new base is created, in which the kernel has to look up all names again. The limit matters only if commands run
-// without a pause, because otherwise the base is updated in place.
+// maxChangedListings is the number of listings that may differ between the layer that all commands share (base) and the
+// current tree. Beyond that, a new base is created, in which the kernel has to look up all names again. The limit
+// matters only if commands run without a pause, because otherwise the base is updated in place.
 const maxChangedListings = 1000
 
-// A layer is a directory in the root of the mount. A command sees an overlay of a base layer and at most one delta
-// layer.
+// A layer is a directory in the root of the mount. A command sees an overlay of a complete layer (base) and at most one
+// layer of changes (delta).
 type layer struct {
 	name     string
 	root     *dirVersion
-	under    *layer // nil for a base; a delta shows only how root differs from this layer
-	refCount int    // the number of moments that use the layer
+	under    *layer // nil for a complete layer; otherwise only root's differences from under are shown
+	refCount int    // number of snapshots (Moment) that use the layer
 }
 
 // A Moment is a snapshot of the home node's files, taken when a command started.
 type Moment struct {
-	base, delta *layer // delta may be nil
+	base, delta *layer // the complete layer, and the layer of changes on top of it, which may be nil
 }
 
 // Layers returns the directories in the root of the mount that make up the Moment, the uppermost first.
