@@ -82,7 +82,7 @@ func compileWith(ctx context.Context, program []byte, config wazero.RuntimeConfi
 
 // trimCache trims the cache to maxCacheBytes if anything has been added to it since the given time.
 func trimCache(cache string, since time.Time) {
-	folders, _ := os.ReadDir(cache) // one per release of the compiler
+	folders, _ := os.ReadDir(cache) // one directory per release of the compiler
 	for _, f := range folders {
 		if is, err := f.Info(); err == nil && !is.ModTime().Before(since) {
 			evictOldest(cache, maxCacheBytes)

@@ -46,7 +46,7 @@ func parseInvocation(args, env []string) (j invocation, ok bool) {
 // A host is the process that runs a program. A resident host runs many invocations in sequence, all with one set of
 // directories.
 type host struct {
-	program  []byte // nil before the first invocation
+	program  []byte // the contents of the loaded WebAssembly file; nil before the first invocation
 	runtime  wazero.Runtime
 	compiled wazero.CompiledModule
 	memory   mappedMemory

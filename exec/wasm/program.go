@@ -32,7 +32,7 @@ func readProgram(path string) ([]byte, error) {
 	if !is.Mode().IsRegular() || is.Size() > maxProgramBytes {
 		return nil, fmt.Errorf("the program must be a regular file of at most %d MiB", maxProgramBytes>>20)
 	}
-	if is.Mode()&0o111 == 0 { // for a confined program, the kernel has not checked this
+	if is.Mode()&0o111 == 0 { // for a confined program, the kernel has not checked the execute permission
 		return nil, errors.New("permission denied: make it executable (chmod +x)")
 	}
 	program := make([]byte, is.Size())

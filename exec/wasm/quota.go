@@ -17,9 +17,9 @@ import (
 
 // Limits on the files and output of a confined program, which runs on a machine that belongs to someone else.
 const (
-	maxFiles        = 100_000 // new files, directories and links
-	maxWrittenBytes = 4 << 30 // total bytes written to files
-	maxOutputBytes  = 1 << 30 // bytes on each output stream
+	maxFiles        = 100_000 // most files, directories and links that a program may create
+	maxWrittenBytes = 4 << 30 // most bytes that a program may write to files
+	maxOutputBytes  = 1 << 30 // most bytes that a program may write to each output stream
 )
 
 // A limitError is the value with which a host function panics to terminate a program that exceeded a limit. Returning
@@ -69,7 +69,7 @@ type boundedDir struct {
 	quota *quota
 }
 
-// newBoundedDir opens a directory, which stays open until left is closed.
+// newBoundedDir opens a directory, which stays open until the quota left is closed.
 func newBoundedDir(path string, left *quota) (*boundedDir, error) {
 	root, err := os.OpenRoot(path)
 	if err != nil {

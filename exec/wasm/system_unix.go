@@ -27,7 +27,7 @@ const maxRetainedMemory = 8 << 20
 // zero value is ready to use.
 type mappedMemory struct {
 	reserved []byte
-	size     int // size reached by the last instance
+	size     int // bytes of memory that the last instance used
 }
 
 // Allocate implements experimental.MemoryAllocator.
