@@ -72,8 +72,8 @@ func (c *Core) abandonGrantor(u *uplink) {
 	u.pruneEmptyJobs()
 	u.abandoned = !u.holdsNothing()
 	for _, l := range u.laneList {
-		// The sleep lane lasts until it expires or the home node is back, because a home node that has left is no
-		// longer running.
+		// The lease on commands that can be suspended (suspendLane) lasts until it expires or the home node is back,
+		// because a home node that has left is no longer running.
 		if l != u.lanes[suspendLane] {
 			u.endLane(l)
 		}

@@ -28,17 +28,17 @@ import (
 type tenantAccount struct {
 	*stepContext
 	name          string
-	weight        float64 // from Config.Shares, or 0
+	weight        float64 // the tenant's weight in Config.Shares, or 0 if none is given
 	jobCount      int     // number of jobs that refer to the account, including finished jobs
 	jobsWithCores []*job  // jobs that hold cores or did recently; jobs that only wait are never visited
 	heaviestJob   *job    // the active job with the highest weight, or nil; see home.accountWeight
 
-	gossipKey   uint32      // names a declared tenant in load news; 0 if the tenant is not declared
+	gossipKey   uint32      // the key of the tenant in gossip; 0 if Config.Shares does not declare the tenant
 	remoteCores []homeCores // the cores that other home nodes hold for a declared tenant
 
-	cachedCores float64       // cached result of coresHeld
+	cachedCores float64       // the cached result of coresHeld
 	cachedAt    time.Duration // when cachedCores was computed
-	cacheStale  bool          // a lease has begun or ended since then
+	cacheStale  bool          // a lease on the tenant's tasks has begun or ended since cachedAt
 }
 
 // A homeCores is the number of cores that another home node holds for a tenant.
@@ -57,7 +57,8 @@ func (c *home) declareAccounts() {
 		a := c.accountFor(name)
 		if a.gossipKey == 0 {
 			h := fnv.New32a()
-			h.Write([]byte(name + "\x00")) // like the key of a ceiling, without a resource
+			// Hashed like the gossip key of a tenant's resource limit, with an empty resource name.
+			h.Write([]byte(name + "\x00"))
 			a.gossipKey, c.declaredAccounts = max(1, h.Sum32()), append(c.declaredAccounts, a)
 		}
 		if !nested {
@@ -162,8 +163,8 @@ func (a *tenantAccount) effectiveCores(own float64) float64 {
 	return sum
 }
 
-// appendTenantUses appends the cores that this home node holds for declared tenants, up to a length of MaxUses. They
-// are rounded, so that load news does not change with every task.
+// appendTenantUses appends to all the cores that this home node holds for each tenant in Config.Shares, up to a length
+// of MaxUses. The amounts are rounded, so that the figures which the node gossips do not change with every task.
 func (c *home) appendTenantUses(all []Use) []Use {
 	for _, a := range c.declaredAccounts {
 		if held := math.Round(a.coresHeld() * float64(task.One) / tenantUseGranularity); held > 0 && len(all) < MaxUses {
@@ -188,7 +189,8 @@ func (c *home) setRemoteTenantUse(list []HomeUse) {
 	}
 }
 
-// localWeight returns the part of an account's weight that falls to this home node.
+// localWeight returns the part of a tenant's weight that falls to this home node, in proportion to the cores that it
+// holds for the tenant.
 func (c *home) localWeight(a *tenantAccount) float64 {
 	own := max(1, a.coresHeld())
 	return c.accountWeight(a) * own / a.effectiveCores(own)
@@ -214,8 +216,9 @@ func (c *home) tenantService(j *job) Service {
 	return encodeService(a.effectiveCores(a.coresHeld()) / c.accountWeight(a))
 }
 
-// marginalService returns the service of the job's account halfway to its next core. It is compared with the limit of a
-// conditional offer, so that two home nodes with almost equal service do not trade a core back and forth.
+// marginalService returns the service that the job's tenant would have halfway to its next core. It is compared with
+// the limit of a thief's offer (Offer.Below), so that two home nodes with almost equal service do not trade a core back
+// and forth.
 func (c *home) marginalService(j *job) Service {
 	a := j.usage.account
 	held := a.coresHeld()
@@ -228,12 +231,12 @@ func (c *home) competingService(j *job) Service {
 	return encodeService(j.serviceDiscount() * a.effectiveCores(a.coresHeld()) / c.accountWeight(a))
 }
 
-// serviceDiscount returns the factor by which a confined job lowers the service of its account when it competes for
-// thieves. It leaves out the cores that make the account's other jobs better served than this job will be halfway to
-// its next core. Without the discount, the other jobs would take the account's whole share on machines that this job
-// cannot use, and its own machines would never see a reason to work for this home node. The other jobs compete with the
-// full service, so they give up as many cores as this job gains. If they cannot, this job still gains no more than its
-// own part of the account's share.
+// serviceDiscount returns the factor by which a job that only some machines can run (isConfined) lowers the service of
+// its tenant's account when it competes for thieves. It leaves out the cores that make the account's other jobs better
+// served than this job will be halfway to its next core. Without the discount, the other jobs would take the account's
+// whole share on machines that this job cannot use, and its own machines would never see a reason to work for this home
+// node. The other jobs compete with the full service, so they give up as many cores as this job gains. If they cannot,
+// this job still gains no more than its own part of the account's share.
 func (j *job) serviceDiscount() float64 {
 	a := j.usage.account
 	if !j.isConfined() || a.coresHeld() == 0 {

@@ -87,13 +87,13 @@ func (c *Core) inheritJob(ev Adopt) {
 	c.resumeDeferredSets()
 }
 
-// isFromEarlierIncarnation reports whether a job belongs to an earlier incarnation of this home node.
+// isFromEarlierIncarnation reports whether a job belongs to an earlier process (incarnation) of this home node.
 func (c *home) isFromEarlierIncarnation(id JobID) bool {
 	return id.Home == c.cfg.ID && id.Seq>>32 < c.cfg.Incarnation
 }
 
-// beginJobGrace starts a job's grace period: it records the queued tasks with an index less than below as held by
-// c.graceHolds.
+// beginJobGrace starts a job's grace period, in which a restarted home node waits for earlier holders to reconnect. It
+// records the queued tasks with an index less than below as held by c.graceHolds.
 func (c *Core) beginJobGrace(j *job, below uint64) {
 	j.committedCount = j.state.Count(taskCommitted)
 	j.done = j.committedCount == j.taskCount
@@ -110,7 +110,8 @@ func (c *Core) beginJobGrace(j *job, below uint64) {
 	c.wakeAt(c.startTime + LeaseTTL)
 }
 
-// liveAttempts returns how many attempts at task i are known to be out. A hold of the grace period does not count.
+// liveAttempts returns how many attempts at task i are known to be started or granted and have not ended. The
+// placeholder for grants from before a restart (graceHolds) does not count.
 func (c *home) liveAttempts(j *job, i uint64) int {
 	n, _ := j.holdCounts.Get(i)
 	if c.graceHolds.holdsPiece(Piece{Job: j.id, Span: Span{i, i + 1}}) {
@@ -119,8 +120,9 @@ func (c *home) liveAttempts(j *job, i uint64) int {
 	return int(n)
 }
 
-// unclaimedGraceSpans returns the parts of p that an earlier incarnation granted and that no holder has claimed since.
-// A failure in these parts counts, because no later attempt is known and ignoring it would only run the task again.
+// unclaimedGraceSpans returns the parts of p that this home node may have granted before it restarted, and that no
+// holder has claimed since. A failure in these parts counts, because no later attempt is known and ignoring it would
+// only run the task again.
 func (c *home) unclaimedGraceSpans(j *job, p Piece) (parts []Span) {
 	if j.hasCountedFailure(p) {
 		return nil
@@ -150,7 +152,8 @@ func (c *Core) checkGracePeriod() {
 	}
 }
 
-// endJobGrace ends a job's grace period and removes the holds for grants that earlier incarnations may have made.
+// endJobGrace ends a restarted home node's wait for the earlier holders of a job, and removes the placeholders for
+// grants that it may have made before the restart.
 func (c *Core) endJobGrace(j *job) {
 	j.inGrace = false
 	j.awaitedHolders = nil
@@ -159,7 +162,8 @@ func (c *Core) endJobGrace(j *job) {
 	}
 }
 
-// cancelUnheldTasks commits the tasks in s that have no holder as cancelled. j must be an inherited job.
+// cancelUnheldTasks commits the tasks in s that have no holder as cancelled. j must be a job that was taken over from
+// before a restart (inheritJob).
 func (c *Core) cancelUnheldTasks(j *job, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value == taskQueued || r.Value == taskNeedsOtherNode {
@@ -170,9 +174,9 @@ func (c *Core) cancelUnheldTasks(j *job, s Span) {
 
 const reasonNoHolder = "the home node restarted, and no node has the task"
 
-// mustAwaitOwner reports whether the set in a holder's Hello claims pieces of an unknown job, and the job's owner may
-// still reconnect. Until then the set is neither processed nor acknowledged, because processing it would stop tasks
-// that the owner still wants.
+// mustAwaitOwner reports whether the list of held pieces in a holder's Hello names an unknown job from before a
+// restart, and the job's owner may still reconnect. Until then the list is neither processed nor acknowledged, because
+// processing it would stop tasks that the owner still wants.
 func (c *Core) mustAwaitOwner(d *downlink) bool {
 	if _, hello := d.claimsHeader.(Hello); !hello || c.now >= c.startTime+ownerReconnectTimeout {
 		return false
@@ -180,8 +184,8 @@ func (c *Core) mustAwaitOwner(d *downlink) bool {
 	return slices.ContainsFunc(d.receivedClaims, func(q Claim) bool { return c.jobs[q.Job] == nil && c.isFromEarlierIncarnation(q.Job) })
 }
 
-// resumeDeferredSets processes the sets that were waiting for owners, if the owners have reconnected or the wait is
-// over.
+// resumeDeferredSets processes the holders' lists of pieces that mustAwaitOwner has put off, if the jobs' owners have
+// reconnected or the wait is over.
 func (c *Core) resumeDeferredSets() {
 	for _, d := range c.activeDownlinks {
 		if d.awaitsOwner {

@@ -14,7 +14,7 @@ import (
 // handleOutcome records an outcome that a holder reports.
 func (c *Core) handleOutcome(d *downlink, o *Outcome) {
 	if d.hasBusyOffer() {
-		c.serveOffersSoon() // the peer's next task can replace the finished one
+		c.serveOffersSoon() // the peer is busy, but its next task can replace the task that has finished
 	}
 	if d.holdsPiece(o.Piece) { // do not count late or duplicate outcomes
 		c.outcomes.record(c.cluster.levelOf(d.peer), d.peer, o)
@@ -29,7 +29,7 @@ func (c *Core) handleOutcome(d *downlink, o *Outcome) {
 }
 
 // handleOutcomeAtHome processes an outcome of a local job. A success counts from any attempt that was ever granted, as
-// proved by its warrant. A failure counts only if its attempt is still live.
+// proved by the home node's signature (Warrant). A failure counts only if its attempt is still live.
 func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	j := c.jobs[o.Job]
 	if j == nil || o.Hi > j.taskCount {
@@ -47,7 +47,7 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	}
 	ignored := j.isGangDisbanded(o.Lo)
 	live := append(c.endAttemptHolds(j, d, o.Piece, onEdge), c.unclaimedGraceSpans(j, o.Piece)...)
-	if ignored || j.terms.Gang > 0 && len(live) == 0 { // the whole gang restarts
+	if ignored || j.terms.Gang > 0 && len(live) == 0 { // ignore the outcome, because the task's whole gang restarts
 		c.settleUnheld(j, o.Span)
 		c.checkStopped(j)
 		return
@@ -69,8 +69,8 @@ func (c *Core) handleOutcomeAtHome(d *downlink, o *Outcome) {
 	c.checkStopped(j)
 }
 
-// endAttemptHolds removes the holds of p's attempt, and returns the spans that they covered. If onEdge is set, d is
-// known to hold all of p. Otherwise all other channels are searched too.
+// endAttemptHolds removes the records (holds) of the nodes that have p's attempt, and returns the spans that they
+// covered. If onEdge is set, d is known to hold all of p. Otherwise all other channels are searched too.
 func (c *Core) endAttemptHolds(j *job, d *downlink, p Piece, onEdge bool) (live []Span) {
 	take := func(d *downlink) {
 		for _, part := range d.removeHolds(j.id, p.Span, func(h *hold) bool { return h.attempt == p.Attempt }) {
@@ -110,7 +110,7 @@ func (c *Core) commitSuccess(j *job, o *Outcome, s Span) {
 }
 
 // handleTaskFailure decides whether one task's failure is ignored, leads to a retry, or becomes the task's outcome.
-// live reports whether the failed attempt still had a hold.
+// live reports whether the failed attempt was still recorded as held by a node.
 func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, live bool) {
 	one := Span{x.Index, x.Index + 1}
 	st, _ := j.state.Get(x.Index)
@@ -123,7 +123,7 @@ func (c *Core) handleTaskFailure(j *job, d *downlink, o *Outcome, x *Exception, 
 		c.stats.DuplicateOutcomes++
 	case !live || others > 0: // another attempt may still succeed
 		j.logEvent(logEntry{Kind: logFailed, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: "this failure is ignored, because another attempt replaces it: " + x.resultText()})
-	case j.terms.Gang > 0 && isFetchFailure(x.Reason): // the whole gang restarts
+	case j.terms.Gang > 0 && isFetchFailure(x.Reason): // count no failure, because the task's whole gang restarts
 	case x.Smell && j.terms.Gang == 0 && c.retryOnOtherNode(j, o, x):
 		j.updateNote(x.Index, func(n *Note) bool { n.Smells++; return false })
 		j.logEvent(logEntry{Kind: logRefused, Span: one, Attempt: o.Attempt, Peer: o.Host, Why: reasonStartFailed + ": " + x.resultText()})
@@ -160,8 +160,8 @@ func (c *Core) countFailure(j *job, end Commit) {
 	j.logEvent(logEntry{Kind: logFailed, Span: end.Piece.Span, Attempt: end.Piece.Attempt, Peer: end.Host, Why: when + ": " + end.resultText()})
 }
 
-// handleEndAtHome handles a hold on a local job that has ended without an outcome. refused is the holder's reason for
-// handing the piece back, if it gave one.
+// handleEndAtHome handles a granted piece of a local job that has ended without an outcome. refused is the holder's
+// reason for handing the piece back, if it gave one.
 func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refused string) {
 	j := c.jobs[p.Job]
 	if j == nil {
@@ -183,7 +183,7 @@ func (c *Core) handleEndAtHome(d *downlink, p Piece, h hold, how EndKind, refuse
 		j.recordPreemption(p, d.peer, c.now-h.grantedAt, refused)
 	case reasonOtherAttempt:
 		c.recordSubHolder(p, d.peer)
-	case reasonCannotStartJob: // the peer may have reported the actual failure to an earlier incarnation
+	case reasonCannotStartJob: // the peer may have reported the actual failure before this home node restarted
 		j.failures.forceStart = j.failures.forceStart || j.failures.capableNodes[d.peer]
 		j.recordStartFailure(d.peer, reasonCannotStartJob, p.Lo)
 	}

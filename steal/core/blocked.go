@@ -12,32 +12,33 @@ import "github.com/filchsched/filch/exec/task"
 // for, are exempt from this limit and start before other local jobs. An awaited task can thus always run, and the
 // number of blocked runs falls again.
 
-// maxBlockedRunsPerCore limits the extra cores that runs may hold, as a multiple of the machine's cores.
+// maxBlockedRunsPerCore limits how many tasks may start in place of functions that are blocked. It bounds the extra
+// cores that started tasks hold, as a multiple of the machine's cores.
 const maxBlockedRunsPerCore = 16
 
-// setBlockedCores records how many of the busy cores are not in use.
+// setBlockedCores records how many cores are idle because the functions that hold them are blocked.
 func (c *machine) setBlockedCores(cores int) {
 	c.blockedCores = task.Count(max(0, cores))
 	c.clampBlockedCores()
 }
 
-// clampBlockedCores limits the slack to the cores that functions hold. A command never leaves slack: its core would
-// count as free twice when the command is frozen or put to sleep.
+// clampBlockedCores limits the count of idle cores of blocked tasks to the cores that functions hold. A command never
+// counts as blocked: its core would count as free twice when the command is frozen or suspended.
 func (c *machine) clampBlockedCores() {
 	c.blockedCores = min(c.blockedCores, c.functionCores, c.allocatedCores())
 }
 
-// allocatedCores returns how many cores runs hold, including slack.
+// allocatedCores returns how many cores the started tasks hold, including the idle cores of blocked functions.
 func (c *machine) allocatedCores() task.Amount { return c.resources[resCores].used }
 
-// coresInUse returns how many cores runs actually use, excluding slack.
+// coresInUse returns how many cores the started tasks actually use, excluding the idle cores of blocked functions.
 func (c *machine) coresInUse() task.Amount { return c.allocatedCores() - c.blockedCores }
 
 // isFull reports whether less than a core is free.
 func (c *machine) isFull() bool { return c.coresInUse() > task.Count(c.cores-1) }
 
-// tooManyBlockedRuns reports whether so many tasks have started in place of blocked runs that only children may start
-// now.
+// tooManyBlockedRuns reports whether so many tasks have started in place of blocked functions that only child tasks,
+// for which those functions may be waiting, may start now.
 func (c *machine) tooManyBlockedRuns() bool {
 	return c.blockedCores > 0 && c.allocatedCores() >= task.Count((1+maxBlockedRunsPerCore)*c.cores)
 }
@@ -50,7 +51,7 @@ func (c *machine) freeCores() int {
 	return max(0, c.resources[resCores].capacity-c.coresInUse()-c.reservedAmount(resCores)).Ceil()
 }
 
-// startChild starts a child task of a local job, and reports whether it did.
+// startChild starts a queued task that a function on this node has spawned (a child), and reports whether it did.
 func (c *Core) startChild() bool {
 	for _, j := range c.childJobs {
 		if j.tenant == nil || !j.hasQueuedTasks() {
@@ -63,7 +64,8 @@ func (c *Core) startChild() bool {
 	return false
 }
 
-// startHeldChild starts a child task held for a peer, and reports whether it did.
+// startHeldChild starts a task that a function on another node has spawned (a child) and that this node holds under a
+// lease. It reports whether it did.
 func (c *Core) startHeldChild() bool {
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {
@@ -77,13 +79,13 @@ func (c *Core) startHeldChild() bool {
 	return false
 }
 
-// startChildFirst starts a child in place of x if x is other local work, and reports whether it did. Peers' work keeps
-// its turn.
+// startChildFirst starts a spawned task (a child) in place of x's next task if x is a local job without such tasks, and
+// reports whether it did. Peers' work keeps its turn.
 func (c *machine) startChildFirst(x *tenant) bool {
 	return x.isLocal && !x.terms.Child && c.provider.startChild()
 }
 
-// trackChildJob adds j to c.childJobs if it is a job of child tasks.
+// trackChildJob adds j to c.childJobs if it is a job of tasks that running functions have spawned.
 func (c *home) trackChildJob(j *job) {
 	if j.terms.Child {
 		c.childJobs = append(c.childJobs, j)

@@ -63,7 +63,7 @@ func (c *Core) checkStopped(j *job) {
 }
 
 // hasHolders reports whether a task of the job may still be held by a peer, by the local cores, or under a grant from
-// an earlier incarnation.
+// before this home node restarted.
 func (c *home) hasHolders(id JobID) bool {
 	j := c.jobs[id]
 	return j.outstanding > 0 || j.inGrace
@@ -101,8 +101,9 @@ func (c *Core) dropHeld(u *uplink, p Piece) {
 	})
 }
 
-// haltDroppedRuns halts the runs in which every task has been dropped. A batch of tasks can only be halted as a whole,
-// so a single task that is dropped, because another attempt was faster, keeps running with the rest of its batch.
+// haltDroppedRuns halts each running piece in which every task has been dropped. A batch of tasks can only be halted as
+// a whole, so a single task that is dropped, because another attempt was faster, keeps running with the rest of its
+// batch.
 func (c *Core) haltDroppedRuns(h *heldJob, p Piece) {
 	for k := h.searchSlot(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
 		q := &h.slots[k]

@@ -11,7 +11,7 @@ type victimInfo struct {
 	Candidate
 	serviceReport
 	updatedAt  time.Duration
-	hasInvited bool // the peer has sent an invitation since it was last asked
+	hasInvited bool // the peer has invited this node since this node last asked it for work
 }
 
 // A peerBackoff keeps the thief from asking a peer for work until retryAt.
@@ -39,8 +39,8 @@ func (t *thief) updateVictims(now time.Duration, list []Candidate) {
 	}
 }
 
-// renewVictim keeps the information about a peer's surplus from expiring while this node runs the peer's tasks, which
-// may take longer than victimInfoTTL.
+// renewVictim keeps the information about a peer's waiting work from expiring while this node runs the peer's tasks,
+// which may take longer than victimInfoTTL.
 func (t *thief) renewVictim(now time.Duration, u *uplink) {
 	if now-u.victimInfoRenewedAt < victimInfoTTL/8 {
 		return
@@ -70,9 +70,9 @@ func (t *thief) forgetPeer(p PeerID) {
 	}
 }
 
-// pickVictim picks two random peers from the nearest level that is believed to have surplus work, and returns the peer
-// with more work (Mitzenmacher's power of two choices). A peer that has invited this node comes first, once per
-// invitation. Its tasks can start nowhere else, and it would never win against a peer with more work.
+// pickVictim picks two random peers from the nearest distance level that is believed to have surplus work, and returns
+// the peer with more work (Mitzenmacher's power of two choices). A peer that has invited this node comes first, once
+// per invitation. Its tasks can start nowhere else, and it would never win against a peer with more work.
 func (t *thief) pickVictim(c *peerSelector) (victimInfo, bool) {
 	t.backoffs = slices.DeleteFunc(t.backoffs, func(s peerBackoff) bool { return c.now >= s.retryAt+minStealBackoff<<maxStealBackoffShift })
 	t.victims = slices.DeleteFunc(t.victims, func(b victimInfo) bool { return c.now-b.updatedAt > victimInfoTTL })
@@ -129,8 +129,8 @@ func (t *thief) backOff(c *Core, p PeerID, reason string) {
 	s.reason = reason
 }
 
-// addSuggestedVictims adds the peers that a NoWork message suggests as candidates, with low confidence. It does not
-// overwrite existing information about a peer.
+// addSuggestedVictims adds the peers that a NoWork message suggests as possible victims, with low confidence. It does
+// not overwrite existing information about a peer.
 func (t *thief) addSuggestedVictims(c *Core, peers []PeerID) {
 	for _, p := range peers[:min(len(peers), maxSuggestedPeers)] {
 		_, member := c.cluster.find(p)

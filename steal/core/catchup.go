@@ -9,7 +9,8 @@ import (
 // thieves, so its home node invites some of them directly.
 
 const (
-	// maxCatchUpInvitations is how many members a home node invites at once.
+	// maxCatchUpInvitations is how many members a home node invites at once for a job that is far below its share of
+	// the cluster.
 	maxCatchUpInvitations = 32
 	// tasksPerDistantInvite is how many waiting tasks justify one invitation to a distant member, which usually needs a
 	// new connection.
@@ -21,9 +22,9 @@ func (c *holder) holdsRemoteTasks() bool {
 	return slices.ContainsFunc(c.activeUplinks, func(u *uplink) bool { return !u.holdsNothing() })
 }
 
-// inviteToCatchUp invites members for the job that received tasks last. It does so if another home node has half as
-// much service again, or has tasks on this node through a middle, and it repeats the invitations while they bring
-// cores.
+// inviteToCatchUp invites members for the job that received tasks last. It does so if another home node has at least
+// 1.5 times as much service, or has tasks on this node through a middle, and it repeats the invitations while they
+// bring cores.
 func (c *Core) inviteToCatchUp() {
 	v := &c.inviter
 	j := v.newestJob
@@ -87,8 +88,8 @@ func (c *peerSelector) catchUpInvitees(j *job, n, reach int) (list []PeerID) {
 	return list
 }
 
-// handleCatchUpInvite makes a member that is below its share a candidate. The thief compares it with other home nodes
-// when a core is free.
+// handleCatchUpInvite handles an invitation from a home node that is below its share of the cluster, and records the
+// sender as a possible victim. The thief compares it with other home nodes when a core is free.
 func (c *peerSelector) handleCatchUpInvite(from PeerID, m Invite) {
 	t := &c.thief
 	if _, ok := c.cluster.find(from); !ok || m.Surplus <= 0 {

@@ -30,8 +30,8 @@ import (
 // part would often be smaller than a task.
 
 const (
-	// ceilingDemandTTL is how long a home node counts as waiting after a ceiling last blocked one of its tasks. If it
-	// has room and leaves it unused for this long, it is waiting for something else.
+	// ceilingDemandTTL is how long a home node counts as waiting after a tenant's resource limit (ceiling) last blocked
+	// one of its tasks. If it has room and leaves it unused for this long, it is waiting for something else.
 	ceilingDemandTTL = 3 * time.Second
 	// MaxUses limits the number of Use entries that a home node announces at a time.
 	MaxUses = 8
@@ -39,13 +39,13 @@ const (
 	MaxUse = 1 << 52
 )
 
-// A Use is the amount of a resource that one home node's jobs hold under a tenant's ceiling, or the cores that they
-// hold for a declared tenant.
+// A Use is the amount of a resource that one home node's jobs hold under a tenant's cluster-wide limit (ceiling), or
+// the cores that they hold for a tenant in Config.Shares.
 type Use struct {
-	Ceiling uint32        // hash of the tenant and the resource
-	Held    task.Amount   // held by tasks that are or may be running, on any node
-	Next    task.Amount   // needed by the next task or gang that the ceiling is blocking; 0 if there is none
-	Idle    time.Duration // time since a task last started
+	Ceiling uint32        // a hash of the tenant and the resource, which identifies the limit
+	Held    task.Amount   // the amount held by tasks that are or may be running, on any node
+	Next    task.Amount   // the amount that the next task or gang blocked by the limit needs; 0 if none is blocked
+	Idle    time.Duration // the time since a task last started under the limit
 }
 
 // A HomeUse is a Use that another home node has reported.
@@ -60,20 +60,20 @@ type ceiling struct {
 	limit         task.Need // the resource and its limit
 	gossipKey     uint32
 	heldAmount    task.Amount
-	lastStartAt   time.Duration // when a task last started
-	lastBlockedAt time.Duration // when the ceiling last blocked a task; initially ceilingDemandTTL in the past
+	lastStartAt   time.Duration // when a task last started under this limit
+	lastBlockedAt time.Duration // when this limit last blocked a task; initially ceilingDemandTTL in the past
 	remoteUses    []remoteCeilingUse
 }
 
-// An remoteCeilingUse is another home node's Use, converted to the local clock.
+// A remoteCeilingUse is another home node's Use, converted to the local clock.
 type remoteCeilingUse struct {
 	home                 PeerID
 	heldAmount, nextNeed task.Amount
 	lastStartAt          time.Duration
 }
 
-// initCeilings builds the list of cluster-wide ceilings. It skips task.OwnTenant and task.PeersTenant, which mean
-// something different on each node.
+// initCeilings builds the list of the tenants' cluster-wide resource limits. It skips task.OwnTenant and
+// task.PeersTenant, which mean something different on each node.
 func (c *home) initCeilings() {
 	for k := range c.cfg.Shares {
 		s := &c.cfg.Shares[k]
@@ -88,8 +88,8 @@ func (c *home) initCeilings() {
 	}
 }
 
-// ceilingsFor returns the ceilings that apply to a local job. None applies to children, which may use the resources of
-// their waiting parents; these are counted already.
+// ceilingsFor returns the tenants' resource limits that apply to a local job. None applies to spawned tasks (children),
+// which may use the resources of their waiting parents; these are counted already.
 func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	for _, x := range c.ceilings {
 		if !t.Child && (t.As == x.share.Tenant || strings.HasPrefix(t.As, x.share.Tenant+"/")) && x.taskNeed(t) > 0 {
@@ -99,7 +99,7 @@ func (c *home) ceilingsFor(t *Terms) (all []*ceiling) {
 	return all
 }
 
-// taskNeed returns how much of the ceiling's resource one task holds.
+// taskNeed returns how much of the limited resource one task holds.
 func (x *ceiling) taskNeed(t *Terms) task.Amount {
 	switch x.limit.Name {
 	case task.Cores:
@@ -110,15 +110,15 @@ func (x *ceiling) taskNeed(t *Terms) task.Amount {
 	return t.Needs.Of(x.limit.Name)
 }
 
-// acquisitionUnit returns how much of the ceiling's resource is acquired at once: the need of one task, or of a whole
+// acquisitionUnit returns how much of the limited resource is acquired at once: the need of one task, or of a whole
 // gang.
 func (x *ceiling) acquisitionUnit(t *Terms) task.Amount {
 	n := task.Amount(max(1, t.Gang))
 	return min(x.taskNeed(t), MaxUse/n) * n
 }
 
-// localCeilingUse returns how much the local jobs hold under a ceiling, including the still queued members of the
-// gathering gang.
+// localCeilingUse returns how much the local jobs hold under a tenant's resource limit. It includes the queued tasks of
+// a gang that has begun to collect its members.
 func (c *home) localCeilingUse(x *ceiling) task.Amount {
 	if j := c.gatheringJob; j != nil && slices.Contains(j.ceilings, x) {
 		return x.heldAmount + x.taskNeed(&j.terms)*task.Amount(j.countQueued(j.gangSpan(j.gang.gatheringIndex)))
@@ -126,7 +126,8 @@ func (c *home) localCeilingUse(x *ceiling) task.Amount {
 	return x.heldAmount
 }
 
-// addOutstanding adds n, which may be negative, to the job's outstanding holds and updates its ceilings.
+// addOutstanding adds n, which may be negative, to the number of the job's tasks that are started or granted, and
+// updates the usage of its tenant's resource limits.
 func (j *job) addOutstanding(n int64) {
 	j.outstanding += uint64(n)
 	j.leasesChanged()
@@ -138,7 +139,7 @@ func (j *job) addOutstanding(n int64) {
 	}
 }
 
-// allowedByCeilings returns how many more tasks of a local job its ceilings allow.
+// allowedByCeilings returns how many more tasks of a local job may start under its tenant's resource limits.
 func (c *home) allowedByCeilings(j *job) uint64 {
 	n := uint64(1<<64 - 1)
 	if j.gang.isGathering {
@@ -151,7 +152,7 @@ func (c *home) allowedByCeilings(j *job) uint64 {
 }
 
 // roomUnderCeiling returns how many more tasks or gangs, each of which requires need, this home node may start under a
-// ceiling.
+// tenant's resource limit.
 func (c *home) roomUnderCeiling(x *ceiling, need task.Amount) uint64 {
 	self, held := c.cfg.ID, c.localCeilingUse(x)
 	left := x.limit.Amount - held
@@ -164,8 +165,8 @@ func (c *home) roomUnderCeiling(x *ceiling, need task.Amount) uint64 {
 	}))
 }
 
-// amountDueToOthers returns the total amount that other home nodes are due ahead of the home node self, if self holds
-// has.
+// amountDueToOthers returns how much of the limited resource the waiting home nodes may take before the home node self
+// gets more. The argument has is the amount that self holds.
 func (x *ceiling) amountDueToOthers(self PeerID, has task.Amount) (sum task.Amount) {
 	for _, o := range x.remoteUses {
 		if o.nextNeed == 0 || o.heldAmount > has {
@@ -180,9 +181,9 @@ func (x *ceiling) amountDueToOthers(self PeerID, has task.Amount) (sum task.Amou
 	return sum
 }
 
-// precedes reports whether the other home node goes before self when both hold has. If both hold nothing, the node that
-// has waited longer goes first. Otherwise the order is fixed by name: with short tasks, the news of a node's last start
-// is always stale, and each node would yield to the other.
+// precedes reports whether the other home node gets a limited resource before the home node self, when both hold the
+// same amount (has). If both hold nothing, the node that has waited longer goes first. Otherwise the order is fixed by
+// name: with short tasks, the news of a node's last start is always stale, and each node would yield to the other.
 func (o *remoteCeilingUse) precedes(x *ceiling, self PeerID, has task.Amount) bool {
 	if has == 0 && o.lastStartAt != x.lastStartAt {
 		return o.lastStartAt < x.lastStartAt
@@ -190,9 +191,9 @@ func (o *remoteCeilingUse) precedes(x *ceiling, self PeerID, has task.Amount) bo
 	return o.home < self
 }
 
-// Uses returns the entries for load news: first the amounts that local jobs hold under ceilings, then the cores that
-// they hold for declared tenants (accounts.go). It returns at most MaxUses entries, and omits resources that are
-// neither held nor wanted.
+// Uses returns the figures that this node gossips about tenants: first the amounts that local jobs hold under the
+// tenants' resource limits, then the cores that they hold for declared tenants (accounts.go). It returns at most
+// MaxUses entries, and omits resources that are neither held nor wanted.
 func (c *home) Uses() (all []Use) {
 	if len(c.ceilings) == 0 {
 		return c.appendTenantUses(nil)
@@ -220,7 +221,7 @@ func (c *home) Uses() (all []Use) {
 	return c.appendTenantUses(all)
 }
 
-// setRemoteUse replaces the recorded usage of other home nodes.
+// setRemoteUse replaces the record of the resources that other home nodes hold for tenants.
 func (c *home) setRemoteUse(list []HomeUse) {
 	if c.setRemoteTenantUse(list); len(c.ceilings) == 0 {
 		return
@@ -237,7 +238,8 @@ func (c *home) setRemoteUse(list []HomeUse) {
 	c.recheckEntitlement()
 }
 
-// ceilingWaitReason describes the ceiling that blocks the next task of a local job, or returns "" if none does.
+// ceilingWaitReason describes the tenant's resource limit that blocks the next task of a local job, or returns "" if
+// none does.
 func (c *home) ceilingWaitReason(j *job) string {
 	for _, x := range j.ceilings {
 		need := x.acquisitionUnit(&j.terms)

@@ -35,7 +35,8 @@ func (c *home) allowedByClusterResources(t *Terms) uint64 {
 	return n
 }
 
-// allowedByClusterLimits returns how many more tasks of a local job the cluster-wide resources and ceilings allow.
+// allowedByClusterLimits returns how many more tasks of a local job the cluster-wide resources and its tenant's
+// resource limits allow.
 func (c *home) allowedByClusterLimits(j *job) uint64 {
 	return min(c.allowedByClusterResources(&j.terms), c.allowedByCeilings(j))
 }

@@ -24,24 +24,28 @@ import (
 type cohort struct {
 	key cohortKey
 
-	// members is never empty. It is also sorted by every time that the scheduler orders jobs by: see precedesInCohort.
+	// members lists the jobs of the cohort, and is never empty. It is sorted by queue position, and also by every time
+	// that the scheduler orders jobs by: see precedesInCohort.
 	members jobQueue
 
-	owedCoreCount int                          // members that wait for a core to which they are entitled (tenant.entitledSince)
-	lastRefusedAt map[refusalKey]time.Duration // when a peer was last refused a member for a reason
+	// owedCoreCount is the number of the cohort's jobs that wait for a core to which they are entitled
+	// (tenant.entitledSince).
+	owedCoreCount int
+	lastRefusedAt map[refusalKey]time.Duration // when a job of the cohort was last denied to a peer, by peer and reason
 }
 
-// A cohortKey holds the properties that the members of a cohort have in common.
+// A cohortKey holds the properties that interchangeable waiting jobs (a cohort) have in common.
 type cohortKey struct {
 	termsText string
 	taskCount uint64
 	hasInputs bool // the tasks read files, which some peers may have already
 }
 
-// cohortKey returns the key of the cohorts that a job may join.
+// cohortKey returns the key of the groups of interchangeable waiting jobs (cohorts) that a job may join.
 func (j *job) cohortKey() cohortKey {
 	if j.termsKey == "" {
-		terms, dir := j.terms, "" // each job has its own proof of the directory
+		// Leave out the secret with which peers prove that they see the directory, as it differs for each job.
+		terms, dir := j.terms, ""
 		if terms.Where.Dir != nil {
 			dir, terms.Where.Dir = fmt.Sprintf("%q", terms.Where.Dir.Path), nil
 		}
@@ -58,7 +62,8 @@ func (j *job) representedJobs() uint64 {
 	return uint64(len(j.cohort.members))
 }
 
-// sharedCohort returns the cohort of a job from representativeJobs, or nil if the job stands only for itself.
+// sharedCohort returns the group of interchangeable jobs (cohort) that a job from representativeJobs stands for, or nil
+// if the job stands only for itself.
 func (j *job) sharedCohort() *cohort {
 	if j.representedJobs() == 1 {
 		return nil
@@ -85,13 +90,14 @@ func (c *Core) isPristine(j *job) bool {
 	return !c.hasReservation(j.tenant) && (j.tenant.leaf.Want() || c.jobExclusionReason(j) != "")
 }
 
-// precedesInCohort reports whether a may stand before b in a cohort.
+// precedesInCohort reports whether job a may stand before job b in a group of interchangeable jobs (a cohort). That
+// requires that a is no later than b by any time that the scheduler orders jobs by.
 func precedesInCohort(a, b *job) bool {
 	return a.submittedAt <= b.submittedAt && a.lastGrownAt <= b.lastGrownAt && a.reclaim.waitingSince <= b.reclaim.waitingSince &&
 		cmp.Or(a.tenant.waitingSince, never) <= cmp.Or(b.tenant.waitingSince, never)
 }
 
-// formCohorts moves the pristine jobs into cohorts.
+// formCohorts groups the waiting jobs that have equal terms and have started nothing (isPristine) into cohorts.
 func (c *Core) formCohorts() {
 	if len(c.representatives) < 2 || c.cohortsDisabled {
 		return
@@ -99,13 +105,14 @@ func (c *Core) formCohorts() {
 	for k := 0; k < len(c.representatives); k++ {
 		if j := c.representatives[k]; j.cohort == nil && c.isPristine(j) {
 			if c.joinCohort(j); j.cohort.members[0] != j {
-				k-- // the job has left the list
+				k-- // the job has left c.representatives, so the next job is now at index k
 			}
 		}
 	}
 }
 
-// joinCohort adds a job to the first cohort with its key that stays sorted, or to a new one.
+// joinCohort adds a job to the first group of interchangeable jobs (cohort) that has its key and stays sorted, or to a
+// new cohort.
 func (l *jobLists) joinCohort(j *job) {
 	key := j.cohortKey()
 	all := l.cohorts[key]
@@ -117,7 +124,7 @@ func (l *jobLists) joinCohort(j *job) {
 		j.cohort = &cohort{key: key}
 		l.cohorts[key] = append(all, j.cohort)
 	} else {
-		j.cohort, j.termsKey = all[k], all[k].key.termsText // the members share one copy of the text
+		j.cohort, j.termsKey = all[k], all[k].key.termsText // the jobs of a cohort share one copy of the text
 		if first := j.cohort.members[0]; first.queuePos < j.queuePos {
 			l.representatives.remove(j)
 		} else {
@@ -128,7 +135,8 @@ func (l *jobLists) joinCohort(j *job) {
 	j.setOwedCore(j.tenant.entitledSince > 0)
 }
 
-// setOwedCore records whether a member of a cohort waits for a core to which it is entitled.
+// setOwedCore records whether a job in a group of interchangeable jobs (a cohort) waits for a core to which it is
+// entitled.
 func (j *job) setOwedCore(owed bool) {
 	if owed && !j.isOwedCore {
 		j.cohort.owedCoreCount++
@@ -138,7 +146,8 @@ func (j *job) setOwedCore(owed bool) {
 	j.isOwedCore = owed
 }
 
-// leaveCohort takes a job out of its cohort, if it is in one, so that steps visit the job itself.
+// leaveCohort takes a job out of its group of interchangeable jobs (cohort), if it is in one, so that steps visit the
+// job itself.
 func (j *job) leaveCohort() {
 	g, l := j.cohort, j.lists
 	if g == nil {
@@ -160,13 +169,14 @@ func (j *job) leaveCohort() {
 	}
 }
 
-// searchFrom returns the index of the first member from index k on that satisfies a condition, or the number of members
-// if there is none. The condition must also hold for all later members.
+// searchFrom returns the index of the cohort's first job from index k on that satisfies a condition, or the number of
+// jobs if there is none. The condition must also hold for all later jobs.
 func (g *cohort) searchFrom(k int, condition func(*job) bool) int {
 	return k + sort.Search(len(g.members)-k, func(i int) bool { return condition(g.members[k+i]) })
 }
 
-// recordRefusal records that a peer was refused a member, and therefore the members that walkCohorts skips after it.
+// recordRefusal records that a peer was denied a job of the cohort, and therefore also the jobs that walkCohorts skips
+// after that job.
 func (g *cohort) recordRefusal(p PeerID, reason string, now time.Duration) {
 	if g.lastRefusedAt == nil || len(g.lastRefusedAt) >= maxRefusalKeys {
 		g.lastRefusedAt = make(map[refusalKey]time.Duration)
@@ -174,8 +184,8 @@ func (g *cohort) recordRefusal(p PeerID, reason string, now time.Duration) {
 	g.lastRefusedAt[refusalKey{p, reason}] = now
 }
 
-// refusalCounts returns how often peers were refused tasks of a job. A refusal for which the job was skipped counts
-// once.
+// refusalCounts returns how often peers were refused tasks of a job. A refusal of an interchangeable job, after which
+// this job was skipped, counts once.
 func (j *job) refusalCounts() []RefusalCount {
 	all := refusalCounter{byKey: make(map[refusalKey]refusalSum)}
 	if j.cohort != nil {
@@ -195,30 +205,33 @@ func (j *job) refusalCounts() []RefusalCount {
 type visitResult uint8
 
 const (
-	visitChanged    visitResult = iota // later visits may turn out differently than they would have before
-	visitUnchanged                     // the visit has no effect on later visits
-	visitSkipCohort                    // like visitUnchanged, and visits to the next members of the cohort would do nothing new
-	visitStop                          // no more visits are needed
+	visitChanged   visitResult = iota // later visits may turn out differently than they would have before
+	visitUnchanged                    // the visit has no effect on later visits
+	// Like visitUnchanged, and visits to the next interchangeable jobs would do nothing new.
+	visitSkipCohort
+	visitStop // no more visits are needed
 )
 
 // A cohortWalker visits items of type T, each of which describes a job or other waiting work.
 type cohortWalker[T any] interface {
-	// position returns the cohort that an item's job was in when the walk began, or nil, and the job's queue position.
+	// position returns the group of interchangeable jobs (cohort) that an item's job was in when the walk began, or
+	// nil, and the job's queue position.
 	position(item *T) (*cohort, uint64)
-	// itemFor returns the item for job j, given the item of another member of its cohort.
+	// itemFor returns the item for job j, given the item of a job that is interchangeable with j.
 	itemFor(j *job, like *T) T
-	// compare orders the items. It must agree with the order of each cohort's members.
+	// compare orders the items. It must agree with the order of the jobs within each group of interchangeable jobs.
 	compare(a, b *T) int
 	visit(item *T) visitResult
-	// nextToVisit returns the index of the first member from index k on that needs a visit despite visitSkipCohort.
+	// nextToVisit returns the index of the first job of g, from index k on, that needs a visit despite visitSkipCohort.
 	nextToVisit(g *cohort, k int) int
 }
 
-// walkCohorts visits a sorted list that has only the first member of each cohort as if it had all members. After
-// visitSkipCohort it skips the cohort's members until some visit returns visitChanged. It overwrites the list.
+// walkCohorts visits a sorted list that has only the first member of each group of interchangeable jobs (cohort), as if
+// the list had all members. After visitSkipCohort it skips the cohort's members until some visit returns visitChanged.
+// It overwrites the list.
 func walkCohorts[T any](list []T, w cohortWalker[T]) {
-	var visited map[*cohort]uint64 // the queue position of the member that was visited last
-	var skipping []T               // an item of each cohort that is being skipped
+	var visited map[*cohort]uint64 // the queue position of the job that was visited last in each cohort
+	var skipping []T               // an item of each group of interchangeable jobs that is being skipped
 	schedule := func(g *cohort, k int, like *T) {
 		if k < len(g.members) {
 			next := w.itemFor(g.members[k], like)
@@ -232,7 +245,7 @@ func walkCohorts[T any](list []T, w cohortWalker[T]) {
 		g, place := w.position(item)
 		if g != nil {
 			if place <= visited[g] {
-				continue // it was scheduled both before and after a change
+				continue // the job was added to the list twice, before and after a visitChanged
 			}
 			if visited == nil {
 				visited = make(map[*cohort]uint64)
@@ -264,8 +277,8 @@ func walkCohorts[T any](list []T, w cohortWalker[T]) {
 	}
 }
 
-// assertCohorts asserts that every waiting job is either a representative or in the cohort of one, and that all
-// members belong in their cohorts.
+// assertCohorts asserts that every waiting job is either in c.representatives or in the group of interchangeable jobs
+// (cohort) of such a job, and that all members belong in their cohorts.
 func (c *Core) assertCohorts() {
 	jobs := uint64(0)
 	for _, first := range c.representatives {

@@ -101,7 +101,7 @@ func (c *machine) runningPieces() []Piece {
 type Busy struct {
 	Piece
 	Name string        // the function or program
-	For  time.Duration // time since it started
+	For  time.Duration // the time since the piece started
 }
 
 // Busy returns up to most of the pieces that run on this node, oldest first.

@@ -11,27 +11,31 @@ import (
 // Config holds the settings of a Core. They are fixed when the Core is created.
 type Config struct {
 	ID          PeerID
-	Incarnation uint64   // counts from 1; the driver stores it on disk before it opens a port
-	Key         [32]byte // signs warrants; stored on disk with the node's identity
-	Seed        uint64   // seeds all random decisions
-	Cores       int
-	// Guests reports whether a home can be reached only through its node, as is the case for a `filch run` attached to
-	// a node of the first release. It may be nil if there are no such homes.
+	Incarnation uint64 // the start count of this node, from 1; the driver stores it on disk before it opens a port
+	// Key is the key with which the home node signs its grants (Warrant); it is stored with the node's identity.
+	Key   [32]byte
+	Seed  uint64 // seeds all random decisions
+	Cores int
+	// Guests reports whether a process that holds jobs can be reached only through the node to which it is attached, as
+	// is the case for a `filch run` attached to a node of the first release. It may be nil if there are no such
+	// processes.
 	Guests    func(PeerID) bool
 	Kinds     []task.Kind  // kinds of tasks that this node runs for peers
 	PeersNice int          // nice value (−20..19) of all peers' work together, relative to local jobs
 	Shares    []task.Share // tenant shares; an entry for task.PeersTenant overrides PeersNice
 	Labels    []string
-	Memory    int64                               // bytes available to tasks; 0 means unlimited
-	Has       []task.Supply                       // named resources available to tasks; names must be unique
-	Crowd     int                                 // cluster size from which thieves ask through relays; 0 means 64
-	GiveUp    time.Duration                       // how long tasks keep running for a silent home node; 0 means 10 min
-	Restored  []Restored                          // durable jobs recovered from the journal
-	Story     int                                 // events to retain per local job; values below 1024 mean 1024
-	Loose     bool                                // send outcomes on the data stream instead of the control stream
-	Check     bool                                // assert all invariants after every step; slow with many spans
-	Log       func(at time.Duration, line string) // receives log messages; may be nil
-	Warn      func(line string)                   // called once for each setting that cannot be honoured; may be nil
+	Memory    int64         // bytes available to tasks; 0 means unlimited
+	Has       []task.Supply // named resources available to tasks; names must be unique
+	// Crowd is the cluster size from which thieves ask nearby members to steal for them (relay.go); 0 means 64.
+	Crowd    int
+	GiveUp   time.Duration // how long tasks keep running for a silent home node; 0 means 10 min
+	Restored []Restored    // durable jobs recovered from the journal
+	// Story is the number of log events to retain per local job; values below 1024 mean 1024.
+	Story int
+	Loose bool                                // send outcomes on the data stream instead of the control stream
+	Check bool                                // assert all invariants after every step; slow with many ranges
+	Log   func(at time.Duration, line string) // receives log messages; may be nil
+	Warn  func(line string)                   // called once for each setting that cannot be honoured; may be nil
 }
 
 // Restored describes a durable job that was recovered from the journal after a restart.
@@ -42,8 +46,8 @@ type Restored struct {
 	Committed []Span
 	Withheld  []Span          // tasks that wait for a Release
 	Cancelled bool            // a user cancelled the job; if a crash interrupted that, the Core completes it
-	Granted   Granted         // the value of the last Mark
-	Notes     []Stretch[Note] // the value of the last Noted for each task
+	Granted   Granted         // the bound on the job's grants from its last Mark effect
+	Notes     []Stretch[Note] // the failure counts of each task, from the last Noted effect for it
 	Held      string          // if not empty, the job is restored paused for this reason, until a PauseJob
 }
 
@@ -53,19 +57,20 @@ type Restored struct {
 type Core struct {
 	*stepContext // the current step, the configuration and the run time estimates
 	machine      // the local resources, and which tenants may use them
-	home         // the local jobs, and how many of their tasks may be out
+	home         // the local jobs, and how many of their tasks may be started or granted
 	holder       // the tasks that this node holds for other home nodes
 	grantor      // the tasks that peers hold from this node, and the peers' offers
 	peerSelector // the members of the cluster, and which of them to ask for work
 	peerMetrics  // metrics, and the event logs of other home nodes' jobs
 
 	reclaimer   reclaimer         // gets cores for jobs that are far below their share
-	descendants descendantTracker // tracks the cores that descendants of calls hold
+	descendants descendantTracker // tracks the cores that tasks spawned by a job's calls hold
 
-	hedgeCheckAt        time.Duration // when to check for slow tasks to hedge, or never
-	deferredAckDeadline time.Duration // when the next deferred acknowledgement times out, or never
+	hedgeCheckAt time.Duration // when to check for slow tasks that deserve a second attempt, or never
+	// deferredAckDeadline is when the next outcome is acknowledged even if the job's owner lacks it, or never.
+	deferredAckDeadline time.Duration
 	wantedEmitted       bool          // Wanted was emitted, so the driver knows that peers wait for work
-	appetiteCheckAt     time.Duration // earliest time of the next check for waiting peers
+	appetiteCheckAt     time.Duration // the earliest time of the next check for peers that wait for work
 }
 
 // A home holds the state of the local jobs, for which this process is the home node.
@@ -77,19 +82,19 @@ type home struct {
 	jobs          map[JobID]*job
 	jobCount      uint64
 	localHolds    *downlink     // the tasks that were started on this node's own cores
-	graceHolds    *downlink     // the tasks that earlier incarnations may have granted to any peer
-	inGracePeriod bool          // some jobs are still in their grace period (adopt.go)
+	graceHolds    *downlink     // the tasks that this node may have granted to any peer before it restarted
+	inGracePeriod bool          // some jobs still wait for holders from before a restart to reconnect (adopt.go)
 	startTime     time.Duration // when this process started, plus the time for which it was frozen
 
-	accounts         map[string]*tenantAccount // by top-level tenant
-	competingUntil   time.Duration             // until then, local jobs count as competing for thieves
+	accounts         map[string]*tenantAccount // the service accounts of the local jobs, by top-level tenant
+	competingUntil   time.Duration             // the time until which local jobs count as competing for thieves
 	declaredAccounts []*tenantAccount          // accounts of the tenants in Config.Shares
 
-	childJobs    []*job        // jobs of child tasks, for which running functions may be waiting
+	childJobs    []*job        // the jobs of spawned tasks, for which running functions may be waiting
 	gangJobs     []*job        // jobs that start their tasks in gangs
 	gatheringJob *job          // the job with a gang that is waiting for its members, or nil
-	nextGatherAt time.Duration // no gang begins to gather before this time
-	ceilings     []*ceiling    // cluster-wide ceilings of tenants
+	nextGatherAt time.Duration // the earliest time at which another gang may begin to collect its members
+	ceilings     []*ceiling    // the cluster-wide resource limits of tenants
 	retryDelays  retryHeap     // failed tasks that are waiting to be retried
 }
 
@@ -99,24 +104,27 @@ type holder struct {
 	uplinks       map[PeerID]*uplink
 	activeUplinks []*uplink  // uplinks that are not idle
 	dirtyUplinks  []*uplink  // uplinks with a report to send at the end of the step
-	minNewStamp   epochStamp // highest session and epoch of deleted uplinks; new uplinks continue from it
+	minNewStamp   epochStamp // the minimum for new uplinks: the highest session and connection numbers of deleted ones
 	lastLeashKey  uint64
 	gangCheckAt   time.Duration // when to check for gang members that have waited too long, or never
-	startRecords  []startRecord // whether other home nodes' commands could start on this node, newest last
+	// Whether the commands of other home nodes' jobs could start on this node, newest job last.
+	startRecords []startRecord
 }
 
 // A grantor holds the state of the tasks that this node has granted to peers, with one downlink per holder.
 type grantor struct {
 	*stepContext
-	downlinks                   map[PeerID]*downlink
-	activeDownlinks             []*downlink   // downlinks that are not idle
-	dirtyDownlinks              []*downlink   // downlinks with pieces to send at the end of the step
-	offeringPeers               []*downlink   // downlinks with a pending offer
-	expiryCheckAt, limboCheckAt time.Duration // no lease and no limbo, respectively, ends before this time
+	downlinks       map[PeerID]*downlink
+	activeDownlinks []*downlink // downlinks that are not idle
+	dirtyDownlinks  []*downlink // downlinks with pieces to send at the end of the step
+	offeringPeers   []*downlink // downlinks with a pending offer
+	// No lease of a holder, and no wait for a restarted holder's commands to die, ends before the respective time.
+	expiryCheckAt, limboCheckAt time.Duration
 	rebalanceAt                 time.Duration // when to check for tasks that wait at peers, or never
 	pruneLinksAt                time.Duration // earliest time of the next scan for idle links to delete
 	lastLaneNumber              uint32
-	newsCount                   uint64 // number of News messages that this node has originated
+	// newsCount is the number of announcements of surplus work (News) that this node has originated.
+	newsCount uint64
 }
 
 // A peerSelector tracks the members of the cluster, and chooses which of them to ask for work or to invite.
@@ -293,7 +301,8 @@ func (c *Core) Step(now time.Duration, ev Event) []Effect {
 // has woken up for a heartbeat, and idle channels send theirs early; see coalesceHeartbeats.
 func (c *Core) tick(beats bool) {
 	c.nextTickAt = never
-	if c.now >= c.offerRecheck.dueAt { // an expired obstacle to a grant may have blocked local starts too
+	if c.now >= c.offerRecheck.dueAt {
+		// A wait that held back grants has ended, and it may have held back local starts too.
 		c.recheckEntitlement()
 	}
 	c.expireHolders()

@@ -56,13 +56,13 @@ func (u *uplink) recordRTT(rtt time.Duration) {
 	u.rtt += (rtt - u.rtt) / estimateSmoothing
 }
 
-// tasksSoonerAtThief returns how many of a source's tasks would start sooner at the thief. That is so while the last
-// task in the local queue would wait longer than the transfer plus the wait at the thief. A thief without a free core
-// is prefetching, and a task is assumed to wait half a run time on either node. This keeps two almost idle nodes from
-// stealing the same tasks back and forth forever.
+// tasksSoonerAtThief returns how many of the waiting tasks in src would start sooner at the thief. That is so while the
+// last task in the local queue would wait longer than the transfer plus the wait at the thief. A thief without a free
+// core is prefetching, and a task is assumed to wait half a run time on either node. This keeps two almost idle nodes
+// from stealing the same tasks back and forth forever.
 //
 // A thief with a free core always gets a task that has waited for two round trips, stealGraceDelay and the transfer
-// time of its files. It gets a child at once if no local core is free.
+// time of its files. If no local core is free, a task that a running function has spawned is granted at once.
 func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) uint64 {
 	c := s.core
 	if c.cores == 0 {
@@ -87,7 +87,8 @@ func (s *grantBuilder) tasksSoonerAtThief(src *taskSource, each time.Duration) u
 		return 0
 	}
 	if src.terms.Child && c.freeCores() == 0 {
-		return uint64(s.offer.Cores) // the child has already waited in the engine, and its parent is waiting for it
+		// The spawned task has already waited in the engine, and its parent is waiting for it.
+		return uint64(s.offer.Cores)
 	}
 	if at := since + 2*c.rttTo(s.link.peer) + stealGraceDelay + files; c.now < at {
 		c.serveOffersAt(at)

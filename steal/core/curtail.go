@@ -13,7 +13,7 @@ import (
 // batchSplitDelay is how long a batch that was expected to take batchRunTime may run before it is split.
 const batchSplitDelay = 10 * batchRunTime
 
-// watchBatch schedules a check after batchSplitDelay if the run is a batch of several tasks.
+// watchBatch schedules a check after batchSplitDelay if the started piece is a batch of several tasks.
 func (c *machine) watchBatch(p Piece, r *activeRun) {
 	if p.Len() > 1 {
 		r.splitAt = c.now + batchSplitDelay
@@ -75,8 +75,8 @@ func (c *Core) handleCurtailed(ev Curtailed) {
 	}
 }
 
-// splitHeldBatch marks the tasks in rest as unstarted again, and applies any pending recall or drop to them. It returns
-// false if the run does not belong to h.
+// splitHeldBatch marks the tasks in rest, which were taken out of a running batch, as unstarted again, and applies any
+// pending recall or drop to them. It returns false if the batch does not belong to h.
 func (c *Core) splitHeldBatch(u *uplink, h *heldJob, ran Piece, rest Span) bool {
 	k := h.searchSlot(ran.Lo)
 	if k == len(h.slots) || h.slots[k].state != ClaimRunning || h.slots[k].attempt != ran.Attempt || h.slots[k].Span != (Span{ran.Lo, rest.Hi}) {
@@ -87,7 +87,7 @@ func (c *Core) splitHeldBatch(u *uplink, h *heldJob, ran Piece, rest Span) bool 
 	waits.Span, waits.state, waits.flags = rest, ClaimUnstarted, 0
 	h.addSlot(waits)
 	switch flags := h.slots[k].flags; {
-	case flags&slotDropPending != 0: // the run is being stopped
+	case flags&slotDropPending != 0: // the grantor has dropped the batch, which is being stopped
 		c.dropHeld(u, Piece{ran.Job, rest, ran.Attempt})
 	case c.draining || flags&slotRecallPending != 0:
 		c.recallHeld(u, Piece{ran.Job, rest, ran.Attempt})

@@ -16,51 +16,57 @@ import (
 // home node counts already, and adds the reports of its holders. It sends the sum upstream with its heartbeats.
 // Nothing is counted per call or per child, and a job that spawns nothing causes no reports.
 
-// coresReportTTL is how long a holder's report counts. A holder that holds nothing any more sends no further heartbeat.
+// coresReportTTL is how long a holder's report of the cores that spawned tasks use remains valid. A holder that holds
+// nothing any more sends no further heartbeat.
 const coresReportTTL = BeatEvery * 3 / 2
 
-// callsPerWorker is how many runs a job may have for each core while it shares the workers with another job's children.
-// With only one, none of its calls would be queued when a worker becomes free, and the other job would get that worker.
+// callsPerWorker is how many started calls a job may have for each core while it shares the workers with tasks that
+// another job's calls have spawned. With only one call per core, none of the job's calls would be queued when a worker
+// becomes free, and the other job would get that worker.
 const callsPerWorker = 2
 
-// Spawning reports how root jobs have used the engine's workers since the last report. The driver sends it about twice
-// a second while calls spawn children on this node, and once with an empty list afterwards.
+// Spawning reports how jobs, together with the tasks that their calls spawn (children), have used the engine's workers
+// since the last report. The driver sends it about twice a second while calls spawn children on this node, and once
+// with an empty list afterwards.
 type Spawning struct{ Jobs []WorkerUse }
 
 func (Spawning) event() {}
 
-// A WorkerUse is one root job's use of the engine.
+// A WorkerUse describes how one job and all tasks that its calls have spawned use the engine's workers.
 type WorkerUse struct {
 	Root    JobID
-	Cores   task.Amount // workers that its calls and their descendants held, on average
-	Spawns  bool        // its calls have spawned children on this node, or are descendants themselves
-	Waiting bool        // children wait in the engine's deques
+	Cores   task.Amount // the average number of workers that the job's calls and their spawned tasks held
+	Spawns  bool        // the job's calls have spawned tasks on this node, or were spawned themselves
+	Waiting bool        // tasks that the job has spawned wait in the engine's deques
 }
 
-// A JobCores reports how many more cores a root job holds than its own leases show, at the sender and at the nodes that
-// report to the sender. The number is negative if leased calls are waiting for their children or for a worker.
+// A JobCores reports how many cores a job holds beyond its own leases, because of tasks that its calls have spawned. It
+// covers the sender and the nodes that report to the sender. The number is negative if leased calls are waiting for
+// their children or for a worker.
 type JobCores struct {
 	Job   JobID
 	Cores task.Amount
 }
 
-// descendantTracker tracks the root jobs for which this node has measurements or reports.
+// descendantTracker tracks the cores that spawned tasks use, for each job about which this node has measurements or
+// reports.
 type descendantTracker struct {
 	core             *Core
 	byRoot           map[JobID]*descendantUsage
 	list             []*descendantUsage
-	engineReportedAt time.Duration // when the engine last reported
-	expireAt         time.Duration // when old reports are dropped next
+	engineReportedAt time.Duration // when the engine last reported the use of its workers (Spawning)
+	expireAt         time.Duration // when old reports from holders are dropped next
 }
 
-// A descendantUsage holds the measurements and reports about the descendants of one root job.
+// A descendantUsage holds the measurements and reports about the tasks that one job's calls have spawned, directly or
+// indirectly.
 type descendantUsage struct {
 	root               JobID
-	runsLocally        bool        // the engine's last report lists the job
-	spawnsChildren     bool        // as in WorkerUse
-	hasWaitingChildren bool        // as in WorkerUse
-	workerCores        task.Amount // as in WorkerUse
-	extraCores         task.Amount // workerCores, less the cores of the root's own calls
+	runsLocally        bool        // the engine's last report of its workers (Spawning) lists the job
+	spawnsChildren     bool        // the job's calls have spawned tasks on this node, or were spawned themselves
+	hasWaitingChildren bool        // tasks that the job has spawned wait in the engine's deques
+	workerCores        task.Amount // the average number of workers that the job's calls and their spawned tasks held
+	extraCores         task.Amount // workerCores, less the cores of the job's own started calls
 	holderReports      map[PeerID]coresReport
 	reclaim            reclaimState
 }
@@ -70,7 +76,7 @@ type coresReport struct {
 	receivedAt time.Duration
 }
 
-// ensureRoot returns the record of a root job, and creates it if necessary.
+// ensureRoot returns the record of the tasks that a job has spawned, and creates it if necessary.
 func (fs *descendantTracker) ensureRoot(root JobID) *descendantUsage {
 	f := fs.byRoot[root]
 	if f == nil {
@@ -83,7 +89,8 @@ func (fs *descendantTracker) ensureRoot(root JobID) *descendantUsage {
 	return f
 }
 
-// totalExtraCores returns the cores that the root job holds beyond its leases, on this node and downstream.
+// totalExtraCores returns the cores that the job holds beyond its leases because of spawned tasks, on this node and on
+// the holders that report to it.
 func (f *descendantUsage) totalExtraCores() task.Amount {
 	n := f.extraCores
 	for _, r := range f.holderReports {
@@ -92,7 +99,7 @@ func (f *descendantUsage) totalExtraCores() task.Amount {
 	return n
 }
 
-// handleSpawning records the engine's report of its workers.
+// handleSpawning records how the engine's workers are divided among jobs and the tasks that they have spawned.
 func (fs *descendantTracker) handleSpawning(ev Spawning) {
 	c := fs.core
 	fs.engineReportedAt = c.now
@@ -108,15 +115,17 @@ func (fs *descendantTracker) handleSpawning(ev Spawning) {
 	fs.pruneAndCharge()
 }
 
-// sharesWorkers reports whether calls of a job would share the engine's workers with children of another job. Children
-// can use every worker, however few runs their job has, so the calls are owed callsPerWorker runs for each core and
-// need not wait for them. The engine then divides the workers by weight, and the machine is not oversubscribed.
+// sharesWorkers reports whether calls of a job would share the engine's workers with tasks that another job has spawned
+// (children). Children can use every worker, however few started calls their job has, so the calls are owed
+// callsPerWorker starts for each core and need not wait for them. The engine then divides the workers by weight, and
+// the machine is not oversubscribed.
 func (c *Core) sharesWorkers(id JobID, t *Terms) bool {
 	return t.Kind == task.KindFunc &&
 		slices.ContainsFunc(c.descendants.list, func(f *descendantUsage) bool { return f.hasWaitingChildren && f.root != id && f.root != t.Root })
 }
 
-// recordReports records the reports in a holder's heartbeat, which replace its earlier ones.
+// recordReports records the core counts of spawned tasks in a holder's heartbeat, which replace that holder's earlier
+// reports.
 func (fs *descendantTracker) recordReports(from PeerID, all []JobCores) {
 	if len(all) == 0 && len(fs.list) == 0 {
 		return
@@ -131,14 +140,15 @@ func (fs *descendantTracker) recordReports(from PeerID, all []JobCores) {
 	fs.pruneAndCharge()
 }
 
-// checkExpiry drops old reports from time to time.
+// checkExpiry periodically drops the holders' outdated reports of the cores that spawned tasks use.
 func (fs *descendantTracker) checkExpiry() {
 	if len(fs.list) > 0 && fs.core.consumeDeadline(&fs.expireAt) {
 		fs.pruneAndCharge()
 	}
 }
 
-// pruneAndCharge drops old reports, and charges the root jobs of this home node.
+// pruneAndCharge drops the holders' outdated reports, and charges this home node's jobs for the cores that their
+// spawned tasks use.
 func (fs *descendantTracker) pruneAndCharge() {
 	c := fs.core
 	fs.list = slices.DeleteFunc(fs.list, func(f *descendantUsage) bool {
@@ -158,14 +168,15 @@ func (fs *descendantTracker) pruneAndCharge() {
 	}
 }
 
-// chargeDescendants sets the cores that the job holds beyond its leases.
+// chargeDescendants sets the cores that the job holds beyond its leases because of tasks that its calls have spawned.
 func (j *job) chargeDescendants(cores task.Amount, spawns bool) {
 	j.leaveCohort()
 	j.usage.descendantCores, j.usage.spawnsChildren = float64(cores)/float64(task.One), j.usage.spawnsChildren || spawns
 	j.leasesChanged()
 }
 
-// reportsFor returns the reports for a heartbeat, which cover the root jobs for which this grantor is upstream.
+// reportsFor returns the core counts of spawned tasks for a heartbeat on u. They cover the jobs for which this grantor
+// is the next node towards the home node.
 func (fs *descendantTracker) reportsFor(u *uplink) (all []JobCores) {
 	for _, f := range fs.list {
 		if n := f.totalExtraCores(); n != 0 && len(all) < maxJobReports && f.root.Home != u.cfg.ID && fs.core.uplinkTowardHome(f.root) == u {
@@ -175,8 +186,8 @@ func (fs *descendantTracker) reportsFor(u *uplink) (all []JobCores) {
 	return all
 }
 
-// ChildrenWanted returns how many children of each root job the driver should take out of the engine's deques, because
-// peers offer cores that much better served jobs occupy. Appetite includes these children.
+// ChildrenWanted returns how many spawned tasks (children) of each job the driver should take out of the engine's
+// deques, because peers offer cores that much better served jobs occupy. Appetite includes these children.
 func (c *Core) ChildrenWanted() (wanted map[JobID]int) {
 	for _, f := range c.descendants.list {
 		if n := c.descendants.childrenWanted(f); n > 0 {
@@ -197,8 +208,8 @@ func (fs *descendantTracker) totalChildrenWanted() (n int) {
 	return n
 }
 
-// childrenWanted returns how many peers would take a child of a root job for their occupied cores, less the children
-// that are queued already.
+// childrenWanted returns how many peers would take one of a job's spawned tasks for cores that better served jobs
+// occupy, less the spawned tasks that are queued already.
 func (fs *descendantTracker) childrenWanted(f *descendantUsage) (n int) {
 	c := fs.core
 	if !f.hasWaitingChildren || c.draining {

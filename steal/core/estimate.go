@@ -6,8 +6,8 @@ import "time"
 // percentile. The percentile is found by stochastic approximation: it rises by 9 steps for each sample above it and
 // falls by 1 step for each sample below it, where a step is a fraction of the mean.
 type runTimeEstimator struct {
-	current  map[string]*runTimeEstimate // functions with a recent sample
-	previous map[string]*runTimeEstimate // the previous generation; when current is full, it takes this place
+	current  map[string]*runTimeEstimate // the estimates of the functions with a recent sample
+	previous map[string]*runTimeEstimate // the estimates that were in current when it last became full
 }
 
 type runTimeEstimate struct {
@@ -17,11 +17,12 @@ type runTimeEstimate struct {
 }
 
 const (
-	estimateSmoothing = 8  // a new sample has a weight of 1/8
-	p90StepDivisor    = 50 // a step is 1/50 of the mean
+	estimateSmoothing = 8  // a new sample has a weight of 1/8 in a moving average
+	p90StepDivisor    = 50 // a sample moves the estimated 90th percentile in steps of 1/50 of the mean
 	defaultRunTime    = 100 * time.Millisecond
-	maxEstimate       = 7 * 24 * time.Hour // cap on samples, so that sums over all cores cannot overflow
-	maxEstimatedNames = 4096               // size of one generation, so up to twice as many names are remembered
+	maxEstimate       = 7 * 24 * time.Hour // the cap on a run time sample, so that sums over all cores cannot overflow
+	// maxEstimatedNames is the size of runTimeEstimator.current; up to twice as many names are remembered.
+	maxEstimatedNames = 4096
 )
 
 func (e *runTimeEstimator) init() { e.current = make(map[string]*runTimeEstimate) }
@@ -63,8 +64,7 @@ func (e *runTimeEstimator) find(name string) *runTimeEstimate {
 	return e.previous[name]
 }
 
-// ensureCurrent returns the estimate for a function, creating it if necessary, and moves it into the current
-// generation.
+// ensureCurrent returns the estimate for a function, creating it if necessary, and moves it into e.current.
 func (e *runTimeEstimator) ensureCurrent(name string) *runTimeEstimate {
 	if s := e.current[name]; s != nil {
 		return s

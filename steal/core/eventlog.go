@@ -42,7 +42,7 @@ type logEntry struct {
 	Peer    PeerID
 	Why     string
 	Choice  Choice
-	Ended   task.State // state of the outcome, for a commit
+	Ended   task.State // the state of the task's outcome, if the event records one
 }
 
 // maxLogEntries is the default limit on the entries of one eventLog. The oldest are discarded first.
@@ -50,8 +50,8 @@ const maxLogEntries = 1024
 
 // An eventLog records what has happened to a job's tasks, for ExplainTask.
 type eventLog struct {
-	maxEntries   int        // limit on entries, if greater than maxLogEntries
-	entries      []logEntry // a ring buffer once it is full
+	maxEntries   int        // the limit on entries, if it is greater than maxLogEntries
+	entries      []logEntry // the events; the slice becomes a ring buffer once it is full
 	nextIndex    int
 	droppedCount uint64
 	refusals     refusalCounter
@@ -179,8 +179,8 @@ func (c *home) Out(id JobID, index uint64) int {
 	return c.liveAttempts(j, index)
 }
 
-// Held returns the number of tasks that this node holds for other nodes. For an abandoned home node it counts only
-// sub-granted tasks, which would end together with this node.
+// Held returns the number of tasks that this node holds for other nodes. For a home node that this node has given up
+// on, it counts only sub-granted tasks, which would end together with this node.
 func (c *holder) Held() (n uint64) {
 	for _, u := range c.activeUplinks {
 		for _, h := range u.jobList {
@@ -194,11 +194,11 @@ func (c *holder) Held() (n uint64) {
 	return n
 }
 
-// Surplus returns the estimated run time of the waiting tasks that peers may steal, for load news.
+// Surplus returns the estimated run time of the waiting tasks that peers may steal, which the node announces by gossip.
 func (c *Core) Surplus() time.Duration {
 	_, sum, _ := c.surplus()
 	if sum < minLargeSurplus && len(c.jobs) == 0 && c.lagAllowance() > 0 {
-		return 0 // see lag.go
+		return 0 // an overloaded node does not announce the few tasks that it has prefetched (lag.go)
 	}
 	return sum
 }

@@ -22,7 +22,7 @@ type (
 	// Broken reports that a connection has ended. The holder may reconnect; no lease ends because of it.
 	Broken struct {
 		Peer  PeerID
-		Up    bool // this node is the holder on the channel
+		Up    bool // this node is the holder on the connection, and Peer is the grantor
 		Epoch uint64
 	}
 	// Submit creates a job of N tasks. The Core answers with a Submitted that has the same Ref.
@@ -38,8 +38,8 @@ type (
 		Job     JobID
 		Past, N uint64
 	}
-	// Adopt takes over a job from an earlier incarnation of this home node on behalf of its owner, which has the
-	// outcomes of all tasks except those in Out. Holders that claim these tasks keep running them.
+	// Adopt takes over a job from an earlier process of this home node on behalf of its owner, which has the outcomes
+	// of all tasks except those in Out. Holders that claim these tasks keep running them.
 	//
 	// No task of the job is granted or started any more. A task is committed as cancelled if no holder claims it within
 	// one lease period after this process started, if it is later handed back or lost, or if it fails and has retries
@@ -82,7 +82,7 @@ type (
 		Job  JobID
 		Span Span
 	}
-	// Marked reports that the journal has stored a job's last Mark.
+	// Marked reports that the journal has stored the bound on a job's grants from the last Mark effect.
 	Marked struct{ Job JobID }
 	// Forget deletes the home node's record of a finished job.
 	Forget struct{ Job JobID }
@@ -96,7 +96,7 @@ type (
 		Smell      bool
 		Reason     string
 		Values     [][]byte
-		Exceptions []Exception // for a batch, the tasks that differ; State applies to the remaining tasks
+		Exceptions []Exception // for a batch, the tasks with a result other than State
 		Ran        time.Duration
 		Owner      bool // the job's owner has executed the task and has its outcome (owner.go)
 		Again      bool // with Owner: the owner wants the task to be retried
@@ -109,7 +109,8 @@ type (
 	}
 	// Candidates lists the peers that have surplus work according to gossip, most recent news first.
 	Candidates struct{ List []Candidate }
-	// UsedElsewhere reports the resources that other home nodes are known to hold under tenants' ceilings.
+	// UsedElsewhere reports the resources that other home nodes are known to hold under the tenants' cluster-wide
+	// resource limits.
 	UsedElsewhere struct{ List []HomeUse }
 	// Members lists the cluster's members and their locations ("zone/rack/host"). The Core retains List, so the driver
 	// must not modify it afterwards.
@@ -162,7 +163,7 @@ type (
 		On   bool
 		Halt bool
 		Lend bool
-		Why  string // the reason to show in explanations
+		Why  string // the reason for the pause, to show in explanations
 		// In is the expected duration of the pause, if On is set. This node reserves room for the job's tasks at that
 		// time. 0 means that the duration is unknown, and nothing is reserved.
 		In time.Duration
@@ -192,8 +193,8 @@ type (
 // A Candidate is a peer that may have surplus work, according to gossip.
 type Candidate struct {
 	Peer    PeerID
-	Level   uint8         // distance from this node; smaller is nearer
-	Surplus time.Duration // estimated run time of the tasks that it could give away
+	Level   uint8         // the peer's distance from this node; smaller is nearer
+	Surplus time.Duration // the estimated run time of the tasks that the peer could give away
 	Age     time.Duration // age of this information
 	RTT     time.Duration
 	Home    bool // the peer has jobs of its own
@@ -202,12 +203,12 @@ type Candidate struct {
 // A Member describes a node of the cluster: its location and its capabilities.
 type Member struct {
 	Peer   PeerID
-	Place  string        // "zone/rack/host"; determines the choice of lifelines
-	Level  uint8         // distance from this node; smaller is nearer
-	RTT    time.Duration // 0 if unknown
-	Kinds  []task.Kind   // kinds of tasks that it runs for peers; nil if unknown
+	Place  string        // the member's "zone/rack/host", which determines the choice of lifelines
+	Level  uint8         // the member's distance from this node; smaller is nearer
+	RTT    time.Duration // the round-trip time to the member; 0 if unknown
+	Kinds  []task.Kind   // the kinds of tasks that the member runs for peers; nil if unknown
 	Cores  int32         // total number of cores; 0 if unknown
-	Labels []string      // "key=value", as in Config.Labels
+	Labels []string      // the member's labels as "key=value"; see Config.Labels
 	Has    []task.Supply // named resources, as in Config.Has
 }
 
@@ -254,7 +255,7 @@ func (Moved) event()           {}
 type Effect interface{ effect() }
 
 type (
-	// Open dials a peer for a new epoch, in which this node is the holder.
+	// Open dials a peer, with this node as the holder. Epoch is the number of the new connection.
 	Open struct {
 		Peer  PeerID
 		Epoch uint64
@@ -268,9 +269,10 @@ type (
 	// incarnation of the peer that opened the channel. The driver needs it because a restarted peer numbers its epochs
 	// from the beginning, so a late answer to the old process could be mistaken for a frame to the new one.
 	Send struct {
-		To     PeerID
-		Up     bool
-		Holder uint64 // 0 if Up is set, or if the frame belongs to no epoch
+		To PeerID
+		Up bool
+		// Holder is the holder's start count (incarnation); 0 if Up is set, or if the frame belongs to no connection.
+		Holder uint64
 		Frame  Frame
 	}
 	// Run starts the tasks of a piece, in index order. Leash is the key of the lease deadline that stops them, or 0 if
@@ -282,21 +284,22 @@ type (
 		Sleeps  bool // suspend the command when its leash expires, until a Leash extends it; Halt still kills it
 		Suspect bool
 		Fails   uint8         // how many times each of the tasks has failed before
-		Safe    time.Duration // how long it may run before it can be preempted; set after two preemptions
-		From    PeerID        // the grantor; empty for a local job
-		Depth   uint8         // depth in the tree of leases; 1 if the grantor is the home node
-		Hosts   []PeerID      // the node of each gang member, in task order; nil without a gang
+		Safe    time.Duration // how long the task may run before it can be preempted; it is set after two preemptions
+		From    PeerID        // the grantor of the piece; empty for a local job
+		// Depth is the number of leases between the home node and this node; 1 if the grantor is the home node.
+		Depth uint8
+		Hosts []PeerID // the node of each gang member, in task order; nil without a gang
 	}
-	// Halt stops a run as soon as possible. The driver must always answer with Finished.
+	// Halt stops a running piece as soon as possible. The driver must always answer with Finished.
 	Halt struct{ Piece Piece }
-	// Freeze suspends a run's command and all its child processes until Thaw. The lease continues, and Halt or TakeBack
-	// still ends the command. Time spent frozen does not count against the command's timeout, but Finished.Ran includes
-	// it.
+	// Freeze suspends the command of a running piece and all its child processes until Thaw. The lease continues, and
+	// Halt or TakeBack still ends the command. Time spent frozen does not count against the command's timeout, but
+	// Finished.Ran includes it.
 	Freeze struct{ Piece Piece }
 	// Thaw resumes a frozen command.
 	Thaw struct{ Piece Piece }
-	// TakeBack stops a run like Halt, so that its task can be requeued. The driver answers with Finished, which has the
-	// command's own result if it had already exited, and the state Cancelled otherwise.
+	// TakeBack stops a running piece like Halt, so that its task can be requeued. The driver answers with Finished,
+	// which has the command's own result if it had already exited, and the state Cancelled otherwise.
 	TakeBack struct{ Piece Piece }
 	// Curtail asks the engine to give up the unstarted tasks of a batch that is taking too long. The driver answers
 	// with Curtailed at once, or not at all if every task has begun.
@@ -322,7 +325,7 @@ type (
 		Values [][]byte
 		Host   PeerID
 		Ran    time.Duration
-		Fails  uint8 // failures and charged losses of the task, including this failure
+		Fails  uint8 // how often the task failed or was lost after a recorded start, including this failure
 		Owner  bool  // the outcome was reported by the job's owner
 
 		MayRerun bool // the owner may discard the outcome with Rerun
@@ -371,8 +374,8 @@ type (
 	// Probe asks the driver to check whether a peer's process has ended. If it has, the driver answers with Down.
 	// Otherwise, or if the driver cannot tell, there is no answer.
 	Probe struct{ Peer PeerID }
-	// Took reports that this node took a piece back because its holder's set did not include it. The simulator uses it
-	// to check that the holder really did not have the piece.
+	// Took reports that this node took a piece back because its holder's list of held pieces did not include it. The
+	// simulator uses it to check that the holder really did not have the piece.
 	Took struct {
 		Peer  PeerID
 		Piece Piece

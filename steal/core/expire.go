@@ -71,7 +71,7 @@ func (c *grantor) suspectsOwnNetwork() bool {
 	return silent > 1 && silent*3 > all
 }
 
-// expireHolder ends a peer's leases. Later frames of its epoch are refused.
+// expireHolder ends a peer's leases. Later frames of its current connection are refused.
 func (c *Core) expireHolder(d *downlink) {
 	if !d.holdsNothing() {
 		c.stats.LeasesExpired++
@@ -89,14 +89,15 @@ func (c *Core) expireHolder(d *downlink) {
 	}
 }
 
-// scheduleLimboCheck schedules a check of the holds in limbo no later than until.
+// scheduleLimboCheck schedules a call of expireLimboHolds no later than until, when the commands of a restarted holder
+// must be dead.
 func (c *grantor) scheduleLimboCheck(until time.Duration) {
 	c.limboCheckAt = min(c.limboCheckAt, until)
 	c.wakeAt(c.limboCheckAt)
 }
 
-// expireLimboHolds ends the holds that have reached the end of their limbo, because the commands of the holder's old
-// incarnation must be dead by now.
+// expireLimboHolds takes back the pieces that holders had before they restarted, once the old leases have expired. The
+// commands of the old processes must be dead by then.
 func (c *Core) expireLimboHolds() {
 	if c.now < c.limboCheckAt {
 		c.wakeAt(c.limboCheckAt)
@@ -120,7 +121,8 @@ func (c *Core) expireLimboHolds() {
 	}
 }
 
-// postponeDeadlines postpones all deadlines that this node keeps as a grantor by gap, the duration of a freeze.
+// postponeDeadlines postpones all deadlines that this node keeps as a grantor by gap, the duration for which this
+// process was stopped or starved.
 func (c *Core) postponeDeadlines(gap time.Duration) {
 	for _, d := range c.activeDownlinks {
 		d.expiresAt += gap
@@ -161,8 +163,8 @@ func (c *Core) pruneIdleLinks() {
 	}
 }
 
-// forgetUplink deletes an uplink, but records its session and epoch as the minimum for all future uplinks. A grantor
-// that remembers the link for longer would ignore a Hello with older numbers.
+// forgetUplink deletes an uplink, but records its session and connection (epoch) numbers as the minimum for all future
+// uplinks. A grantor that remembers the link for longer would ignore a Hello with older numbers.
 func (c *holder) forgetUplink(u *uplink) {
 	c.minNewStamp.session = max(c.minNewStamp.session, u.session)
 	c.minNewStamp.epoch = max(c.minNewStamp.epoch, u.epoch)

@@ -20,34 +20,35 @@ type Story struct {
 	Job      JobID
 	Index    uint64
 	Home     bool   // this node is the job's home node and still remembers the job
-	State    string // "queued", "held" or "committed" on the home node; otherwise "unknown"
+	State    string // the task's state: "queued", "held" or "committed" on the home node, and otherwise "unknown"
 	Lines    []Line // the task's events, in order
 	Older    uint64 // number of the job's events that have been discarded
-	Attempts []Live // the attempts that are currently out
+	Attempts []Live // the attempts that are started or granted and have not ended
 	Refusals []RefusalCount
 	Waits    []string // reasons why the task is not running now
-	// Failures counts against the retries, and Losses against the crash limit. Blamed counts failures that were
-	// attributed to the node instead of the task.
+	// Failures counts the task's failed attempts, which are limited by its retries. Losses counts attempts that were
+	// lost with their node, which are limited by Terms.CrashLimit. Blamed counts failures that were attributed to the
+	// node instead of the task.
 	Failures, Losses, Blamed int
 	Suspect                  bool // the task was lost with a holder and may have started, so it is granted alone
 }
 
 // A Line is one event that concerns some tasks of a job.
 type Line struct {
-	At      time.Duration // on the clock that is passed to Step
-	What    string        // such as "granted to"
+	At      time.Duration // when the event happened, on the clock that is passed to Step
+	What    string        // the kind of event, such as "granted to"
 	Span    Span          // the tasks concerned
 	Attempt Attempt
 	Peer    PeerID
 	Why     string
-	Choice  Choice     // set for a grant to a peer
+	Choice  Choice     // the estimates behind the placement; set for a grant to a peer
 	Ended   task.State // state of the task's outcome; 0 for other events
 }
 
 // A Choice holds the estimates that determined where a task was placed.
 type Choice struct {
 	Level    uint8         // distance of the peer; smaller is nearer
-	Here     time.Duration // wait until the last queued task would start locally
+	Here     time.Duration // the wait until the last queued task would start locally
 	Queue    time.Duration // wait for a free core at the peer
 	Transfer time.Duration // time to send the grant and the task's description
 	Task     time.Duration // run time of the task
@@ -68,19 +69,19 @@ func (c Choice) String() string {
 		round(c.Task), round(c.Here), round(c.There()), round(c.Queue), round(c.Transfer), round(c.Return), c.Level, round(c.Age))
 }
 
-// A Live is an attempt that is currently out.
+// A Live is an attempt that has been started or granted and has not ended.
 type Live struct {
 	Peer    PeerID // the holder; empty if unknown because the grant predates a restart
 	Attempt Attempt
-	State   string // such as "granted" or "started"; on a holder, the local state of the task
+	State   string // the attempt's state, such as "granted" or "started"; on a holder, the local state of the task
 	To      PeerID // the peer to which the task was sub-granted, if known
 }
 
 // A RefusalCount counts how often a peer was denied tasks of a job, or refused them itself.
 type RefusalCount struct {
-	Peer   PeerID // empty for the sum over peers beyond the limit
+	Peer   PeerID // the peer; empty in the entry that sums up the peers beyond maxRefusalKeys
 	Reason string
-	Tasks  uint64 // summed over all refusals: ten refusals of a hundred tasks count as a thousand
+	Tasks  uint64 // the tasks refused: ten refusals of a hundred tasks count as a thousand
 	Times  uint64 // number of refusals
 }
 
@@ -254,7 +255,7 @@ func (c *machine) noRoomReasons(t *Terms, x *tenant) []string {
 	return nil
 }
 
-// describeCeiling describes the ceiling of group g that blocks the next task of tenant x.
+// describeCeiling describes the resource limit of tenant group g that blocks the next task of tenant x.
 func (c *machine) describeCeiling(g *fair.Group, x *tenant) string {
 	for k, need := range x.needs {
 		most := g.Ceiling(k)
@@ -442,7 +443,7 @@ func (c *home) Failures(id JobID, index uint64) int {
 // A Lack is a peer that has reported that it cannot use a job's directory.
 type Lack struct {
 	Peer   PeerID
-	Reason string // such as "permission denied"
+	Reason string // why the peer cannot use the directory, such as "permission denied"
 }
 
 // reasonTooManyProofs is the prefix of a peer's refusal when it is already checking too many directories.

@@ -11,16 +11,17 @@ import (
 // A JobShare compares the cores that a job holds in the whole cluster with its fair share.
 type JobShare struct {
 	Job  JobID
-	Held float64 // cores; for short tasks, an average over the last few seconds
-	Fair float64 // estimated cores under a central fair scheduler; never more than the job can use
+	Held float64 // the cores that the job holds; for short tasks, an average over the last few seconds
+	Fair float64 // the estimated cores that a central fair scheduler would give the job; never more than it can use
 
-	// If the job has waiting tasks, at most one of these fields names its main competitor.
-	BehindJob  JobID  // another job of this home node
-	BehindHome PeerID // another home node
+	// If the job has waiting tasks, at most one of BehindJob and BehindHome names its main competitor.
+	BehindJob  JobID  // the competing job, if it belongs to this home node
+	BehindHome PeerID // the competing home node, if it is another node
 }
 
-// JobShares returns the shares of this home node's jobs that hold cores or wait for some, oldest job first. Children
-// and jobs that must stay on this machine are left out. If only is not empty, so are all jobs that it does not list.
+// JobShares returns the shares of this home node's jobs that hold cores or wait for some, oldest job first. Jobs of
+// spawned tasks and jobs that must stay on this machine are left out. If only is not empty, so are all jobs that it
+// does not list.
 func (c *Core) JobShares(only ...JobID) (all []JobShare) {
 	jobs := c.competingJobs()
 	for i, share := range c.estimateShares(jobs) {
@@ -45,7 +46,8 @@ func (c *Core) JobShares(only ...JobID) (all []JobShare) {
 	return all
 }
 
-// competingJobs returns the jobs that share the cluster now, with only the first member of each cohort.
+// competingJobs returns the jobs that share the cluster now, with only the first of each group of interchangeable jobs
+// (cohort).
 func (c *home) competingJobs() (jobs jobSet) {
 	add := func(list []*job) {
 		for _, j := range list {
@@ -61,13 +63,13 @@ func (c *home) competingJobs() (jobs jobSet) {
 	return jobs
 }
 
-// estimateShares returns the share of each competitor.
+// estimateShares returns the held cores and the fair share of each of the given jobs.
 func (c *Core) estimateShares(jobs []*job) []JobShare {
 	if len(jobs) == 0 {
 		return nil
 	}
 	var accounts []*tenantAccount
-	members := make(map[*tenantAccount][]int) // indices into jobs
+	members := make(map[*tenantAccount][]int) // the indices into jobs of each tenant's jobs
 	for i, j := range jobs {
 		a := j.usage.account
 		if members[a] == nil {
@@ -76,7 +78,7 @@ func (c *Core) estimateShares(jobs []*job) []JobShare {
 		members[a] = append(members[a], i)
 	}
 
-	// The accounts divide the cluster with the other home nodes.
+	// This node's tenants divide the cluster with the other home nodes.
 	total, held := c.clusterCores(), 0.0
 	var siblings []homeCores // other home nodes with jobs of the same declared tenants
 	var siblingWeight float64
@@ -138,10 +140,10 @@ func (c *Core) clusterCores() float64 {
 	return total
 }
 
-// rivalDemands returns the claims of the other home nodes, and the one that holds the most cores. A home node with
-// waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A node that has
-// not reported its weight counts as 1. Siblings get no entry, because they share the weight of a tenant with this
-// node.
+// rivalDemands returns the demands of the other home nodes for cores, and the home node that holds the most cores. A
+// home node with waiting tasks is assumed to want all of the cluster's cores, and any other only its current cores. A
+// node that has not reported its weight counts as 1. The home nodes in siblings get no entry, because they share the
+// weight of a tenant with this node.
 func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals []shareDemand, strongest PeerID) {
 	var best *victimInfo
 	held := func(b *victimInfo) float64 { return b.service.cores() * b.weight.value() }
@@ -165,7 +167,8 @@ func (c *peerSelector) rivalDemands(total float64, siblings []homeCores) (rivals
 	return rivals, strongest
 }
 
-// rivalWeight returns the total weight of the other home nodes that hold or want cores, without the siblings.
+// rivalWeight returns the total weight of the other home nodes that hold or want cores, except those in siblings, which
+// share a tenant with this node.
 func (c *peerSelector) rivalWeight(siblings []homeCores) (sum float64) {
 	rivals, _ := c.rivalDemands(0, siblings)
 	for _, r := range rivals {
@@ -177,7 +180,7 @@ func (c *peerSelector) rivalWeight(siblings []homeCores) (sum float64) {
 // A shareDemand is one party's claim on cores that are divided by weight.
 type shareDemand struct {
 	weight, demand float64
-	fairCores      float64 // the result of divideFairly
+	fairCores      float64 // the party's share of the cores, as computed by divideFairly
 }
 
 // divideFairly gives each party its weighted max-min fair part of total: a party that wants less than its share gets

@@ -32,7 +32,8 @@ import (
 
 const (
 	// minGatherTimeout is how long the first members of a new gang wait for the rest. Long tasks may hold the cores, so
-	// the timeout grows up to maxGatherTimeout. gangRetryDelay is the delay before a disbanded gang gathers again.
+	// the timeout grows up to maxGatherTimeout. gangRetryDelay is the delay before a disbanded gang collects its
+	// members again.
 	minGatherTimeout = 3 * time.Second
 	maxGatherTimeout = 5 * time.Minute
 	gangRetryDelay   = time.Second
@@ -48,9 +49,9 @@ const (
 const gangCoresResource = "+gang"
 
 // offeredResources returns freeNamedResources plus the cores available to gang members from the given home node. These
-// are the free cores, if there are any. Otherwise members oversubscribe, and may use all cores except the cores of that
-// home node's other members. No cores are offered then while members from another home node wait, since their gang may
-// give up.
+// are the free cores, if there are any. Otherwise members start beside the running tasks, and may use all cores except
+// the cores of that home node's other members. No cores are offered then while members from another home node wait,
+// since their gang may give up.
 func (c *machine) offeredResources(home PeerID) []task.Need {
 	free := c.freeNamedResources()
 	if !slices.Contains(c.cfg.Kinds, task.KindProc) {
@@ -92,25 +93,25 @@ func (o *Offer) subtractGangCores(t *Terms, n uint64) {
 
 // gangState is the gang scheduling state of a job.
 type gangState struct {
-	isGathering    bool   // a gang is gathering; at most one per home node, see Core.gatheringJob
-	gatheringIndex uint64 // index of the gathering gang
+	isGathering    bool   // a gang of the job is collecting its members; only one per home node can (home.gatheringJob)
+	gatheringIndex uint64 // the index of the gang that is collecting its members
 	readyMembers   map[uint64]gangMember
-	gatherDeadline time.Duration // when the gathering times out
-	nextGatherAt   time.Duration // no gang gathers before then
-	timeoutCount   int           // consecutive timeouts
+	gatherDeadline time.Duration // when the gang that is collecting its members stops waiting for them
+	nextGatherAt   time.Duration // the earliest time at which a gang of the job may begin to collect its members
+	timeoutCount   int           // how many times in a row a gang has failed to collect its members in time
 	waitingSince   time.Duration // when the next gang began to wait: at submission, or when its predecessor started
 	runningGangs   []uint64      // gangs that have started and not finished
 }
 
-// A gangMember is a task of the gathering gang that has acquired its cores.
+// A gangMember is a task of a gang that has acquired its cores and waits for the rest of the gang.
 type gangMember struct {
 	attempt Attempt
 	node    PeerID
 }
 
-// gatherTimeout returns how long the first members wait for the rest: a quarter of the time that the gang has waited so
-// far. If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts first. Jitter
-// breaks ties between gangs of equal age.
+// gatherTimeout returns how long the first members of a gang wait for the rest: a quarter of the time that the gang has
+// waited so far. If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts
+// first. Jitter breaks ties between gangs of equal age.
 func (c *home) gatherTimeout(g *gangState) time.Duration {
 	d := min(max(minGatherTimeout, (c.now-g.waitingSince)/4), maxGatherTimeout)
 	return d*9/10 + time.Duration(c.rng.Int64N(int64(d/5)))
@@ -161,7 +162,8 @@ func (c *home) allowedByGang(j *job) uint64 {
 	return 0
 }
 
-// wholeGangOrZero returns n, or 0 if n tasks are too few for the whole of a gang that has yet to begin gathering.
+// wholeGangOrZero returns n, or 0 if n tasks are too few for the whole of a gang that has no member outside the queue
+// yet.
 func (j *job) wholeGangOrZero(n uint64) uint64 {
 	if n == 0 || j.terms.Gang == 0 || j.gang.isGathering {
 		return n
@@ -172,8 +174,8 @@ func (j *job) wholeGangOrZero(n uint64) uint64 {
 	return n
 }
 
-// beginGathering records that task i has left the queue. The first member of a gang starts the gathering and its
-// timeout.
+// beginGathering records that task i has left the queue. The first member of a gang starts the wait for the remaining
+// members (gathering), and its timeout.
 func (c *home) beginGathering(j *job, i uint64) {
 	g := &j.gang
 	if j.terms.Gang == 0 || g.isGathering {
@@ -185,7 +187,7 @@ func (c *home) beginGathering(j *job, i uint64) {
 	c.wakeAt(g.gatherDeadline)
 }
 
-// endGathering lets another gang gather.
+// endGathering ends the wait for the members of the job's gang, so that another gang may collect its members.
 func (c *home) endGathering(j *job) {
 	j.gang.isGathering, j.gang.readyMembers = false, nil
 	c.gatheringJob = nil
@@ -206,8 +208,8 @@ func (c *grantor) isFullOfGangMembers(m *Member, s *taskSource) bool {
 	return n > 0 && task.Amount(n+1)*s.terms.Needs.CoresOrOne() > task.Count(int(m.Cores))
 }
 
-// reportGangMemberReady reports to the home node that a gang member has its cores. The run waits until the whole gang
-// is ready.
+// reportGangMemberReady reports to the home node that a gang member has its cores. The member waits until the whole
+// gang is ready.
 func (c *Core) reportGangMemberReady(e Run) {
 	if j := c.jobs[e.Piece.Job]; e.From == "" && j != nil {
 		c.handleGangMemberReady(j, e.Piece, c.cfg.ID)
@@ -235,7 +237,7 @@ func (c *Core) handleGangMemberReady(j *job, p Piece, at PeerID) {
 	g, number := &j.gang, p.Lo/uint64(j.terms.Gang)
 	s := j.gangSpan(number)
 	if !g.isGathering || g.gatheringIndex != number {
-		if slices.Contains(g.runningGangs, number) { // the answer was lost
+		if slices.Contains(g.runningGangs, number) { // the gang has started, so the StartOK for this member was lost
 			c.startGangMember(p, at, c.gangHosts(j, s))
 		}
 		return
@@ -276,7 +278,7 @@ func (c *Core) startHeldGangMember(u *uplink, m *StartOK) {
 	}
 }
 
-// releaseGangRun passes a gang member's run to the engine.
+// releaseGangRun passes a gang member that has been waiting for the rest of its gang to the engine.
 func (c *machine) releaseGangRun(p Piece, hosts []PeerID) {
 	r := c.runs[p]
 	if r == nil || r.gatedRun == nil || r.halted || r.preempted {
@@ -311,8 +313,8 @@ func (c *Core) gangHosts(j *job, s Span) []PeerID {
 	return hosts
 }
 
-// isGangDisbanded reports whether task i belongs to a gang that is neither started nor gathering. Holders that claim
-// such a task are told to drop it.
+// isGangDisbanded reports whether task i belongs to a gang that is neither started nor collecting its members. Holders
+// that claim such a task are told to drop it.
 func (j *job) isGangDisbanded(i uint64) bool {
 	if j.terms.Gang == 0 {
 		return false
@@ -359,11 +361,11 @@ func (c *Core) checkJobGangs(j *job) {
 		c.wakeAt(g.gatherDeadline)
 	}
 	if s, ok := j.nextGang(); ok && !g.isGathering && j.countCommitted(s) > 0 && j.countQueued(s)+j.countCommitted(s) == s.Len() {
-		c.disbandGang(j, s) // the gang was started by an earlier incarnation
+		c.disbandGang(j, s) // the gang was started before this home node restarted
 	}
 }
 
-// abortGathering disbands the job's gathering gang, if there is one.
+// abortGathering disbands the job's gang that is still collecting its members, if there is one.
 func (c *Core) abortGathering(j *job) {
 	if j.gang.isGathering {
 		c.endGathering(j)
@@ -409,7 +411,7 @@ func (j *job) isWaitingForGang(i uint64) bool {
 	return j.terms.Gang > 0 && !slices.Contains(j.gang.runningGangs, i/uint64(j.terms.Gang))
 }
 
-// isWaitingForGang reports whether a run holds its resources and is waiting for the rest of its gang.
+// isWaitingForGang reports whether a piece holds its resources and is waiting for the rest of its gang.
 func (c *machine) isWaitingForGang(p Piece) bool {
 	r := c.runs[p]
 	return r != nil && r.gatedRun != nil
@@ -459,13 +461,14 @@ func (c *Core) returnLateGangMembers() {
 	}
 }
 
-// abortGatedRun ends a run that was never passed to the engine. finishAbortedRuns reports the end later.
+// abortGatedRun ends a gang member that holds its resources but was never passed to the engine. finishAbortedRuns
+// reports the end later.
 func (c *machine) abortGatedRun(p Piece) {
 	c.abortedRuns = append(c.abortedRuns, p)
 	c.wakeAt(c.now)
 }
 
-// finishAbortedRuns reports the runs that abortGatedRun has ended as cancelled.
+// finishAbortedRuns reports the gang members that abortGatedRun has ended as cancelled.
 func (c *Core) finishAbortedRuns() {
 	for p, ok := c.popAbortedRun(); ok; p, ok = c.popAbortedRun() {
 		c.handleFinished(Finished{Piece: p, State: task.Cancelled})

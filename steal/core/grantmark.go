@@ -18,7 +18,8 @@ type Granted struct {
 	Peers []Holder
 }
 
-// A Holder identifies one session of a peer: one process, until it gives up on its grantor.
+// A Holder identifies a peer that may hold tasks: one of its processes (Incarnation), until that process gives up on
+// its grantor and begins a new Session.
 type Holder struct {
 	Peer        PeerID
 	Incarnation uint64
@@ -26,8 +27,8 @@ type Holder struct {
 }
 
 const (
-	// grantMarkHeadroom makes a new mark lie 1/grantMarkHeadroom beyond the requested index, so that a million tasks
-	// need about sixty writes.
+	// grantMarkHeadroom sets how far the journaled bound on granted task indices runs ahead: it lies
+	// 1/grantMarkHeadroom beyond the requested index, so that a million tasks need about sixty writes.
 	grantMarkHeadroom = 4
 	// journalWriteTimeout is how long an offer waits for a journal write before it is refused.
 	journalWriteTimeout = 2 * time.Second
@@ -62,13 +63,14 @@ func (c *Core) journalListsLostHolder(j *job) bool {
 	return j.terms.Sleep && slices.ContainsFunc(j.grantMark.Peers, func(h Holder) bool { return !c.mayStillHold(h) })
 }
 
-// isOutdatedHolder reports whether a peer returns with commands that the previous incarnation of this home node had
-// given up on. The current attempts at these tasks may be on other nodes.
+// isOutdatedHolder reports whether a peer returns with commands that this home node had given up on before it
+// restarted. The current attempts at these tasks may be on other nodes.
 func (j *job) isOutdatedHolder(d *downlink) bool {
 	return j.terms.Sleep && j.inGrace && !slices.ContainsFunc(j.grantMark.Peers, d.isSameProcess)
 }
 
-// isSameProcess reports whether the peer is the same process as h, regardless of its session.
+// isSameProcess reports whether the peer is the same process as h, even if it has given up on this grantor and
+// reconnected since.
 func (d *downlink) isSameProcess(h Holder) bool {
 	return h.Peer == d.peer && h.Incarnation == d.helloStamp.incarnation
 }
@@ -111,17 +113,19 @@ func (j *job) journalWaitReason() string {
 func (c *Core) mayStillHold(h Holder) bool {
 	d := c.downlinks[h.Peer]
 	switch {
-	case d == nil || !d.hasSentHello: // it was a holder of the previous incarnation
+	case d == nil || !d.hasSentHello: // the peer has not connected since this home node restarted
 		return c.now < c.startTime+LeaseTTL
-	case d.isSameProcess(h): // in any session, because a holder that gives up keeps its started tasks
+	case d.isSameProcess(h):
+		// The session does not matter, because a holder that gives up on its grantor keeps its started tasks.
 		return d.epochOpen || !d.holdsNothing()
 	}
 	return c.now < d.oldLeaseExpiresAt
 }
 
-// noteHolderReconnected records that a peer has reported its full set during the grace period. When no awaited peer is
-// left, the grace period ends and unclaimed tasks are requeued. A peer that had given up on this home node is still
-// awaited, because tasks that it sub-granted may yet finish elsewhere.
+// noteHolderReconnected records that a peer has reported all pieces that it holds while a restarted home node waits for
+// its earlier holders (the grace period). When no awaited peer is left, the grace period ends and unclaimed tasks are
+// requeued. A peer that had given up on this home node is still awaited, because tasks that it sub-granted may yet
+// finish elsewhere.
 func (c *Core) noteHolderReconnected(d *downlink) {
 	for _, j := range c.allJobs {
 		if !j.inGrace || j.inherited || !slices.Contains(j.awaitedHolders, d.holder()) {

@@ -11,63 +11,64 @@ import (
 type hold struct {
 	Span
 	attempt          Attempt
-	epoch            uint64     // epoch in which it was granted or last claimed
-	grantNumber      uint64     // number of the grant in that epoch; 0 if claimed in a Hello
+	epoch            uint64     // the connection in which the piece was granted or last claimed
+	grantNumber      uint64     // the grant's number within its connection; 0 if claimed in a Hello
 	lane             *leaseLane // this node's own lease on the piece; nil for local jobs
-	fenced           bool       // a second copy could do harm
+	fenced           bool       // a second running copy of a task could do harm
 	suspect          bool
-	startRecorded    bool          // the start of this suspect has been recorded
-	knownStarted     bool          // it is known to have started
-	redirectedToHome bool          // its outcome may go directly to the root home node
-	grantedAt        time.Duration // when it was granted
-	subHolders       []PeerID      // peers known to have it through a sub-grant of this holder; shared slice
+	startRecorded    bool          // the task may crash nodes, and its start has been recorded
+	knownStarted     bool          // the piece is known to have started
+	redirectedToHome bool          // the outcome may go directly to the job's home node
+	grantedAt        time.Duration // when the piece was granted
+	subHolders       []PeerID      // peers to which the holder has passed the piece on; shared slice
 	limboUntil       time.Duration // if not 0, the holder has restarted, and its old commands are dead by this time
 }
 
 // A downlink is the grantor's end of a channel to a holder. A home node and a middle use it in the same way, except for
-// where they report the end of a hold.
+// where they report that a granted piece has ended.
 type downlink struct {
-	*stepContext      // nil if core is nil
+	*stepContext      // nil if the field core is nil
 	peer              PeerID
-	helloStamp        epochStamp // from the Hello that opened the epoch
+	helloStamp        epochStamp // identifies the current connection; from its Hello
 	epoch             uint64
 	hasSentHello      bool // the peer has sent a Hello
 	epochOpen         bool
 	disconnected      bool // the connection ended; no grants until the next Hello
 	lastSentSeq       uint64
 	lastReceivedSeq   [2]uint64 // last frame received on the control and data streams
-	lastGrantNumber   uint64    // number of the last grant in this epoch
+	lastGrantNumber   uint64    // number of the last grant on this connection
 	lastAppliedGrant  uint64    // last grant that the peer reports as applied
 	expiresAt         time.Duration
 	lastHeardAt       time.Duration
 	ackedBeatAt       time.Duration // when the last acknowledged heartbeat arrived
-	leaseExtendedOnce bool          // the lease got its one extension because of suspectsOwnNetwork
+	leaseExtendedOnce bool          // the lease got its one extension for a suspected local outage
 
-	holdsByJob   map[JobID][]hold // sorted by index; may overlap after a commit
-	holdsOverlap bool             // some holds overlap, or once did
+	holdsByJob   map[JobID][]hold // the peer's pieces, sorted; may overlap after an outcome
+	holdsOverlap bool             // some pieces in holdsByJob overlap, or once did
 	jobIDs       []JobID
 
-	receivedClaims   []Claim // the pages of a full set received so far
-	claimsHeader     Message // the Hello or Beat that began the set
-	awaitsOwner      bool    // the set is waiting for a job's owner; see mustAwaitOwner
-	isNewIncarnation bool    // the peer is a new incarnation, and its first set is not processed yet
+	receivedClaims   []Claim // the part of the peer's list of pieces received so far
+	claimsHeader     Message // the Hello or Beat that began receivedClaims
+	awaitsOwner      bool    // receivedClaims waits for a job's owner (mustAwaitOwner)
+	isNewIncarnation bool    // the peer restarted, and its claims are not processed yet
 
-	oldLeaseExpiresAt time.Duration // when the leases of its previous incarnation expire
+	oldLeaseExpiresAt time.Duration // when the leases from before the peer's restart expire
 
-	offers         []pendingOffer // pending offers
+	offers         []pendingOffer // the peer's unanswered offers
 	lastOffer      Offer          // the last offer, which shows the peer's capabilities
 	refusals       []pieceRefusal
 	dirProofs      []dirProof
-	offerExamined  bool      // serveOffers has left its offer pending in this step
-	inOfferingList bool      // it is in core.offeringPeers
+	offerExamined  bool      // serveOffers left the peer's offer pending in this step
+	inOfferingList bool      // the downlink is in core.offeringPeers
 	level          uint8     // distance of the peer
-	transferRate   cost.Pace // measured transfer rate
+	transferRate   cost.Pace // measured rate of transfers with the peer
 
-	pendingDrops, pendingGones, pendingRecorded, pendingRecalls []Piece // collected in this step
+	// The pieces to send at the end of this step, by message type.
+	pendingDrops, pendingGones, pendingRecorded, pendingRecalls []Piece
 
 	core         *Core // nil for home.localHolds and home.graceHolds, which are not peers and get no frames
-	dirty        bool  // it has pieces to send, and is in core.dirtyDownlinks
-	inActiveList bool  // it is in core.activeDownlinks
+	dirty        bool  // pieces wait to be sent; see core.dirtyDownlinks
+	inActiveList bool  // the downlink is in core.activeDownlinks
 }
 
 // A pieceRefusal keeps a piece from being granted to a peer for a while.
@@ -77,12 +78,12 @@ type pieceRefusal struct {
 	reason    string
 }
 
-// maxClaimsPerSet limits the claims in a full set. A holder has a second's work per home node, in at most 4096 pieces.
+// maxClaimsPerSet limits the pieces that a holder may list. It has a second's work per home node, in up to 4096 pieces.
 const maxClaimsPerSet = 1 << 17
 
 const (
 	refusalTTL         = 2 * time.Second
-	maxRefusalsPerPeer = 64 // per peer; the oldest is forgotten
+	maxRefusalsPerPeer = 64 // the most refused pieces remembered per peer; the oldest is forgotten
 )
 
 func newDownlink(p PeerID) *downlink {
@@ -117,13 +118,13 @@ func (d *downlink) queuePiece(to *[]Piece, p Piece) {
 // kept only to order the peer's Hello messages.
 func (d *downlink) isIdle() bool { return !d.epochOpen && d.holdsNothing() && !d.dirty }
 
-// send sends a message in the current epoch.
+// send sends a message to the holder on the current connection.
 func (d *downlink) send(m Message) {
 	d.lastSentSeq++
 	d.emit(Send{To: d.peer, Holder: d.helloStamp.incarnation, Frame: Frame{Inc: d.cfg.Incarnation, Session: d.helloStamp.session, Epoch: d.epoch, Seq: d.lastSentSeq, Msg: m}})
 }
 
-// flush sends the collected pieces. It must be called before an Ack is sent.
+// flush sends the pieces that queuePiece has collected. It must be called before an Ack is sent.
 func (d *downlink) flush() {
 	if !d.epochOpen || d.disconnected {
 		d.pendingDrops, d.pendingGones, d.pendingRecorded, d.pendingRecalls = nil, nil, nil, nil
@@ -173,7 +174,7 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 		return
 	}
 	d.lastReceivedSeq[stream] = f.Seq
-	if d.awaitsOwner { // the Ack for the waiting set will make the peer resend its reports
+	if d.awaitsOwner { // the Ack for the peer's deferred list of pieces makes it resend its reports
 		return
 	}
 	switch m := f.Msg.(type) {
@@ -208,15 +209,15 @@ func (c *Core) handleHolderFrame(from PeerID, f *Frame) {
 	}
 }
 
-// refuseEpoch tells the holder to open a new epoch. The frame is exempt from sequence checks.
+// refuseEpoch tells the holder to open a new connection (epoch). The frame is exempt from sequence checks.
 func (c *stepContext) refuseEpoch(to PeerID, f *Frame) {
 	c.emit(Send{To: to, Holder: f.Inc, Frame: Frame{Inc: c.cfg.Incarnation, Session: f.Session, Epoch: f.Epoch, Seq: refusedFrameSeq, Msg: Refused{}}})
 }
 
-// refusedFrameSeq is greater than any regular sequence number.
+// refusedFrameSeq is the sequence number of a Refused frame. It is greater than any regular sequence number.
 const refusedFrameSeq = 1 << 62
 
-// handleHello handles a Hello, which opens an epoch.
+// handleHello handles a Hello, with which a holder opens a new connection (epoch).
 func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
 	if d.hasSentHello && !d.isNewIncarnation && (at.incarnation != d.helloStamp.incarnation || at.session != d.helloStamp.session) {
 		d.isNewIncarnation, d.oldLeaseExpiresAt = true, d.expiresAt
@@ -236,7 +237,7 @@ func (c *Core) handleHello(d *downlink, at epochStamp, seq uint64, m *Hello) {
 	}
 }
 
-// handleHeartbeat handles a heartbeat, and compares the holder's set or digest with the local records.
+// handleHeartbeat handles a heartbeat, and compares the holder's list of pieces, or its digest, with the local records.
 func (c *Core) handleHeartbeat(d *downlink, m *Beat) {
 	d.lastAppliedGrant = m.Applied
 	c.descendants.recordReports(d.peer, m.Descendants)
@@ -262,19 +263,19 @@ func (d *downlink) digest() (sum uint64) {
 	return sum
 }
 
-// isGrantInFlight reports whether a hold's grant may still be in flight to a holder that has applied grants up to n.
+// isGrantInFlight reports whether the grant of h may not have reached a holder that has applied grants up to n.
 func (d *downlink) isGrantInFlight(h *hold, n uint64) bool {
 	return h.epoch == d.epoch && h.grantNumber > n
 }
 
-// renewLease renews the holder's lease with an Ack, which follows all other responses to the holder's set.
+// renewLease renews the holder's lease with an Ack, which follows all other responses to the holder's list of pieces.
 func (c *Core) renewLease(d *downlink, beat uint64, sync bool) {
 	d.lastHeardAt, d.ackedBeatAt, d.leaseExtendedOnce = c.now, c.now, false
 	d.expiresAt = c.now + LeaseTTL
 	c.scheduleExpiryCheck(d.expiresAt)
 	c.scheduleFreezeCheck() // the Hello may have claimed tasks
-	// The disconnect may come from a late close of an old incarnation's connection. Without an Ack, the holder
-	// reconnects.
+	// The disconnect may come from a late close of a connection from before the holder restarted. Without an Ack, the
+	// holder reconnects.
 	if d.disconnected {
 		return
 	}
@@ -306,8 +307,8 @@ func (d *downlink) appendLane(lefts []LaneLeft, l *leaseLane) []LaneLeft {
 	return append(lefts, LaneLeft{l.subGrantNumber, d.remainingLease(l)})
 }
 
-// reconcileClaims reconciles the records with a holder's full set. A recorded piece that is missing from the set is
-// taken back at once, unless its grant may be in flight. A claimed piece that is not wanted is dropped.
+// reconcileClaims reconciles the records with a holder's full list of pieces. A recorded piece that is missing from the
+// list is taken back at once, unless its grant may be in flight. A claimed piece that is not wanted is dropped.
 func (c *Core) reconcileClaims(d *downlink) {
 	waited := d.awaitsOwner
 	if d.awaitsOwner = c.mustAwaitOwner(d); d.awaitsOwner {
@@ -346,7 +347,7 @@ func (c *Core) reconcileClaims(d *downlink) {
 	c.renewLease(d, beat, waited)
 }
 
-// reconcileHold compares one hold with a full set.
+// reconcileHold compares the record of one granted piece with the holder's full list of pieces.
 func (c *Core) reconcileHold(d *downlink, id JobID, h hold, claims []Claim, hello bool) {
 	same := func(o *hold) bool { return o.attempt == h.attempt && o.limboUntil == 0 }
 	if h.limboUntil != 0 {
@@ -402,8 +403,8 @@ func (c *Core) reconcileHold(d *downlink, id JobID, h hold, claims []Claim, hell
 	}
 }
 
-// handleHoldEnded reports the end of a hold to the piece's origin: the local job, or the sub-granted slot. The caller
-// has already removed the hold from d.
+// handleHoldEnded reports the end of a granted piece to its origin: the local job, or this node's own lease on it. The
+// caller has already removed the piece from d.
 func (c *Core) handleHoldEnded(d *downlink, p Piece, h hold, how EndKind, refused string) {
 	if p.Job.Home == c.cfg.ID {
 		c.handleEndAtHome(d, p, h, how, refused)
@@ -414,7 +415,7 @@ func (c *Core) handleHoldEnded(d *downlink, p Piece, h hold, how EndKind, refuse
 
 // handleEnd handles a holder's report that an attempt has ended without an outcome.
 func (c *Core) handleEnd(d *downlink, e *End) {
-	if e.Kind == EndStarted { // no Recorded: the holder would mistake it for the receipt of an outcome in flight
+	if e.Kind == EndStarted { // send no Recorded, which the holder would take for an outcome's receipt
 		c.markStarted(d, e.Piece)
 		return
 	}

@@ -50,7 +50,7 @@ type startRecord struct {
 	anyStarted bool
 }
 
-// maxStartRecords limits the number of startable records.
+// maxStartRecords limits the jobs for which a holder remembers whether their commands could start (startRecord).
 const maxStartRecords = 64
 
 // recordStartResult records whether a held command was able to start on this node. If no command of the job has started

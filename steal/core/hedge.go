@@ -11,11 +11,11 @@ import (
 // twice are hedged: functions, and commands that are declared idempotent.
 
 const (
-	hedgeInterval   = 500 * time.Millisecond // interval between checks while a peer waits for work
-	minHedgeDelay   = 2 * time.Second        // a task is slow only after this time,
-	hedgeP90Factor  = 3                      // and after this multiple of the 90th percentile
+	hedgeInterval   = 500 * time.Millisecond // the interval between checks for slow tasks while a peer waits for work
+	minHedgeDelay   = 2 * time.Second        // a task gets a second attempt only after it has been held this long
+	hedgeP90Factor  = 3                      // a slow task takes this multiple of the 90th percentile of run times
 	tasksPerHedge   = 20                     // at most one in this many tasks of a job has two attempts at once
-	minHedgeSamples = 5                      // samples needed before a task can count as slow
+	minHedgeSamples = 5                      // the run time samples needed before a task can count as slow
 )
 
 // scheduleHedgeCheck schedules a check for slow tasks. It is called while peers wait for work.
@@ -42,7 +42,7 @@ func (c *Core) checkStragglers() {
 	}
 }
 
-// mayHedge reports whether a job is waiting only for tasks that are out, and these may be hedged.
+// mayHedge reports whether all unfinished tasks of a job are started or granted, and may get a second attempt.
 func (j *job) mayHedge() bool {
 	return !j.done && !j.paused && j.committedCount < j.taskCount && !j.hasQueuedTasks() && !j.terms.forbidsDuplicates() && !j.terms.Where.Local && j.estimator.sampleCount(j.terms.Name) >= minHedgeSamples
 }
@@ -69,7 +69,7 @@ func (c *Core) hedgeJob(j *job) {
 // holder and the peers in below already have the first attempt.
 func (c *Core) hedgeTask(j *job, i uint64, holder *downlink, below []PeerID) bool {
 	var best *downlink
-	for _, d := range c.offeringPeers { // includes every waiting peer
+	for _, d := range c.offeringPeers { // offeringPeers includes every peer that waits for work
 		if d != holder && d.isWaitingForWork() && !slices.Contains(below, d.peer) && (best == nil || d.level < best.level) && c.mayHedgeAt(j, i, d) {
 			best = d
 		}
@@ -83,7 +83,7 @@ func (c *Core) hedgeTask(j *job, i uint64, holder *downlink, below []PeerID) boo
 	return true
 }
 
-// hedgedTaskCount returns the number of tasks that have more than one attempt out.
+// hedgedTaskCount returns the number of tasks that have more than one attempt in progress.
 func (j *job) hedgedTaskCount() (n int) {
 	for _, r := range j.holdCounts.In(Span{0, j.taskCount}) {
 		if r.Value > 1 {
@@ -100,7 +100,8 @@ func (c *Core) handleHedgeTask(ev HedgeTask) {
 	}
 }
 
-// mayHedgeAt reports whether task i has exactly one attempt out and a second attempt may be granted to the peer.
+// mayHedgeAt reports whether task i has exactly one attempt in progress and a second attempt may be granted to the
+// peer.
 func (c *Core) mayHedgeAt(j *job, i uint64, d *downlink) bool {
 	one := Span{i, i + 1}
 	st, _ := j.state.Get(i)

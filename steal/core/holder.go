@@ -12,16 +12,16 @@ import (
 // slotState is the state of a held piece.
 type slotState = ClaimState
 
-// Flags of a slot.
+// Flags of a slot, the holder's record of a leased piece.
 const (
-	slotStartAsked    = 1 << iota // StartAsk was sent for this suspect
+	slotStartAsked    = 1 << iota // StartAsk was sent for this task, which may have crashed a node
 	slotStartAllowed              // the home node has allowed the start
-	slotDropPending               // forget it as soon as its run or sub-grant has ended
-	slotRecallPending             // hand it back to the grantor if it returns unstarted
-	slotAckOverdue                // it has ended, and was already unacknowledged at the last heartbeat
+	slotDropPending               // forget the piece as soon as it has ended, on this node or at a peer
+	slotRecallPending             // hand the piece back to the grantor if it returns unstarted
+	slotAckOverdue                // the piece has ended, and was already unacknowledged at the last heartbeat
 )
 
-// A grantInfo holds the properties that all slots of one granted Part share, however the part is split.
+// A grantInfo holds the properties that all pieces of one granted Part share, however it is split.
 type grantInfo struct {
 	attempt             Attempt
 	warrant             Warrant
@@ -30,14 +30,14 @@ type grantInfo struct {
 	suspect             bool
 	failureCount        uint8
 	unsolicited         bool          // the grant answered no offer
-	excludedNodes       []PeerID      // nodes that must not start it
-	ignoreStartFailures bool          // start it even if other tasks of its job failed to start on this node
-	hasInputFiles       bool          // this node has its input files
-	protectedTime       time.Duration // how long it may run before it can be preempted and requeued
-	receivedAt          time.Duration // when it arrived
+	excludedNodes       []PeerID      // nodes that must not start the tasks
+	ignoreStartFailures bool          // start the tasks even if others of the job failed to start on this node
+	hasInputFiles       bool          // this node has the tasks' input files
+	protectedTime       time.Duration // how long a task may run before it can be preempted and requeued
+	receivedAt          time.Duration // when the grant arrived
 
-	hopsFromHome     uint32 // distance from the home node of its root job
-	forOccupiedCores bool   // it was granted for cores that other jobs occupy
+	hopsFromHome     uint32 // number of grants from the home node of the job that is charged
+	forOccupiedCores bool   // the tasks were granted for cores that other jobs occupy
 }
 
 // A slot is a piece that this node holds.
@@ -46,11 +46,11 @@ type slot struct {
 	*grantInfo
 	state     slotState
 	flags     uint8
-	subHolder PeerID   // the peer that holds it, if sub-granted
-	outcome   *Outcome // the outcome, if ended; it covers exactly the slot's span
+	subHolder PeerID   // the peer to which this node has granted the piece on, if any
+	outcome   *Outcome // the piece's outcome, if it has ended; it covers exactly the span
 }
 
-// isLive reports whether the slot's end has not been reported yet. Digests cover only live slots.
+// isLive reports whether the piece is unstarted, running or granted on. Heartbeat digests cover only such pieces.
 func (s *slot) isLive() bool { return s.state <= ClaimSub }
 
 // A heldJob holds the tasks of one job that this node has from one grantor. Its slots are sorted by index and disjoint,
@@ -60,24 +60,24 @@ type heldJob struct {
 	terms Terms
 	slots []slot
 
-	tenant           *tenant     // nil until the job first has a task to start
+	tenant           *tenant     // the job's place in the fair-share tree; nil until it has a task
 	droppedInBatches Spans[bool] // dropped tasks in batches that keep running for their other tasks
 	unstartedCount   uint64      // number of tasks that have not started
-	pendingStartAsks int         // number of unstarted suspects for which StartAsk was sent
+	pendingStartAsks int         // unstarted tasks that have asked for permission to start
 	lowestUnstarted  uint64      // no unstarted task has a lower index
 
-	capablePeers  map[PeerID]bool          // peers that have run sub-granted tasks
+	capablePeers  map[PeerID]bool          // peers that have run tasks which this node granted on
 	startFailedAt map[PeerID]time.Duration // peers that failed to start a task, and when
 }
 
 func (h *heldJob) pieceOf(s *slot) Piece { return Piece{h.id, s.Span, s.attempt} }
 
-// searchSlot returns the position of the first slot that ends after i.
+// searchSlot returns the position in h.slots of the first held piece that ends after task i.
 func (h *heldJob) searchSlot(i uint64) int {
 	return sort.Search(len(h.slots), func(k int) bool { return h.slots[k].Hi > i })
 }
 
-// splitSlotAt splits the slot that contains i, so that a slot begins at i. Running and ended slots are never split.
+// splitSlotAt splits the held piece that contains task i, so that a piece begins at i, unless it is running or ended.
 func (h *heldJob) splitSlotAt(i uint64) {
 	k := h.searchSlot(i)
 	if k == len(h.slots) || h.slots[k].Lo >= i || h.slots[k].state == ClaimRunning || h.slots[k].state == ClaimEnded {
@@ -89,8 +89,8 @@ func (h *heldJob) splitSlotAt(i uint64) {
 	h.slots = slices.Insert(h.slots, k, low)
 }
 
-// updateSlots calls f for every slot of attempt a that lies within s. f may change the slot's state, and returns false
-// to remove the slot.
+// updateSlots calls f for every held piece (slot) of attempt a that lies within s. f may change the slot's state, and
+// returns false to remove the slot.
 func (h *heldJob) updateSlots(s Span, a Attempt, f func(*slot) bool) {
 	h.splitSlotAt(s.Lo)
 	h.splitSlotAt(s.Hi)
@@ -111,8 +111,8 @@ func (h *heldJob) updateSlots(s Span, a Attempt, f func(*slot) bool) {
 	h.slots = slices.Delete(h.slots, at, to)
 }
 
-// adjustCounts updates unstartedCount, pendingStartAsks and lowestUnstarted for a slot that is added (comes is true) or
-// removed.
+// adjustCounts updates unstartedCount, pendingStartAsks and lowestUnstarted for a piece that is added (comes is true)
+// or removed.
 func (h *heldJob) adjustCounts(q *slot, comes bool) {
 	asked := int(q.flags & slotStartAsked)
 	switch {
@@ -135,7 +135,7 @@ func (h *heldJob) recount() {
 	}
 }
 
-// unstartedSlots yields the unstarted slots and their positions, lowest index first.
+// unstartedSlots yields the held pieces that have not started and their positions, lowest index first.
 func (h *heldJob) unstartedSlots() iter.Seq2[int, *slot] {
 	return func(yield func(int, *slot) bool) {
 		if h.unstartedCount == 0 {
@@ -157,7 +157,7 @@ func (h *heldJob) unstartedSlots() iter.Seq2[int, *slot] {
 	}
 }
 
-// hasAllowedSuspect reports whether the home node has allowed a waiting suspect to start.
+// hasAllowedSuspect reports whether the home node has allowed the start of a task that may have crashed a node.
 func (h *heldJob) hasAllowedSuspect() bool {
 	for _, q := range h.unstartedSlots() {
 		if q.flags&slotStartAllowed != 0 {
@@ -180,7 +180,7 @@ func (u *uplink) ensureJob(id JobID, t *Terms) *heldJob {
 	return h
 }
 
-// pruneEmptyJobs removes the jobs that have no slots left.
+// pruneEmptyJobs removes the jobs that have no held pieces left.
 func (u *uplink) pruneEmptyJobs() {
 	u.jobList = slices.DeleteFunc(u.jobList, func(h *heldJob) bool {
 		if len(h.slots) == 0 {
@@ -285,7 +285,7 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 		taken += p.Len()
 		h := u.ensureJob(p.Job, &p.Terms)
 		if h.droppedInBatches.Len() > 0 {
-			h.droppedInBatches.Clear(p.Span) // left over from earlier attempts
+			h.droppedInBatches.Clear(p.Span) // the entries are left over from earlier attempts
 		}
 		h.addSlot(slot{Span: p.Span, state: ClaimUnstarted, grantInfo: &grantInfo{
 			attempt: p.Attempt, warrant: p.Warrant, lane: u.ensureLane(u.laneNumberOf(p)), leaseDepth: p.Depth, suspect: p.Suspect, failureCount: p.Fails, unsolicited: m.Offer == 0, receivedAt: c.now,
@@ -294,7 +294,7 @@ func (c *Core) handleGrant(u *uplink, m *Grant) {
 			c.recheckPlacement()
 		}
 		if p.Terms.Gang > 0 {
-			c.gangCheckAt = c.now // check members that do not start in this step
+			c.gangCheckAt = c.now // check the gang members that do not start in this step
 			c.wakeAt(c.now)
 		}
 		c.wakeHeldJob(u, h)
@@ -372,8 +372,8 @@ func (c *Core) startHeld(u *uplink, h *heldJob) bool {
 	return false
 }
 
-// hasLeaseToStart reports whether the slot's lease allows it to start. It checks the deadline itself instead of relying
-// on the timer, because the process may just have woken from a freeze.
+// hasLeaseToStart reports whether a held piece's lease allows it to start. It checks the deadline itself instead of
+// relying on the timer, because the process may just have woken from a freeze.
 func (c *Core) hasLeaseToStart(h *heldJob, q *slot) bool {
 	left := time.Duration(0)
 	if h.terms.needsFencing() {
@@ -397,9 +397,9 @@ func (c *machine) batchSizeUpTo(t *Terms, n, most uint64) uint64 {
 }
 
 const (
-	batchRunTime      = time.Millisecond // estimated run time of a batch; small compared with a round trip
+	batchRunTime      = time.Millisecond // the target run time of a batch of calls; small compared with a round trip
 	maxBatchSize      = 64
-	maxLocalBatchSize = 1024 // maxBatchSize for local jobs, since their results need no frame
+	maxLocalBatchSize = 1024 // like maxBatchSize, for local jobs, which send no results in frames
 )
 
 func (c *Core) startSlot(u *uplink, h *heldJob, k int) {
@@ -424,7 +424,7 @@ func (c *Core) startSlot(u *uplink, h *heldJob, k int) {
 	}
 }
 
-// finishHeldRun records the end of a run of a piece held for another home node.
+// finishHeldRun records that a piece held for another home node has stopped running on this node.
 func (c *Core) finishHeldRun(ev Finished, o Outcome, r *activeRun) {
 	for _, u := range c.activeUplinks {
 		h := u.findJob(ev.Piece.Job)
@@ -482,7 +482,7 @@ func (u *uplink) handleRecorded(pieces []Piece) {
 	u.pruneEmptyJobs()
 }
 
-// allowStart marks suspects as allowed to start, now that their home node has recorded the start.
+// allowStart lets tasks that may have crashed a node start, now that their home node has recorded the start.
 func (u *uplink) allowStart(p Piece) {
 	if h := u.findJob(p.Job); h != nil {
 		h.updateSlots(p.Span, p.Attempt, func(q *slot) bool {

@@ -6,8 +6,8 @@ import (
 	"sort"
 )
 
-// This file looks up and updates a peer's holds by task index, without scanning them all. A middle may hold thousands
-// of pieces that end in any order.
+// This file looks up and updates the records of a peer's pieces (holds) by task index, without scanning them all. A
+// middle may hold thousands of pieces that end in any order.
 
 func (d *downlink) holdsOf(id JobID) []hold { return d.holdsByJob[id] }
 
@@ -26,7 +26,7 @@ func (d *downlink) addHold(id JobID, h hold) {
 	d.holdsByJob[id] = slices.Insert(l, k, h)
 }
 
-// removeHolds removes and returns the parts within s of all holds for which match returns true.
+// removeHolds removes and returns the parts within s of the peer's pieces for which match returns true.
 func (d *downlink) removeHolds(id JobID, s Span, match func(*hold) bool) (out []hold) {
 	l, ok := d.holdsByJob[id]
 	if !ok {
@@ -83,7 +83,7 @@ func (d *downlink) holdsPiece(p Piece) bool {
 	if !d.holdsOverlap {
 		k := sort.Search(len(l), func(k int) bool { return l[k].Hi > p.Lo })
 		if l = l[k:]; len(l) > 0 && l[0].attempt == p.Attempt && p.Span.isWithin(l[0].Span) {
-			return true // the usual case
+			return true // usually one record covers the whole piece
 		}
 	}
 	var mine []Span

@@ -29,12 +29,12 @@ type job struct {
 	state          Spans[taskState]
 	queue          Spans[bool]  // the tasks in state taskQueued
 	needsOtherNode Spans[bool]  // the tasks in state taskNeedsOtherNode
-	holdCounts     Spans[uint8] // number of holds that cover each task
-	notes          Spans[Note]  // failures so far; tasks without any have no entry
+	holdCounts     Spans[uint8] // the number of nodes that hold each task
+	notes          Spans[Note]  // the failure counts of each task; tasks without failures have no entry
 
-	attemptCount   uint32 // attempts issued in this incarnation
+	attemptCount   uint32 // the number of attempts issued since this process started
 	committedCount uint64
-	outstanding    uint64        // total number of tasks in all holds
+	outstanding    uint64        // the number of started or granted tasks that have not ended, counted once per attempt
 	submittedAt    time.Duration // when the job was submitted or restored
 	lastGrownAt    time.Duration // when tasks were last added
 	arrivals       arrivalTimes
@@ -44,23 +44,28 @@ type job struct {
 	// inQueueList is set while the job is in jobLists.waitingJobs, and needsInviteRound until a round of invitations
 	// has seen it there.
 	inQueueList, needsInviteRound bool
-	pauseReason                   string        // why the job is paused, for explanations
-	halted                        bool          // it is paused, and holders must stop its tasks
-	fetchGraceUntil               time.Duration // until then, failed fetches are blamed on a pause
-	cancelledAt                   time.Duration
-	cancelInterrupted             bool // a crash interrupted a cancel; see checkStopped
-	lostPieces                    []lostPiece
-	hasUnknownHolders             bool     // tasks may still be running on unidentified nodes
-	inGrace                       bool     // holders from before a restart may still have tasks
-	awaitedHolders                []Holder // for a durable job, those yet to reconnect
-	inherited                     bool     // none of its tasks may start; see inheritJob
+	pauseReason                   string // why the job is paused, for explanations
+	halted                        bool   // the job is paused, and holders must stop its tasks
+	// fetchGraceUntil is the time until which a failure to fetch a task's description is blamed on a pause.
+	fetchGraceUntil   time.Duration
+	cancelledAt       time.Duration
+	cancelInterrupted bool // a crash interrupted the job's cancellation; see checkStopped
+	lostPieces        []lostPiece
+	hasUnknownHolders bool     // tasks may still be running on unidentified nodes
+	inGrace           bool     // holders from before a restart may still have tasks
+	awaitedHolders    []Holder // the holders of a durable job that have yet to reconnect after a restart
+	// inherited is set if the job was taken over from before a restart, and none of its tasks may start; see
+	// inheritJob.
+	inherited bool
 
-	grantMark        Granted       // for a durable job, the bound on grants that is on disk
-	pendingGrantMark *Granted      // the bound that is being written, or nil
-	markWriteAt      time.Duration // when that write began
-	inputs           *inputFiles   // nil if no input files are known
-	awaitingOwner    Spans[bool]   // with Terms.Receipts, outcomes that the owner does not have yet
-	deferredAcks     []deferredAck
+	// grantMark is the journaled bound on which tasks of a durable job were granted, and to which peers.
+	grantMark        Granted
+	pendingGrantMark *Granted      // the next value of grantMark while it is being written, or nil
+	markWriteAt      time.Duration // when the write of pendingGrantMark began
+	inputs           *inputFiles   // the tasks' input files; nil if none are known
+	// The tasks with an outcome that the owner does not have yet; used with Terms.Receipts.
+	awaitingOwner Spans[bool]
+	deferredAcks  []deferredAck
 
 	preemptions Spans[preemptionLoss] // run time lost by tasks that were stopped and requeued
 	gang        gangState
@@ -69,8 +74,8 @@ type job struct {
 	log         eventLog
 	usage       jobUsage
 	reclaim     reclaimState
-	tenant      *tenant    // nil until the job first has a task to start
-	ceilings    []*ceiling // the cluster-wide ceilings that apply to the job
+	tenant      *tenant    // the job's place in the fair-share tree; nil until it first has a task to start
+	ceilings    []*ceiling // the tenant's cluster-wide resource limits that apply to the job
 }
 
 // A lostPiece is a piece that was lost together with its holder, which may still be running it.
@@ -156,7 +161,7 @@ func (c *home) addHold(j *job, d *downlink, h hold) {
 	c.countHold(j, h.Span)
 }
 
-// countHold counts a new hold on the tasks in s, and takes them out of the queue.
+// countHold counts one more holder for the tasks in s, and takes them out of the queue.
 func (c *home) countHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n + 1 })
 	j.addOutstanding(int64(s.Len()))
@@ -167,7 +172,7 @@ func (c *home) countHold(j *job, s Span) {
 	}
 }
 
-// uncountHold reverses the counting of countHold, after the hold has been removed from its downlink. It does not
+// uncountHold reverses the counting of countHold, after the piece has been removed from its downlink. It does not
 // requeue the tasks; see settleUnheld.
 func (c *home) uncountHold(j *job, s Span) {
 	j.holdCounts.update(s, func(n uint8) uint8 { return n - 1 })
@@ -182,8 +187,8 @@ func (c *home) uncountHold(j *job, s Span) {
 	}
 }
 
-// settleUnheld requeues the tasks in s that have neither a holder nor an outcome. In an inherited job it cancels them
-// instead.
+// settleUnheld requeues the tasks in s that have neither a holder nor an outcome. In a job that was taken over from
+// before a restart, it cancels them instead.
 func (c *Core) settleUnheld(j *job, s Span) {
 	c.requeue(j, s)
 	if j.inherited {
@@ -191,7 +196,7 @@ func (c *Core) settleUnheld(j *job, s Span) {
 	}
 }
 
-// requeue returns the held tasks in s to the queue if no hold covers them any more.
+// requeue returns the held tasks in s to the queue if no node holds them any more.
 func (c *Core) requeue(j *job, s Span) {
 	for _, r := range j.state.In(s) {
 		if r.Value != taskHeld {
@@ -209,8 +214,8 @@ func (c *Core) requeue(j *job, s Span) {
 	}
 }
 
-// commit records the outcome of a span, and stops the attempts at it that are still out. No task of the span may have
-// an outcome yet.
+// commit records the outcome of a span, and stops the attempts at it that are still in progress. No task of the span
+// may have an outcome yet.
 func (c *Core) commit(j *job, o Commit) {
 	c.recordOutcome(j, o)
 	if len(j.holdCounts.In(o.Piece.Span)) > 0 {
@@ -286,7 +291,7 @@ func (c *Core) startLocalTask(j *job) bool {
 	return false
 }
 
-// finishLocalRun records the end of a run of a local job on this node's cores.
+// finishLocalRun records that a piece of a local job has stopped running on this node's cores.
 func (c *Core) finishLocalRun(ev Finished, o Outcome, r *activeRun) {
 	j := c.jobs[ev.Piece.Job]
 	if j == nil {
@@ -325,8 +330,8 @@ func (c *Core) confirmAttemptEnded(p Piece) {
 	c.checkStopped(j)
 }
 
-// handleStartAsk handles a holder's request to start a suspect or a gang member. For a suspect, it records the start
-// and then permits it.
+// handleStartAsk handles a holder's request to start a task that may have crashed a node (a suspect), or a gang member.
+// For a suspect, it records the start and then permits it.
 func (c *Core) handleStartAsk(d *downlink, p Piece) {
 	j := c.jobs[p.Job]
 	if j == nil {
@@ -353,7 +358,7 @@ func (c *Core) handleStartAsk(d *downlink, p Piece) {
 func (c *Core) forgetJob(id JobID) {
 	j := c.jobs[id]
 	if j != nil && j.done && j.inherited && !j.cancelled {
-		c.endJobGrace(j) // no task of an inherited job starts, so the grace period protects nothing
+		c.endJobGrace(j) // no task of a job from before a restart starts, so there is no need to wait for its holders
 	}
 	if j != nil && (j.done || j.taskCount == 0) && !c.hasHolders(id) {
 		c.setScheduledStart(c.tenantForJob(j), true, 0)

@@ -59,8 +59,8 @@ func (c *Core) dropCommitted(j *job, d *downlink, p Piece) {
 	}
 }
 
-// handleUnrecordedClaim handles part s of a claim for which the home node has no hold on this channel. The claim comes
-// from an orphan, or from a holder that got the piece before the home node restarted.
+// handleUnrecordedClaim handles part s of a claim for which the home node has no record on this channel. The claim
+// comes from a holder that has lost its middle, or from a holder that got the piece before the home node restarted.
 func (c *Core) handleUnrecordedClaim(j *job, d *downlink, q *Claim, s Span) {
 	moved := c.moveHolds(j, d, q, s)
 	slices.SortFunc(moved, func(a, b Span) int { return cmp.Compare(a.Lo, b.Lo) })
@@ -98,8 +98,8 @@ func (c *Core) moveHolds(j *job, d *downlink, q *Claim, s Span) (moved []Span) {
 	return moved
 }
 
-// adoptClaim records the claiming peer as the holder of tasks that are queued, or that an earlier incarnation may have
-// granted. If another peer holds the tasks under another attempt, the claiming peer is told to drop them.
+// adoptClaim records the claiming peer as the holder of tasks that are queued, or that this node may have granted
+// before it restarted. If another peer holds the tasks under another attempt, the claiming peer is told to drop them.
 func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 	forged := !c.verifyWarrant(q.Piece, &q.Warrant)
 	if forged {
@@ -127,8 +127,8 @@ func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 			d.queuePiece(&d.pendingDrops, p)
 		}
 	}
-	// Keep the grace period. The holder of an old attempt may hand it back at once, while a newer attempt is still
-	// running on another node.
+	// Keep waiting for the holders from before the restart. The holder of an old attempt may hand it back at once,
+	// while a newer attempt is still running on another node.
 	if j.terms.forbidsDuplicates() {
 		for _, g := range before {
 			c.addHold(j, c.graceHolds, g)
@@ -138,8 +138,8 @@ func (c *Core) adoptClaim(j *job, d *downlink, q *Claim, s Span) {
 }
 
 // hasCountedFailure reports whether a failure has already been counted for any task of p, under the same attempt or a
-// later one. That happens when an outcome on the data stream overtakes a set that still claims the piece. A failure
-// counts only when no earlier attempt is live, so p cannot be live either.
+// later one. That happens when an outcome on the data stream overtakes a holder's list of pieces that still includes p.
+// A failure counts only when no earlier attempt is live, so p cannot be live either.
 func (j *job) hasCountedFailure(p Piece) bool {
 	return slices.ContainsFunc(j.notes.In(p.Span), func(r Stretch[Note]) bool { return !r.Value.Failed.Before(p.Attempt) })
 }

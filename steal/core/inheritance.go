@@ -14,14 +14,15 @@ import (
 // Functions inherit priority too: a child has the weight of the call that waits for it, and starts in its place
 // (blocked.go).
 
-// isBlockedByRun reports whether a tenant's next task lacks a resource, other than cores, that run r holds.
+// isBlockedByRun reports whether a tenant's next task lacks a resource, other than cores, that the started task r
+// holds.
 func (c *machine) isBlockedByRun(x *tenant, r *activeRun) bool {
 	k := c.lackingResource(x.terms, 1, resCores+1)
 	return k != noShortage && slices.ContainsFunc(r.resources, func(h resourceUse) bool { return h.resourceIndex == k })
 }
 
-// thawBlockerOf thaws a command that holds a resource which the tenant's next task lacks, in place of starting that
-// task. It reports whether it found such a command and a core for it.
+// thawBlockerOf resumes a frozen command that holds a resource which the tenant's next task lacks, in place of starting
+// that task. It reports whether it found such a command and a core for it.
 func (c *machine) thawBlockerOf(x *tenant) bool {
 	if c.preemption.preemptibleRuns == 0 || !c.isOwedRun(x) { // unless x is owed a core, the command would be frozen again a second later
 		return false

@@ -18,8 +18,8 @@ import (
 
 // inputFiles records the input files of a job's tasks. A task's entry is kept until the task has an outcome.
 type inputFiles struct {
-	sizeBits   Spans[uint8] // bit length of the total size of a task's files
-	byPeer     []peerInputs // one per peer, in order of first mention
+	sizeBits   Spans[uint8] // the bit length of the total size of each task's files
+	byPeer     []peerInputs // the tasks for which each peer has the files, in order of the peers' first mention
 	atSomePeer Spans[bool]  // tasks for which some peer has the files
 }
 
@@ -27,14 +27,14 @@ type inputFiles struct {
 type peerInputs struct {
 	peer           PeerID
 	tasksWithFiles Spans[bool]
-	reportComplete bool // the peer's report is complete
+	reportComplete bool // the peer has finished reporting which files it has
 }
 
 // Files describes the files that each task of a span reads, in addition to its arguments. The Core does not modify its
 // slices.
 type Files struct {
 	Span
-	Bytes int64 // total size for one task
+	Bytes int64 // the total size of one task's files
 	// At lists the peers that have all the files. In a final entry with an empty span, it lists the peers that have
 	// finished reporting.
 	At []PeerID
@@ -43,7 +43,7 @@ type Files struct {
 func (c *Core) handleInputs(ev Inputs) {
 	if j := c.jobs[ev.Job]; j != nil {
 		j.recordInputFiles(ev.Files)
-		c.serveOffersSoon() // for peers that had not finished reporting
+		c.serveOffersSoon() // answer the peers that had not finished reporting their files
 	}
 }
 
@@ -70,7 +70,7 @@ func (j *job) recordInputFiles(all []Files) {
 	}
 }
 
-// findPeer returns the set of a peer, or nil if the peer has reported nothing. in may be nil.
+// findPeer returns the record of the files that a peer has, or nil if the peer has reported nothing. in may be nil.
 func (in *inputFiles) findPeer(p PeerID) *peerInputs {
 	if in != nil {
 		for k := range in.byPeer {
@@ -82,7 +82,7 @@ func (in *inputFiles) findPeer(p PeerID) *peerInputs {
 	return nil
 }
 
-// ensurePeer returns the set of a peer, creating it if necessary.
+// ensurePeer returns the record of the files that a peer has, creating it if necessary.
 func (in *inputFiles) ensurePeer(p PeerID) *peerInputs {
 	if l := in.findPeer(p); l != nil {
 		return l
@@ -178,7 +178,7 @@ func (j *job) queuedSpansFor(p PeerID) iter.Seq[queuedSpan] {
 	}
 }
 
-// yieldMissing yields the tasks of s, a stretch of in.atSomePeer, that are not in has, split by file size. It returns
+// yieldMissing yields the tasks of s, a range from in.atSomePeer, that are not in has, split by file size. It returns
 // false if yield does.
 func (in *inputFiles) yieldMissing(s Stretch[bool], has *Spans[bool], yield func(queuedSpan) bool) bool {
 	for r := range has.stretchesWithGaps(s.Span) {
@@ -194,7 +194,8 @@ func (in *inputFiles) yieldMissing(s Stretch[bool], has *Spans[bool], yield func
 	return true
 }
 
-// stretchesIn yields the stretches that overlap s, clipped to s. m must not be modified during the iteration.
+// stretchesIn yields the ranges of equal values that overlap s, clipped to s. m must not be modified during the
+// iteration.
 func (m *Spans[V]) stretchesIn(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		for r := range m.stretchesFrom(s.Lo) {
@@ -206,8 +207,8 @@ func (m *Spans[V]) stretchesIn(s Span) iter.Seq[Stretch[V]] {
 	}
 }
 
-// stretchesWithGaps yields stretches that cover all of s, with the zero value for indices that have none. A nil m
-// counts as empty.
+// stretchesWithGaps yields ranges of equal values that cover all of s, with the zero value for indices that have none.
+// A nil m counts as empty.
 func (m *Spans[V]) stretchesWithGaps(s Span) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		var none V

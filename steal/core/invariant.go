@@ -51,8 +51,8 @@ func (c *Core) assertLinkLists() {
 	}
 }
 
-// assertOffers asserts that every lifeline has a standing or ordinary offer while the thief believes so. A thief that
-// is wrong about this never asks again.
+// assertOffers asserts that every lifeline has a standing or ordinary offer whenever the thief believes that it has
+// left one there. A thief that is wrong about this never asks again.
 func (c *Core) assertOffers() {
 	if c.thief.lifelineOffer == 0 {
 		return
@@ -70,8 +70,8 @@ func assertf(ok bool, format string, args ...any) {
 	}
 }
 
-// assertJob asserts that the task states partition the job, that every held task has a hold and no outcome, and that a
-// queued task has neither.
+// assertJob asserts that the task states partition the job, that every held task has a holder and no outcome, and that
+// a queued task has neither.
 func (c *Core) assertJob(j *job) {
 	assertf(j.inQueueList || !j.hasQueuedTasks() || j.paused, "queue: %v has something in it, and is not among those that have", j.id)
 	at := uint64(0)
@@ -112,11 +112,11 @@ func (c *Core) assertJob(j *job) {
 // start it. If a state change is not followed by recheckPlacement, such a task waits forever.
 func (c *Core) assertTriedTasks(j *job) {
 	if len(j.failures.triedTasks) > maxTriedCheckedAtOnce || c.placementRecheck.inThisStep {
-		return // they are checked later
+		return // so many failed starts are rechecked later, not at once
 	}
 	for i, t := range j.failures.triedTasks {
 		if t.needsHome() {
-			continue // it is in the queue
+			continue // the task is queued for this node
 		}
 		not := j.failures.excludedForTried(t)
 		may, until := c.hasCapablePeer(j, not, (*downlink).reportedNoDir)
@@ -125,8 +125,8 @@ func (c *Core) assertTriedTasks(j *job) {
 	}
 }
 
-// assertSlots asserts that slots are sorted and disjoint, that every running slot has a run, and that a sub-granted
-// slot is held by exactly the peer that it names.
+// assertSlots asserts that the held pieces are sorted and disjoint, that every piece marked as running has started, and
+// that a piece which was granted on is held by exactly the peer that it names.
 func (c *Core) assertSlots(u *uplink, h *heldJob) {
 	at, unstarted, asked := uint64(0), uint64(0), 0
 	defer func() {
@@ -159,7 +159,8 @@ func (c *Core) assertSlots(u *uplink, h *heldJob) {
 	}
 }
 
-// assertSubGrant asserts that a peer's hold on another home node's tasks matches sub-granted slots of this node.
+// assertSubGrant asserts that the record of a peer's piece of another home node's job matches the pieces that this node
+// has granted on to it.
 func (c *Core) assertSubGrant(d *downlink, id JobID, h hold) {
 	n := uint64(0)
 	for _, u := range c.activeUplinks {

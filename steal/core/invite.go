@@ -12,12 +12,12 @@ import (
 
 // An inviter records when to invite next, and which members were invited.
 type inviter struct {
-	nextFullRoundAt time.Duration // earliest time of the next round over all jobs
-	needsRound      bool          // another round is needed
+	nextFullRoundAt time.Duration // the earliest time of the next round of invitations for all jobs
+	needsRound      bool          // another round of invitations is needed
 	backoff         time.Duration
-	lastRoundAt     time.Duration // time of the last round
-	hasNewJobs      bool          // some job may not have had a round yet, and need not wait for nextFullRoundAt
-	nextSource      int           // index of the source at which the next round over all jobs begins
+	lastRoundAt     time.Duration // the time of the last round of invitations
+	hasNewJobs      bool          // some job may have had no invitations yet, and need not wait for nextFullRoundAt
+	nextSource      int           // the index in the list of waiting work at which the next round for all jobs begins
 	recent          []invitation  // recently invited members
 	newestJob       *job          // the job that received tasks last, until inviteToCatchUp has seen it
 	catchUpAt       time.Duration // inviteToCatchUp does nothing before this time
@@ -31,21 +31,23 @@ type invitation struct {
 }
 
 const (
-	minInviteInterval    = 250 * time.Millisecond // initial and minimum interval between rounds
-	maxInviteInterval    = 8 * time.Second        // maximum interval, reached while no member responds
-	invitesPerJob        = 2                      // invitations per job and round
-	maxJobsPerRound      = 4                      // jobs per round for which members are invited
-	maxMembersPerRound   = 32 << 10               // members examined per round over all jobs; takes about a millisecond
-	maxRecentInvitations = 64                     // invitations that are remembered
+	minInviteInterval = 250 * time.Millisecond // the initial and minimum interval between rounds of invitations
+	// maxInviteInterval is the longest interval between rounds of invitations, reached while no member responds.
+	maxInviteInterval = 8 * time.Second
+	invitesPerJob     = 2 // the invitations sent for one job in one round
+	maxJobsPerRound   = 4 // the most jobs for which one round sends invitations
+	// maxMembersPerRound is the most members that a round of invitations examines, which takes about a millisecond.
+	maxMembersPerRound   = 32 << 10
+	maxRecentInvitations = 64 // the most invitations that are remembered
 )
 
-// minDirectedCall is the shortest call for which a member is invited outside of the rounds. Shorter calls tend to come in
-// quick succession, and an invitation for each would cost too much.
+// minDirectedCall is the shortest call for which a member is invited at once, without waiting for the next round of
+// invitations. Shorter calls tend to come in quick succession, and an invitation for each would cost too much.
 const minDirectedCall = time.Millisecond
 
-// noteDirected remembers a job of calls that only one other member may run. Such calls are placed by a decision or by
-// their caller, who is waiting. The member need not have an offer at this node, so it is invited without waiting for the
-// next round.
+// noteDirected remembers a job of calls that only one other member may run. Such calls are placed by the cost model or
+// by their caller, which is waiting. The member need not have an offer at this node, so it is invited without waiting
+// for the next round.
 func (v *inviter) noteDirected(c *Core, j *job) {
 	on := j.terms.Where.On
 	if j.terms.Kind == task.KindFunc && len(on) == 1 && on[0] != c.cfg.ID && len(v.directed) < maxJobsPerRound &&
@@ -65,7 +67,7 @@ func (v *inviter) inviteDirected(c *Core) {
 	v.directed = slices.Delete(v.directed, 0, len(v.directed))
 }
 
-// nextRoundAt returns the time of the next round.
+// nextRoundAt returns the time of the next round of invitations.
 func (v *inviter) nextRoundAt() time.Duration {
 	if v.hasNewJobs {
 		return min(v.nextFullRoundAt, v.lastRoundAt+minInviteInterval)
@@ -87,17 +89,19 @@ func (c *Core) checkInvitations() {
 type inviteRound struct {
 	surplus           time.Duration // estimated work that is waiting and cannot start on this node
 	remainingSearches int           // how many more jobs may search the member list
-	lastJob           JobID         // the job that searched last; the sources of a job are adjacent
-	invitedJobs       []JobID       // jobs for which members were invited
-	needsMembers      bool          // some job needs members
+	// lastJob is the job that searched the member list last; entries of one job are adjacent in the waiting work.
+	lastJob      JobID
+	invitedJobs  []JobID // jobs for which members were invited
+	needsMembers bool    // some job has work for which members must be invited
 }
 
 func (r *inviteRound) isExhausted() bool {
 	return r.remainingSearches <= 0 || len(r.invitedJobs) >= maxJobsPerRound
 }
 
-// sendInvitations sends invitations for waiting work that has no matching offer. Jobs that have had no round yet come
-// first, newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the rest.
+// sendInvitations sends invitations for waiting work that has no matching offer. Jobs that have had no invitations yet
+// come first, newest first. Then all jobs take turns, so that a job that waits for absent members cannot starve the
+// rest.
 func (c *Core) sendInvitations() {
 	v := &c.inviter
 	v.inviteDirected(c)
@@ -124,7 +128,7 @@ func (c *Core) sendInvitations() {
 	}
 	v.lastRoundAt, v.hasNewJobs = c.now, r.isExhausted()
 	if c.now >= v.nextFullRoundAt {
-		// Keep one slot for the older jobs, even under a steady stream of new jobs.
+		// Keep one of the round's maxJobsPerRound places for the older jobs, even under a steady stream of new jobs.
 		r.remainingSearches, r.invitedJobs = looks, r.invitedJobs[:min(len(r.invitedJobs), maxJobsPerRound-1)]
 		c.inviteRoundRobin(&r, sources)
 	}
@@ -133,7 +137,7 @@ func (c *Core) sendInvitations() {
 	}
 }
 
-// inviteRoundRobin runs the round over all jobs, and schedules the next one.
+// inviteRoundRobin runs a round of invitations in which all jobs take turns, and schedules the next one.
 func (c *Core) inviteRoundRobin(r *inviteRound, sources []taskSource) {
 	v := &c.inviter
 	for range sources {
@@ -152,7 +156,8 @@ func (c *Core) inviteRoundRobin(r *inviteRound, sources []taskSource) {
 	v.nextFullRoundAt, v.needsRound = c.now+c.jitter(v.backoff), true
 }
 
-// inviteForSource invites members for a source if it needs them. first is set in the job's first round.
+// inviteForSource invites members for the waiting tasks in s, if they cannot run locally and no pending offer fits
+// them. first is set in the job's first round of invitations.
 func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 	if c.cores > 0 && s.canRunLocally || s.terms.Where.Local || s.tried == nil && s.jobID() == r.lastJob || slices.Contains(r.invitedJobs, s.jobID()) || c.hasMatchingOffer(s) {
 		return
@@ -176,7 +181,7 @@ func (c *Core) inviteForSource(r *inviteRound, s *taskSource, first bool) {
 	}
 }
 
-// hasMatchingOffer reports whether a peer that could run the source's tasks already has a pending offer.
+// hasMatchingOffer reports whether a peer that could run the waiting tasks in s already has a pending offer.
 func (c *Core) hasMatchingOffer(s *taskSource) bool {
 	id := s.jobID()
 	return slices.ContainsFunc(c.offeringPeers, func(d *downlink) bool {
@@ -188,8 +193,8 @@ func (c *Core) hasMatchingOffer(s *taskSource) bool {
 	})
 }
 
-// pickInvitee picks two random members that may be able to run the source's tasks. It returns the nearer member, or at
-// equal distance the member with more cores.
+// pickInvitee picks two random members that may be able to run the waiting tasks in s. It returns the nearer member, or
+// at equal distance the member with more cores.
 func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	v := &c.inviter
 	v.pruneExpired(c.now)
@@ -198,7 +203,8 @@ func (c *Core) pickInvitee(s *taskSource, uninvited bool) (PeerID, bool) {
 	}
 	var best *Member
 	n := len(c.cluster.members)
-	first := c.rng.IntN(max(1, n)) // names are independent of location, so list neighbours are a fair sample
+	// Members are sorted by name, which is independent of location, so neighbours are a fair sample.
+	first := c.rng.IntN(max(1, n))
 	for found, k := 0, 0; found < 2 && k < n; k++ {
 		m := &c.cluster.members[(first+k)%n]
 		if m.Peer == c.cfg.ID || !s.job.mayRunAt(m, s.terms) || s.excludesPeer(m.Peer) || c.isFullOfGangMembers(m, s) || asked(m.Peer) {
@@ -256,7 +262,7 @@ func (m *Member) mayRun(t *Terms) bool {
 	return t.exclusionReason(&s, needs) == ""
 }
 
-// handleInvite makes the inviting peer the thief's next candidate. Invitations from unknown peers are ignored.
+// handleInvite makes the inviting peer the thief's next victim. Invitations from unknown peers are ignored.
 func (c *Core) handleInvite(from PeerID, surplus time.Duration) {
 	if _, ok := c.cluster.find(from); !ok || surplus <= 0 {
 		return
@@ -276,7 +282,8 @@ func (c *Core) handleInvite(from PeerID, surplus time.Duration) {
 // them, the driver is notified once (Wanted). It then looks for spawned tasks and calls Appetite to learn how many to
 // submit.
 
-// appetiteInterval is the minimum interval between checks of the appetite while it is 0.
+// appetiteInterval is the minimum interval between checks of whether waiting peers could take more tasks (Appetite), as
+// long as they could take none.
 const appetiteInterval = time.Millisecond
 
 // Appetite returns how many tasks the waiting peers with free cores could take now, minus the queued tasks that may
@@ -307,7 +314,7 @@ func (c *Core) unmetPeerDemand() (n int) {
 	}
 	for _, j := range c.timeLimitedJobs {
 		if !j.terms.Where.Local {
-			c.allowedTasks(j) // sets an alarm for the job's next turn
+			c.allowedTasks(j) // called for its side effect: it requests a Tick for when the job may next start a task
 		}
 	}
 	for _, u := range c.activeUplinks {

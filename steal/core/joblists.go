@@ -9,30 +9,30 @@ import (
 // This file has the lists through which a step finds the few jobs that concern it. A home node remembers thousands of
 // jobs that have ended, start tomorrow or only wait, and a step must not visit them all.
 
-// jobLists are the lists of one home node.
+// jobLists holds the lists of a home node's jobs, by the kind of attention that they need.
 type jobLists struct {
-	allJobs               jobSet // all jobs
+	allJobs               jobSet // every job that the home node remembers
 	jobsNeedingOtherNodes jobSet // jobs with tasks that wait for another node, or that had some recently
 	stoppingJobs          jobSet // cancelled jobs that may not have stopped yet
-	timeLimitedJobs       jobSet // jobs whose terms can hold tasks back until a certain time
+	timeLimitedJobs       jobSet // the jobs with terms that can hold tasks back until a certain time
 
 	waitingJobs     jobQueue // jobs that have tasks in their queue and are not paused, or that were in this state recently
-	representatives jobQueue // waitingJobs, but with only the first member of each cohort (cohort.go)
+	representatives jobQueue // waitingJobs, with only the first of each group of interchangeable jobs (cohort.go)
 	cohorts         map[cohortKey][]*cohort
 
 	lastSerial      uint64 // the most recent job.creationOrder or job.queuePos
-	examinedCount   uint64 // counts calls of allowedTasks, which begins every look at a waiting job; tests read it
-	cohortsDisabled bool   // tests set it to compare the decisions with and without cohorts
+	examinedCount   uint64 // the number of calls of allowedTasks, one for each look at a waiting job; tests read it
+	cohortsDisabled bool   // interchangeable jobs are not grouped; tests use it to compare the decisions
 }
 
-// A listPosition is a job's position in the lists.
+// A listPosition is a job's position in the home node's jobLists.
 type listPosition struct {
 	lists         *jobLists
-	creationOrder uint64  // orders a jobSet
-	queuePos      uint64  // orders a jobQueue
-	cohort        *cohort // nil unless the job is a member of one
+	creationOrder uint64  // the job's sort key in a jobSet
+	queuePos      uint64  // the job's sort key in a jobQueue
+	cohort        *cohort // the job's group of interchangeable waiting jobs, or nil
 	isOwedCore    bool    // the job is counted in cohort.owedCoreCount
-	termsKey      string  // caches cohortKey.termsText
+	termsKey      string  // the job's terms as text, cached for cohortKey.termsText
 }
 
 // nextSerial returns a number that is greater than all earlier ones, and than 0.
@@ -64,8 +64,8 @@ func (l *jobLists) enqueue(j *job) {
 }
 
 // representativeJobs yields the jobs that have tasks in their queue and are not paused, in the order in which they
-// began to wait. The first member of a cohort stands for all of them: see job.representedJobs. Jobs that no longer wait
-// are removed from the queue on the way.
+// began to wait. The first member of a group of interchangeable jobs (a cohort) stands for the whole group: see
+// job.representedJobs. Jobs that no longer wait are removed from the queue on the way.
 func (l *jobLists) representativeJobs() iter.Seq[*job] {
 	return func(yield func(*job) bool) {
 		for k := 0; k < len(l.representatives); {
@@ -115,7 +115,7 @@ func (s *jobSet) remove(j *job) {
 // A jobQueue holds waiting jobs in the order in which they began to wait.
 type jobQueue []*job
 
-// searchPos returns the index of the first job whose queue position is at least the given one.
+// searchPos returns the index of the first job with a queue position of at least place.
 func (q jobQueue) searchPos(place uint64) int {
 	k, _ := slices.BinarySearchFunc(q, place, func(o *job, n uint64) int { return cmp.Compare(o.queuePos, n) })
 	return k

@@ -13,18 +13,18 @@ import (
 // knows that, so it puts the figures into its acknowledgements, and middles pass them on to their own holders. Tasks
 // that a function has spawned count towards their root job, which made the first call (Terms.Root).
 
-// maxJobReports bounds the jobs that one message reports on.
+// maxJobReports limits the jobs for which one message reports service or cores.
 const maxJobReports = 16
 
-// A JobService describes how well a root job is served in the whole cluster.
+// A JobService describes how well a job, including the tasks that its calls spawn, is served in the whole cluster.
 type JobService struct {
 	Job           JobID
 	Tenant        string  // the top-level tenant, or empty
-	TenantService Service // of the tenant, or of all jobs of the home node that have none
-	Service       Service // of the job itself
+	TenantService Service // the service of the tenant, or of all the home node's jobs that have no tenant
+	Service       Service // the service of the job itself
 	Nice          int8
-	Calls         bool // its tasks are calls of Go functions
-	Spawns        bool // those calls spawn children
+	Calls         bool // the job's tasks are calls of Go functions
+	Spawns        bool // the job's calls spawn further tasks
 }
 
 // sharesTenant reports whether two jobs divide one tenant's share between them.
@@ -64,8 +64,9 @@ func (c *home) localJobService(j *job) JobService {
 	}
 }
 
-// jobService returns the service of a root job: exactly if this is its home node, and otherwise as the grantor nearest
-// to the home node has reported it. ok is false if it is not known, or if the job does not compete for the cluster.
+// jobService returns the service of a job (root), including the tasks that it has spawned: exactly if this is its home
+// node, and otherwise as the grantor nearest to the home node has reported it. ok is false if it is not known, or if
+// the job does not compete for the cluster.
 func (c *Core) jobService(root JobID) (s JobService, ok bool) {
 	if root.Home == c.cfg.ID {
 		if j := c.jobs[root]; j.competesForShare() {
@@ -86,7 +87,8 @@ func (c *Core) jobService(root JobID) (s JobService, ok bool) {
 	return s, ok
 }
 
-// rootOf returns the root of a job that this node has granted tasks of.
+// rootOf returns the job that is charged for the tasks of job id, which this node has granted: the job that spawned
+// them, or else id itself.
 func (d *downlink) rootOf(id JobID) JobID {
 	if j := d.core.jobs[id]; j != nil {
 		return j.terms.rootJob(id)
@@ -99,7 +101,7 @@ func (d *downlink) rootOf(id JobID) JobID {
 	return id
 }
 
-// jobServices returns the services of the root jobs that the peer holds tasks of, for an acknowledgement. To save
+// jobServices returns the services of the jobs that are charged for the peer's tasks, for an acknowledgement. To save
 // bytes, jobs of this home node are sent without its name.
 func (d *downlink) jobServices() (all []JobService) {
 	var seen []JobID
@@ -128,8 +130,9 @@ func (u *uplink) recordServices(all []JobService) {
 	}
 }
 
-// hopRange returns the lowest and the highest distance from the root's home node among the tasks of a root job that are
-// held from this grantor and have not ended. ok is false if there are none.
+// hopRange considers the unfinished tasks from this grantor that are charged to the job with the ID root. It returns
+// the lowest and the highest number of grants between them and that job's home node. ok is false if there are no such
+// tasks.
 func (u *uplink) hopRange(root JobID) (lowest, highest uint32, ok bool) {
 	lowest = math.MaxUint32
 	for _, h := range u.jobList {
@@ -145,10 +148,10 @@ func (u *uplink) hopRange(root JobID) (lowest, highest uint32, ok bool) {
 	return lowest, highest, ok
 }
 
-// uplinkTowardHome returns the grantor that is nearest to the home node of a root job, or nil if this node holds no
-// task of the job. Children travel in all directions, but a task always has more hops than its parent and than the
-// lease that it was sub-granted under. Following upstream from node to node therefore ends at the root's home node, and
-// never in a cycle.
+// uplinkTowardHome returns the grantor that is nearest to the home node of a job, or nil if this node holds no task of
+// the job. Spawned tasks travel in all directions, but a task always has more hops than its parent and than the lease
+// that it was sub-granted under. Following upstream from node to node therefore ends at the root's home node, and never
+// in a cycle.
 func (c *holder) uplinkTowardHome(root JobID) (best *uplink) {
 	nearest := uint32(math.MaxUint32)
 	for _, u := range c.activeUplinks {
@@ -159,7 +162,7 @@ func (c *holder) uplinkTowardHome(root JobID) (best *uplink) {
 	return best
 }
 
-// nextHops returns Terms.Hops for a descendant of a root job that this node grants now.
+// nextHops returns Terms.Hops for a task that the job with the ID root has spawned and that this node grants now.
 func (c *holder) nextHops(root JobID) (hops uint32) {
 	for _, u := range c.activeUplinks {
 		_, highest, _ := u.hopRange(root)

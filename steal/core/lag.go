@@ -7,14 +7,15 @@ import "time"
 // steps come, and while they do, it waits longer for an answer, pauses after a failure, leaves no standing offers, and
 // neither announces nor chases the few tasks that thieves have taken ahead.
 const (
-	// maxMembersIgnoringLag is the number of members up to which a thief ignores its lag. It is soon connected with all
-	// of them.
+	// maxMembersIgnoringLag is the cluster size up to which a thief behaves as usual even if its own steps come late.
+	// In such a cluster it is soon connected with all members.
 	maxMembersIgnoringLag = 32
 	// maxHarmlessLag is the delay of a step that a healthy machine may show.
 	maxHarmlessLag = 30 * time.Millisecond
-	// maxLag bounds one observation, because a machine that wakes from sleep finds its step hours late.
+	// maxLag bounds one measurement of how late a step is, because a machine that wakes from sleep finds its step hours
+	// late.
 	maxLag = time.Second
-	// lagHalfLife is how quickly an observation fades.
+	// lagHalfLife is the time in which the remembered delay of a late step halves.
 	lagHalfLife = 2 * time.Second
 	// lagsPerAnswer is about how often a dial, an offer and its answer wait for the CPU.
 	lagsPerAnswer = 8
@@ -30,7 +31,7 @@ func (m *lagMeter) observe(now, late time.Duration) {
 	}
 }
 
-// currentLag returns what is left of the peak, or zero if that is harmless.
+// currentLag returns the longest recent delay of a step, reduced for its age, or zero if that is below maxHarmlessLag.
 func (m *lagMeter) currentLag(now time.Duration) time.Duration {
 	if lag := m.peak >> min(max(now-m.peakAt, 0)/lagHalfLife, 63); lag >= maxHarmlessLag {
 		return lag
@@ -38,8 +39,8 @@ func (m *lagMeter) currentLag(now time.Duration) time.Duration {
 	return 0
 }
 
-// lagAllowance returns how much longer than usual an answer may take. It is zero on a healthy node and in a small
-// cluster.
+// lagAllowance returns how much longer than usual a peer's answer may take, judging by how late this node's own steps
+// come. It is zero on a healthy node and in a small cluster.
 func (c *peerSelector) lagAllowance() time.Duration {
 	if len(c.cluster.members) <= maxMembersIgnoringLag {
 		return 0
@@ -65,6 +66,6 @@ func (c *Core) advanceClock(now time.Duration) {
 	}
 	c.now = max(c.now, now)
 	if c.nextTickAt < c.now {
-		c.nextTickAt = c.now // until the tick
+		c.nextTickAt = c.now // the Tick is overdue; do not count the same delay again in the next step
 	}
 }

@@ -7,18 +7,19 @@ import (
 )
 
 // A leaseLane is one lease on an uplink. Lane 0 covers the grantor's own jobs. Each other lane corresponds to a lease
-// that the grantor itself holds, so that deadlines nest. A lane from an earlier incarnation of the grantor is removed
-// from its uplink and can never be extended again, although slots may still point to it.
+// that the grantor itself holds, so that deadlines nest. A lane from before the grantor restarted is removed from its
+// uplink and can never be extended again, although held pieces may still point to it.
 type leaseLane struct {
-	expiresAt      time.Duration // its tasks may start before this time; 0 if there is no lease
-	leashKey       uint64        // key of its Leash; 0 until one is needed
-	subGrantNumber uint32        // lane number under which its tasks are sub-granted; 0 until one is needed
+	expiresAt time.Duration // when the lease ends, after which its tasks may not start; 0 if there is no lease
+	// leashKey is the key under which the supervisor enforces the deadline (Leash); 0 until one is needed.
+	leashKey       uint64
+	subGrantNumber uint32 // the number by which this node's own holders know this lease; 0 until one is needed
 }
 
 // isValidAt reports whether the lease is valid at now. It guards every start.
 func (l *leaseLane) isValidAt(now time.Duration) bool { return now < l.expiresAt }
 
-// ensureLeash returns the key under which the engine enforces the lane's deadline. The first call emits the Leash.
+// ensureLeash returns the key under which the engine enforces the lease's deadline. The first call emits the Leash.
 func (l *leaseLane) ensureLeash(c *Core) uint64 {
 	if l.leashKey == 0 {
 		c.lastLeashKey++
@@ -28,7 +29,7 @@ func (l *leaseLane) ensureLeash(c *Core) uint64 {
 	return l.leashKey
 }
 
-// ensureLane returns lane n, creating it if necessary.
+// ensureLane returns the lease (lane) with number n on this uplink, creating it if necessary.
 func (u *uplink) ensureLane(n uint32) *leaseLane {
 	l := u.lanes[n]
 	if l == nil {
@@ -107,8 +108,8 @@ func (u *uplink) extendLane(l *leaseLane, until time.Duration) {
 
 // checkLeaseExpiry handles expired leases, and reports whether any of them covered tasks. Unstarted tasks are dropped,
 // commands are stopped, functions keep running, and tasks from a middle turn to their home node. The channel is then
-// closed: the set has changed without the grantor's knowledge, so a new epoch must begin before this node counts as a
-// holder again.
+// closed: the list of held pieces has changed without the grantor's knowledge, so a new connection must be opened
+// before this node counts as a holder again.
 func (c *Core) checkLeaseExpiry(u *uplink) bool {
 	if c.now < u.expiryCheckAt {
 		if u.expiryCheckAt != never {
@@ -150,7 +151,7 @@ func (u *uplink) scheduleExpiryCheck(at time.Duration) {
 	u.wakeAt(u.expiryCheckAt)
 }
 
-// hasSlotsOnLane reports whether any held slot depends on the lease l.
+// hasSlotsOnLane reports whether any held piece depends on the lease l.
 func (u *uplink) hasSlotsOnLane(l *leaseLane) bool {
 	for _, h := range u.jobList {
 		for k := range h.slots {

@@ -7,26 +7,26 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A machine is the local scheduler. It tracks this node's resources and runs, decides which tenant is next, and
-// reserves or reclaims resources for it. It knows nothing about jobs, leases or peers: it sees waiting work through
+// A machine is the local scheduler. It tracks this node's resources and started tasks, decides which tenant is next,
+// and reserves or reclaims resources for it. It knows nothing about jobs, leases or peers: it sees waiting work through
 // tenantWork, and the rest of the Core through workProvider.
 type machine struct {
 	*stepContext
 	provider workProvider // the rest of Core
 
 	runs        map[Piece]*activeRun // pieces that have started and not ended
-	abortedRuns []Piece              // runs that ended before they reached the engine
+	abortedRuns []Piece              // gang members that were stopped before they reached the engine
 	timesByKind map[task.Kind]*KindTimes
 
 	functionHashes []uint32 // FunctionHash of each registered function; empty means any
 	draining       bool
-	outputBacklog  bool // accept no work from peers
-	cordoned       bool // start no tasks
+	outputBacklog  bool // too many outputs wait for delivery, so no work from peers is accepted
+	cordoned       bool // the node is cordoned, and starts no tasks
 
 	resources          []resource // capacity and usage of each resource
 	cores              int
-	namedResourceFreed bool          // a run has released a named resource since the last call of takeFreedFlag
-	batchCheckAt       time.Duration // when to check for overdue batches, or never
+	namedResourceFreed bool          // a task has released a named resource since the last call of takeFreedFlag
+	batchCheckAt       time.Duration // when to check for batches of calls that take longer than expected, or never
 	blockedCores       task.Amount   // cores that functions hold but leave idle
 	functionCores      task.Amount   // cores that functions hold
 
@@ -40,29 +40,31 @@ type machine struct {
 
 // A tenantWork is the waiting work behind a tenant: a local job, or the held tasks of another home node's job.
 type tenantWork interface {
-	hasPendingTasks() bool   // reports whether it has waiting tasks
+	hasPendingTasks() bool   // reports whether the tenant has waiting tasks
 	isReadyToStart() bool    // reports whether a task could start if there were room
 	maxConcurrent() uint64   // returns how many tasks may run locally at once, ignoring room; 0 unless the job is local
 	startNext() bool         // starts the next task if there is room
-	isBlockedOnRoom() bool   // reports, after startNext has failed, whether it is waiting for room
-	pendingStartAsks() int   // returns the number of suspects for which StartAsk was sent
-	hasAllowedSuspect() bool // reports whether one of these suspects may start
-	onReserve()              // notifies it that it is about to get a reservation
+	isBlockedOnRoom() bool   // reports, after startNext has failed, whether the task is waiting for room
+	pendingStartAsks() int   // returns how many tasks that may have crashed a node have asked to start
+	hasAllowedSuspect() bool // reports whether a task that may have crashed a node is allowed to start
+	onReserve()              // is called just before resources are reserved for the tenant
 }
 
 // A workProvider gives the machine access to the waiting work in the rest of the Core.
 type workProvider interface {
 	waitingTenants() []*tenant // returns the tenants that wait for room, least served first
-	startChild() bool          // starts a child task of a local job
-	startHeldChild() bool      // starts a child task held for a peer
+	startChild() bool          // starts a task that a function on this node has spawned
+	startHeldChild() bool      // starts a spawned task that is held for a peer
 	startOwedCall() bool       // starts a held call that has waited for its share of the cores
 	startBeyondCores()         // starts local tasks that may exceed the number of cores
 
 	visitWaitingTenants(visit func(*tenant) (tried bool)) // visits waitingTenants, skipping visits that would do nothing
-	sharesWorkers(JobID, *Terms) bool                     // reports whether calls share workers with another job's children
+	// Reports whether a job's calls share workers with tasks that another job has spawned.
+	sharesWorkers(JobID, *Terms) bool
 }
 
-// allocateRun records a new run and allocates its resources. It reports whether the run must wait for its gang.
+// allocateRun records a piece that is starting, and allocates its resources. It reports whether the piece must wait for
+// its gang.
 func (c *machine) allocateRun(e Run, came time.Duration) (gated bool) {
 	n := c.coresOf(&e.Terms)
 	r := &activeRun{cores: n, isFunction: e.Terms.Kind == task.KindFunc, yieldPolicy: e.Terms.Yield, memClass: memoryClassOf(&e.Terms.Needs), protectedTime: e.Safe, startedAt: c.now, expectedRunTime: c.pessimisticRunTime(&e.Terms) * time.Duration(e.Piece.Len()), histograms: c.timesOf(e.Terms.Kind)}
@@ -94,19 +96,19 @@ func newMachine(m *stepContext, b workProvider) machine {
 	return c
 }
 
-// runOf returns the run of a piece, or nil.
+// runOf returns the record of a piece that has started on this machine, or nil.
 func (c *machine) runOf(p Piece) *activeRun { return c.runs[p] }
 
 // isRunning reports whether a piece is running on this machine.
 func (c *machine) isRunning(p Piece) bool { return c.runs[p] != nil }
 
-// isHalted reports whether a run has been told to stop.
+// isHalted reports whether a running piece has been told to stop.
 func (c *machine) isHalted(p Piece) bool { r := c.runs[p]; return r != nil && r.halted }
 
-// startedAt returns when a run started.
+// startedAt returns when a running piece started.
 func (c *machine) startedAt(p Piece) time.Duration { return c.runs[p].startedAt }
 
-// shrinkRun shrinks the run of p to part, and returns when the run started.
+// shrinkRun reduces the running piece p to part, and returns when it started.
 func (c *machine) shrinkRun(p, part Piece) (since time.Duration) {
 	r := c.runs[p]
 	delete(c.runs, p)
@@ -114,7 +116,8 @@ func (c *machine) shrinkRun(p, part Piece) (since time.Duration) {
 	return r.startedAt
 }
 
-// preemptionReason returns the reason why the run was stopped in order to requeue its task, or "" if it was not.
+// preemptionReason returns the reason why the running piece was stopped in order to requeue its task, or "" if it was
+// not.
 func (r *activeRun) preemptionReason() string { return r.preemptReason }
 
 // jobsWaitingForGang returns the jobs of the gang members that hold resources on this machine while they wait, perhaps
@@ -128,7 +131,7 @@ func (c *machine) jobsWaitingForGang() (jobs []JobID) {
 	return jobs
 }
 
-// popAbortedRun removes and returns the next run that ended before it reached the engine.
+// popAbortedRun removes and returns the next gang member that was stopped before it reached the engine.
 func (c *machine) popAbortedRun() (p Piece, ok bool) {
 	if len(c.abortedRuns) == 0 {
 		return p, false
@@ -137,7 +140,7 @@ func (c *machine) popAbortedRun() (p Piece, ok bool) {
 	return p, true
 }
 
-// lendPieceCores makes the cores of a run count as free if on is set, and as used otherwise.
+// lendPieceCores makes the cores of a running piece count as free if on is set, and as used otherwise.
 func (c *machine) lendPieceCores(p Piece, on bool) {
 	if r := c.runs[p]; r != nil {
 		c.lendRunCores(r, on)
@@ -153,8 +156,8 @@ func (c *machine) startUpToCores(x *tenant, over task.Amount) {
 	c.oversub.raisedCoreLimit = 0
 }
 
-// idleCores returns the cores that no run is using. unallocatedCores returns the cores that no run holds, which
-// excludes slack.
+// idleCores returns the cores that no task is using. unallocatedCores returns the cores that no task holds, which
+// excludes the idle cores of blocked functions.
 func (c *machine) idleCores() task.Amount { return c.resources[resCores].capacity - c.coresInUse() }
 func (c *machine) unallocatedCores() task.Amount {
 	return c.resources[resCores].capacity - c.allocatedCores()
@@ -166,7 +169,7 @@ func (c *machine) lastFreeCoreStart() time.Duration { return c.oversub.lastFreeS
 // hasReservedCores reports whether cores are reserved for a tenant.
 func (c *machine) hasReservedCores(x *tenant) bool { return c.resources[resCores].reservedFor == x }
 
-// schedulePressureEnd sets an alarm for the end of the current memory shortage.
+// schedulePressureEnd requests a Tick for the end of the current memory shortage.
 func (c *machine) schedulePressureEnd() {
 	if c.isMemoryLow() {
 		c.wakeAt(c.preemption.lowMemoryUntil)
@@ -176,7 +179,7 @@ func (c *machine) schedulePressureEnd() {
 func (x *tenant) markWantsCore()            { x.leaf.SetWant(true) }
 func (x *tenant) cappingGroup() *fair.Group { return x.leaf.Capped() }
 
-// takeFreedFlag reports whether a run has released a named resource since the previous call.
+// takeFreedFlag reports whether a task has released a named resource since the previous call.
 func (c *machine) takeFreedFlag() (yes bool) {
 	yes, c.namedResourceFreed = c.namedResourceFreed, false
 	return yes

@@ -7,9 +7,9 @@ import (
 
 // memberIndex holds the cluster's members and their distances from this node.
 type memberIndex struct {
-	members  []Member // sorted by peer; shared, so it must not be modified
+	members  []Member // the members, sorted by peer; the slice is shared and must not be modified
 	maxLevel uint8
-	groups   []distanceGroup // nearest first; the last group contains all members
+	groups   []distanceGroup // the members within each distance, nearest first; the last group contains all members
 }
 
 // setMembers replaces the member list. The caller must not modify list afterwards. self identifies this node,

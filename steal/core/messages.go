@@ -6,13 +6,13 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// A Frame is one message between a holder and a grantor. For a given peer, session, epoch, direction and stream, frames
-// arrive in order or not at all. Seq lets the receiver drop duplicates.
+// A Frame is one message between a holder and a grantor. For a given peer, session, connection (epoch), direction and
+// stream, frames arrive in order or not at all. Seq lets the receiver drop duplicates.
 type Frame struct {
-	Inc     uint64 // incarnation of the sender
+	Inc     uint64 // the number of the sender's process, which increases at each restart
 	Session uint32 // how many times the holder has given up on this grantor; the grantor echoes it
-	Epoch   uint64 // the channel's epoch, which the holder increments at each reconnect
-	Seq     uint64 // counted from 1 per epoch, direction and stream
+	Epoch   uint64 // the number of the connection, which the holder increments at each reconnect
+	Seq     uint64 // the frame's number, counted from 1 per connection, direction and stream
 	Data    bool   // the frame may use the data stream, which is unordered relative to the control stream
 	Msg     Message
 }
@@ -24,15 +24,15 @@ type Message interface{ message() }
 // A ClaimState is the state that a holder reports for a piece.
 type ClaimState uint8
 
-// The states of a claim, in the order in which a piece passes through them.
+// The states that a holder reports for a piece, in the order in which the piece passes through them.
 const (
 	ClaimUnstarted ClaimState = iota + 1
 	ClaimRunning
-	ClaimSub    // sub-granted to a peer
-	ClaimEnded  // finished; the outcome is not acknowledged yet
-	ClaimKilled // started and then stopped; the End is not acknowledged yet
-	ClaimLost   // sub-granted and lost; the End is not acknowledged yet
-	ClaimGoneUp // now claimed directly from the root home node
+	ClaimSub    // the holder has granted the piece on to a peer
+	ClaimEnded  // the piece has finished; its outcome is not acknowledged yet
+	ClaimKilled // the piece was started and then stopped; its End is not acknowledged yet
+	ClaimLost   // the piece was granted on to a peer that was lost; its End is not acknowledged yet
+	ClaimGoneUp // the holder now claims the piece directly from the job's home node
 )
 
 func (s ClaimState) String() string {
@@ -54,11 +54,12 @@ type Claim struct {
 	Warrant Warrant
 }
 
-// A LaneLeft is the remaining lease time of one lane, counted from when the holder sent the acknowledged heartbeat.
-// Lane 0 carries the grantor's own jobs. Every other lane corresponds to a lease that the grantor itself holds.
+// A LaneLeft is the remaining time of one of the leases on a connection (a lane), counted from when the holder sent the
+// acknowledged heartbeat. Lane 0 carries the grantor's own jobs. Every other lane corresponds to a lease that the
+// grantor itself holds.
 type LaneLeft struct {
 	Lane uint32
-	Left time.Duration // zero or negative if the lease has expired
+	Left time.Duration // the remaining time; zero or negative if the lease has expired
 }
 
 // A Part is one piece of a Grant, with everything that the holder needs to schedule it.
@@ -67,8 +68,8 @@ type Part struct {
 	Terms   Terms
 	Warrant Warrant
 	Lane    uint32
-	Depth   uint8 // depth in the tree of leases; 1 if the home node is the grantor
-	Suspect bool  // the holder must send StartAsk before it starts the task
+	Depth   uint8 // the number of leases between the home node and the holder; 1 if the home node is the grantor
+	Suspect bool  // the task may have crashed a node, so the holder must send StartAsk before it starts it
 	Fails   uint8 // how many times each of the tasks has already failed
 	// Not lists the nodes that failed to start these tasks or other tasks of the job. A home node of the first release
 	// may grant the part to such a node, to be passed on; the node hands it back instead.
@@ -86,10 +87,10 @@ type EndKind uint8
 
 // The ways in which an attempt can end without an outcome.
 const (
-	EndReturned EndKind = iota + 1 // handed back without having started
-	EndDropped                     // dropped at the grantor's request without having started
-	EndKilled                      // started and then stopped
-	EndLost                        // sub-granted to a peer that was then lost
+	EndReturned EndKind = iota + 1 // the piece was handed back without having started
+	EndDropped                     // the piece was dropped at the grantor's request without having started
+	EndKilled                      // the piece was started and then stopped
+	EndLost                        // the piece was granted on to a peer that was then lost
 	EndStarted                     // not a real end: a Recall came after the tasks had started
 )
 
@@ -110,7 +111,7 @@ type Exception struct {
 	Index  uint64
 	State  task.State
 	Exit   int32
-	Smell  bool // the node lacked something needed to start it: exit code 126 or 127, no directory, or a failed spawn
+	Smell  bool // the task could not start on the node: exit code 126 or 127, no directory, or a failed spawn
 	Reason string
 }
 
@@ -119,31 +120,31 @@ type Exception struct {
 type Outcome struct {
 	Piece
 	Warrant    Warrant
-	Values     [][]byte // one per task, or empty
+	Values     [][]byte // the results, one per task, or empty
 	Exceptions []Exception
 	Ran        time.Duration // total run time of the tasks
-	Host       PeerID        // the node that ran them
+	Host       PeerID        // the node that ran the tasks
 }
 
 // Messages from holder to grantor.
 type (
-	// Hello opens an epoch and starts the full set, which is the list of all the holder's claims.
+	// Hello opens a connection (an epoch), and begins the list of all pieces that the holder has (the full set).
 	Hello struct {
 		Claims []Claim
-		More   bool // Page messages follow
+		More   bool // the list continues in Page messages
 	}
 	// Beat is a heartbeat.
 	Beat struct {
-		N       uint64 // sequence number within the epoch
+		N       uint64 // the heartbeat's number, counted per connection
 		Applied uint64 // number of the last grant that the holder has applied
-		Digest  uint64 // digest of the pieces without a reported end
-		Full    bool   // Claims starts the full set
+		Digest  uint64 // a checksum of the held pieces that have not been reported as ended
+		Full    bool   // Claims begins the list of all held pieces
 		Claims  []Claim
 		More    bool
 
-		Descendants []JobCores // cores that root jobs hold beyond their leases (descendants.go)
+		Descendants []JobCores // the cores that jobs hold beyond their leases because of spawned tasks (descendants.go)
 	}
-	// Page continues a full set that did not fit into the Hello or Beat.
+	// Page continues a holder's list of pieces that did not fit into the Hello or Beat.
 	Page struct {
 		Claims []Claim
 		More   bool
@@ -153,7 +154,8 @@ type (
 		Outcomes []Outcome
 		Ends     []End
 	}
-	// StartAsk requests permission to start a suspect task, or a gang member that has obtained its cores.
+	// StartAsk requests permission to start a task that may have crashed a node, or a gang member that has obtained its
+	// cores.
 	StartAsk struct{ Piece Piece }
 	// Offer is a steal request: it announces that the sender has room for tasks.
 	//
@@ -161,8 +163,8 @@ type (
 	Offer struct {
 		N        uint64 // increasing number that identifies the offer in the answer
 		Standing bool   // the victim keeps the offer until it has work
-		Cores    int32  // free cores, or -1 (allCoresBusy) if long tasks hold them all; see updateBusyOffer
-		Tasks    uint32 // the most tasks to grant, limited by slow start
+		Cores    int32  // the thief's free cores, or -1 (allCoresBusy) if long tasks hold them all; see updateBusyOffer
+		Tasks    uint32 // the most tasks to grant; the thief raises the number as its tasks finish
 		Time     time.Duration
 		Memory   int64
 		Kinds    []task.Kind
@@ -171,15 +173,19 @@ type (
 		Functions []uint32
 		Waiting   time.Duration // how long the thief has had room
 		Free      []task.Need   // free amount of each of the thief's named resources, even if it is zero
-		Below     Service       // if not 0, accept only the receiver's own jobs with less service (rivals.go)
-		Occupants []Occupant    // the jobs on the thief's cores, if the receiver is reclaiming cores (reclaim.go)
+		// If not 0, the thief wants only the receiver's own jobs, and only those with less service (rivals.go).
+		Below     Service
+		Occupants []Occupant // the jobs on the thief's cores, if the receiver is reclaiming cores (reclaim.go)
 	}
 	// Withdraw cancels a standing offer.
 	Withdraw struct{ N uint64 }
-	// Proof answers a Challenge. If the holder has no proof, Refused gives the reason, such as "no such directory".
+	// Proof answers a Challenge to show that the holder sees a job's directory. If the holder has no proof, Refused
+	// gives the reason, such as "no such directory".
 	Proof struct {
-		Job     JobID
-		MAC     [16]byte // MAC of the job and the prover, keyed with the file's content; see ProveDir
+		Job JobID
+		// MAC is the signature of the job and the sender, keyed with the content of the directory's secret file; see
+		// ProveDir.
+		MAC     [16]byte
 		Refused string
 	}
 )
@@ -187,47 +193,48 @@ type (
 // Messages from grantor to holder.
 type (
 	// Ack answers a Beat, or a Hello (with Beat 0), and renews the leases. It is sent after all other responses to the
-	// holder's set, such as Drop.
+	// holder's list of pieces, such as Drop.
 	Ack struct {
 		Beat    uint64
 		Lanes   []LaneLeft
-		Sync    bool         // the digests differ, so the holder must send its full set
-		Service Service      // the lowest among the sender's own jobs of which the peer holds tasks
-		Jobs    []JobService // for the root jobs of the peer's tasks; an empty Job.Home means the sender
+		Sync    bool    // the checksums of the held pieces differ, so the holder must send the full list
+		Service Service // the lowest service among the sender's own jobs of which the peer holds tasks
+		// Jobs is the service of each job that is charged for the peer's tasks; an empty Job.Home means the sender.
+		Jobs []JobService
 	}
-	// Grant leases pieces to the holder. Grants are numbered within the epoch.
+	// Grant leases pieces to the holder. Grants are numbered per connection.
 	Grant struct {
 		N       uint64
 		Offer   uint64 // the offer that this grant answers, or 0
 		Parts   []Part
 		Lanes   []LaneLeft
 		Rest    time.Duration // estimated work left at the victim, which guides the thief's next choice
-		Service Service       // as in Ack
+		Service Service       // the lowest service among the sender's own jobs of which the peer holds tasks
 		Weight  Weight        // total weight of the sender's own jobs
 	}
 	// Drop tells the holder to stop and forget pieces.
 	Drop struct{ Pieces []Piece }
-	// Gone tells the holder to turn to the root home node, because the sender is not the pieces' grantor.
+	// Gone tells the holder to turn to the job's home node, because the sender is not the pieces' grantor.
 	Gone struct{ Pieces []Piece }
-	// Recorded acknowledges outcomes and ends.
+	// Recorded acknowledges a holder's reports that pieces have ended, with or without an outcome.
 	Recorded struct{ Pieces []Piece }
-	// StartOK permits a suspect task or a gang member to start. For a gang, Hosts lists the node of each member, in
-	// task order.
+	// StartOK permits the start of a gang member, or of a task that may have crashed a node. For a gang, Hosts lists
+	// the node of each member, in task order.
 	StartOK struct {
 		Piece Piece
 		Hosts []PeerID
 	}
 	// Recall asks the holder to hand back the tasks of these pieces that have not started.
 	Recall struct{ Pieces []Piece }
-	// Refused closes an epoch.
+	// Refused tells the holder that its connection (epoch) is no longer valid, so that it opens a new one.
 	Refused struct{}
 	// NoWork declines an offer. Standing offers are never declined.
 	NoWork struct {
 		Offer   uint64
 		Reason  string
 		Ask     []PeerID // other peers that the sender believes to have work
-		Service Service  // the lowest among the jobs that were not below Offer.Below
-		Weight  Weight   // as in Grant
+		Service Service  // the lowest service among the sender's jobs that were not below Offer.Below
+		Weight  Weight   // the total weight of the sender's own jobs
 	}
 	// News announces surplus work at Source. It spreads along lifelines, to thieves with standing offers.
 	News struct {
@@ -242,7 +249,7 @@ type (
 		Path, File string
 	}
 	// Invite asks a peer to steal work from the sender, usually work that the sender cannot run itself. It needs no
-	// channel and belongs to no epoch, so its frame has epoch 0.
+	// channel and belongs to no numbered connection, so its Frame.Epoch is 0.
 	Invite struct {
 		Surplus time.Duration
 		Service Service     // if not 0, the sender can run the work but is far below its share (catchup.go)

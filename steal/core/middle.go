@@ -8,8 +8,8 @@ import (
 // This file implements the middle, a holder that sub-grants tasks to other peers. It tracks the sub-grants and forwards
 // their ends and outcomes upstream.
 
-// forEachSubGrant calls f for every slot within p that is sub-granted to the given peer. f returns false to remove the
-// slot.
+// forEachSubGrant calls f for every held piece (slot) within p that this node has granted on to the given peer. f
+// returns false to remove the slot.
 func (c *holder) forEachSubGrant(p Piece, to PeerID, f func(u *uplink, h *heldJob, q *slot) bool) {
 	for _, u := range c.activeUplinks {
 		h := u.findJob(p.Job)
@@ -29,7 +29,7 @@ func (c *holder) forEachSubGrant(p Piece, to PeerID, f func(u *uplink, h *heldJo
 // not know.
 func (c *Core) handleClaimAtMiddle(d *downlink, q *Claim) {
 	switch q.State {
-	case ClaimEnded: // its outcome follows in a Report
+	case ClaimEnded: // the piece's outcome follows in a Report
 		return
 	case ClaimKilled:
 		c.handleEnd(d, &End{Piece: q.Piece, Kind: EndKilled})
@@ -91,7 +91,7 @@ func (c *Core) handleEndAtMiddle(d *downlink, p Piece, how EndKind) {
 }
 
 // handleOutcomeAtMiddle forwards an outcome upstream. If the middle does not know the whole piece, it redirects the
-// holder to the root home node.
+// holder to the job's home node.
 func (c *Core) handleOutcomeAtMiddle(d *downlink, o *Outcome) {
 	for _, u := range c.activeUplinks {
 		h := u.findJob(o.Job)
@@ -121,9 +121,10 @@ func (c *Core) handleOutcomeAtMiddle(d *downlink, o *Outcome) {
 	d.queuePiece(&d.pendingGones, o.Piece)
 }
 
-// redirectOutcomeToHome tells a holder to deliver an outcome directly to the root home node, because this node has no
-// room for it. The hold stays until the holder no longer claims the piece; otherwise the home node would rerun the task
-// before the outcome arrives. The outcome may cover other tasks of the attempt, so all holds of the attempt are marked.
+// redirectOutcomeToHome tells a holder to deliver an outcome directly to the job's home node, because this node has no
+// room for it. The record of the grant stays until the holder no longer claims the piece; otherwise the home node would
+// rerun the task before the outcome arrives. The outcome may cover other tasks of the attempt, so all records of the
+// attempt are marked.
 func (d *downlink) redirectOutcomeToHome(p Piece) {
 	for k := range d.holdsByJob[p.Job] {
 		if h := &d.holdsByJob[p.Job][k]; h.attempt == p.Attempt {
@@ -169,7 +170,8 @@ func (u *uplink) shouldDelayReport() bool {
 }
 
 const (
-	reportBatchDelay   = 2 * time.Millisecond // negligible next to the run time of tasks that move in a large cluster
+	// reportBatchDelay is how long a middle collects outcomes for one report; negligible next to the tasks' run time.
+	reportBatchDelay   = 2 * time.Millisecond
 	maxBatchedOutcomes = maxReportEntries / 4
 )
 

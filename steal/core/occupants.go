@@ -14,21 +14,23 @@ import (
 // reasonNotEntitled is why a task that came for occupied cores is handed back.
 const reasonNotEntitled = "the job already has its fair share of that machine"
 
-// An Occupant is a root job that has tasks on the machine that makes an offer.
+// An Occupant is a job that has tasks, its own or spawned ones, on the machine that makes an offer.
 type Occupant struct {
 	JobService
-	Yields task.Amount // cores that a much less served job may use beside its tasks, or in their place
-	Uses   task.Amount // cores that its own tasks can use on that machine now
+	Yields task.Amount // the cores that a much less served job may use beside this job's tasks, or in their place
+	Uses   task.Amount // the cores that this job's tasks can use on the offering machine now
 }
 
-// A reclaimLink is the state of a channel to a home node that reclaims cores of this node.
+// A reclaimLink is the state of a channel to a home node that wants cores of this node for a job which is far below its
+// share.
 type reclaimLink struct {
-	job           JobService      // from the last invitation
-	expiresAt     time.Duration   // the offer is withdrawn at this time; 0 if there is no invitation
-	nextCheckAt   time.Duration   // the occupants are not listed again before this time
-	occupants     []Occupant      // for the current offer
-	replacedOffer uint64          // the offer that the current one has replaced; a grant for it may be under way
-	freeStarts    []freeCoreStart // starts within the last oversubscribeDelay, with or without an invitation
+	job           JobService    // the job that wants cores, from the last invitation
+	expiresAt     time.Duration // when the invitation ends and the offer is withdrawn; 0 if there is no invitation
+	nextCheckAt   time.Duration // the earliest time at which the jobs on this node's cores are listed again
+	occupants     []Occupant    // the jobs on this node's cores, as listed in the current offer
+	replacedOffer uint64        // the offer that the current one has replaced; a grant for it may be under way
+	// freeStarts is the list of starts on free cores within the last oversubscribeDelay, with or without an invitation.
+	freeStarts []freeCoreStart
 }
 
 // A freeCoreStart records when a task of a job last started on a free core.
@@ -37,18 +39,19 @@ type freeCoreStart struct {
 	startedAt time.Duration
 }
 
-// A jobFootprint sums up the runs of one root job on this machine.
+// A jobFootprint sums up the cores that one job's tasks, including spawned tasks, hold on this machine.
 type jobFootprint struct {
 	root             JobID
 	terms            *Terms
-	totalCores       task.Amount // cores of all runs
-	recentCores      task.Amount // cores of runs that started after the engine's last report
-	briefCores       task.Amount // cores of runs that are expected to end soon
+	totalCores       task.Amount // the cores of all started tasks of the job
+	recentCores      task.Amount // the cores of tasks that started after the engine last reported on its workers
+	briefCores       task.Amount // the cores of tasks that are expected to end soon
 	longCommandCores task.Amount // cores of long commands that other tasks may start beside
 	freezableCores   task.Amount // cores of long commands that are or may be frozen
 }
 
-// jobFootprints returns the root jobs that run on this machine, largest first.
+// jobFootprints returns the cores held by each job that runs on this machine, including its spawned tasks, largest
+// first.
 func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
 	index := make(map[JobID]int)
 	for piece, r := range c.runs {
@@ -87,8 +90,9 @@ func (c *machine) jobFootprints(reportedAt time.Duration) (all []jobFootprint) {
 }
 
 // listOccupants lists the running jobs, and how many cores each yields to the job that has sent an invitation. Long
-// commands yield as on one machine. Calls yield if they spawn children, since the engine switches between jobs at each
-// join. Brief tasks end by themselves, so they yield only to children, which cannot wait in a queue for a thief.
+// commands yield as on one machine. Calls yield if they spawn tasks (children), since the engine switches between jobs
+// at each join. Brief tasks end by themselves, so they yield only to children, which cannot wait in a queue for a
+// thief.
 func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 	c := r.core
 	list := c.jobFootprints(c.descendants.engineReportedAt)
@@ -101,12 +105,13 @@ func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 		switch o.Yields = min(o.Yields, task.Count(c.cores)); {
 		case f != nil && f.hasWaitingChildren:
 			o.Uses, o.Yields = task.Count(callsPerWorker*c.cores), task.Count(callsPerWorker*c.cores)
-		case f != nil: // calls that wait for children elsewhere use no core
+		case f != nil: // calls that wait for spawned tasks on other nodes use no core
 			o.Uses = min(p.totalCores, f.workerCores+p.recentCores)
 		}
 		var known bool
 		if o.JobService, known = c.jobService(p.root); !known {
-			// The job holds at least the cores of its local runs. A job that must stay on this machine keeps them.
+			// The job holds at least the cores of its tasks on this machine. A job that must stay on this machine keeps
+			// them.
 			least := encodeService(float64(p.totalCores) / float64(task.One))
 			o.JobService = JobService{Job: p.root, TenantService: least, Service: least, Nice: p.terms.Nice}
 			if p.root.Home == c.cfg.ID {
@@ -118,8 +123,8 @@ func (r *reclaimer) listOccupants(to *JobService) (all []Occupant) {
 	return all
 }
 
-// handleInvite handles an invitation to reclaim cores. The node stays silent unless the job may reclaim some of its
-// own.
+// handleInvite handles an invitation from a job that wants cores which better served jobs occupy. This node stays
+// silent unless the job may take some of its cores.
 func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 	c := r.core
 	if _, member := c.cluster.find(from); !member || c.cores == 0 || !c.isFull() || c.noWorkReason() != "" {
@@ -141,8 +146,8 @@ func (r *reclaimer) handleInvite(from PeerID, job *JobService) {
 	}
 }
 
-// updateReclaimOffer keeps an offer with the current occupants at a home node that reclaims cores, until that node has
-// had no use for it for invitationTTL.
+// updateReclaimOffer keeps an offer, which lists the jobs on this node's cores, at a home node that wants some of these
+// cores, until that node has had no use for it for invitationTTL.
 func (u *uplink) updateReclaimOffer() {
 	c, l := u.core, &u.reclaim
 	if l.expiresAt == 0 {
@@ -191,8 +196,8 @@ func (u *uplink) updateReclaimOffer() {
 	c.placeBusyOffer(u, tasks)
 }
 
-// withdrawReclaimOffer withdraws the offer that lists occupants, if there is one, and restores the ordinary offer if
-// the peer is a lifeline.
+// withdrawReclaimOffer withdraws the offer that lists the jobs on this node's cores, if there is one, and restores the
+// ordinary offer if the peer is a lifeline.
 func (u *uplink) withdrawReclaimOffer() {
 	if len(u.reclaim.occupants) > 0 && u.offer.busyTaskLimit > 0 {
 		u.withdrawBusyOffer()
@@ -200,13 +205,14 @@ func (u *uplink) withdrawReclaimOffer() {
 	u.reclaim.occupants = nil
 }
 
-// holdsWaitingChild reports whether a descendant of a root job was granted over this channel and has not started. A
-// descendant of another job does not count, because it may wait for as long as that job occupies the cores.
+// holdsWaitingChild reports whether a task spawned by the job with the ID root was granted over this channel and has
+// not started. A task spawned by another job does not count, because it may wait for as long as that job occupies the
+// cores.
 func (u *uplink) holdsWaitingChild(root JobID) bool {
 	return slices.ContainsFunc(u.jobList, func(h *heldJob) bool { return h.terms.Root == root && h.unstartedCount > 0 })
 }
 
-// isReclaimOffer reports whether a grant for offer n is meant for occupied cores.
+// isReclaimOffer reports whether a grant for offer n is meant for cores that other jobs occupy.
 func (u *uplink) isReclaimOffer(n uint64) bool {
 	return n != 0 && (u.offer.number == n || u.reclaim.replacedOffer == n) && u.offer.busyTaskLimit > 0 && len(u.reclaim.occupants) > 0
 }
@@ -227,8 +233,9 @@ func (u *uplink) expediteReclaimed(h *heldJob, forOccupied bool) {
 	}
 }
 
-// extendInvitation extends the invitation, because a reclaimed task has come or ended. A standing offer remains valid,
-// unless it is for children: only the offer tells the grantor how many cores they use on this machine.
+// extendInvitation extends the invitation, because a task that was granted for occupied cores has arrived or ended. A
+// standing offer remains valid, unless it is for spawned tasks: only the offer tells the grantor how many cores they
+// use on this machine.
 func (l *reclaimLink) extendInvitation(now time.Duration) {
 	if l.expiresAt = now + invitationTTL; len(l.occupants) == 0 || l.job.Spawns {
 		l.nextCheckAt = 0

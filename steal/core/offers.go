@@ -12,7 +12,7 @@ import (
 type pendingOffer struct {
 	Offer
 	receivedAt           time.Duration
-	deferred             bool    // it waits until this node's own steal request is answered
+	deferred             bool    // the answer waits until this node's own steal request is answered
 	lowestRefusedService Service // lowest service among the jobs that were not below Offer.Below
 }
 
@@ -25,7 +25,7 @@ type newsKey struct {
 const (
 	maxLifelines = 6
 	maxNewsHops  = 4
-	maxSeenNews  = 64 // News messages that are remembered, so that none is forwarded twice
+	maxSeenNews  = 64 // the number of News messages that are remembered, so that none is forwarded twice
 )
 
 // setMembers replaces the member list and chooses the lifelines. It sorts the members by location, and picks those at
@@ -181,8 +181,8 @@ func (c *Core) answerOffer(d *downlink) {
 	}
 }
 
-// handleNews makes the source of the news a candidate victim, and forwards the news to the peers that have standing
-// offers at this node.
+// handleNews records a node that has announced surplus work as a possible victim, and forwards the news to the peers
+// that have standing offers at this node.
 func (c *Core) handleNews(_ *uplink, m *News) {
 	t := &c.thief
 	k := newsKey{m.Source, m.Event}

@@ -2,10 +2,10 @@ package core
 
 import "slices"
 
-// redirectLaneToHome moves the started pieces of a lane to the channel with their root home node, because the middle
-// has vanished, does not know them, or cannot extend the lease. If mark is set, they stay in the middle's set as
-// ClaimGoneUp, so that the middle stops waiting for them. If a piece's home node is reachable only through this middle,
-// the piece stays and waits for the middle.
+// redirectLaneToHome moves the started pieces under one lease (lane) from a middle to the channel with their job's home
+// node, because the middle has vanished, does not know them, or cannot extend the lease. If mark is set, they stay in
+// the list of pieces reported to the middle as ClaimGoneUp, so that the middle stops waiting for them. If a piece's
+// home node is reachable only through this middle, the piece stays and waits for the middle.
 func (c *Core) redirectLaneToHome(u *uplink, l *leaseLane, mark bool) {
 	for _, h := range slices.Clone(u.jobList) {
 		if h.id.Home == u.peer || c.isUndialable(h.id.Home) {
@@ -31,22 +31,22 @@ func (c *Core) redirectLaneToHome(u *uplink, l *leaseLane, mark bool) {
 	u.pruneEmptyJobs()
 }
 
-// isUndialable reports whether a home can be reached only through its node. That is the case for a `filch run` attached
-// to a node of the first release.
+// isUndialable reports whether a process that holds jobs can be reached only through the node to which it is attached.
+// That is the case for a `filch run` attached to a node of the first release.
 func (c *holder) isUndialable(home PeerID) bool { return c.cfg.Guests != nil && c.cfg.Guests(home) }
 
-// claimFromHome claims one started piece directly from its root home node. It is never called for a running fenced
-// command, which its lease deadline has stopped or is about to stop.
+// claimFromHome claims one started piece directly from its job's home node. It is never called for a running command
+// that must end with its lease (needsFencing), because the deadline has stopped that command or is about to.
 func (c *Core) claimFromHome(u *uplink, h *heldJob, q slot) {
 	root := c.uplinkTo(h.id.Home)
 	rh := root.ensureJob(h.id, &h.terms)
-	// Remove the ends of earlier attempts, which the root has given up on; see alreadyHolds.
+	// Remove the unacknowledged ends of earlier attempts, which the home node has given up on; see alreadyHolds.
 	rh.slots = slices.DeleteFunc(rh.slots, func(o slot) bool {
 		_, ok := o.intersect(q.Span)
 		return ok && !o.isLive() && o.state != ClaimEnded && h.terms.forbidsDuplicates() && o.attempt.Before(q.attempt)
 	})
 	for k := rh.searchSlot(q.Lo); k < len(rh.slots) && rh.slots[k].Lo < q.Hi; k++ {
-		c.haltRun(h.pieceOf(&q)) // the root has already granted this node a newer attempt
+		c.haltRun(h.pieceOf(&q)) // the home node has already granted this node a newer attempt
 		return
 	}
 	q.grantInfo = &grantInfo{attempt: q.attempt, warrant: q.warrant, lane: root.ensureLane(0), leaseDepth: 1, receivedAt: q.receivedAt}
@@ -57,12 +57,12 @@ func (c *Core) claimFromHome(u *uplink, h *heldJob, q slot) {
 	}
 	rh.addSlot(q)
 	c.logf("%v: asks its home, %s is gone", h.pieceOf(&q), u.peer)
-	c.closeLink(root) // the next Hello claims the piece
+	c.closeLink(root) // reconnect, so that the next Hello claims the piece
 	root.redialAt = c.now
 	c.wakeAt(c.now)
 }
 
-// handleGone handles a grantor's answer that it does not know some pieces. A piece that has started moves to the root
+// handleGone handles a grantor's answer that it does not know some pieces. A piece that has started moves to the job's
 // home node. A piece that has not started, or cannot move, is dropped.
 func (c *Core) handleGone(u *uplink, pieces []Piece) {
 	for _, p := range pieces {
@@ -78,7 +78,8 @@ func (c *Core) handleGone(u *uplink, pieces []Piece) {
 		h.updateSlots(p.Span, p.Attempt, func(q *slot) bool {
 			switch q.state {
 			case ClaimRunning:
-				if h.terms.needsFencing() || c.isUndialable(p.Job.Home) { // its leash is the old lease, which cannot be extended
+				if h.terms.needsFencing() || c.isUndialable(p.Job.Home) {
+					// The command's leash is the old lease, which cannot be extended.
 					q.flags |= slotDropPending
 					c.haltRun(h.pieceOf(q))
 					return true
@@ -97,9 +98,9 @@ func (c *Core) handleGone(u *uplink, pieces []Piece) {
 	u.pruneEmptyJobs()
 }
 
-// updateGrantorIncarnation records the incarnation of u's peer and handles a restart. The new incarnation does not know
-// the sub-grants of its predecessor, so these leases end and their tasks turn to their home nodes. Leases for the
-// peer's own jobs continue, because it may adopt the tasks if the job is durable.
+// updateGrantorIncarnation records which process (incarnation) of u's peer is connected, and handles a restart. The new
+// process does not know the sub-grants of its predecessor, so these leases end and their tasks turn to their home
+// nodes. Leases for the peer's own jobs continue, because it may adopt the tasks if the job is durable.
 func (c *Core) updateGrantorIncarnation(u *uplink, inc uint64) {
 	was := u.peerIncarnation
 	u.peerIncarnation = inc
@@ -108,7 +109,7 @@ func (c *Core) updateGrantorIncarnation(u *uplink, inc uint64) {
 	}
 	former := u.lanes
 	u.lanes = map[uint32]*leaseLane{}
-	for _, n := range []uint32{0, suspendLane} { // the lanes of the peer's own jobs
+	for _, n := range []uint32{0, suspendLane} { // keep the leases that cover the peer's own jobs
 		if l := former[n]; l != nil {
 			u.lanes[n] = l
 		}

@@ -8,7 +8,8 @@ import (
 	"github.com/filchsched/filch/exec/task"
 )
 
-// mayStartSomewhere reports whether any node that a tried task does not avoid may be able to start it.
+// mayStartSomewhere reports whether a task that has failed to start may be able to start on any node that it does not
+// avoid.
 func (c *Core) mayStartSomewhere(j *job, t *triedTask) bool {
 	if t.needsHome() {
 		return c.canRunLocally(&j.terms)
@@ -65,7 +66,7 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 			return true, 0
 		}
 	}
-	for _, d := range c.activeDownlinks { // gossip may not have announced these peers yet
+	for _, d := range c.activeDownlinks { // gossip may not have announced every connected peer yet
 		if (d.epochOpen && !d.disconnected && d.lastOffer.N > 0 && d.lastOffer.cannotRunReason(d.peer, t) == "" || d.hasDevicesInUse(t)) && may(d.peer) {
 			return true, 0
 		}
@@ -77,8 +78,8 @@ func (c *Core) hasCapablePeer(j *job, not []PeerID, lacksDir func(*downlink, Job
 }
 
 // mayRunAt reports whether a member may run tasks of a job, which is nil if its home is another node. A member with
-// fewer cores than a task asks for is not sought out, but it runs such a task if it gets one. Once it has done so, it
-// counts like any other member that has the program.
+// fewer cores than a task asks for is not sought out, but it runs such a task if it is granted one. Once it has done
+// so, it counts like any other member that has the program.
 func (j *job) mayRunAt(m *Member, t *Terms) bool {
 	if j != nil && len(j.failures.byReason) > 0 && j.failures.capableNodes[m.Peer] {
 		anySize := *m
@@ -112,8 +113,8 @@ func (c *Core) recheckStartFailures() {
 	}
 }
 
-// recheckJobStartFailures fails the tried tasks for which no node is left, and recomputes the nodes that the rest of
-// the job avoids.
+// recheckJobStartFailures fails the tasks that could not start and have no node left to try, and recomputes the nodes
+// that the rest of the job avoids.
 func (c *Core) recheckJobStartFailures(j *job) {
 	m := &j.failures
 	if len(m.triedTasks) > maxTriedCheckedAtOnce && c.now < m.nextCheckAt {

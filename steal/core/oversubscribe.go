@@ -28,29 +28,34 @@ import (
 // job that is far below its share of the cluster reaches this node in the same way (reclaim.go).
 
 const (
-	// oversubscribeDelay is how long a tenant waits for a core before its tasks oversubscribe the cores.
+	// oversubscribeDelay is how long a tenant waits for a core before its tasks start beside the running tasks
+	// (oversubscribe the cores).
 	oversubscribeDelay = time.Second
-	// oversubscribeInterval is the interval between checks for such tenants while all cores are in use.
+	// oversubscribeInterval is the interval between checks for tenants that are owed a core while all cores are in use.
 	oversubscribeInterval = 100 * time.Millisecond
 	// maxOversubscription limits the cores used by oversubscribing tasks, as a multiple of the machine's cores.
 	maxOversubscription = 3
-	// busyOfferDelay is how long all cores must have been busy before peers get an allCoresBusy offer. Short tasks end
-	// sooner.
+	// busyOfferDelay is how long all cores must have been busy before peers get an offer that says so (allCoresBusy).
+	// Short tasks end sooner.
 	busyOfferDelay = 250 * time.Millisecond
-	// invitationTTL is how long an allCoresBusy offer stays at a peer that grants no tasks.
+	// invitationTTL is how long the offer of a node without free cores (allCoresBusy) stays at a peer that grants no
+	// tasks.
 	invitationTTL = 10 * time.Second
 	// allCoresBusy is the value of Offer.Cores when long-running tasks hold all of the thief's cores.
 	allCoresBusy = -1
 )
 
-// oversubscription is the machine's state for oversubscription.
+// oversubscription holds the state for starting tasks beside the running ones when no core is free.
 type oversubscription struct {
-	nextCheckAt     time.Duration              // earliest time of the next check for entitled tenants
-	active          bool                       // the task now being started may oversubscribe the cores
-	raisedCoreLimit task.Amount                // during startUpToCores, the cores that may be in use, if more than the machine has
-	lastFreeStartAt time.Duration              // when a task last started on a free core
-	replaceUntil    time.Duration              // until then, the next task may replace a finished oversubscribing task at once
-	coresByMode     [numStartModes]task.Amount // cores used by runs, by start mode
+	nextCheckAt     time.Duration // the earliest time of the next check for tenants that are owed a core
+	active          bool          // the task now being started may oversubscribe the cores
+	raisedCoreLimit task.Amount   // during startUpToCores, the cores that may be in use, if more than the machine has
+	lastFreeStartAt time.Duration // when a task last started on a free core
+	// replaceUntil is the time until which the next task may at once replace a finished task that oversubscribed the
+	// cores.
+	replaceUntil time.Duration
+	// coresByMode is the cores that started tasks use, by the reason why they were allowed to start.
+	coresByMode [numStartModes]task.Amount
 }
 
 // A startMode is the reason why a task was allowed to start.
@@ -58,8 +63,8 @@ type startMode uint8
 
 const (
 	startOnFreeCore     startMode = iota // a core was free
-	startOversubscribed                  // its tenant was entitled to a core
-	startOverLimit                       // its job may use more cores than the machine has; see startBeyondCores
+	startOversubscribed                  // no core was free, but the task's tenant was entitled to one
+	startOverLimit                       // the task's job may use more cores than the machine has; see startBeyondCores
 	numStartModes
 )
 
@@ -119,8 +124,8 @@ func (c *machine) startEntitled() {
 	})
 }
 
-// mayOversubscribeOnce reports whether a tenant that is entitled to less than one run may start one anyway. It may if
-// its job has no run and no other task is oversubscribing the cores.
+// mayOversubscribeOnce reports whether a tenant that is entitled to less than one running task may start a task anyway.
+// It may if its job has nothing running and no other task is oversubscribing the cores.
 func (c *machine) mayOversubscribeOnce(x *tenant) bool {
 	return c.oversub.coresByMode[startOversubscribed] == 0 && x.leaf.TurnsOut() == 0 && c.runCountOfJob(x.jobID) == 0
 }
@@ -172,7 +177,7 @@ func (c *machine) skipOversubscribeDelay(x *tenant) {
 	c.recheckEntitlement()
 }
 
-// coresOfJob returns the cores that a job's runs hold on this machine.
+// coresOfJob returns the cores that a job's started tasks hold on this machine.
 func (c *machine) coresOfJob(id JobID) (n task.Amount) {
 	for p, r := range c.runs {
 		if p.Job == id {
@@ -182,12 +187,12 @@ func (c *machine) coresOfJob(id JobID) (n task.Amount) {
 	return n
 }
 
-// isOwedRun reports whether a tenant is entitled to another run. It is if the tenant, or a group that contains it, is
-// at least half a run below its weighted share relative to its siblings, or holds less than its guaranteed minimum. A
-// gang may need more than its share in order to start at all, so one gang at a time is owed all that it needs, and the
-// kernel divides the CPU time. No job is entitled to more cores than the machine has.
+// isOwedRun reports whether a tenant is entitled to another running task (a run). It is if the tenant, or a group that
+// contains it, is at least half a run below its weighted share relative to its siblings, or holds less than its
+// guaranteed minimum. A gang may need more than its share in order to start at all, so one gang at a time is owed all
+// that it needs, and the kernel divides the CPU time. No job is entitled to more cores than the machine has.
 func (c *machine) isOwedRun(x *tenant) bool {
-	x.leaf.SetWant(true) // the tenant may have been set aside, but must count when shares are computed
+	x.leaf.SetWant(true) // the tenant may be marked as unable to start now, but must count when shares are computed
 	wide, same := float64(c.coresOf(x.terms))/float64(task.One), c.runCountOfJob(x.jobID)
 	if c.provider.sharesWorkers(x.jobID, x.terms) {
 		return float64(same+1)*wide <= float64(callsPerWorker*c.cores)
@@ -200,9 +205,9 @@ func (c *machine) isOwedRun(x *tenant) bool {
 		return true
 	}
 	inner := x.inJobGroup
-	// A tenant may match other tenants' runs beyond its share of the real cores only if one of their runs has outlasted
-	// its own last run. Otherwise two jobs that once ran beside each other would keep the machine oversubscribed
-	// forever.
+	// A tenant may match other tenants' running tasks beyond its share of the real cores only if one of those tasks has
+	// outlasted its own last finished task. Otherwise two jobs that once ran beside each other would keep the machine
+	// oversubscribed forever.
 	outlasted := x.lastRunStart == 0
 	for p, r := range c.runs {
 		outlasted = outlasted || p.Job != x.jobID && r.startedAt < x.lastRunStart
@@ -210,10 +215,10 @@ func (c *machine) isOwedRun(x *tenant) bool {
 	for share, out := range x.leaf.Levels() {
 		if inner {
 			inner = false
-			continue // the parts of one job do not compete with each other
+			continue // the tasks that one job has from different grantors do not compete with each other
 		}
 		has, others := out[0], out[1]
-		if same >= 0 { // at the job's level, count all its runs: each grantor's part has its own tenant
+		if same >= 0 { // at the job's level, count all its running pieces, since each grantor's part has its own tenant
 			has, others, same = same, has+others-same, -1
 			if gang {
 				continue // gangs arrive one by one, and each would get only a fraction of its predecessors' runs
@@ -236,7 +241,7 @@ func (c *machine) otherGangOversubscribes(id JobID) bool {
 	return false
 }
 
-// runCountOfJob returns the number of a job's runs on this machine.
+// runCountOfJob returns the number of a job's running pieces on this machine.
 func (c *machine) runCountOfJob(id JobID) (n int) {
 	for p := range c.runs {
 		if p.Job == id {
@@ -259,9 +264,9 @@ func (c *machine) allowReplacementRun(x *tenant) {
 	c.recheckEntitlement()
 }
 
-// updateBusyOffer leaves an allCoresBusy offer at a peer that has invited this node, once all cores have been busy for
-// busyOfferDelay. It withdraws the offer when a core is free, or when the invitation has expired and no tasks are held
-// from the peer.
+// updateBusyOffer leaves an offer without free cores (allCoresBusy) at a peer that has invited this node, once all
+// cores have been busy for busyOfferDelay. It withdraws the offer when a core is free, or when the invitation has
+// expired and no tasks are held from the peer.
 func (c *Core) updateBusyOffer(u *uplink) {
 	if u.updateReclaimOffer(); u.invitedAt == 0 {
 		return
@@ -299,7 +304,7 @@ func (c *Core) placeBusyOffer(u *uplink, tasks uint32) {
 func (c *Core) buildBusyOffer(u *uplink) Offer {
 	kinds := c.oversubscribableKinds()
 	if len(u.reclaim.occupants) > 0 && u.reclaim.job.Spawns {
-		kinds = c.cfg.Kinds // a child may also wait for a brief call to end
+		kinds = c.cfg.Kinds // a spawned task may also wait for a brief call to end
 	}
 	return Offer{N: u.offer.number, Standing: true, Cores: allCoresBusy, Tasks: u.offer.busyTaskLimit, Time: maxOfferTime, Occupants: u.reclaim.occupants,
 		Memory: c.cfg.Memory, Kinds: kinds, Labels: c.cfg.Labels, Functions: c.functionHashes, Free: c.offeredResources(u.peer)}
@@ -326,12 +331,12 @@ func (u *uplink) withdrawBusyOffer() {
 	u.core.thief.restoreLifelineOffer(u.core, u)
 }
 
-// hasBusyOffer reports whether the peer's pending offer is an allCoresBusy offer.
+// hasBusyOffer reports whether the peer's pending offer says that long tasks hold all its cores (allCoresBusy).
 func (d *downlink) hasBusyOffer() bool { return len(d.offers) > 0 && d.offers[0].Cores == allCoresBusy }
 
-// tasksForBusyPeer returns how many tasks of a source to grant to a peer that has no free core. Tasks qualify if their
-// job is far below its share, or if they wait for this peer alone. Peers with free cores first get a little over two
-// round trips to take them.
+// tasksForBusyPeer returns how many of the waiting tasks in src to grant to a peer that has no free core. Tasks qualify
+// if their job is far below its share, or if they wait for this peer alone. Peers with free cores first get a little
+// over two round trips to take them.
 func (s *grantBuilder) tasksForBusyPeer(src *taskSource) uint64 {
 	c, id, out, has := s.core, src.jobID(), uint64(0), uint64(0)
 	for _, h := range s.link.holdsOf(id) {

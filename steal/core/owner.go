@@ -49,8 +49,9 @@ func (c *Core) finishOwnerRun(ev Finished) {
 	c.checkStopped(j)
 }
 
-// lendJobCores makes the cores of a job's runs count as free if on is set, and as used again otherwise. If other tasks
-// have taken the cores by then, the machine is oversubscribed until some of them finish (as in oversubscribe.go).
+// lendJobCores makes the cores of a job's running tasks count as free if on is set, and as used again otherwise. If
+// other tasks have taken the cores by then, the machine is oversubscribed until some of them finish (as in
+// oversubscribe.go).
 func (c *machine) lendJobCores(id JobID, on bool) {
 	for p, r := range c.runs {
 		if p.Job == id {
@@ -59,7 +60,7 @@ func (c *machine) lendJobCores(id JobID, on bool) {
 	}
 }
 
-// lendRunCores is like lendJobCores for a single run. It has no effect on a frozen run.
+// lendRunCores is like lendJobCores for a single running piece. It has no effect on a frozen command.
 func (c *machine) lendRunCores(r *activeRun, on bool) {
 	switch {
 	case r.coresLent == on || r.frozenAt > 0:

@@ -31,11 +31,11 @@ const (
 	maxUnprotectedPreemptions = 2
 )
 
-// preemptionState is the machine's state for preemption.
+// preemptionState holds the state for freezing or stopping commands in favour of tenants below their share.
 type preemptionState struct {
-	preemptibleRuns int           // number of runs that may be frozen or stopped
+	preemptibleRuns int           // the number of running commands that may be frozen or stopped
 	nextCheckAt     time.Duration // earliest time of the next check for tenants that lack resources
-	lowMemoryUntil  time.Duration // memory counts as short until then (pressure.go)
+	lowMemoryUntil  time.Duration // the time until which memory counts as short (pressure.go)
 }
 
 // A preemptionLoss records how often a task was stopped and requeued, and how much run time it lost.
@@ -44,7 +44,7 @@ type preemptionLoss struct {
 	lostRunTime time.Duration
 }
 
-// isPreemptible reports whether the run may be preempted now to free resource k.
+// isPreemptible reports whether the running task may be preempted now to free resource k.
 func (r *activeRun) isPreemptible(now time.Duration, k int) bool {
 	switch {
 	case r.isFunction || r.halted || r.preempted || r.tenant == nil || r.gatedRun != nil:
@@ -55,8 +55,8 @@ func (r *activeRun) isPreemptible(now time.Duration, k int) bool {
 	return r.yieldPolicy == task.YieldRequeue && now-r.startedAt >= r.protectedTime
 }
 
-// selectRunsToPreempt selects the runs to preempt so that a tenant's next task gets the lacking amount of resource k.
-// It returns no runs if they could not free enough.
+// selectRunsToPreempt selects the running commands to preempt so that a tenant's next task gets the lacking amount of
+// resource k. It returns none if they could not free enough.
 func (c *machine) selectRunsToPreempt(x *tenant, k int, lacks task.Amount) []Piece {
 	var pieces []Piece
 	var others []*tenant
@@ -83,12 +83,13 @@ func (c *machine) selectRunsToPreempt(x *tenant, k int, lacks task.Amount) []Pie
 	return taken
 }
 
-// compareYoungestFirst orders runs from youngest to oldest: it returns a negative number if a started after b.
+// compareYoungestFirst orders running pieces from youngest to oldest: it returns a negative number if a started after
+// b.
 func (c *machine) compareYoungestFirst(a, b Piece) int {
 	return cmp.Or(cmp.Compare(c.runs[b].startedAt, c.runs[a].startedAt), cmp.Compare(b.Job.Home, a.Job.Home), cmp.Compare(b.Job.Seq, a.Job.Seq), cmp.Compare(b.Lo, a.Lo))
 }
 
-// freezeFor freezes runs to free cores for a tenant's next task, if any runs may be frozen.
+// freezeFor freezes running commands to free cores for a tenant's next task, if any may be frozen.
 func (c *machine) freezeFor(x *tenant) {
 	if c.preemption.preemptibleRuns == 0 || c.lackingResource(x.terms, 1, resCores+1) != noShortage {
 		return
@@ -113,7 +114,7 @@ func (c *machine) thawOldest(x *tenant, idle bool) bool {
 	return (idle || x.leaf.Below(resCores)) && c.thawRun(x.frozenRuns[0])
 }
 
-// thawRun thaws a run if there are cores for it, and reports whether it did.
+// thawRun resumes a frozen command if there are cores for it, and reports whether it did.
 func (c *machine) thawRun(p Piece) bool {
 	r := c.runs[p]
 	if c.coresInUse() > 0 && c.coresInUse()+r.cores > c.coreLimit() {
@@ -136,16 +137,17 @@ func (c *machine) thawOnIdleCores() {
 	if c.preemption.preemptibleRuns == 0 {
 		return
 	}
-	for _, x := range append(c.reservingTenants(), c.tenants.setAside...) { // a tenant can reserve cores without being set aside
+	for _, x := range append(c.reservingTenants(), c.tenants.setAside...) {
+		// A tenant that has reserved cores need not be in setAside.
 		if len(x.frozenRuns) > 0 && x.pendingStartAsks() == 0 {
-			c.releaseReservations(x) // its frozen commands resume before its next task starts
+			c.releaseReservations(x) // the tenant's frozen commands resume before its next task starts
 		}
 		for len(x.frozenRuns) > 0 && c.freeCores() > 0 && c.thawOldest(x, true) {
 		}
 	}
 }
 
-// totalFrozenTime returns the total time that the run has been frozen.
+// totalFrozenTime returns the total time that the command has been frozen.
 func (r *activeRun) totalFrozenTime(now time.Duration) time.Duration {
 	if r.frozenAt > 0 {
 		return r.frozenTime + now - r.frozenAt
@@ -153,7 +155,7 @@ func (r *activeRun) totalFrozenTime(now time.Duration) time.Duration {
 	return r.frozenTime
 }
 
-// forgetFrozenRun removes a frozen run that is ending from its tenant's list of frozen runs.
+// forgetFrozenRun removes a frozen command that is ending from its tenant's list of frozen runs.
 func (c *machine) forgetFrozenRun(p Piece, r *activeRun) {
 	if r.frozenAt > 0 && !r.preempted {
 		r.tenant.frozenRuns = slices.DeleteFunc(r.tenant.frozenRuns, func(o Piece) bool { return o == p })
@@ -162,7 +164,7 @@ func (c *machine) forgetFrozenRun(p Piece, r *activeRun) {
 }
 
 // preemptForResources reclaims memory and devices for tenants that are entitled to them and have lacked them for
-// preemptDelay. It stops runs, and cancels the reservations of tenants that would exceed their share.
+// preemptDelay. It stops commands, and cancels the reservations of tenants that would exceed their share.
 func (c *machine) preemptForResources() {
 	y := &c.preemption
 	if y.preemptibleRuns == 0 && !slices.ContainsFunc(c.resources[resMemory:], func(r resource) bool { return r.reservedFor != nil }) {
@@ -175,7 +177,7 @@ func (c *machine) preemptForResources() {
 	y.nextCheckAt = c.now + preemptInterval
 	waiting := c.provider.waitingTenants()
 	for _, x := range waiting {
-		x.leaf.SetWant(true) // the tenant may have been set aside, but must count when shares are computed
+		x.leaf.SetWant(true) // the tenant may be marked as unable to start now, but must count when shares are computed
 	}
 	for _, x := range waiting {
 		k := c.lackingResource(x.terms, 1, resCores+1)
@@ -186,7 +188,7 @@ func (c *machine) preemptForResources() {
 		keeper := c.resources[k].reservedFor
 		lacks := c.resourceNeed(x.terms, k) - (c.resources[k].capacity - c.resources[k].used) - c.amountBeingFreed(k)
 		if lacks <= 0 && (keeper == nil || keeper == x) {
-			continue // enough is already being freed
+			continue // enough of the resource is already being freed
 		}
 		back := c.selectRunsToPreempt(x, k, lacks)
 		if lacks > 0 && len(back) == 0 || keeper != nil && keeper != x && !x.leaf.Precedes(k, keeper.leaf) {
@@ -207,7 +209,7 @@ func (c *machine) preemptForResources() {
 	}
 }
 
-// amountBeingFreed returns how much of resource k is held by preempted runs that have not ended yet.
+// amountBeingFreed returns how much of resource k is held by preempted commands that have not ended yet.
 func (c *machine) amountBeingFreed(k int) (n task.Amount) {
 	for _, r := range c.runs {
 		for _, h := range r.resources {
@@ -219,7 +221,7 @@ func (c *machine) amountBeingFreed(k int) (n task.Amount) {
 	return n
 }
 
-// preemptRun stops a run so that its task can be requeued.
+// preemptRun stops a running command so that its task can be requeued.
 func (c *machine) preemptRun(p Piece, why string) {
 	r := c.runs[p]
 	c.forgetFrozenRun(p, r)
@@ -252,7 +254,8 @@ func (j *job) protectedRunTime(i uint64) time.Duration {
 	return l.lostRunTime
 }
 
-// samePreemptionsPrefix returns the longest prefix of s in which all tasks have the same loss record, or none.
+// samePreemptionsPrefix returns the longest prefix of s in which all tasks have lost the same run time to preemptions,
+// or none.
 func (j *job) samePreemptionsPrefix(s Span) Span {
 	if all := j.preemptions.In(s); len(all) > 0 && all[0].Lo > s.Lo {
 		s.Hi = all[0].Lo

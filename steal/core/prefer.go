@@ -25,11 +25,11 @@ const preferenceTimeout = time.Second
 // preferenceCache caches a job's terms with its preferences turned into requirements.
 type preferenceCache struct {
 	terms         Terms
-	satisfiable   bool // some known node can satisfy them
+	satisfiable   bool // some known node satisfies the preferences
 	maxGrantTasks uint64
-	computedAt    time.Duration // when they were computed
+	computedAt    time.Duration // when the cached terms were computed
 
-	attemptCount    uint32            // job.attemptCount at that time
+	attemptCount    uint32            // job.attemptCount at computedAt
 	finishedByLabel map[string]uint64 // finished tasks, by value of the Terms.Spread label
 }
 

@@ -19,7 +19,8 @@ import (
 // needs more memory than the machine has is thus eventually killed by the kernel, instead of restarting forever.
 
 const (
-	// memoryPressureTTL is how long after the last report of a shortage requeueable commands may start again.
+	// memoryPressureTTL is how long after the last report of a memory shortage the commands that can be stopped and
+	// requeued may start again.
 	memoryPressureTTL = 10 * time.Second
 
 	reasonLowMemory = "memory is short on that machine"
@@ -28,7 +29,7 @@ const (
 // isMemoryLow reports whether memory has been short within the last memoryPressureTTL.
 func (c *machine) isMemoryLow() bool { return c.now < c.preemption.lowMemoryUntil }
 
-// handleLowMemory handles the Scarce event.
+// handleLowMemory handles the driver's report that memory is short (Scarce).
 func (c *Core) handleLowMemory() {
 	if c.beginMemoryPressure() {
 		c.returnUnstarted(reasonLowMemory)
@@ -65,14 +66,14 @@ func (c *machine) relieveMemoryPressure() {
 	}
 }
 
-// stopsBefore reports whether run a should be stopped before run b when memory is short.
+// stopsBefore reports whether command a should be stopped before command b when memory is short.
 func (c *machine) stopsBefore(a, b Piece) bool {
 	x, y := c.runs[a], c.runs[b]
 	return cmp.Or(cmp.Compare(x.memClass, y.memClass), cmp.Compare(y.excessShare(), x.excessShare()), c.compareYoungestFirst(a, b)) < 0
 }
 
-// excessShare returns how far the run's tenant is above its share of memory, or above its share of cores if the run
-// requested no memory.
+// excessShare returns how far the command's tenant is above its share of memory, or above its share of cores if the
+// command requested no memory.
 func (r *activeRun) excessShare() float64 {
 	if r.memClass == memoryBestEffort {
 		return r.tenant.leaf.Excess(resCores)
@@ -80,12 +81,12 @@ func (r *activeRun) excessShare() float64 {
 	return r.tenant.leaf.Excess(resMemory)
 }
 
-// A memoryClass describes how firmly memory was promised to a run.
+// A memoryClass describes how firmly memory was promised to a task.
 type memoryClass uint8
 
 const (
-	memoryBestEffort memoryClass = iota // it requested no memory
-	memoryBurstable                     // it may use more than it requested
+	memoryBestEffort memoryClass = iota // the task requested no memory
+	memoryBurstable                     // the task may use more memory than it requested
 	memoryGuaranteed
 )
 

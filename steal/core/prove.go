@@ -12,15 +12,16 @@ import (
 // that see the same directory. Before the first grant over a channel, the grantor challenges the peer to prove that it
 // can read a file in that directory. The file contains a secret, which the job's terms also carry.
 
-// A dirProof is the state of a challenge to a peer about a job's directory. It is valid for one epoch.
+// A dirProof is the state of a challenge to a peer to prove that it sees a job's directory. It is valid for one
+// connection.
 type dirProof struct {
 	job          JobID
 	dir          *Dir
 	state        proofState
 	deadline     time.Duration // when the challenge times out, or the refusal expires
-	lastUsedAt   time.Duration // when a good proof was last used
-	refusalCount uint          // consecutive refusals
-	reason       string        // reason for the refusal
+	lastUsedAt   time.Duration // when a grant last relied on the verified proof
+	refusalCount uint          // how many times in a row the peer has failed to prove that it sees the directory
+	reason       string        // why the peer's last proof failed
 }
 
 type proofState uint8
@@ -32,12 +33,15 @@ const (
 )
 
 const (
-	maxProofsPerPeer     = 64              // jobs per peer; further jobs wait until a proof becomes idle
-	maxPendingChallenges = 16              // outstanding challenges per peer; further challenges are refused
-	proofTimeout         = 5 * time.Second // timeout for an answer
-	proofRetryDelay      = time.Second     // delay after a refusal, doubled each time
-	maxProofBackoffShift = 6               // limit on these doublings
-	maxProofReasonLen    = 200             // bytes of a peer's reason that are kept
+	// maxProofsPerPeer is the most jobs per peer with a directory proof; further jobs wait until a proof becomes idle.
+	maxProofsPerPeer = 64
+	// maxPendingChallenges is the most unanswered directory challenges per peer; further challenges are refused.
+	maxPendingChallenges = 16
+	proofTimeout         = 5 * time.Second // how long a peer has to answer a directory challenge
+	// proofRetryDelay is the delay before a failed directory challenge is repeated, doubled each time.
+	proofRetryDelay      = time.Second
+	maxProofBackoffShift = 6   // the most times that proofRetryDelay is doubled
+	maxProofReasonLen    = 200 // the bytes that are retained of a peer's reason for a failed proof
 )
 
 // checkDirProof returns the reason why the job's directory prevents a grant to the peer, or "" if it does not. It sends
@@ -66,7 +70,7 @@ func (d *downlink) checkDirProof(id JobID, t *Terms) string {
 		p.markRefused(d.stepContext, reasonNoAnswer)
 		return reasonNoDir + ": " + p.reason
 	case asked >= maxPendingChallenges:
-		d.serveOffersAt(d.now + proofRetryDelay) // or as soon as a challenge is answered
+		d.serveOffersAt(d.now + proofRetryDelay) // check again later, or as soon as a challenge is answered
 		return reasonProofPending
 	}
 	p.state, p.deadline = proofPending, d.now+proofTimeout
@@ -112,7 +116,7 @@ func (d *downlink) ensureProof(now time.Duration, id JobID, dir *Dir) (p *dirPro
 	return &d.dirProofs[len(d.dirProofs)-1], asked
 }
 
-// isEvictable reports whether the proof may be evicted in favour of another job's proof.
+// isEvictable reports whether the directory proof may be evicted in favour of another job's proof.
 func (p *dirProof) isEvictable(now time.Duration) bool {
 	if p.state == proofVerified {
 		return now >= p.lastUsedAt+proofTimeout
@@ -128,7 +132,8 @@ func (p *dirProof) markRefused(c *stepContext, reason string) {
 	c.recheckPlacement() // a task may be waiting for this peer alone
 }
 
-// handleProof verifies a peer's answer to a challenge. Unsolicited answers are ignored.
+// handleProof verifies a peer's answer to a challenge to prove that it sees a job's directory. Unsolicited answers are
+// ignored.
 func (d *downlink) handleProof(m *Proof) {
 	k := slices.IndexFunc(d.dirProofs, func(p dirProof) bool { return p.job == m.Job && p.state == proofPending })
 	if k < 0 {
@@ -159,7 +164,8 @@ func (u *uplink) handleChallenge(m *Challenge) {
 	}
 }
 
-// handleProved sends the driver's answer to the grantor, unless the epoch of the challenge has ended.
+// handleProved sends the driver's proof that this node sees a job's directory to the grantor, unless the connection
+// that brought the challenge has ended.
 func (c *Core) handleProved(ev Proved) {
 	u := c.uplinks[ev.Peer]
 	if u == nil {
@@ -185,7 +191,7 @@ func ProveDir(content []byte, job JobID, prover PeerID) (mac [16]byte) {
 	return mac
 }
 
-// maxProofTimeouts is how many challenges must time out before a peer's silence counts as a refusal.
+// maxProofTimeouts is how many directory challenges must time out before a peer's silence counts as a refusal.
 const maxProofTimeouts = 3
 
 // lacksDir reports whether the peer has answered that it lacks a job's directory. If the channel is open, it also sends

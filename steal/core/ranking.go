@@ -11,8 +11,8 @@ import (
 // A rankedTenant is a waiting tenant with the rank that it had when it was listed.
 type rankedTenant struct {
 	tenant       *tenant
-	job          *job    // nil if the tenant belongs to another home node
-	cohort       *cohort // whose later members the claim also stands for, or nil
+	job          *job    // the tenant's job; nil if it belongs to another home node
+	cohort       *cohort // the group of interchangeable jobs for which this entry also stands, or nil
 	runCount     int
 	waitingSince time.Duration
 	queuePos     uint64
@@ -32,8 +32,8 @@ func compareRanks(a, b *rankedTenant) int {
 	return cmp.Or(cmp.Compare(a.runCount, b.runCount), cmp.Compare(a.waitingSince, b.waitingSince), cmp.Compare(a.queuePos, b.queuePos))
 }
 
-// rankWaiting adds the work that is held for other home nodes to the claims of this node's jobs. It returns the claims
-// that wait for room, in order.
+// rankWaiting adds the work that is held for other home nodes to all, which lists this node's jobs. It returns the
+// tenants that wait for room, in order.
 func (c *Core) rankWaiting(all []rankedTenant) []rankedTenant {
 	for _, x := range c.waitingHeldTenants() {
 		all = append(all, rankTenant(x))
@@ -56,7 +56,7 @@ func (c *Core) waitingTenants() (all []*tenant) {
 }
 
 // visitWaitingTenants calls visit for the tenants of waitingTenants. visit reports whether it has tried to start a
-// task. Members of a cohort are skipped when the visit would do nothing for them.
+// task. Interchangeable jobs (cohort.go) are skipped when the visit would do nothing for them.
 func (c *Core) visitWaitingTenants(visit func(*tenant) (tried bool)) {
 	var own []rankedTenant
 	for j := range c.representativeJobs() {
@@ -84,10 +84,10 @@ func (w tenantWalker) visit(r *rankedTenant) visitResult {
 	case r.cohort != nil && r.cohort.owedCoreCount == 0:
 		return visitSkipCohort
 	}
-	return visitUnchanged // each member has its own time since which it has been owed a core
+	return visitUnchanged // each job of the cohort has been owed a core since a different time
 }
 
-// nextToVisit stops at the members that no walk has seen yet, because their wait begins with the first visit.
+// nextToVisit stops at the jobs of a cohort that no walk has seen yet, because their wait begins with the first visit.
 func (tenantWalker) nextToVisit(g *cohort, k int) int {
 	return g.searchFrom(k, func(j *job) bool { return j.tenant.waitingSince == 0 })
 }

@@ -11,11 +11,12 @@ import "time"
 // rateLimitBurst rather than a second or a minute, so that a service that allows five calls per second does not get ten
 // at once after a pause.
 
-// rateLimitBurst is how late a turn may still be used, so that a late step does not lower the rate.
+// rateLimitBurst is how long after its due time a start that the rate limit allows may still be used, so that a late
+// step does not lower the rate.
 const rateLimitBurst = 20 * time.Millisecond
 
-// allowedByRate returns how many tasks the job's rate limit allows to start now. If it allows none, it sets an alarm
-// for the next turn.
+// allowedByRate returns how many tasks the job's rate limit allows to start now. If it allows none, it requests a Tick
+// for the time of the next allowed start.
 func (j *job) allowedByRate() uint64 {
 	switch every := j.terms.Every; {
 	case every <= 0:
@@ -28,7 +29,7 @@ func (j *job) allowedByRate() uint64 {
 	}
 }
 
-// consumeRateTokens uses up the turns of n tasks.
+// consumeRateTokens charges the starts of n tasks to the job's rate limit.
 func (j *job) consumeRateTokens(n uint64) {
 	if every := j.terms.Every; every > 0 {
 		j.nextStartAt = max(j.nextStartAt, j.now-rateLimitBurst) + every*time.Duration(n)

@@ -71,14 +71,14 @@ func (c *Core) rebalance() (any bool) {
 	return len(all) > 0
 }
 
-// mayBeUnstarted reports whether the hold was granted at least rebalanceInterval ago and its holder has not reported a
+// mayBeUnstarted reports whether the piece was granted at least rebalanceInterval ago and its holder has not reported a
 // start.
 func (h *hold) mayBeUnstarted(now time.Duration) bool {
 	return !h.knownStarted && !h.suspect && h.limboUntil == 0 && now-h.grantedAt >= rebalanceInterval
 }
 
-// mayRecall reports whether a hold may be recalled. A task that failed to start on this node stays with its holder for
-// otherNodeTimeout, unless another waiting peer may be able to start it.
+// mayRecall reports whether a granted piece may be recalled. A task that failed to start on this node stays with its
+// holder for otherNodeTimeout, unless another waiting peer may be able to start it.
 func (c *Core) mayRecall(d *downlink, id JobID, h *hold) bool {
 	if !h.mayBeUnstarted(c.now) {
 		return false

@@ -27,7 +27,7 @@ func (c *Core) recallHeld(u *uplink, p Piece) {
 	if h == nil {
 		return
 	}
-	// Running slots are never split, so h.updateSlots would skip a slot that p covers only in part.
+	// Running pieces are never split, so h.updateSlots would skip a piece that p covers only in part.
 	for k := h.searchSlot(p.Lo); k < len(h.slots) && h.slots[k].Lo < p.Hi; k++ {
 		if q := &h.slots[k]; q.state == ClaimRunning && q.attempt == p.Attempt {
 			q.flags |= slotRecallPending // unstarted tasks of a batch may still come back
@@ -63,7 +63,7 @@ func (c *Core) returnToGrantor(u *uplink, o *Offer, n uint64, since time.Duratio
 	settled := c.now - 2*c.rttTo(u.peer) - stealGraceDelay
 	for _, h := range slices.Clone(u.jobList) {
 		if h.terms.Where.exclusionReason(u.peer, o.Labels) != "" {
-			continue // the grantor cannot run them and would only give them away again
+			continue // the grantor cannot run the job's tasks, and would only give them away again
 		}
 		for k := len(h.slots) - 1; k >= 0 && given < n; k-- {
 			q := h.slots[k]

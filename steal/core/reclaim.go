@@ -24,38 +24,44 @@ import (
 // with a positive nice value reclaims nothing where a less nice job runs.
 
 const (
-	// maxReclaimRatio is the fraction of an occupant's service up to which a job reclaims cores. It is low enough that
-	// the usual fluctuation of service oversubscribes nothing, and high enough that a job which runs beside another job
-	// gets 6/7 of its share of the CPU.
+	// maxReclaimRatio is the fraction of a better served job's service up to which a job takes cores that the better
+	// served job occupies. It is low enough that the usual fluctuation of service oversubscribes nothing, and high
+	// enough that a job which runs beside another job gets 6/7 of its share of the CPU.
 	maxReclaimRatio = 0.75
-	// maxReclaimRatioForCalls replaces maxReclaimRatio if one of the jobs spawns children. Children share the engine's
-	// workers, so nothing is oversubscribed, and reclaiming is the only way in which they compete with queued tasks.
+	// maxReclaimRatioForCalls replaces maxReclaimRatio if one of the jobs has calls that spawn tasks. Spawned tasks
+	// share the engine's workers, so nothing is oversubscribed, and reclaiming is the only way in which they compete
+	// with queued tasks.
 	maxReclaimRatioForCalls = 0.9
 	// catchUpWindow is how long a job counts as catching up after its cores have grown by a quarter.
 	catchUpWindow = 2 * busyOfferDelay
-	// reclaimInvitesPerRound is how many members a job invites at first, and again while that brings cores.
+	// reclaimInvitesPerRound is how many members a job that is far below its share invites at first, and again while
+	// that brings cores.
 	reclaimInvitesPerRound = 16
-	// reclaimProbeInvites is how many members a job invites after a round that brought no cores.
+	// reclaimProbeInvites is how many members a job that is far below its share invites after a round that brought no
+	// cores.
 	reclaimProbeInvites = 2
-	// reclaimJobsPerRound is how many of the newest waiting jobs a round examines, and how many of the others in turn.
+	// reclaimJobsPerRound is how many of the newest waiting jobs one round of invitations for occupied cores examines,
+	// and how many of the older jobs, which take turns.
 	reclaimJobsPerRound = 4
 )
 
-// A reclaimer sends the invitations of this node.
+// A reclaimer invites busy members to give cores to this node's jobs that are far below their share of the cluster.
 type reclaimer struct {
 	core        *Core
-	nextRoundAt time.Duration // no round starts before this time
-	nextJob     int           // position in Core.waitingJobs
-	nextMember  uint64        // position in the list of members, counted from a place that depends on this node's name
+	nextRoundAt time.Duration // the earliest time of the next round of invitations
+	nextJob     int           // the position in Core.waitingJobs of the older job that was examined last
+	// nextMember is the position of the member that was considered last, counted from a place that depends on this
+	// node's name.
+	nextMember uint64
 }
 
-// A reclaimState records one job's attempts to reclaim cores.
+// A reclaimState records one job's attempts to get cores that better served jobs occupy.
 type reclaimState struct {
 	waitingSince  time.Duration // when the job began to wait
 	remoteCores   float64       // the job's cores on other machines at lastGrownAt, or fewer if it has lost some
 	lastGrownAt   time.Duration // when remoteCores last grew by a quarter
-	invitedAt     time.Duration // when it last invited members, or 0
-	inviteBackoff time.Duration // between invitedAt and the next invitations
+	invitedAt     time.Duration // when the job last invited members, or 0
+	inviteBackoff time.Duration // the delay between invitedAt and the next invitations
 	grantedAt     time.Duration // when a member last got tasks for occupied cores, or 0
 }
 
@@ -66,7 +72,7 @@ func (r *reclaimState) beginWait(now time.Duration) {
 	}
 }
 
-// reclaimedRecently reports whether the job has reclaimed a core recently.
+// reclaimedRecently reports whether the job has recently been granted a core that another job occupied.
 func (r *reclaimState) reclaimedRecently(now time.Duration) bool {
 	return r.grantedAt > 0 && now-r.grantedAt < invitationTTL
 }
@@ -136,8 +142,8 @@ func (r *reclaimer) inviteForJob(j *job) {
 	}
 }
 
-// inviteForChildren invites members for children that wait in the engine's deques. Every node that runs a part of the
-// job may do so, so each invites only a few.
+// inviteForChildren invites members for spawned tasks that wait in the engine's deques. Every node that runs a part of
+// the job may do so, so each invites only a few.
 func (r *reclaimer) inviteForChildren(f *descendantUsage) {
 	if !f.hasWaitingChildren {
 		return
@@ -182,7 +188,8 @@ func (r *reclaimer) estimateShare(s *JobService) (cores, fair float64) {
 }
 
 // inviteMembers sends an invitation to the next n members that may run the tasks and have no pending offer. Unless the
-// job is succeeding in reclaiming cores, distant members are invited only as often as strangers are tried (rivals.go).
+// job is succeeding in reclaiming cores, distant members are invited only as often as thieves try distant home nodes
+// that they do not know (rivals.go).
 func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds bool) {
 	c, members := r.core, r.core.cluster.members
 	mayGoFar := n > 0 && (succeeds || c.thief.mayTryStranger(c.now))
@@ -208,8 +215,9 @@ func (r *reclaimer) inviteMembers(src *taskSource, s JobService, n int, succeeds
 	}
 }
 
-// hasOfferFor reports whether the peer has a pending offer that makes an invitation for the source unnecessary. A busy
-// peer's offer to prefetch tasks does not serve children, which leave the engine only for free or occupied cores.
+// hasOfferFor reports whether the peer has a pending offer that makes an invitation for the waiting tasks in src
+// unnecessary. A busy peer's offer to prefetch tasks does not serve spawned tasks, which leave the engine only for free
+// or occupied cores.
 func (d *downlink) hasOfferFor(src *taskSource) bool {
 	if d.isWaitingForWork() {
 		return src.job != nil || d.offers[0].Cores > 0
@@ -217,8 +225,8 @@ func (d *downlink) hasOfferFor(src *taskSource) bool {
 	return d.hasBusyOffer() && len(d.offers[0].Occupants) > 0
 }
 
-// reclaimLimit returns the service up to which job a may reclaim cores from job b, and a's own service on that scale.
-// Jobs of one tenant are compared with each other, and otherwise their tenants are.
+// reclaimLimit returns the service up to which job a may take cores that job b occupies, and a's own service on that
+// scale. Jobs of one tenant are compared with each other, and otherwise their tenants are.
 func (a *JobService) reclaimLimit(b *JobService) (limit, service float64) {
 	part := maxReclaimRatio
 	if a.Spawns || b.Spawns {
@@ -230,8 +238,8 @@ func (a *JobService) reclaimLimit(b *JobService) (limit, service float64) {
 	return part * b.TenantService.cores(), a.TenantService.cores()
 }
 
-// reclaimableCores returns how many cores a job may have on a machine with these occupants, and the best-served
-// occupant that it would take them from. It returns nil if the job may reclaim nothing there.
+// reclaimableCores returns how many cores a job may have on a machine where the jobs in occupants are running, and the
+// best-served of those jobs that it would take them from. It returns nil if the job may reclaim nothing there.
 func (a *JobService) reclaimableCores(occupants []Occupant) (cores task.Amount, from *JobService) {
 	most := 0.0
 	for k := range occupants {
@@ -251,7 +259,7 @@ func (a *JobService) reclaimableCores(occupants []Occupant) (cores task.Amount, 
 	return cores, from
 }
 
-// coresForChildren returns how many more cores the descendants of a root job may have on the machine that made an
+// coresForChildren returns how many more cores the tasks that job a has spawned may have on the machine that made an
 // offer.
 func (a *JobService) coresForChildren(o *Offer) task.Amount {
 	cores, _ := a.reclaimableCores(o.Occupants)
@@ -261,8 +269,8 @@ func (a *JobService) coresForChildren(o *Offer) task.Amount {
 	return max(0, cores)
 }
 
-// reclaimGrantSize returns how many tasks of a source to grant to a peer with occupied cores, and records the grant in
-// the job's reclaimState. has is the number of the job's tasks that the peer already holds.
+// reclaimGrantSize returns how many of the waiting tasks in src to grant to a peer with occupied cores, and records the
+// grant in the job's reclaimState. has is the number of the job's tasks that the peer already holds.
 func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) {
 	c, j := s.core, src.job
 	if j == nil || len(s.offer.Occupants) == 0 || j.terms.Gang > 0 {
@@ -279,7 +287,7 @@ func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) 
 			state = &f.reclaim
 		}
 		if len(s.parts) == 0 && service.coresForChildren(s.offer) > 0 {
-			n = 1 // a child may spread over all cores of the machine
+			n = 1 // grant one spawned task, since it may spread over all cores of the machine
 		}
 	} else if at := state.waitingSince + oversubscribeDelay; c.now < at {
 		c.serveOffersAt(at)
@@ -292,8 +300,8 @@ func (s *grantBuilder) reclaimGrantSize(src *taskSource, has uint64) (n uint64) 
 	return n
 }
 
-// reclaimLimit returns how many more tasks of a job fit within both bounds: the cores that the occupants yield on
-// that machine, and the part of their service that the job may reach in the cluster.
+// reclaimLimit returns how many more tasks of a job fit within two bounds: the cores that the jobs on the thief's
+// machine yield, and the part of their service that the job may reach in the cluster.
 func (s *grantBuilder) reclaimLimit(j *job, service *JobService, has uint64) uint64 {
 	account, leased := j.usage.account, j.coresLeased()
 	tenantWeight := s.core.accountWeight(account)

@@ -21,15 +21,15 @@ import (
 // waiting members never form a cycle.
 
 const (
-	minLargeClusterSize = 64                            // default for Config.Crowd
-	relayFanout         = 32                            // thieves per relay, in a group without subgroups
+	minLargeClusterSize = 64                            // the default for Config.Crowd
+	relayFanout         = 32                            // thieves for which one nearby member (a relay) asks
 	offerDeferTimeout   = 500 * time.Millisecond        // how long a relay defers an offer; a quarter of stealTimeout
-	minLargeSurplus     = relayFanout * prefetchHorizon // enough work for all the thieves of one relay
+	minLargeSurplus     = relayFanout * prefetchHorizon // enough work to keep relayFanout thieves busy
 	maxDemand           = 1 << 20                       // cap on the cores or tasks that peers report, to bound sums
-	lastVictimTTL       = 3 * time.Second               // how long the last victim is preferred to farther peers
+	lastVictimTTL       = 3 * time.Second               // how long a thief prefers the peer that granted tasks last
 )
 
-// isLargeCluster reports whether the cluster is so large that thieves ask through relays.
+// isLargeCluster reports whether the cluster is so large that thieves ask through nearer members (relays).
 func (c *peerSelector) isLargeCluster() bool {
 	from := c.cfg.Crowd
 	if from == 0 {
@@ -39,11 +39,11 @@ func (c *peerSelector) isLargeCluster() bool {
 }
 
 // chooseVictim returns the next peer to ask for work, and the peer that is believed to have that work. They differ if
-// the request goes through a relay. lends reports whether a peer holds tasks from this node.
+// the request goes through a nearer member (a relay). lends reports whether a peer holds tasks from this node.
 //
 // A peer that has invited this node comes first. In a large cluster, the peer that granted tasks a moment ago comes
-// next, unless a nearer peer has a lot of work. Otherwise the request goes to the next hop towards the source. The last
-// try may go to the largest job instead; see lastTryVictim.
+// next, unless a nearer peer has a lot of work. Otherwise the request goes to the next hop towards the peer that has
+// the work. The last try may go to the largest job instead; see lastTryVictim.
 func (c *peerSelector) chooseVictim(lends func(PeerID) bool) (peer, source PeerID, ok bool) {
 	t := &c.thief
 	best, ok := t.pickVictim(c)
@@ -95,11 +95,13 @@ func (t *thief) grantsAtMaxDepth(p PeerID) bool {
 	return p == t.lastVictim && t.lastStealDepth >= maxLeaseDepth
 }
 
-// nextHopTo returns the peer to ask for a source's work, which is either the source itself or a relay.
+// nextHopTo returns the peer to ask for the work that source has: source itself, or a nearer member that asks on behalf
+// of several thieves (a relay).
 func (c *peerSelector) nextHopTo(source PeerID) PeerID {
 	t := &c.thief
 	if t.failedTries >= maxStealTries-1 && c.rng.IntN(len(c.cluster.members)) < 2*relayFanout {
-		return source // all relays may have failed in the same way, so a few thieves bypass them
+		// The members that pass requests on may all have failed in the same way, so a few thieves bypass them.
+		return source
 	}
 	far := c.cluster.levelOf(source)
 	s := hashPeerID(source)
@@ -120,9 +122,10 @@ func (c *peerSelector) nextHopTo(source PeerID) PeerID {
 	return source
 }
 
-// groupRelay returns the next member to ask within a group, for the source with hash s. That is the group's relay, or
-// an intermediate relay in a large group. The result is empty if this node is the group's relay itself. apart means
-// that the group has subgroups, and this node is the relay of one of them.
+// groupRelay returns the next member to ask within a group, for the work of the node with hash s. That is the member
+// that asks on behalf of the group (its relay), or an intermediate relay in a large group. The result is empty if this
+// node is the group's relay itself. apart means that the group has subgroups, and this node is the relay of one of
+// them.
 func (c *peerSelector) groupRelay(s uint64, g distanceGroup, apart bool) (p PeerID) {
 	if !apart {
 		if p, first := c.relayParent(s, g); !first {
@@ -139,10 +142,10 @@ func (c *peerSelector) groupRelay(s uint64, g distanceGroup, apart bool) (p Peer
 	return p
 }
 
-// relayParent returns the intermediate relay between this node and the relay of a group without subgroups. The members
-// of a large group form a heap with relayFanout children per member, and the result is a member on a level above this
-// node. Positions in the heap are estimated from the members' ranks, which are evenly distributed. first is true if
-// there is no such member.
+// relayParent returns the member that passes this node's requests on to the one that asks for the whole group (its
+// relay), in a group without subgroups. The members of a large group form a heap with relayFanout children per member,
+// and the result is a member on a level above this node. Positions in the heap are estimated from the members' ranks,
+// which are evenly distributed. first is true if there is no such member.
 func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first bool) {
 	n := g.size(c)
 	place := func(p PeerID) int {
@@ -156,7 +159,8 @@ func (c *peerSelector) relayParent(s uint64, g distanceGroup) (p PeerID, first b
 	for below*relayFanout <= mine {
 		below *= relayFanout
 	}
-	at := int(relayRank(s+1, c.cfg.ID) % uint64(n)) // a pseudo-random start spreads the children evenly
+	// A pseudo-random start spreads the thieves evenly over the members above them.
+	at := int(relayRank(s+1, c.cfg.ID) % uint64(n))
 	for range 4 * n / below {
 		if m := g.member(c, at).Peer; place(m) < below && m != c.cfg.ID && !c.thief.isBackingOff(c.now, m) {
 			return m, false
@@ -181,7 +185,7 @@ func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
 		}
 	}
 	if t.grantsAtMaxDepth(ask) {
-		return false // tasks from that peer cannot be sub-granted
+		return false // tasks from that peer are too many leases deep to be granted on
 	}
 	if ask == d.peer || !precedesInRelayOrder(source, c.cfg.ID, d.peer) {
 		return false
@@ -190,13 +194,14 @@ func (c *Core) shouldDeferOffer(d *downlink, o *pendingOffer) bool {
 	return true
 }
 
-// precedesInRelayOrder reports whether a is closer to the source than b in the source's relay order.
+// precedesInRelayOrder reports whether a comes before b in the order in which members pass on requests for the work of
+// source.
 func precedesInRelayOrder(source, a, b PeerID) bool {
 	s := hashPeerID(source)
 	return b != source && (a == source || relayRank(s, a) < relayRank(s, b))
 }
 
-// A combinedDemand is the sum of the offers of the thieves that wait for this relay.
+// A combinedDemand is the sum of the offers of the thieves that wait for this node to steal on their behalf.
 type combinedDemand struct {
 	cores int32
 	tasks uint32
@@ -244,5 +249,6 @@ func hashPeerID(p PeerID) uint64 {
 	return mixHash(h)
 }
 
-// relayRank returns a member's rank in the relay order of the source with the given hash. The lowest rank comes first.
+// relayRank returns a member's rank in the order in which members pass on requests for the work of the node with hash
+// source. The lowest rank comes first.
 func relayRank(source uint64, p PeerID) uint64 { return mixHash(source ^ hashPeerID(p)) }

@@ -9,24 +9,25 @@ import (
 // This file brings the tasks of a job with Terms.Carries back to their home. The files of an outcome are applied after
 // the outcome is committed. If they conflict with changes at home, the owner answers with Rerun instead of Kept.
 
-// Rerun discards the outcome of one task, whose Commit had MayRerun set, and queues the task for its home only. The
-// task gets another Commit. The discarded attempt does not count against the task's retries.
+// Rerun discards the outcome of one task, for which Commit.MayRerun was set, and queues the task for its home node
+// only. The task gets another Commit. The discarded attempt does not count against the task's retries.
 type Rerun struct {
 	Of     Commit // the discarded outcome; its Values are not needed
-	Reason string // why it is discarded
+	Reason string // why the outcome is discarded
 }
 
 func (Rerun) event() {}
 
 const (
-	// minStayHomeTime is how long the rest of a job stays at home after a task had to return there. The time doubles
-	// with each further task, up to maxStayHomeTime.
+	// minStayHomeTime is how long the rest of a job runs only on its home node after a task had to be rerun there. The
+	// time doubles with each further task, up to maxStayHomeTime.
 	minStayHomeTime, maxStayHomeTime = time.Second, time.Minute
-	// After returnsBeforeLongStay tasks in a row have returned, the job stays for at least as long as the last one ran
-	// in vain. That doubles too, at most maxStayHomeDoublings times, so that long commands do not each run twice
-	// either.
+	// After returnsBeforeLongStay tasks in a row had to be rerun on the home node, the job stays there for at least as
+	// long as the last of them ran in vain. That doubles too, at most maxStayHomeDoublings times, so that long commands
+	// do not each run twice either.
 	returnsBeforeLongStay, maxStayHomeDoublings = 2, 4
-	// exitDiscarded is the exit code of a task whose outcome was discarded and that cannot run at home after all.
+	// exitDiscarded is the exit code of a task that had its outcome discarded and then cannot run on its home node
+	// after all.
 	exitDiscarded = 125
 )
 
@@ -74,8 +75,8 @@ func (c *Core) handleRerun(ev Rerun) {
 	c.serveOffersSoon()
 }
 
-// extendStayHome keeps the rest of a job at home for a while, because a task has returned after it ran elsewhere for
-// the given time. It returns when tasks may leave again.
+// extendStayHome keeps the rest of a job on its home node for a while, because a task has to be rerun there after it
+// ran elsewhere for the given time. It returns when tasks may leave again.
 func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
 	m := &j.failures
 	m.stayHomeUntil = max(m.stayHomeUntil, j.now+StayAtHome(m.returnedHomeCount, ran))
@@ -83,8 +84,8 @@ func (j *job) extendStayHome(ran time.Duration) (until time.Duration) {
 	return m.stayHomeUntil
 }
 
-// StayAtHome returns how long tasks stay at home after one of their kind has returned there. before is how many had
-// returned in a row before it, and ran is how long it ran elsewhere.
+// StayAtHome returns how long tasks run only on their home node after a similar task had to be rerun there. before is
+// how many tasks were rerun in a row before it, and ran is how long it ran elsewhere.
 func StayAtHome(before int, ran time.Duration) time.Duration {
 	stay := min(minStayHomeTime<<min(before, 10), maxStayHomeTime)
 	if before >= returnsBeforeLongStay {
@@ -93,11 +94,12 @@ func StayAtHome(before int, ran time.Duration) time.Duration {
 	return stay
 }
 
-// endStayHome ends the stay at home, because a task has run on another node and its outcome counts.
+// endStayHome lets the job's tasks leave the home node again, because a task has run on another node and its outcome
+// counts.
 func (m *startFailures) endStayHome() { m.returnedHomeCount, m.stayHomeUntil = 0, 0 }
 
-// discardedSpans returns the tasks of an outcome from another node whose outcomes were discarded before. A holder sends
-// an outcome again until it is acknowledged.
+// discardedSpans returns the tasks of an outcome from another node for which an outcome was discarded before. A holder
+// sends an outcome again until it is acknowledged.
 func (j *job) discardedSpans(o *Outcome) (all []Span) {
 	if len(j.failures.triedTasks) == 0 || !j.isRemoteHost(o.Host) {
 		return nil

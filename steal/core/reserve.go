@@ -16,8 +16,8 @@ import (
 // no core idle. A reservation of cores lasts no longer than the tasks that are already running, because tasks that
 // start meanwhile cannot use reserved cores. There is no backfilling based on run time estimates.
 //
-// A suspect that has found room must wait for its home node to record the start. Its resources are reserved meanwhile,
-// and other tasks may use the rest.
+// A task that may have crashed a node (a suspect) and has found room must wait for its home node to record the start.
+// Its resources are reserved meanwhile, and other tasks may use the rest.
 //
 // A task that needs more cores than the machine has reserves all of them. Children of local jobs (blocked.go) start
 // before all other local work, even work with a reservation. A reservation ends when its tenant has no task that could
@@ -97,10 +97,11 @@ func (c *machine) startReserved() {
 		}
 		x.leaf.SetWant(true)
 		if x.pendingStartAsks() > 0 && !x.hasAllowedSuspect() {
-			continue // the reservation is for the suspects; the job's other tasks wait for their normal turn
+			// The reservation is for tasks that await permission to start; the job's other tasks wait for their turn.
+			continue
 		}
 		if started, _ := c.startNextTask(x); !started {
-			c.reserve(x) // it may have enough of one resource now, and can move on to the next
+			c.reserve(x) // the tenant may have enough of one resource now, and can move on to the next
 		} else if x.pendingStartAsks() == 0 {
 			c.releaseReservations(x)
 		}
@@ -116,11 +117,11 @@ func (c *machine) releaseStaleReservations() (ended bool) {
 			ended = true
 		}
 	}
-	// Children may take resources that are reserved for other tenants, so a task can lack memory or a device again
-	// after its reservation has reached the cores. A child itself keeps the cores while it waits for a resource that
-	// its parent holds.
+	// Spawned tasks (children) may take resources that are reserved for other tenants, so a task can lack memory or a
+	// device again after its reservation has reached the cores. A child itself keeps the cores while it waits for a
+	// resource that its parent holds.
 	if x := c.resources[resCores].reservedFor; x != nil && !x.terms.Child && c.lackingResource(x.terms, max(1, x.pendingStartAsks()), resCores+1) != noShortage {
-		c.reserve(x) // stops at the lacking resource, before it reaches the cores
+		c.reserve(x) // this stops at the lacking resource, before it reserves cores
 		ended = true
 	}
 	return ended
@@ -134,26 +135,26 @@ func (c *machine) reservedAmount(k int) task.Amount {
 	}
 	t, n := x.terms, max(1, x.pendingStartAsks())
 	if k == resCores && t.Child && c.lackingResource(t, n, resCores+1) != noShortage {
-		return c.resources[k].capacity // the child's parent may hold the resource that it lacks
+		return c.resources[k].capacity // the parent of the spawned task may hold the resource that the task lacks
 	}
 	return c.resourceNeed(t, k) * task.Amount(n)
 }
 
-// reserveForSuspect reserves the resources for one more suspect of a job, and reports whether they are available. The
-// suspect must be able to start as soon as its home node has recorded the start, because the home node charges every
-// recorded suspect if this node is lost.
+// reserveForSuspect reserves the resources for one more of a job's tasks that may have crashed a node (suspects), and
+// reports whether they are available. The suspect must be able to start as soon as its home node has recorded the
+// start, because the home node charges every recorded suspect if this node is lost.
 func (c *machine) reserveForSuspect(x *tenant) bool {
 	if !c.hasRoomBesideSuspects(x) {
 		return false
 	}
 	if x.pendingStartAsks() > 0 && slices.ContainsFunc(c.tenants.setAside, func(o *tenant) bool { return !c.fits(o.terms) && c.hasStartableTask(o) }) {
-		return false // an earlier tenant needs more, and reserves it once the pending suspects have started
+		return false // an earlier tenant needs more, and reserves it once the tasks that await permission have started
 	}
 	return c.tryReserveAll(x)
 }
 
-// hasRoomBesideSuspects reports whether there is room for one more task of a job in addition to its suspects that await
-// StartOK.
+// hasRoomBesideSuspects reports whether there is room for one more task of a job in addition to its tasks that await
+// the home node's permission to start (StartOK).
 func (c *machine) hasRoomBesideSuspects(x *tenant) bool {
 	return x.pendingStartAsks() == 0 || c.lackingResource(x.terms, x.pendingStartAsks()+1, resCores) == noShortage
 }
@@ -178,8 +179,8 @@ func (c *machine) blockingReserver(t *Terms) *tenant {
 	return x
 }
 
-// hasStartableTask reports whether a tenant has a task that could start if there were room. For suspects, see
-// heldWork.ready.
+// hasStartableTask reports whether a tenant has a task that could start if there were room. For tasks that need the
+// home node's permission, see heldWork.isReadyToStart.
 func (c *machine) hasStartableTask(x *tenant) bool {
 	if x.leaf.Capped() != nil || c.waitsForMemory(x.terms) || !x.isReadyToStart() || c.blockingScheduledTenant(x.terms) != nil {
 		return false

@@ -15,18 +15,18 @@ import (
 // indices when it starts, through locks that all processes on the machine share (proc.Grant). Choosing indices in this
 // package was rejected, because another node on the machine, or a command that is slow to exit, may have the index.
 //
-// A child (blocked.go) may use the resources of its waiting parent: when all runs are blocked, it starts regardless of
-// the resources that they hold.
+// A spawned task (blocked.go) may use the resources of its waiting parent: when all started tasks are blocked, it
+// starts regardless of the resources that they hold.
 
 // A resource is the capacity and usage of one resource on this node.
 type resource struct {
 	name        string
 	capacity    task.Amount
 	used        task.Amount
-	reservedFor *tenant // the tenant that has reserved it, or nil (reserve.go)
-	indivisible bool    // it consists of devices, which cannot be split
+	reservedFor *tenant // the tenant that has reserved the resource, or nil (reserve.go)
+	indivisible bool    // the resource consists of devices, which cannot be split
 
-	warnedOverCommit bool // the warning that the tenants' minimums exceed it has been given
+	warnedOverCommit bool // the warning that the tenants' minimums exceed the capacity has been given
 }
 
 // Indices into machine.resources. Named resources begin at resFirstNamed. Reservations are acquired from last to first.
@@ -49,7 +49,7 @@ func (c *machine) initResources() {
 	c.cores, c.resources[resCores].capacity = c.cfg.Cores, task.Count(c.cfg.Cores)
 	for _, s := range c.cfg.Has {
 		if task.IsClusterWide(s.Name) {
-			continue // counted in clusterresources.go
+			continue // cluster-wide resources are counted in clusterresources.go
 		}
 		c.resources = append(c.resources, resource{name: s.Name, capacity: s.Amount, indivisible: s.Indices != nil})
 	}
@@ -163,7 +163,7 @@ func reasonNotEnough(name string) string {
 	return "not enough " + name
 }
 
-// allocateResources allocates a run's resources other than cores.
+// allocateResources allocates a starting task's resources other than cores.
 func (c *machine) allocateResources(r *activeRun, t *Terms) {
 	for k := c.lastResourceIndex(t); k > resCores; k-- {
 		if need := c.resourceNeed(t, k); need > 0 {
@@ -173,7 +173,7 @@ func (c *machine) allocateResources(r *activeRun, t *Terms) {
 	}
 }
 
-// A resourceUse is the amount of one resource, other than cores, that a run holds.
+// A resourceUse is the amount of one resource, other than cores, that a started task holds.
 type resourceUse struct {
 	resourceIndex int
 	amount        task.Amount

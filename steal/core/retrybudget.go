@@ -7,18 +7,19 @@ import (
 )
 
 // A Note records a task's failures so far. A task has two budgets: one for failures that the task itself reports, and
-// one for charged losses of the node that ran it. An attempt that never started counts against neither.
+// one for losses of the node that ran it after its start was recorded. An attempt that never started counts against
+// neither.
 type Note struct {
 	Fails   uint8
 	Losses  uint8   // attempts that were lost after their start was recorded
 	Smells  uint8   // attempts that could not start because the node lacked something
-	Failed  Attempt // last attempt with a counted failure; a set that still claims it may arrive later
+	Failed  Attempt // the last attempt with a counted failure; a holder may still claim that attempt later
 	Suspect bool    // the task was lost with a holder and may have started, so it may be crashing its holders
 }
 
 // countFailure counts a failure and reports whether the retries are used up.
 func (n *Note) countFailure(retries uint8) (last bool) {
-	if n.Fails == math.MaxUint8 { // retries cannot be greater, either
+	if n.Fails == math.MaxUint8 { // Terms.Retries cannot be greater than this, either
 		return true
 	}
 	n.Fails++
@@ -30,8 +31,9 @@ func (j *job) noteAt(i uint64) Note {
 	return n
 }
 
-// uniformPrefix returns the longest prefix of s that can be granted or started as one piece: it contains no suspect,
-// and all its tasks have failed equally often. A task that failed to start on some node is returned alone.
+// uniformPrefix returns the longest prefix of s that can be granted or started as one piece: it contains no task that
+// may have crashed a node, and all its tasks have failed equally often. A task that failed to start on some node is
+// returned alone.
 func (j *job) uniformPrefix(s Span) Span {
 	if len(j.failures.triedTasks) > 0 {
 		s = j.failures.untriedPrefix(s)
@@ -54,13 +56,13 @@ func (j *job) uniformPrefix(s Span) Span {
 	return s
 }
 
-// updateNote applies f to the note of task i and returns the result of f.
+// updateNote applies f to the failure counts (Note) of task i and returns the result of f.
 func (j *job) updateNote(i uint64, f func(*Note) bool) (over bool) {
 	j.updateNotes(Span{i, i + 1}, func(n Note) Note { over = f(&n); return n })
 	return over
 }
 
-// updateNotes updates the notes of a span. For a durable job it also writes them to the journal.
+// updateNotes updates the failure counts of a span. For a durable job it also writes them to the journal.
 func (j *job) updateNotes(s Span, f func(Note) Note) {
 	j.notes.update(s, f)
 	if !j.terms.Durable {
@@ -71,11 +73,11 @@ func (j *job) updateNotes(s Span, f func(Note) Note) {
 	}
 }
 
-// markSuspect marks tasks that were lost with their holder.
+// markSuspect marks tasks that were lost with their holder as possibly crashing nodes.
 func markSuspect(n Note) Note { n.Suspect = true; return n }
 
 // handleLostAttempt handles an attempt after its holder has vanished. Whether the attempt had started is known only for
-// a suspect, because the home node records its start.
+// a task that was lost before (a suspect), because the home node records its start.
 func (c *Core) handleLostAttempt(j *job, d *downlink, p Piece, h hold) {
 	if j.terms.Gang > 0 {
 		return // the whole gang restarts, and the loss is not charged
@@ -95,7 +97,8 @@ func (c *Core) handleLostAttempt(j *job, d *downlink, p Piece, h hold) {
 		for _, o := range j.holdCounts.In(r.Span) {
 			out = append(out, o.Span)
 		}
-		// Mark tasks that have another live attempt too, or hedging would crash one peer after another.
+		// Mark tasks that have another live attempt too, or second attempts at a slow task would crash one peer after
+		// another.
 		if !h.suspect {
 			for _, s := range out {
 				j.updateNotes(s, markSuspect)
@@ -113,9 +116,9 @@ func (c *Core) chargeLoss(j *job, from PeerID, a Attempt, s Span, h hold) {
 		return
 	}
 	if !h.startRecorded {
-		return // it never started
+		return // the attempt never started, so the loss is not counted
 	}
-	for i := s.Lo; i < s.Hi; i++ { // runs once, because suspects are granted alone
+	for i := s.Lo; i < s.Hi; i++ { // runs once, because a task that was lost before is granted alone
 		if j.updateNote(i, func(n *Note) bool { n.Losses++; return n.Losses >= j.terms.crashLimit() }) {
 			c.commit(j, Commit{Piece: Piece{j.id, Span{i, i + 1}, a}, State: task.Failed, Reason: reasonCrashLimit, Host: from})
 		}

@@ -18,15 +18,17 @@ import (
 // behind sends invitations (catchup.go), which lift both limits.
 
 const (
-	// nearServiceFactor is how much more service a nearer home node may have than a farther one.
+	// nearServiceFactor is how much more service a nearer home node may have than a farther one, and still be preferred
+	// by a thief.
 	nearServiceFactor = 1.25
-	// localServiceFactor is the same factor for a node's own jobs, when it considers giving up cores that they could
-	// use.
+	// localServiceFactor is how much more service a node's own jobs must have than another home node before the node
+	// gives up cores that they could use.
 	localServiceFactor = 1.1
 	// declineBackoffRTTs is how many round trips a thief waits, on average, before it tries a home node that has
 	// declined.
 	declineBackoffRTTs = 32
-	// noReportBackoff is added to that backoff if the home node reported no service.
+	// noReportBackoff is added to a thief's backoff from a home node that declined an offer without reporting its
+	// service.
 	noReportBackoff = time.Second
 	// maxConditionalMisses is how many more home nodes a thief tries for one free core after finding one without
 	// suitable work.
@@ -34,26 +36,27 @@ const (
 
 	// minNeighbours is the size of the smallest group of members that counts as a neighbourhood.
 	minNeighbours = 8
-	// strangerOfferInterval is the time between two conditional offers to strangers, for each home node that the thief
-	// knows.
+	// strangerOfferInterval is the time between two offers to distant home nodes that have never reported their
+	// service, for each home node that the thief knows.
 	strangerOfferInterval = 2 * time.Second
-	// distantDeclineBackoff is added to the backoff for a distant home node. It doubles each time that the node
-	// declines, up to maxDistantBackoffShift times.
+	// distantDeclineBackoff is added to a thief's backoff from a distant home node that has declined an offer. It
+	// doubles each time that the node declines, up to maxDistantBackoffShift times.
 	distantDeclineBackoff  = 500 * time.Millisecond
 	maxDistantBackoffShift = 5
 )
 
 // A serviceReport is a thief's knowledge about the service of a peer.
 type serviceReport struct {
-	isHome         bool          // the peer has jobs of its own
-	isBelowShare   bool          // its last invitation said that it is below its share
-	isConfined     bool          // it has invited this node for work that it cannot run itself
-	service        Service       // its last report, or 0
-	weight         Weight        // of all its jobs, as last reported
-	reportedAt     time.Duration // when that report arrived
-	declineCount   uint8         // conditional offers that a distant peer has declined since its last grant
-	retryAt        time.Duration // it gets no conditional offer before this time
-	unreportedHome PeerID        // the home node of the job in its last grant, if that grant reported no service
+	isHome       bool          // the peer has jobs of its own
+	isBelowShare bool          // the peer's last invitation said that it is below its share
+	isConfined   bool          // the peer has invited this node for work that it cannot run itself
+	service      Service       // the service that the peer last reported, or 0
+	weight       Weight        // the total weight of the peer's jobs, as last reported
+	reportedAt   time.Duration // when the peer last reported its service
+	// declineCount is the number of offers with a service limit that a distant peer has declined since its last grant.
+	declineCount   uint8
+	retryAt        time.Duration // the earliest time at which the peer gets another offer with a service limit
+	unreportedHome PeerID        // the home node of the job in the peer's last grant, if that grant reported no service
 }
 
 // findVictim returns the thief's information about a peer, or nil.
@@ -83,8 +86,9 @@ func (t *thief) recordWeight(p PeerID, w Weight) {
 	}
 }
 
-// recordGrant records the service that came with a grant. If there is one, the thief now works for the sender. A
-// sender that answers a conditional offer with a grant but no service runs a release that ignores the condition.
+// recordGrant records the service that came with a grant. If there is one, the thief now works for the sender. A sender
+// that answers an offer that has a service limit (Offer.Below) with a grant but no service runs a release that ignores
+// the limit.
 func (t *thief) recordGrant(now time.Duration, p PeerID, s Service, conditional bool) {
 	if s > 0 {
 		t.recordService(now, p, s)
@@ -105,7 +109,8 @@ func (t *thief) recordGrant(now time.Duration, p PeerID, s Service, conditional 
 	}
 }
 
-// recordUnreported records whose job a grant belongs to if the grant reports no service, as in earlier releases.
+// recordUnreported records the home node of the job in a grant, if the grant reports no service, as in earlier
+// releases.
 func (t *thief) recordUnreported(p PeerID, g *Grant) {
 	if b := t.findVictim(p); b != nil {
 		b.unreportedHome = ""
@@ -121,7 +126,8 @@ func (r *serviceReport) competesUnreported(other *serviceReport) bool {
 	return r.unreportedHome != "" && other.unreportedHome != "" && r.unreportedHome != other.unreportedHome
 }
 
-// handleDeclined records that a conditional offer has brought nothing. It does not count as a failed try.
+// handleDeclined records that an offer with a service limit (Offer.Below) has brought nothing. It does not count as a
+// failed try.
 func (t *thief) handleDeclined(c *peerSelector, p PeerID, s Service) {
 	if b := t.findVictim(p); b != nil {
 		pause, from, distant := declineBackoffRTTs*(c.now-t.requestSentAt), c.now, c.isDistant(b.Level)
@@ -129,7 +135,7 @@ func (t *thief) handleDeclined(c *peerSelector, p PeerID, s Service) {
 			pause += noReportBackoff
 		} else if !distant {
 			// A thief can save up one try for each core. Cores that come free together would otherwise all go to the
-			// home node that got the first of them, and one with long tasks would keep that gain for long.
+			// home node that got the first of them, and a home node with long tasks would keep that gain for long.
 			from = max(b.retryAt, c.now-pause*time.Duration(max(0, c.cfg.Cores-1)))
 		}
 		if b.retryAt = from + pause; distant {
@@ -142,9 +148,9 @@ func (t *thief) handleDeclined(c *peerSelector, p PeerID, s Service) {
 	c.wakeAt(c.now)
 }
 
-// handleMissed records that a conditional offer has failed for another reason than service. Usually the home node has
-// granted its last task since the thief heard of it, so the thief tries the next one that seems behind. After silence
-// the core has been idle for too long already.
+// handleMissed records that an offer with a service limit (Offer.Below) has failed for another reason than service.
+// Usually the home node has granted its last task since the thief heard of it, so the thief tries the next home node
+// that seems behind. After silence the core has been idle for too long already.
 func (t *thief) handleMissed(c *peerSelector, p PeerID, reason string) {
 	t.handleDeclined(c, p, 0)
 	if t.conditionalMisses++; t.conditionalMisses <= maxConditionalMisses && reason != reasonNoAnswer {
@@ -157,8 +163,8 @@ func (t *thief) isCompetingHome(now time.Duration, b *victimInfo) bool {
 	return b != nil && b.isHome && b.Surplus > 0 && !t.isBackingOff(now, b.Peer)
 }
 
-// fairVictim returns the peer to ask in place of the usual victim, and the limit if the offer is to be conditional.
-// After a declined offer the thief returns to the home node that it works for.
+// fairVictim returns the peer to ask in place of the usual victim, and the service limit for the offer (Offer.Below),
+// or 0. After a declined offer the thief returns to the home node that it works for.
 func (t *thief) fairVictim(c *peerSelector, usual PeerID) (PeerID, Service) {
 	u, current := t.findVictim(usual), t.findVictim(t.currentHome)
 	if !t.isCompetingHome(c.now, u) || u.hasInvited && !u.isBelowShare || u.service == 0 && c.now < u.retryAt {
@@ -174,8 +180,9 @@ func (t *thief) fairVictim(c *peerSelector, usual PeerID) (PeerID, Service) {
 }
 
 // lastTryVictim returns the home node with the most work for the last try of a thief that has recently moved between
-// home nodes in a large cluster, and otherwise nil. Small jobs end sooner than the news of them expires, so a thief
-// that has left a large job for small ones could spend all of its tries on nearer nodes that have no work any more.
+// home nodes in a large cluster, and otherwise nil. Small jobs end sooner than the thief's information about them
+// expires, so a thief that has left a large job for small ones could spend all of its tries on nearer nodes that have
+// no work any more.
 func (t *thief) lastTryVictim(c *peerSelector) (largest *victimInfo) {
 	if !c.isLargeCluster() || t.failedTries < maxStealTries-1 || c.now >= t.switchedHomeUntil {
 		return nil
@@ -234,8 +241,8 @@ func (c *peerSelector) isDistant(level uint8) bool {
 	return c.isLargeCluster() && k >= 0 && level > c.cluster.groups[k].level
 }
 
-// mayTryStranger reports whether a stranger may get a conditional offer now. The more home nodes there are, the fewer
-// thieves each of them needs, and the longer a thief waits.
+// mayTryStranger reports whether a distant home node that has never reported its service may get an offer now. The more
+// home nodes there are, the fewer thieves each of them needs, and the longer a thief waits.
 func (t *thief) mayTryStranger(now time.Duration) bool {
 	pause := time.Duration(0)
 	for k := range t.victims {
@@ -260,8 +267,8 @@ func (t *thief) highestService(now time.Duration) (highest Service) {
 	return highest
 }
 
-// offerToUnderserved makes a conditional offer to a home node that is far behind, although this node's own jobs could
-// use all of its cores. The tree of tenants then divides the cores between them (tenants.go).
+// offerToUnderserved makes an offer with a service limit to a home node that is far below its share, although this
+// node's own jobs could use all of its cores. The tree of tenants then divides the cores between them (tenants.go).
 func (c *Core) offerToUnderserved() {
 	t := &c.thief
 	if len(c.waitingJobs) == 0 || t.currentVictim != "" || c.now < t.nextUnderservedOfferAt || !t.knowsVictims() {

@@ -10,29 +10,30 @@ import (
 
 // An activeRun is a piece that has started on this machine and not yet ended.
 type activeRun struct {
-	cores           task.Amount
-	resources       []resourceUse // resources that it holds, other than cores
-	costPerSecond   float64       // cores that its tenant is charged for each second of run time
-	isFunction      bool
-	halted          bool
-	coresLent       bool // its cores count as free, for example while it is frozen
-	mode            startMode
-	fairTurn        fair.Turn     // the charge paid in advance; zero without a tenant, or while frozen or preempted
-	tenant          *tenant       // the tenant that is charged; nil if dispatch did not start the run
-	chargedTime     time.Duration // run time that was already charged in earlier turns
+	cores         task.Amount
+	resources     []resourceUse // the resources that the piece holds, other than cores
+	costPerSecond float64       // the cores for which the tenant is charged per second of run time
+	isFunction    bool
+	halted        bool
+	coresLent     bool // the piece's cores count as free, for example while it is frozen
+	mode          startMode
+	// fairTurn is the advance charge to the tenant; zero without a tenant, or while frozen or preempted.
+	fairTurn        fair.Turn
+	tenant          *tenant       // the tenant that is charged; nil if dispatch did not start the piece
+	chargedTime     time.Duration // the run time for which the tenant has already been charged
 	yieldPolicy     task.Yield
-	frozenAt        time.Duration // when it was frozen; 0 if it is not frozen
-	frozenFor       *tenant       // the tenant that uses its cores while it is frozen
-	frozenTime      time.Duration // total duration of its earlier freezes
-	memClass        memoryClass   // how firmly memory was promised to it
-	preempted       bool          // it is being stopped, and its task will be requeued
-	preemptReason   string        // why it was preempted
-	protectedTime   time.Duration // how long it may run before it can be stopped and requeued
-	gatedRun        *Run          // the Run to emit once its whole gang is ready; nil if the engine has it
+	frozenAt        time.Duration // when the command was frozen; 0 if it is not frozen
+	frozenFor       *tenant       // the tenant that uses the cores while the command is frozen
+	frozenTime      time.Duration // the total duration of the command's earlier freezes
+	memClass        memoryClass   // how firmly memory was promised to the task
+	preempted       bool          // the command is being stopped, and its task will be requeued
+	preemptReason   string        // why the command was preempted
+	protectedTime   time.Duration // how long the command may run before it can be stopped and requeued
+	gatedRun        *Run          // the Run to emit once the task's whole gang is ready; nil if the engine has it
 	isGangMember    bool
 	startedAt       time.Duration
-	expectedRunTime time.Duration // pessimistic estimate, made when it started
-	histograms      *KindTimes    // wait and run time histograms for its kind of task
+	expectedRunTime time.Duration // a pessimistic estimate of the run time, made at the start
+	histograms      *KindTimes    // the wait and run time histograms for this kind of task
 	splitAt         time.Duration // when to take the unstarted tasks out of this batch; 0 means never
 }
 
@@ -47,14 +48,15 @@ func (c *Core) startRun(e Run, came time.Duration) {
 	c.emit(e)
 }
 
-// addCoreUse adds to the number of cores that runs hold. cores is negative when r releases them.
+// addCoreUse adds to the number of cores that started tasks hold. cores is negative when r releases them.
 func (c *machine) addCoreUse(r *activeRun, cores task.Amount) {
 	c.resources[resCores].used += cores
 	c.oversub.coresByMode[r.mode] += cores
 }
 
-// endRun removes a run and releases its resources. stopped means that the run was interrupted, so its run time is not
-// recorded. endRun returns false if the run has already ended, because the engine may report an end twice.
+// endRun removes a running piece and releases its resources. stopped means that the piece was interrupted, so its run
+// time is not recorded. endRun returns false if the piece has already ended, because the engine may report an end
+// twice.
 func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 	r := c.runs[p]
 	if r == nil {
@@ -84,7 +86,7 @@ func (c *machine) endRun(p Piece, ran time.Duration, stopped bool) bool {
 	return true
 }
 
-// haltRun stops a run, unless it has already ended or been halted.
+// haltRun stops a running piece, unless it has already ended or been halted.
 func (c *machine) haltRun(p Piece) {
 	if r := c.runs[p]; r != nil && !r.halted {
 		r.halted = true
@@ -96,8 +98,8 @@ func (c *machine) haltRun(p Piece) {
 	}
 }
 
-// handleFinished handles the end of a run. It passes the result to the local job, or to the uplink over which the piece
-// was granted.
+// handleFinished handles the end of a running piece. It passes the result to the local job, or to the uplink over which
+// the piece was granted.
 func (c *Core) handleFinished(ev Finished) {
 	r := c.runOf(ev.Piece)
 	if r != nil && ev.Ran > 0 {

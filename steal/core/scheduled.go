@@ -27,10 +27,10 @@ const (
 	reasonScheduledStart = "resources are reserved for a job that starts soon"
 )
 
-// scheduledStart is a tenant's state for a scheduled start.
+// scheduledStart holds the state of a tenant with a job that is paused until a known time.
 type scheduledStart struct {
 	startsAt      time.Duration // when the paused job is expected to resume; 0 if it is not paused or the time is unknown
-	priorityTasks uint64        // number of its tasks that start ahead of all other tasks
+	priorityTasks uint64        // the number of the job's tasks that start ahead of all other tasks
 }
 
 // setScheduledStart records that a tenant's job is paused and expected to resume after in (0 if unknown), or that it
@@ -70,13 +70,13 @@ func (c *machine) pessimisticRunTime(t *Terms) time.Duration {
 	switch s := c.estimator.find(t.Name); {
 	case s != nil && s.samples > 0:
 		return s.p90
-	case t.Estimate > 0 && t.Estimate != defaultRunTime: // measured by the home node
+	case t.Estimate > 0 && t.Estimate != defaultRunTime: // the home node has measured the run time
 		return min(t.Estimate, maxEstimate)
 	}
 	return unknownRunTime
 }
 
-// endsAfter reports whether the run is expected to continue past at. An overdue run is expected to need as much time
+// endsAfter reports whether the task is expected to continue past at. An overdue task is expected to need as much time
 // again as it has already taken.
 func (r *activeRun) endsAfter(at, now time.Duration) bool {
 	end := r.startedAt + r.expectedRunTime
@@ -109,8 +109,8 @@ func (c *machine) roomBesideScheduled(t *Terms, k int) (left task.Amount, first 
 	return left, first
 }
 
-// expectedFreeAt returns how much of resource k is expected to be free at the given time, counting only the current
-// runs.
+// expectedFreeAt returns how much of resource k is expected to be free at the given time, counting only the tasks that
+// are running now.
 func (c *machine) expectedFreeAt(k int, at time.Duration) task.Amount {
 	left := c.resources[k].capacity
 	for _, r := range c.runs {

@@ -17,7 +17,8 @@ import (
 // usageWindow is the time in which past use of cores, and reports of service, decay to 1/e of their value.
 const usageWindow = 4 * time.Second
 
-// reasonServiceAboveLimit is a home node's answer to a conditional offer if its service is not below the limit.
+// reasonServiceAboveLimit is a home node's answer to an offer if its service is not below the offer's limit
+// (Offer.Below).
 const reasonServiceAboveLimit = "another home node is further below its share"
 
 // Service is the number of cores that jobs hold, divided by their weight. A job of nice 0 has weight 1. The value is
@@ -42,15 +43,15 @@ func decayFactor(d time.Duration) float64 { return math.Exp(-float64(d) / float6
 // A jobUsage records the recent run time of a job's tasks. All three sums decay over usageWindow.
 type jobUsage struct {
 	runSeconds     float64       // run time of the tasks that have ended
-	endedTasks     float64       // number of those tasks
-	elapsedSeconds float64       // seconds since the first of them ended
-	decayedAt      time.Duration // when the sums were last decayed
+	endedTasks     float64       // the number of tasks that have ended
+	elapsedSeconds float64       // the seconds since the first task ended
+	decayedAt      time.Duration // when runSeconds, endedTasks and elapsedSeconds were last decayed
 	lastEndAt      time.Duration // when a task last ended
 
-	descendantCores float64 // cores that the job holds beyond its leases (descendants.go)
-	spawnsChildren  bool    // its calls have spawned children
+	descendantCores float64 // the cores that the job holds beyond its leases because of spawned tasks (descendants.go)
+	spawnsChildren  bool    // the job's calls have spawned tasks
 
-	account          *tenantAccount // of the job's top-level tenant
+	account          *tenantAccount // the account of the job's top-level tenant
 	inAccountList    bool           // the job is in tenantAccount.jobsWithCores
 	invitedAtService Service        // the highest service at which the job has invited thieves
 }
@@ -97,7 +98,7 @@ func (j *job) weight() float64 {
 	return float64(weightOfNice(int(j.terms.Nice))) / float64(weightOfNice(0))
 }
 
-// service returns the figure by which the jobs of one account are ordered. A new job starts with half a core that
+// service returns the figure by which the jobs of one tenant are ordered. A new job starts with half a core that
 // decays, because a stream of new jobs would otherwise starve the old ones.
 func (j *job) service() float64 {
 	return (j.coresHeld() + decayFactor(j.now-j.submittedAt)/2) / j.weight()
@@ -109,8 +110,9 @@ func (j *job) runTimeUnknown() bool {
 	return j.usage.endedTasks == 0 && (j.terms.Kind != task.KindFunc || j.estimator.sampleCount(j.terms.Name) == 0)
 }
 
-// competesForShare reports whether j is a job of this home node that shares the cluster by weight. Descendants do not,
-// because their root job is charged for them. A local job does once its calls spawn children. j may be nil.
+// competesForShare reports whether j is a job of this home node that shares the cluster by weight. Jobs of spawned
+// tasks do not, because the job that spawned them is charged. A job that must stay on its home node does once its calls
+// spawn tasks. j may be nil.
 func (j *job) competesForShare() bool {
 	return j != nil && !j.terms.Child && !j.terms.isDescendant() && (!j.terms.Where.Local || j.usage.spawnsChildren)
 }
@@ -128,7 +130,7 @@ func (c *home) lowestServiceHeldBy(d *downlink) (least Service) {
 	return least
 }
 
-// hasCompetingJobs reports whether the sources belong to more than one competing job.
+// hasCompetingJobs reports whether the waiting tasks in sources belong to more than one competing job.
 func hasCompetingJobs(sources []taskSource) bool {
 	var first *job
 	for k := range sources {
@@ -141,8 +143,8 @@ func hasCompetingJobs(sources []taskSource) bool {
 	return false
 }
 
-// leastServedFirst returns the sources of competing jobs, ordered by the service of their tenants and then by their
-// own.
+// leastServedFirst returns the waiting work of the jobs that share the cluster, ordered by the service of their tenants
+// and then by their own.
 func (c *home) leastServedFirst(sources []taskSource) []taskSource {
 	var all []*taskSource
 	for k := range sources {
@@ -160,7 +162,8 @@ func (c *home) leastServedFirst(sources []taskSource) []taskSource {
 	return sorted
 }
 
-// sortByService reorders the sources of competing jobs in place, least served first. Other sources keep their places.
+// sortByService reorders the waiting work of the jobs that share the cluster in place, least served first. Other
+// entries keep their places.
 func (c *home) sortByService(sources []taskSource) {
 	sorted := c.leastServedFirst(sources)
 	for k := range sources {
@@ -170,8 +173,8 @@ func (c *home) sortByService(sources []taskSource) {
 	}
 }
 
-// sourcesBelowService returns the sources that a conditional offer may have, least served first, and the lowest service
-// among the jobs that are not below the limit.
+// sourcesBelowService returns the waiting work of the jobs with less service than an offer's limit, least served first,
+// and the lowest service among the jobs that are not below the limit.
 func (c *home) sourcesBelowService(sources []taskSource, limit Service) (below []taskSource, lowest Service) {
 	below = slices.DeleteFunc(c.leastServedFirst(sources), func(s taskSource) bool {
 		service := c.marginalService(s.job)
@@ -183,8 +186,8 @@ func (c *home) sourcesBelowService(sources []taskSource, limit Service) (below [
 	return below, lowest
 }
 
-// orderSources puts the sources in the order in which an offer gets them. If the offer has a limit, it returns only the
-// sources that are below the limit, and the lowest service among the remaining sources.
+// orderSources puts the waiting work (sources) in the order in which it is granted. If the offer has a service limit,
+// it returns only the sources that are below the limit, and the lowest service among the remaining sources.
 func (c *home) orderSources(sources []taskSource, limit Service) (_ []taskSource, lowest Service) {
 	switch {
 	case limit > 0:

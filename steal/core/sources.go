@@ -11,21 +11,23 @@ import (
 // heldQueuePos is the queue position of work that is held for another home node. It comes after all jobs of this node.
 const heldQueuePos = math.MaxUint64
 
-// forMember returns the source for another member of s's cohort, with the tasks as they suit a peer.
+// forMember returns the waiting work of job j, which is interchangeable with the job of s, with the input files that
+// peer p lacks.
 func (s taskSource) forMember(j *job, p PeerID) taskSource {
 	s.job, s.terms, s.waitingSince, s.queuePos = j, &j.terms, j.submittedAt, j.queuePos
 	if s.tenantService > 0 {
 		s.jobService = j.service()
 	}
 	if j.inputs != nil {
-		for r := range j.queuedSpansFor(p) { // the job has only one task
+		for r := range j.queuedSpansFor(p) { // a job with input files joins a cohort only if it has a single task
 			s.missingBytes, s.filesElsewhere = r.missingBytes, r.filesElsewhere
 		}
 	}
 	return s
 }
 
-// expandCohorts returns a list from surplusFor with a source for every member of each cohort.
+// expandCohorts returns a list from surplusFor with an entry for every job in each group of interchangeable jobs
+// (cohort).
 func expandCohorts(list []taskSource, p PeerID) []taskSource {
 	n := len(list)
 	for k := range n {
@@ -43,7 +45,7 @@ func expandCohorts(list []taskSource, p PeerID) []taskSource {
 	return list
 }
 
-// A sourceWalker fills a grantBuilder from the sources, in the order that orderSources has given them.
+// A sourceWalker fills a grantBuilder from the waiting work, in the order that orderSources has given it.
 type sourceWalker struct{ *grantBuilder }
 
 func (w sourceWalker) position(s *taskSource) (*cohort, uint64) { return s.cohort, s.queuePos }
@@ -70,8 +72,9 @@ func (w sourceWalker) visit(s *taskSource) visitResult {
 	return visitSkipCohort
 }
 
-// nextToVisit stops at members that have their own proof of the directory, at the first one that is too young to
-// reclaim cores, which sets an alarm, and at the last one, which may determine the reason that the peer is told.
+// nextToVisit stops at the jobs of a cohort that have their own proof of the directory. It also stops at the first job
+// that is too young to take occupied cores, because that visit requests a Tick, and at the last job, which may
+// determine the reason that the peer is told.
 func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	next := len(g.members) - 1
 	if young := func(j *job) bool { return w.core.now < j.reclaim.waitingSince+oversubscribeDelay }; k > 0 && !young(g.members[k-1]) {
@@ -85,11 +88,12 @@ func (w sourceWalker) nextToVisit(g *cohort, k int) int {
 	return next
 }
 
-// A grantStage records how far grantBuilder.addFromSource has got with a source.
+// A grantStage records how far grantBuilder.addFromSource has got in checking some waiting tasks.
 type grantStage uint8
 
 const (
-	checkedTerms grantStage = iota // it checked whether the peer can run such tasks at all
-	checkedRoom                    // it checked whether the offer has room for them, and whether they should move
-	checkedTasks                   // it checked which tasks of the job may go
+	checkedTerms grantStage = iota // addFromSource checked whether the peer can run such tasks at all
+	// addFromSource checked whether the offer has room for the tasks, and whether they should move.
+	checkedRoom
+	checkedTasks // addFromSource checked which tasks of the job may go
 )

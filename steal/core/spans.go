@@ -19,11 +19,11 @@ type Stretch[V comparable] struct {
 //
 // The zero value is an empty map. A Spans is not safe for concurrent use.
 type Spans[V comparable] struct {
-	blocks [][]Stretch[V] // no block is empty
+	blocks [][]Stretch[V] // the ranges in order, divided into blocks; no block is empty
 	size   uint64         // number of indices that have a value
 }
 
-// maxStretchesPerBlock is the most stretches in a block. A larger block is split.
+// maxStretchesPerBlock is the most ranges in one block of a Spans. A larger block is split.
 const maxStretchesPerBlock = 128
 
 // searchBlock returns the position of the first block that ends after i.
@@ -33,7 +33,7 @@ func (m *Spans[V]) searchBlock(i uint64) int {
 
 func lastStretch[V comparable](b []Stretch[V]) *Stretch[V] { return &b[len(b)-1] }
 
-// searchStretch returns the position of the first stretch in b that ends after i.
+// searchStretch returns the position of the first range in b that ends after i.
 func searchStretch[V comparable](b []Stretch[V], i uint64) int {
 	return sort.Search(len(b), func(k int) bool { return b[k].Hi > i })
 }
@@ -57,19 +57,19 @@ func (m *Spans[V]) Set(s Span, v V) { m.replace(s, Stretch[V]{s, v}) }
 // Clear removes the values of all indices in s.
 func (m *Spans[V]) Clear(s Span) { m.replace(s) }
 
-// replace replaces the contents of s with at most one stretch.
+// replace replaces the contents of s with at most one range.
 func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 	if s.Lo >= s.Hi {
 		return
 	}
-	// Find the blocks that s touches. A stretch that ends where s begins counts, because it may be merged.
+	// Find the blocks that s touches. A range that ends where s begins counts, because it may be merged.
 	from := sort.Search(len(m.blocks), func(k int) bool { return lastStretch(m.blocks[k]).Hi >= s.Lo })
 	to := from
 	for to < len(m.blocks) && m.blocks[to][0].Lo <= s.Hi {
 		to++
 	}
 	switch {
-	case to-from > 1: // merge them into one block
+	case to-from > 1: // s touches several blocks, so merge them into one
 		m.blocks[from] = slices.Concat(m.blocks[from:to]...)
 		m.blocks = slices.Delete(m.blocks, from+1, to)
 	case to == from && from == len(m.blocks) && from > 0:
@@ -92,8 +92,8 @@ func (m *Spans[V]) replace(s Span, with ...Stretch[V]) {
 	}
 }
 
-// replaceInBlock replaces the contents of s in block b with at most one stretch. It returns the new block and the
-// change in its number of indices, which wraps around modulo 2^64 if the block has shrunk.
+// replaceInBlock replaces the contents of s in block b with at most one range. It returns the new block and the change
+// in its number of indices, which wraps around modulo 2^64 if the block has shrunk.
 func replaceInBlock[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ []Stretch[V], grown uint64) {
 	from := searchStretch(b, s.Lo)
 	to := from
@@ -131,8 +131,8 @@ func replaceInBlock[V comparable](b []Stretch[V], s Span, with []Stretch[V]) (_ 
 	return slices.Replace(b, from, to, fresh[:n]...), grown
 }
 
-// In returns a copy of the stretches that overlap s, clipped to s. The caller may modify m while it iterates over the
-// result.
+// In returns a copy of the ranges of equal values that overlap s, clipped to s. The caller may modify m while it
+// iterates over the result.
 func (m *Spans[V]) In(s Span) (in []Stretch[V]) {
 	for k := m.searchBlock(s.Lo); k < len(m.blocks); k++ {
 		b := m.blocks[k]
@@ -147,10 +147,10 @@ func (m *Spans[V]) In(s Span) (in []Stretch[V]) {
 	return in
 }
 
-// Runs yields all stretches in order. m must not be modified during the iteration.
+// Runs yields all ranges of equal values in order. m must not be modified during the iteration.
 func (m *Spans[V]) Runs() iter.Seq[Stretch[V]] { return m.stretchesFrom(0) }
 
-// stretchesFrom yields the stretches that end after i.
+// stretchesFrom yields the ranges of equal values that end after i.
 func (m *Spans[V]) stretchesFrom(i uint64) iter.Seq[Stretch[V]] {
 	return func(yield func(Stretch[V]) bool) {
 		for k := m.searchBlock(i); k < len(m.blocks); k++ {

@@ -20,39 +20,46 @@ import (
 // startFailures records the nodes on which tasks of a job failed to start, and the resulting restrictions.
 type startFailures struct {
 	capableNodes map[PeerID]bool // nodes that have run tasks of the job
-	// byReason groups the failures by the node's reason. An empty reason means that the command exited with 126 or 127,
-	// and nothing indicates that it was not found.
+	// byReason groups the failed starts by the node's reason. An empty reason means that the command exited with 126 or
+	// 127, and nothing indicates that it was not found.
 	byReason       map[string][]nodeStartFailure
-	firstFailureAt time.Duration // when the first failure was recorded
+	firstFailureAt time.Duration // when the job's first failed start was recorded
 	triedTasks     map[uint64]*triedTask
-	nextCheckAt    time.Duration // limits the rate of rechecks if there are many tried tasks
+	nextCheckAt    time.Duration // the earliest time of the next recheck, if many tasks have failed to start
 	scanCursor     uint64        // the task index at which tasksForOtherNodes continues
 
-	usesStartExitCodes bool     // the job's commands themselves exit with 126 or 127
-	forceStart         bool     // a capable node has handed tasks back as unstartable, so grants set Part.Anyway
-	avoidsLocalNode    bool     // tasks failed to start on this node, and may succeed on another
-	avoidedNodes       []PeerID // nodes to which untried tasks are not granted
-	allNodesFailed     bool     // no suitable node is left, so untried tasks may start on any node
+	usesStartExitCodes bool // the job's commands themselves exit with 126 or 127
+	// forceStart is set if a node that has run the job's tasks has handed some back as unstartable, so grants set
+	// Part.Anyway.
+	forceStart      bool
+	avoidsLocalNode bool // tasks of the job failed to start on this node, and may succeed on another
+	// avoidedNodes is the list of nodes that get no more tasks of the job, apart from tasks that failed to start
+	// elsewhere.
+	avoidedNodes   []PeerID
+	allNodesFailed bool // no suitable node is left, so the job's remaining tasks may start on any node
 
-	originWaits map[uint64]string // reasons of the tasks that wait for the submitting machine (origin.go)
+	originWaits map[uint64]string // why each task waits for the submitting machine, by task index (origin.go)
 
-	returnedHomeCount int           // tasks that had to return to the home node since one last succeeded on a peer
-	stayHomeUntil     time.Duration // no task is granted before then, because it would probably return too
+	// returnedHomeCount is the number of tasks that had to be rerun on the home node since one last succeeded on a
+	// peer.
+	returnedHomeCount int
+	// stayHomeUntil is the time until which no task is granted, because it would probably have to be rerun at home too.
+	stayHomeUntil time.Duration
 }
 
 // A nodeStartFailure records that a node failed to start tasks of a job.
 type nodeStartFailure struct {
 	node         PeerID
 	firstTask    uint64 // index of the first task that failed
-	hasMoreTasks bool   // another task failed too
+	hasMoreTasks bool   // another task of the job failed to start on the node too
 }
 
 // A triedTask is a task that failed to start on some node and has no outcome yet.
 type triedTask struct {
-	failedNodes []PeerID // the nodes on which it failed
-	lastReason  string   // the reason that the last node gave
-	repeatCount int      // repeated failures on these nodes, caused by middles that lack the list
-	lastFailure Commit   // committed if no other node can start the task
+	failedNodes []PeerID // the nodes on which the task failed to start
+	lastReason  string   // the reason that the last node gave for the failed start
+	repeatCount int      // the number of repeated failures on failedNodes, caused by middles that lack the list
+	lastFailure Commit   // the failure that becomes the outcome if no other node can start the task
 
 	outcomeDiscarded bool // the owner has discarded an outcome of the task (rerun.go)
 }
@@ -62,10 +69,10 @@ const (
 	// nodes has run a task of the job. A misspelt program name therefore fails soon.
 	otherNodeTimeout = 10 * time.Second
 	maxRepeatedTries = 3
-	// maxTriedCheckedAtOnce is the most tried tasks that are rechecked after every new failure. If a job has more, they
-	// are rechecked only every triedRecheckInterval.
+	// maxTriedCheckedAtOnce is the most tasks with a failed start that are rechecked after every new failure. If a job
+	// has more, they are rechecked only every triedRecheckInterval.
 	maxTriedCheckedAtOnce   = 64
-	busyPeerRecheckInterval = time.Second // for tasks that wait for devices on other nodes
+	busyPeerRecheckInterval = time.Second // how often tasks that wait for devices on other nodes are rechecked
 	triedRecheckInterval    = 100 * time.Millisecond
 )
 
@@ -77,7 +84,8 @@ func (o *Outcome) noneStarted() bool {
 // recordSuccessfulStart records that the node which produced an outcome is able to run the job's tasks.
 func (j *job) recordSuccessfulStart(o *Outcome) {
 	m, at := &j.failures, j.hostOf(o)
-	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) { // otherwise the outcome may still be discarded: see handleOwnerReceipt
+	if at != j.cfg.ID && !(j.terms.Carries && j.terms.Receipts) {
+		// With Carries and Receipts, handleOwnerReceipt does this, because the outcome may still be discarded.
 		m.endStayHome()
 	}
 	if m.capableNodes[at] {
@@ -137,7 +145,8 @@ func (c *Core) retryOnOtherNode(j *job, o *Outcome, x *Exception) bool {
 	if isFetchFailure(x.Reason) && (j.paused || c.now < j.fetchGraceUntil) {
 		return true
 	}
-	if x.Reason == "" && (m.usesStartExitCodes || m.capableNodes[at]) { // the command's own exit code: it would be the same on other nodes
+	if x.Reason == "" && (m.usesStartExitCodes || m.capableNodes[at]) {
+		// 126 or 127 is the command's own exit code, and would be the same on other nodes.
 		m.usesStartExitCodes = true
 		delete(m.byReason, "")
 		if t := m.triedTasks[x.Index]; t != nil {
@@ -182,8 +191,10 @@ func (c *stepContext) releaseRetainedOutput(t *triedTask) {
 }
 
 const (
-	maxFailureReasons = 4096 // distinct reasons per job; beyond the limit, each task is tried on each node
-	maxExcludedNodes  = 256  // excluded nodes that a grant lists
+	// maxFailureReasons is the most distinct reasons for failed starts per job; beyond it, each task is tried on each
+	// node.
+	maxFailureReasons = 4096
+	maxExcludedNodes  = 256 // the most nodes that a grant lists as unable to start its tasks
 )
 
 // recordStartFailure records that the node at failed to start task i, for the given reason.
@@ -217,9 +228,9 @@ func (m *startFailures) incapableNodes() (nodes []PeerID) {
 	return nodes
 }
 
-// excludedForTried returns the nodes that a tried task avoids: those on which it failed, and those on which other tasks
-// failed for the same reason. If there is no reason, more than one task must have failed on such a node, because a
-// single exit code may have been that command's own.
+// excludedForTried returns the nodes that a task avoids after a failed start: those on which it failed, and those on
+// which other tasks failed for the same reason. If there is no reason, more than one task must have failed on such a
+// node, because a single exit code may have been that command's own.
 func (m *startFailures) excludedForTried(t *triedTask) []PeerID {
 	nodes := slices.Clone(t.failedNodes)
 	for _, l := range m.byReason[t.lastReason] {
@@ -243,7 +254,7 @@ func (m *startFailures) excludedForTask(i uint64) (nodes []PeerID, anyway bool) 
 // needsHome reports whether the task can run only on its home node's machine.
 func (t *triedTask) needsHome() bool { return strings.HasPrefix(t.lastReason, AtHome) }
 
-// excludesPeer reports whether a tried task must not be granted to p.
+// excludesPeer reports whether a task with a failed start must not be granted to p.
 func (m *startFailures) excludesPeer(t *triedTask, p PeerID) bool {
 	return t.needsHome() || slices.Contains(m.excludedForTried(t), p)
 }
@@ -257,8 +268,8 @@ func (j *job) reopen() {
 	j.done = false
 }
 
-// untriedPrefix returns the longest prefix of s that contains no tried task. If the first task of s is a tried task, it
-// returns that task alone.
+// untriedPrefix returns the longest prefix of s that contains no task with a failed start. If the first task of s has
+// one, it returns that task alone.
 func (m *startFailures) untriedPrefix(s Span) Span {
 	if m.triedTasks[s.Lo] != nil {
 		return Span{s.Lo, s.Lo + 1}
@@ -277,7 +288,7 @@ func (j *job) forgetTried(p Piece) {
 	}
 }
 
-// triedTasksIn returns the indices of the tried tasks in s, in ascending order.
+// triedTasksIn returns the indices of the tasks in s that have failed to start and have no outcome, in ascending order.
 func (m *startFailures) triedTasksIn(s Span) (all []uint64) {
 	if s.Len() <= uint64(len(m.triedTasks)) {
 		for i := s.Lo; i < s.Hi; i++ {

@@ -14,7 +14,7 @@ type StealCount struct {
 	From, To PeerID
 	Level    uint8  // distance of From at the last attempt
 	Tasks    uint64 // tasks that were granted and accepted
-	Grants   uint64 // grants that brought these tasks
+	Grants   uint64 // the number of grants from which tasks were accepted
 	// Failed counts the attempts that brought no tasks, by reason.
 	Failed map[string]uint64
 }
@@ -24,7 +24,7 @@ type stealCounts struct{ byPeer map[PeerID]*StealCount }
 
 const (
 	maxStealPeers  = 1024
-	maxFailReasons = 32 // limited because reasons are arbitrary text from peers
+	maxFailReasons = 32 // the most reasons for failed steals counted per peer, since they are arbitrary text
 )
 
 func (s *stealCounts) ensurePeer(p PeerID, level uint8) *StealCount {
@@ -76,7 +76,7 @@ func (c *peerMetrics) Steals() []StealCount {
 
 // A GivenCount counts the tasks of one home node that the peer To has taken from this node and reported outcomes for.
 type GivenCount struct {
-	To, Home      PeerID // both are empty in the entry that sums up evicted counts
+	To, Home      PeerID // the peer and the tasks' home node; empty in the entry that sums up evicted counts
 	Job           JobID  // job of the last task
 	Level         uint8  // distance of To
 	Tasks, Failed uint64

@@ -18,9 +18,11 @@ type stepContext struct {
 	estimator  runTimeEstimator // run time estimates
 	lag        lagMeter
 
-	offerRecheck       recheck // when to answer the pending offers; see serveOffers
-	placementRecheck   recheck // when to recheck tasks that wait for another node; see recheckStartFailures
-	entitlementChecked bool    // startEntitled found no waiting tenant, and no task has arrived, started or ended since
+	offerRecheck     recheck // when to answer the pending offers; see serveOffers
+	placementRecheck recheck // when to recheck tasks that wait for another node; see recheckStartFailures
+	// entitlementChecked is set if startEntitled found no tenant waiting for its share, and no task has arrived,
+	// started or ended since.
+	entitlementChecked bool
 }
 
 func newStepContext(cfg Config, now time.Duration) *stepContext {
@@ -33,7 +35,7 @@ func newStepContext(cfg Config, now time.Duration) *stepContext {
 // A recheck schedules a recheck of something that is waiting. Checks cost time and find nothing unless the state has
 // changed, so they run only on request.
 type recheck struct {
-	inThisStep bool          // check in this step
+	inThisStep bool          // the check is due in this step
 	dueAt      time.Duration // time of the next check, or never
 }
 
@@ -72,7 +74,7 @@ func (c *stepContext) consumeRecheck(a *recheck) bool {
 // step look late.
 func (c *stepContext) wakeAt(t time.Duration) { c.nextTickAt = min(c.nextTickAt, max(t, c.now)) }
 
-// consumeDeadline reports whether the time *at has arrived, and if so resets it to never. Otherwise it sets an alarm
+// consumeDeadline reports whether the time *at has arrived, and if so resets it to never. Otherwise it requests a Tick
 // for *at.
 func (c *stepContext) consumeDeadline(at *time.Duration) bool {
 	if c.now < *at {

@@ -31,10 +31,11 @@ const (
 	// maxSuspendTime is how long a suspended command waits for its home node, keeping all its memory. It is long enough
 	// for a home node that is switched off overnight.
 	maxSuspendTime = 24 * time.Hour
-	// probeInterval is the interval between probes of a silent home node. Several probes fit into one lease.
+	// probeInterval is the interval between checks of whether a silent home node's process has ended. Several checks
+	// fit into one lease.
 	probeInterval = 2 * time.Second
-	// suspendLane is the lane for commands that can be suspended. It expires no earlier than lane 0. No grantor uses
-	// this number.
+	// suspendLane is the number of the lease (lane) on an uplink that covers commands which can be suspended. It
+	// expires no earlier than lane 0, the lease on the grantor's own jobs. No grantor uses this number.
 	suspendLane = math.MaxUint32
 )
 
@@ -44,7 +45,7 @@ func (u *uplink) suspendsOnExpiry(h *heldJob) bool {
 	return h.terms.Sleep && h.terms.needsFencing() && h.id.Home == u.peer
 }
 
-// laneNumberOf returns the number of the lane to which a granted part belongs.
+// laneNumberOf returns the number of the lease on this uplink (lane) to which a granted part belongs.
 func (u *uplink) laneNumberOf(p *Part) uint32 {
 	if p.Lane == 0 && p.Terms.Sleep && p.Terms.needsFencing() && p.Job.Home == u.peer {
 		return suspendLane
@@ -52,7 +53,8 @@ func (u *uplink) laneNumberOf(p *Part) uint32 {
 	return p.Lane
 }
 
-// probeHomeIfDue probes an unresponsive home node while the sleep lane is valid and has live tasks.
+// probeHomeIfDue probes an unresponsive home node while the lease on its suspendable commands is valid and covers
+// unfinished tasks.
 func (u *uplink) probeHomeIfDue() {
 	l := u.lanes[suspendLane]
 	if l == nil || u.state == linkOpen || !l.isValidAt(u.now) || !u.hasLiveSlotsOnLane(l) {
@@ -65,14 +67,14 @@ func (u *uplink) probeHomeIfDue() {
 	u.wakeAt(u.probeAt)
 }
 
-// hasLiveSlotsOnLane reports whether any live slot depends on the lease l.
+// hasLiveSlotsOnLane reports whether any held piece that has not ended depends on the lease l.
 func (u *uplink) hasLiveSlotsOnLane(l *leaseLane) bool {
 	return slices.ContainsFunc(u.jobList, func(h *heldJob) bool {
 		return slices.ContainsFunc(h.slots, func(q slot) bool { return q.lane == l && q.isLive() })
 	})
 }
 
-// handleHomeDown extends the sleep lane of a home node that a probe has found not to be running.
+// handleHomeDown extends the lease on the suspendable commands of a home node that a probe has found not to be running.
 func (c *Core) handleHomeDown(ev Down) {
 	if u := c.uplinks[ev.Peer]; u != nil {
 		if l := u.lanes[suspendLane]; l != nil && ev.Since < l.expiresAt {
@@ -90,8 +92,8 @@ func (u *uplink) endLane(l *leaseLane) {
 	u.lendSuspendedCores(l, true)
 }
 
-// lendSuspendedCores makes the cores of the sleep lane's commands count as free if on is set, and as used otherwise. It
-// ignores other lanes.
+// lendSuspendedCores makes the cores of the suspendable commands under lease l count as free if on is set, and as used
+// otherwise. It ignores other leases.
 func (u *uplink) lendSuspendedCores(l *leaseLane, on bool) {
 	if l.leashKey == 0 || l != u.lanes[suspendLane] {
 		return

@@ -25,21 +25,27 @@ type tenant struct {
 	leaf    *fair.Job
 	jobID   JobID
 	terms   *Terms
-	isLocal bool    // the job is local
-	needs   []int64 // needs of one task, by resource
+	isLocal bool    // this node is the job's home node
+	needs   []int64 // the needs of one task, by resource
 
-	// inJobGroup is set if the leaf stands in a group for its job. Commands of another home node's job may come from
-	// several grantors, and each part has a tenant. The group keeps the job from getting a share for each of them.
+	// inJobGroup is set if the tenant's leaf in the fair-share tree stands in a group for its job. Commands of another
+	// home node's job may come from several grantors, and each part has a tenant. The group keeps the job from getting
+	// a share for each of them.
 	inJobGroup bool
 
-	waitingSince       time.Duration // since when it has waited for any core; 0 if unknown
-	entitledSince      time.Duration // since when it has waited for a core to which it is entitled; 0 if it is not waiting
-	lackingSince       time.Duration // since when it has lacked memory or a device that it may reclaim; otherwise 0
-	frozenRuns         []Piece       // its frozen runs, in the order in which they were frozen
-	oversubscribeUntil time.Duration // it may oversubscribe at once until then; set to never while it has such runs
+	waitingSince time.Duration // the time since which the tenant has waited for any core; 0 if unknown
+	// entitledSince is the time since which the tenant has waited for a core to which it is entitled; 0 if it is not
+	// waiting.
+	entitledSince time.Duration
+	// lackingSince is the time since which the tenant has lacked memory or a device that it may reclaim; otherwise 0.
+	lackingSince time.Duration
+	frozenRuns   []Piece // the tenant's frozen commands, in the order in which they were frozen
+	// oversubscribeUntil is the time until which the tenant may start tasks on busy cores without waiting; it has the
+	// value never while such tasks run.
+	oversubscribeUntil time.Duration
 
-	lastRunStart time.Duration // when its most recently ended run had started; 0 if none has ended
-	lastRunTime  time.Duration // how long that run took
+	lastRunStart time.Duration // when the tenant's most recently ended task had started; 0 if none has ended
+	lastRunTime  time.Duration // how long the tenant's most recently ended task took
 }
 
 // tenantTree is the fair-share tree. A tenant that wants a core but cannot use one now, because its lease has expired
@@ -52,7 +58,7 @@ type tenantTree struct {
 }
 
 const (
-	minTurnCharge = batchRunTime // the minimum charge for a start
+	minTurnCharge = batchRunTime // the least run time for which a tenant is charged when a task starts
 )
 
 func (c *machine) initTenants() {
@@ -90,7 +96,7 @@ func (c *machine) updateTreeCapacity() {
 		has = append(has, int64(c.resources[k].capacity))
 	}
 	if c.cfg.Memory <= 0 {
-		has[resMemory] = 0 // unknown
+		has[resMemory] = 0 // the amount of memory is unknown
 	}
 	for _, over := range c.tenants.queue.SetCapacity(has) {
 		r := &c.resources[over.Resource]
@@ -116,7 +122,7 @@ func (c *machine) newTenant(x *tenant, by tenantWork, id JobID, t *Terms) *tenan
 	for k := range c.lastResourceIndex(t) + 1 {
 		x.needs = append(x.needs, int64(c.resourceNeed(t, k)))
 	}
-	if !t.Child { // a child may use its waiting parent's resources, which are counted already
+	if !t.Child { // a spawned task may use its waiting parent's resources, which are counted already
 		x.leaf.SetNeeds(x.needs)
 	}
 	return x
@@ -189,7 +195,8 @@ func (c *machine) startOnFreeCores() {
 		if c.startChildFirst(x) {
 			continue
 		}
-		// The search for owed calls makes their tenants want a core again, so it must end before any is set aside.
+		// startOwedCall marks the tenants that it examines as wanting a core again, so it must not be called after any
+		// tenant has been set aside.
 		if owedCalls = owedCalls && !x.terms.Child && leaf.Lacks() == nil && c.provider.startOwedCall(); owedCalls {
 			continue
 		}
@@ -220,16 +227,17 @@ func (c *machine) startNextTask(x *tenant) (started, waiting bool) {
 	return started, !started && x.isBlockedOnRoom()
 }
 
-// chargeRun charges a new run's estimated cost to the tenant that dispatch is starting. Each second costs the machine's
-// cores multiplied by the task's largest share of any resource. Tenants with different needs thus get equal shares of
-// the resource that each needs most (dominant resource fairness: Ghodsi et al., NSDI 2011).
+// chargeRun charges a starting piece's estimated cost to the tenant that dispatch is starting. Each second costs the
+// machine's cores multiplied by the task's largest share of any resource. Tenants with different needs thus get equal
+// shares of the resource that each needs most (dominant resource fairness: Ghodsi et al., NSDI 2011).
 func (c *machine) chargeRun(r *activeRun, p Piece, t *Terms) {
 	if c.chargedTenant == nil {
 		return
 	}
 	r.costPerSecond = float64(c.cores) * c.tenants.queue.Part(c.chargedTenant.needs)
 	expected := c.estimator.meanRunTime(t) * time.Duration(p.Len())
-	if t.Kind == task.KindProc && p.Len() == 1 { // estimates are kept by program, and other jobs may run the same one
+	if t.Kind == task.KindProc && p.Len() == 1 {
+		// Estimates are stored by program, and other jobs may run the same program.
 		expected = max(expected, c.chargedTenant.lastRunTime)
 	}
 	cost := time.Duration(float64(expected) * r.costPerSecond)
@@ -237,17 +245,19 @@ func (c *machine) chargeRun(r *activeRun, p Piece, t *Terms) {
 	c.chargedTenant.resetWaitTimes(c)
 	c.chargedTenant.priorityTasks -= min(c.chargedTenant.priorityTasks, p.Len())
 	r.tenant = c.chargedTenant
-	r.fairTurn = c.tenants.queue.TakeFor(c.chargedTenant.leaf) // usually the least served leaf, but a child may go early
+	// Usually the least served tenant, but a spawned task may go early.
+	r.fairTurn = c.tenants.queue.TakeFor(c.chargedTenant.leaf)
 }
 
-// resetWaitTimes resets the tenant's waiting times when one of its runs starts.
+// resetWaitTimes resets the tenant's waiting times when one of its tasks starts.
 func (x *tenant) resetWaitTimes(c *machine) {
 	if x.waitingSince, x.entitledSince = 0, 0; !c.oversub.active {
 		x.oversubscribeUntil = 0
 	}
 }
 
-// settleCharge replaces a run's estimated charge with its actual cost. ran is the run time over all of its turns.
+// settleCharge replaces the estimate that a tenant was charged for a piece with the actual cost. ran is the piece's
+// total run time, including the time before any freeze.
 func (c *machine) settleCharge(r *activeRun, ran time.Duration) {
 	if r.fairTurn.Job != nil {
 		c.tenants.queue.Settle(r.fairTurn, r.turnCost(ran))
@@ -257,7 +267,8 @@ func (c *machine) settleCharge(r *activeRun, ran time.Duration) {
 	}
 }
 
-// turnCost returns the charge for the run's current turn, given the run time over all of its turns.
+// turnCost returns the tenant's charge for the time since the piece started or was last thawed, given its total run
+// time.
 func (r *activeRun) turnCost(ran time.Duration) time.Duration {
 	return time.Duration(float64(max(0, ran-r.chargedTime)) * r.costPerSecond)
 }

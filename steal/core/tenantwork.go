@@ -17,15 +17,15 @@ func (w *localWork) isReadyToStart() bool {
 	return w.job.hasQueuedTasks() && w.core.allowedLocally(w.job) > 0 && w.core.jobExclusionReason(w.job) == ""
 }
 func (w *localWork) startNext() bool {
-	w.job.leaveCohort() // the job may be set aside if it does not start
+	w.job.leaveCohort() // if no task starts, the job may come to differ from the rest of its cohort
 	return w.core.startLocalTask(w.job)
 }
 func (w *localWork) isBlockedOnRoom() bool {
 	return w.hasPendingTasks() && !w.job.failures.avoidsLocalNode && !w.core.isCordonedFor(&w.job.terms) && w.core.localExclusionReason(&w.job.terms) == ""
 }
 
-// maxConcurrent returns the number of queued tasks, limited by the job's terms, its ceilings and the resources in
-// Config.Has.
+// maxConcurrent returns the number of queued tasks, limited by the job's terms, its tenant's limits and the resources
+// in Config.Has.
 func (w *localWork) maxConcurrent() uint64 {
 	c, j, t := w.core, w.job, &w.job.terms
 	n := j.queue.Len()
@@ -68,9 +68,9 @@ func (w *heldWork) onReserve()              {}
 func (w *heldWork) pendingStartAsks() int   { return w.held.pendingStartAsks }
 func (w *heldWork) hasAllowedSuspect() bool { return w.held.hasAllowedSuspect() }
 
-// isReadyToStart reports whether a waiting task has a valid lease. A suspect counts while its home node is being asked,
-// because the home node charges the start when it answers. If it does not answer, the channel is closed or the held
-// tasks are dropped.
+// isReadyToStart reports whether a waiting task has a valid lease. A task that needs permission to start counts while
+// its home node is being asked, because the home node charges the start when it answers. If it does not answer, the
+// channel is closed or the held tasks are dropped.
 func (w *heldWork) isReadyToStart() bool {
 	for _, q := range w.held.unstartedSlots() {
 		if w.core.hasLeaseToStart(w.held, q) && (!q.suspect || q.flags&slotStartAllowed != 0 || w.uplink.state == linkOpen) {

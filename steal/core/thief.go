@@ -10,23 +10,26 @@ import (
 
 // A thief holds the state of this node's search for work on other nodes.
 type thief struct {
-	lifelineOfferBusy bool // no core was free when the standing offer was placed
+	lifelineOfferBusy bool // no core was free when the standing offer was placed at the lifelines
 	victims           []victimInfo
 	backoffs          []peerBackoff
 
-	lastOfferNumber        uint64        // number of the most recent offer
-	currentVictim          PeerID        // the peer that is being asked now, or empty
-	workSource             PeerID        // the peer that has the wanted work; currentVictim may be a relay to it
-	lastVictim             PeerID        // the peer that last granted a steal request
-	lastStealSource        PeerID        // workSource of that request
-	lastStealDepth         uint8         // lease depth of the tasks that it brought
-	lastStealAt            time.Duration // when that grant arrived
-	currentHome            PeerID        // the home node that granted tasks last
-	serviceLimit           Service       // limit of the conditional offer that is pending or was just declined
+	lastOfferNumber uint64 // number of the most recent offer
+	currentVictim   PeerID // the peer that is being asked now, or empty
+	// workSource is the peer that has the wanted work; currentVictim may be a member that passes the request on.
+	workSource      PeerID
+	lastVictim      PeerID // the peer that last granted a steal request
+	lastStealSource PeerID // the workSource of the last steal request that was granted
+	// lastStealDepth is the number of leases between the home node and the tasks that were stolen last.
+	lastStealDepth uint8
+	lastStealAt    time.Duration // when the last steal request was granted
+	currentHome    PeerID        // the home node that granted tasks last
+	// serviceLimit is the service limit (Offer.Below) of the offer that is pending or was just declined.
+	serviceLimit           Service
 	nextUnderservedOfferAt time.Duration // offerToUnderserved does nothing before this time
-	lastStrangerOfferAt    time.Duration // when a stranger last got a conditional offer; 0 if none did
-	conditionalMisses      int           // consecutive conditional offers that found no work
-	switchedHomeUntil      time.Duration // until then, the thief counts as having switched home nodes recently
+	lastStrangerOfferAt    time.Duration // when a distant home node of unknown service last got an offer; 0 if none did
+	conditionalMisses      int           // the number of consecutive offers with a service limit that found no work
+	switchedHomeUntil      time.Duration // the time until which the thief counts as having switched home nodes recently
 	requestSentAt          time.Duration
 	nextStealAt            time.Duration
 	failedTries            int
@@ -46,22 +49,27 @@ type ownOffer struct {
 }
 
 const (
-	maxStealTries        = 3                // failed tries before the thief leaves an offer at its lifelines
-	stealTimeout         = 2 * time.Second  // how long to wait for an answer, including the dial
-	victimInfoTTL        = 10 * time.Second // older news of a surplus is no reason to ask a peer
+	maxStealTries = 3 // failed tries before the thief leaves an offer at its lifelines
+	// stealTimeout is how long a thief waits for the answer to a steal request, including the dial.
+	stealTimeout = 2 * time.Second
+	// victimInfoTTL is how long a report that a peer has surplus work is a reason to ask that peer.
+	victimInfoTTL        = 10 * time.Second
 	minStealBackoff      = 50 * time.Millisecond
 	maxStealBackoffShift = 6
 	maxKnownVictims      = 256
 	maxStealWindow       = 4096
-	prefetchHorizon      = time.Second          // a thief takes about as much work as it can run in this time
-	maxSuggestedPeers    = 3                    // other peers that a victim without work suggests
-	prefetchMargin       = 5 * time.Millisecond // a thief asks for more when a round trip plus this much work remains
-	maxPrefetchTaskRTTs  = 64                   // tasks that take longer than this many such trips are not prefetched
-	maxPrefetchPerCore   = 1024                 // limit on prefetched tasks per core
+	prefetchHorizon      = time.Second // a thief takes about as much work as it can run in this time
+	maxSuggestedPeers    = 3           // the most peers that a victim without work suggests to the thief
+	// prefetchMargin is the work beyond a round trip that remains when a thief asks for more tasks.
+	prefetchMargin = 5 * time.Millisecond
+	// Tasks that take longer than this many round trips (plus prefetchMargin each) are not prefetched.
+	maxPrefetchTaskRTTs = 64
+	maxPrefetchPerCore  = 1024 // limit on prefetched tasks per core
 )
 
-// reofferDelay bounds the pause of a thief that became busy and withdrew the standing offer on which its long idle pause
-// relies. Some pause must remain, or a stream of short local tasks would cost several messages each.
+// reofferDelay is the longest that a thief waits before it asks for work again, after it became busy and withdrew its
+// standing offer. The longer pause of an idle thief relies on that offer. Some pause must remain, or a stream of short
+// local tasks would cost several messages each.
 const reofferDelay = 100 * time.Millisecond
 
 func (t *thief) init() { t.hasRoomSince = never }
@@ -100,8 +108,8 @@ func (c *Core) roomForTasks() int {
 	return max(0, room+ahead)
 }
 
-// coresAllowedForPeers returns how many more cores the tenants' ceilings allow other home nodes' tasks to use. It sums
-// the allowance of peers' work in general and of each top-level tenant that this node declares.
+// coresAllowedForPeers returns how many more cores the tenants' resource limits allow other home nodes' tasks to use.
+// It sums the allowance of peers' work in general and of each top-level tenant that this node declares.
 func (c *machine) coresAllowedForPeers() task.Amount {
 	if len(c.cfg.Shares) == 0 {
 		return c.resources[resCores].capacity
@@ -117,8 +125,9 @@ func (c *machine) coresAllowedForPeers() task.Amount {
 }
 
 // prefetchCount returns how many tasks with a run time of each to request beyond the free cores. That is as many as the
-// cores finish in a round trip, plus one, or none if the round trip is negligible next to a task. The slow-start window
-// limits the count too, because many small grants would bring the same tasks at a higher cost.
+// cores finish in a round trip, plus one, or none if the round trip is negligible next to a task. The current request
+// size (uplink.stealWindow) limits the count too, because many small grants would bring the same tasks at a higher
+// cost.
 func (c *Core) prefetchCount(u *uplink, each time.Duration) int {
 	trip := min(u.rtt, prefetchHorizon/2) + prefetchMargin
 	if each > maxPrefetchTaskRTTs*trip {
@@ -248,13 +257,14 @@ func (t *thief) handleLinkOpened(c *Core, u *uplink) {
 	}
 }
 
-// handleLinkClosed handles the end of a channel. An offer lasts for one epoch, so the pending offer ends with it.
+// handleLinkClosed handles the end of a channel. An offer lasts for one connection, so the pending offer ends with it.
 func (t *thief) handleLinkClosed(c *Core, u *uplink) {
 	if t.currentVictim == u.peer {
 		t.recordFailedSteal(c, u.peer, reasonNoAnswer)
 	}
 	if t.lifelineOffer != 0 && slices.Contains(t.lifelines, u.peer) {
-		u.offer = ownOffer{number: t.lifelineOffer, standing: true} // sent again in the next epoch
+		// The standing offer is sent again on the next connection.
+		u.offer = ownOffer{number: t.lifelineOffer, standing: true}
 	}
 }
 

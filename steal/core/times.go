@@ -118,7 +118,7 @@ type arrivalBatch struct {
 const (
 	minArrivalInterval    = time.Millisecond
 	arrivalAgeDivisor     = 100
-	arrivalPruneThreshold = 64 // with this many batches, obsolete batches are removed
+	arrivalPruneThreshold = 64 // the number of entries in arrivalTimes at which obsolete ones are removed
 )
 
 // add records that the tasks from index lo on have arrived. oldest is the first task that has not started.

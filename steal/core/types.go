@@ -11,11 +11,11 @@ import (
 // process without a data directory gets a new PeerID each time it starts.
 type PeerID string
 
-// A JobID identifies a job permanently. A home node never reuses a Seq, because its upper half is the node's
-// incarnation number.
+// A JobID identifies a job permanently. A home node never reuses a Seq, because its upper half is the node's start
+// count (incarnation).
 type JobID struct {
 	Home PeerID
-	Seq  uint64 // incarnation<<32 | count within the incarnation
+	Seq  uint64 // the home node's start count in the upper 32 bits, and the job's number since that start in the lower
 }
 
 func (j JobID) String() string { return fmt.Sprintf("%s/%d.%d", j.Home, j.Seq>>32, uint32(j.Seq)) }
@@ -42,8 +42,8 @@ func (s Span) intersect(o Span) (both Span, ok bool) {
 // isWithin reports whether s lies inside o.
 func (s Span) isWithin(o Span) bool { return o.Lo <= s.Lo && s.Hi <= o.Hi }
 
-// An Attempt is the fencing token for one try at running a span of tasks. Attempts are numbered per job and per
-// incarnation of the home node, and are never issued twice.
+// An Attempt is the fencing token for one try at running a span of tasks. Attempts are numbered per job and per process
+// (incarnation) of the home node, and are never issued twice.
 type Attempt = task.Attempt
 
 // A Piece is a span of a job's tasks under one attempt. Grants, claims, ends and outcomes all refer to pieces.
@@ -62,31 +62,33 @@ func (p Piece) String() string {
 type Terms struct {
 	Name       string // registered function or the command's program; the key for run time estimates
 	Kind       task.Kind
-	Idempotent bool          // two copies of a command may run at the same time
-	Keep       bool          // a command keeps running after its lease expires (--cut-off=keep)
-	Durable    bool          // the home node journals submissions, commits and cancellations
-	Retries    uint8         // how many times a failed task is retried
-	CrashLimit uint8         // charged losses after which a task fails; 0 means defaultCrashLimit
+	Idempotent bool  // two copies of a command may run at the same time
+	Keep       bool  // a command keeps running after its lease expires (--cut-off=keep)
+	Durable    bool  // the home node journals submissions, commits and cancellations
+	Retries    uint8 // how many times a failed task is retried
+	// CrashLimit is how often a started task may be lost with its node before it fails; 0 means defaultCrashLimit.
+	CrashLimit uint8
 	Estimate   time.Duration // the home node's estimate of one task's run time; 0 if unknown
 	Needs      task.Resources
-	Nice       int8   // −20..19, relative to the other jobs of the home node
+	Nice       int8   // the job's nice value (−20..19), relative to the other jobs of the home node
 	InBytes    uint32 // size of one task's arguments, as far as the home node knows
 	OutBytes   uint32 // size of one task's result
 	Where      Where
-	Here       uint32     // limit on tasks running at once on the home node; 0 means no limit
-	Over       bool       // start up to Here tasks on the home node even if it has fewer cores
-	Receipts   bool       // acknowledge an outcome only once the job's owner has it; see Kept
-	Carries    bool       // with Receipts: outcomes include files, and Kept means they are in place; see job.concurrentTasks
-	Sleep      bool       // suspend commands when their lease expires, until the home node is back (suspend.go)
-	Child      bool       // running tasks may be waiting for these tasks, so they start first (blocked.go)
-	As         string     // path of the tenant; empty means the default tenant of the job's home node
-	Yield      task.Yield // how a running task may be preempted for a tenant below its share (preempt.go)
+	Here       uint32 // limit on tasks running at once on the home node; 0 means no limit
+	Over       bool   // start up to Here tasks on the home node even if it has fewer cores
+	Receipts   bool   // acknowledge an outcome only once the job's owner has it; see Kept
+	// With Receipts: outcomes include files, and a Kept event means that they are in place; see job.concurrentTasks.
+	Carries bool
+	Sleep   bool       // suspend commands when their lease expires, until the home node is back (suspend.go)
+	Child   bool       // running tasks may be waiting for these tasks, so they start first (blocked.go)
+	As      string     // path of the tenant; empty means the default tenant of the job's home node
+	Yield   task.Yield // how a running task may be preempted for a tenant below its share (preempt.go)
 
 	Gang uint32 // number of consecutive tasks that must start together (gang.go); 0 means no gangs
 
-	// Root is the job that is charged for these tasks, if they were spawned by a call of that job or by one of its
-	// descendants. Hops is then greater than the Hops of every task of the root job that the grantor holds
-	// (jobservice.go).
+	// Root is the job that is charged for these tasks, if they were spawned by a call of that job or by a task that
+	// descends from such a call. Hops is then greater than the Hops of every task of the root job that the grantor
+	// holds (jobservice.go).
 	Root JobID
 	Hops uint32
 
@@ -109,14 +111,14 @@ type Where struct {
 	Avoid           []PeerID
 	Local           bool     // run only on the home node
 	MaxRunning      uint32   // limit on tasks running at once in the whole cluster; 0 means no limit
-	preferredLabels []string // preferred labels that are temporarily treated like Require (prefer.go)
+	preferredLabels []string // the preferred labels that are temporarily treated like Require (prefer.go)
 	Dir             *Dir     // working directory to which a peer must prove access before it gets a task, or nil
 }
 
 // A Dir is a job's working directory. A peer proves that it sees the same directory by reading a secret, Nonce, from a
 // file in it.
 type Dir struct {
-	Path  string // absolute
+	Path  string // the directory's absolute path
 	File  string // name of the file in Path that contains Nonce
 	Nonce [32]byte
 }
@@ -127,8 +129,8 @@ func (d *Dir) String() string { return d.Path }
 // needsFencing reports whether a second running copy of a task could do harm. If so, a holder that is cut off stops the
 // task, and its grantor waits for the lease to expire before granting it again.
 //
-// An idempotent command of a durable job is not fenced: its home node may be down, and accepts the outcome when it
-// comes back.
+// An idempotent command of a durable job needs no such protection: its home node may be down, and accepts the outcome
+// when it comes back.
 func (t *Terms) needsFencing() bool {
 	return t.Kind == task.KindProc && !t.Keep && !(t.Durable && t.Idempotent)
 }
@@ -136,7 +138,8 @@ func (t *Terms) needsFencing() bool {
 // forbidsDuplicates reports whether two copies of a task must never run at the same time.
 func (t *Terms) forbidsDuplicates() bool { return t.needsFencing() && !t.Idempotent }
 
-// defaultCrashLimit is the same as HyperQueue's default.
+// defaultCrashLimit is how often a started task may be lost with its node before it fails. HyperQueue has the same
+// default.
 const defaultCrashLimit = 5
 
 func (t *Terms) crashLimit() uint8 {
@@ -175,13 +178,14 @@ const (
 	outcomeRetention = 7 * 24 * time.Hour
 	// freezeThreshold is how late a step may be before the node assumes that it was frozen.
 	freezeThreshold = LeaseTTL / 4
-	// maxLeaseDepth limits the depth of the tree of leases.
+	// maxLeaseDepth limits how many times in a row a task may be granted from node to node.
 	maxLeaseDepth = 4
-	// maxClaimsPerFrame limits the claims in one frame. At about 100 bytes each, they stay below 64 KiB.
+	// maxClaimsPerFrame limits the pieces that a holder lists in one frame. At about 100 bytes each, they stay below 64
+	// KiB.
 	maxClaimsPerFrame = 500
 	// maxPartsPerGrant limits the parts in one grant, also to stay below 64 KiB.
 	maxPartsPerGrant = 256
-	// maxReportEntries limits the outcomes or ends in one frame.
+	// maxReportEntries limits the reports of ended pieces, with or without an outcome, in one frame.
 	maxReportEntries = 256
 	// minLeaseToSubGrant is how much of its own lease a middle must have left in order to sub-grant tasks.
 	minLeaseToSubGrant = 2 * time.Second

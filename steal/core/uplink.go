@@ -13,57 +13,60 @@ type linkState uint8
 
 const (
 	linkClosed    linkState = iota
-	linkHelloSent           // Hello was sent
-	linkOpen                // Hello was acknowledged
+	linkHelloSent           // the holder has sent Hello, and awaits the Ack
+	linkOpen                // the grantor has acknowledged the Hello
 )
 
-// An uplink is the holder's end of a channel to a grantor, or to a peer that is being asked for work. It has the
-// channel's epoch, its leases and the tasks held over it. The holder opens channels, so it also numbers the epochs.
+// An uplink is the holder's end of a channel to a grantor, or to a peer that is being asked for work. It has the number
+// of the current connection (its epoch), its leases and the tasks held over it. The holder opens the connections, so it
+// also numbers them.
 type uplink struct {
 	*stepContext
 	peer            PeerID
-	peerIncarnation uint64 // the peer's incarnation, or 0 if unknown
-	session         uint32 // incremented when held tasks are forgotten; the peer then sees a new incarnation
+	peerIncarnation uint64 // the peer's start count (incarnation), or 0 if unknown
+	session         uint32 // counts how often held tasks were forgotten; see abandonGrantor
 	epoch           uint64
 	state           linkState
 
-	controlSeq, dataSeq uint64 // last frame sent on the control and data streams
-	lastReceivedSeq     uint64 // last frame received
-	lastAppliedGrant    uint64 // last grant applied
+	controlSeq, dataSeq uint64 // numbers of the last frames sent on each of the two streams
+	lastReceivedSeq     uint64 // number of the last frame received
+	lastAppliedGrant    uint64 // number of the last grant applied
 	heartbeatCount      uint64
 	unackedHeartbeats   []sentHeartbeat
-	ackedInEpoch        bool          // an Ack has arrived in this epoch
+	ackedInEpoch        bool          // an Ack has arrived on the current connection
 	ackedBeatSentAt     time.Duration // when the last acknowledged heartbeat was sent
 	rtt                 time.Duration // smoothed round-trip time of heartbeats
 	lastAckAt           time.Duration // when the peer last acknowledged anything
-	abandoned           bool          // the peer was abandoned, but started tasks of its durable jobs are kept
-	sendFullSet         bool          // the next heartbeat carries the full set
-	nextResendAt        time.Duration // do not resend outcomes before then; the home node's disk may be slow or full
-	resendBackoff       time.Duration // current backoff between resends; reset to 0 by Recorded
+	abandoned           bool          // this node gave up on the peer, but retains its durable jobs' started tasks
+	sendFullSet         bool          // the next heartbeat lists all held pieces
+	// nextResendAt is the earliest time at which outcomes are resent, since the home node's disk may be slow or full.
+	nextResendAt  time.Duration
+	resendBackoff time.Duration // the current delay between resends of outcomes; Recorded resets it to 0
 
 	nextHeartbeatAt, redialAt, probeAt, redialBackoff, lastUsedAt time.Duration
 
-	lanes               map[uint32]*leaseLane
-	laneList            []*leaseLane
-	expiryCheckAt       time.Duration // no lease expires before then
-	jobs                map[JobID]*heldJob
-	jobList             []*heldJob
-	pendingReport       Report        // collected during this step, or a little longer; see shouldDelayReport
-	reportUrgent        bool          // the report has more than forwarded outcomes, so it must not be delayed
+	lanes         map[uint32]*leaseLane
+	laneList      []*leaseLane
+	expiryCheckAt time.Duration // no lease from the peer expires before this time
+	jobs          map[JobID]*heldJob
+	jobList       []*heldJob
+	// pendingReport is the report of the pieces that ended in this step, or a little earlier; see shouldDelayReport.
+	pendingReport       Report
+	reportUrgent        bool          // pendingReport has more than forwarded outcomes, so it must not be delayed
 	outcomesSentAt      time.Duration // when outcomes were last sent
 	offer               ownOffer      // this node's pending offer at the peer
 	invitedAt           time.Duration // when the peer last invited this node while no core was free; 0 if not recently
-	transferRate        cost.Pace     // measured transfer rate
-	stealWindow         uint32        // the most tasks to request (slow start)
-	victimInfoRenewedAt time.Duration // when the information about the peer's surplus was last renewed
-	pendingProofs       []JobID       // jobs with a directory challenge in progress
+	transferRate        cost.Pace     // measured rate of transfers with the peer
+	stealWindow         uint32        // the most tasks to request from the peer; it grows as tasks finish
+	victimInfoRenewedAt time.Duration // when the record of the peer's surplus work was last kept from expiring
+	pendingProofs       []JobID       // the jobs for which this node is proving that it sees their directory
 
-	services []JobService // service of the held root jobs, from the last Ack
+	services []JobService // the service of each job that is charged for held tasks, from the last Ack
 	reclaim  reclaimLink
 
 	core         *Core
-	dirty        bool // it has a report to send, and is in core.dirtyUplinks
-	inActiveList bool // it is in core.activeUplinks
+	dirty        bool // a report waits to be sent; see core.dirtyUplinks
+	inActiveList bool // the uplink is in core.activeUplinks
 }
 
 type sentHeartbeat struct {
@@ -86,8 +89,8 @@ func (c *Core) uplinkTo(p PeerID) *uplink {
 	return u
 }
 
-// dial opens the next epoch and sends the full set. Frames of older epochs are ignored from then on, because the set
-// supersedes them.
+// dial opens the next connection (epoch) and sends the list of all held pieces. Frames of older connections are ignored
+// from then on, because the list supersedes them.
 func (u *uplink) dial() {
 	u.epoch++
 	u.state = linkHelloSent
@@ -110,8 +113,8 @@ func (u *uplink) dial() {
 	u.wakeAt(u.now + ackTimeout)
 }
 
-// resendOutcomes resends all unacknowledged outcomes. It accompanies every full set, because a claim only announces
-// that an outcome is coming.
+// resendOutcomes resends all unacknowledged outcomes. It accompanies every full list of held pieces, because the list
+// only announces that an outcome is coming.
 func (u *uplink) resendOutcomes() {
 	for _, h := range u.jobList {
 		for k := range h.slots {
@@ -155,8 +158,8 @@ func (u *uplink) closeUnused() {
 	u.emit(Close{u.peer, u.epoch})
 }
 
-// isIdle reports whether nothing is held from the peer or wanted of it. Such an uplink remembers its epoch, but steps
-// skip it until it is needed again.
+// isIdle reports whether nothing is held from the peer or wanted of it. Such an uplink remembers its connection number,
+// but steps skip it until it is needed again.
 func (u *uplink) isIdle() bool {
 	return u.state == linkClosed && u.holdsNothing() && u.offer.number == 0 && !u.dirty && u.invitedAt == 0 && u.reclaim.expiresAt == 0
 }
@@ -179,7 +182,7 @@ func (c *Core) handleBrokenLink(ev Broken) {
 // coalesceHeartbeats coalesces the wake-ups of idle channels. When an idle node receives a heartbeat, it also sends its
 // own heartbeats that are due soon, as it does when one of them is due. The heartbeats of all idle nodes thus come to
 // coincide, and a node wakes up no more often with many standing offers than with one. Every heartbeat and Ack moves
-// lease deadlines, so their alarms are recomputed to avoid a wake-up at an outdated deadline.
+// lease deadlines, so their timers are recomputed to avoid a wake-up at an outdated deadline.
 func (c *Core) coalesceHeartbeats(received Message) {
 	if c.allocatedCores() > 0 || len(c.allJobs) > 0 {
 		return
@@ -246,7 +249,7 @@ func (c *Core) maintainLink(u *uplink, beats bool) {
 }
 
 func (u *uplink) sendHeartbeat() {
-	u.flush() // report ended pieces before sending a set that omits them
+	u.flush() // report ended pieces before sending a list that omits them
 	u.heartbeatCount++
 	every := BeatEvery
 	if u.holdsNothing() {
@@ -275,8 +278,8 @@ func (u *uplink) advanceHeartbeat() {
 	u.nextHeartbeatAt = min(u.nextHeartbeatAt, last+BeatEvery)
 }
 
-// shouldResend reports whether this heartbeat should resend outcomes and ends. They are first resent after a whole
-// heartbeat interval without acknowledgement, and then with exponential backoff.
+// shouldResend reports whether this heartbeat should resend the reports of ended pieces. They are first resent after a
+// whole heartbeat interval without acknowledgement, and then with exponential backoff.
 func (u *uplink) shouldResend() bool {
 	if !u.checkOverdueAcks() || u.now < u.nextResendAt {
 		return false
@@ -286,8 +289,8 @@ func (u *uplink) shouldResend() bool {
 	return true
 }
 
-// checkOverdueAcks reports whether an outcome or end has been unacknowledged since the previous call, and marks all
-// current ones for the next call. Streams lose nothing, but peers may.
+// checkOverdueAcks reports whether the report of an ended piece has been unacknowledged since the previous call, and
+// marks all current reports for the next call. Streams lose nothing, but peers may.
 func (u *uplink) checkOverdueAcks() (late bool) {
 	for _, h := range u.jobList {
 		for k := range h.slots {
@@ -311,7 +314,7 @@ func (u *uplink) popHeartbeat(n uint64) (sent time.Duration, ok bool) {
 	return 0, false
 }
 
-// claims returns the full set: all held pieces, including pieces with an unacknowledged end.
+// claims returns the list of all held pieces, including ended pieces that the grantor has not acknowledged yet.
 func (u *uplink) claims() (all []Claim) {
 	for _, h := range u.jobList {
 		for k := range h.slots {
@@ -352,7 +355,7 @@ func mixHash(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// send sends a message in the current epoch. The message is dropped if the channel is closed.
+// send sends a message to the grantor on the current connection. The message is dropped if the channel is closed.
 func (u *uplink) send(m Message) {
 	if u.state == linkClosed {
 		return
@@ -382,7 +385,7 @@ func (u *uplink) queueEnd(e End) {
 	u.markDirty()
 }
 
-// markDirty schedules the report to be sent at the end of the step.
+// markDirty schedules the uplink's pending report to be sent at the end of the step.
 func (u *uplink) markDirty() {
 	if !u.dirty {
 		u.dirty = true
@@ -390,7 +393,7 @@ func (u *uplink) markDirty() {
 	}
 }
 
-// flush sends the collected outcomes and ends.
+// flush sends the collected reports of ended pieces, with and without outcomes.
 func (u *uplink) flush() {
 	r := u.pendingReport
 	u.pendingReport, u.reportUrgent = Report{}, false
@@ -413,7 +416,7 @@ func (u *uplink) flush() {
 func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 	u := c.uplinks[from]
 	if u == nil || u.state == linkClosed || f.Session != u.session || f.Epoch != u.epoch {
-		return // the frame belongs to an older epoch, which a newer set has superseded
+		return // the frame belongs to an older connection, which a newer Hello has superseded
 	}
 	if f.Seq <= u.lastReceivedSeq {
 		return
@@ -465,7 +468,7 @@ func (c *Core) handleGrantorFrame(from PeerID, f *Frame) {
 	}
 }
 
-// An epochStamp orders the Hello messages of one peer.
+// An epochStamp identifies one connection from a holder, and orders it among that holder's connections.
 type epochStamp struct {
 	incarnation uint64
 	session     uint32

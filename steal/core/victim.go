@@ -11,20 +11,22 @@ import (
 type taskSource struct {
 	waitingSince   time.Duration
 	terms          *Terms
-	job            *job     // the local job, or nil
+	job            *job     // the tasks' job if this node is its home node, or nil
 	uplink         *uplink  // for held tasks, the channel over which they were granted
 	canRunLocally  bool     // the tasks could also start on this node
-	held           *heldJob // for held tasks, their job
+	held           *heldJob // the tasks' job if they are held for another home node
 	span           Span
 	grant          *grantInfo
 	tried          *triedTask // set for a task that failed to start on some node
 	missingBytes   int64      // bytes of input files per task that the thief lacks
 	filesElsewhere bool       // a peer other than the thief has the files; for held tasks, this node does
 
-	queuePos      uint64  // job.queuePos, 0 for a task that waits for another node, or heldQueuePos
-	cohort        *cohort // if not nil, the source also stands for the cohort's later members
-	tenantService Service // service of the job's tenant, if the sources are ordered by service
-	jobService    float64 // service of the job, in the same case
+	// queuePos is the job's position in the queue; 0 for a task that waits for another node, and heldQueuePos for held
+	// tasks.
+	queuePos      uint64
+	cohort        *cohort // the group of interchangeable jobs for which this entry also stands, or nil
+	tenantService Service // the service of the job's tenant, if the waiting work is ordered by service
+	jobService    float64 // the service of the job, if the waiting work is ordered by service
 }
 
 // jobID returns the ID of the job to which the tasks belong.
@@ -56,7 +58,8 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	}
 	sources, surplus, stays := c.surplusFor(d.peer)
 	if o.Below == 0 && hasCompetingJobs(sources) && slices.ContainsFunc(sources, func(s taskSource) bool { return !s.job.competesForShare() }) {
-		sources = expandCohorts(sources, d.peer) // the position of a source that does not compete depends on all others
+		// Every other job affects the position of a job that does not compete for a share.
+		sources = expandCohorts(sources, d.peer)
 	}
 	slices.SortStableFunc(sources, func(a, b taskSource) int { return cmp.Compare(a.waitingSince, b.waitingSince) })
 	if sources, o.lowestRefusedService = c.orderSources(sources, o.Below); len(sources) == 0 && o.lowestRefusedService > 0 {
@@ -71,7 +74,8 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 	s := grantBuilder{core: c, link: d, offer: &offer, offeredAt: o.receivedAt, localQueueDelay: surplus / time.Duration(max(1, c.cores)), localWork: stays, workBudget: max(0, min(half, o.Time)), remainingTasks: uint64(o.Tasks), refusalReason: reasonNoSurplus}
 	walkCohorts(sources, sourceWalker{&s})
 	if len(s.parts) == 0 && o.lowestRefusedService > 0 && s.refusalReason != reasonProofPending && s.refusalReason != reasonFilesUnreported {
-		return reasonServiceAboveLimit, surplus, false // the peer cannot run the jobs below its limit, and may run the others later
+		// The peer cannot run the jobs below its service limit, and may run the remaining jobs later.
+		return reasonServiceAboveLimit, surplus, false
 	} else if len(s.parts) == 0 {
 		return s.refusalReason, surplus, false
 	}
@@ -81,14 +85,14 @@ func (c *Core) grantForOffer(d *downlink, o *pendingOffer) (why string, rest tim
 }
 
 // surplus returns the waiting tasks that peers may steal, their estimated total run time, and the part of that time
-// which could also run on this node. The list has only the first member of each cohort.
+// which could also run on this node. The list has only the first of each group of interchangeable jobs (cohort).
 func (c *Core) surplus() (list []taskSource, sum, stays time.Duration) { return c.surplusFor("") }
 
 // surplusFor is like surplus, but lists the tasks of each job in the order in which peer p should get them.
 func (c *Core) surplusFor(p PeerID) (list []taskSource, sum, stays time.Duration) {
 	count := func(s *taskSource, n uint64) {
 		if s.terms.Where.Local {
-			return // not surplus; the source is listed only so that its refusal is counted
+			return // these tasks cannot move; they are listed only so that the refusal is counted
 		}
 		work := c.estimator.totalRunTime(s.terms, n)
 		if s.cohort != nil {
@@ -177,17 +181,18 @@ func (c *Core) returnSurplusToGrantor(p PeerID, o *pendingOffer) (why string) {
 
 // A grantBuilder collects the parts of the grant that answers one offer.
 type grantBuilder struct {
-	core             *Core
-	link             *downlink
-	offer            *Offer
-	workBudget       time.Duration
-	grantedWork      time.Duration
-	remainingTasks   uint64
-	localQueueDelay  time.Duration // time until all waiting tasks would have started locally
-	offeredAt        time.Duration // when the offer arrived
-	localWork        time.Duration // work that could start locally and has not been granted
-	coreLimitedTasks uint64        // granted tasks of jobs for which the thief gets only one task per free core
-	hasSuspect       bool          // the grant has a suspect, which must be granted alone
+	core            *Core
+	link            *downlink
+	offer           *Offer
+	workBudget      time.Duration
+	grantedWork     time.Duration
+	remainingTasks  uint64
+	localQueueDelay time.Duration // time until all waiting tasks would have started locally
+	offeredAt       time.Duration // when the offer arrived
+	localWork       time.Duration // work that could start locally and has not been granted
+	// coreLimitedTasks is the number of granted tasks of jobs for which the thief gets only one task per free core.
+	coreLimitedTasks uint64
+	hasSuspect       bool // the grant has a task that may have crashed a node, which must be granted alone
 	parts            []Part
 	holds            []hold
 	refusalReason    string
@@ -200,7 +205,7 @@ func (s *grantBuilder) isFull() bool {
 	return s.hasSuspect || s.remainingTasks == 0 || len(s.parts) == maxPartsPerGrant || len(s.parts) > 0 && s.grantedWork >= s.workBudget
 }
 
-// ineligibleReason returns the reason why a source's tasks cannot go to this thief, or "" if they can.
+// ineligibleReason returns the reason why the waiting tasks in src cannot go to this thief, or "" if they can.
 func (s *grantBuilder) ineligibleReason(src *taskSource) string {
 	t := src.terms
 	if src.job != nil {
@@ -235,7 +240,7 @@ func (s *grantBuilder) ineligibleReason(src *taskSource) string {
 	return s.link.checkDirProof(src.held.id, t)
 }
 
-// addFromSource adds as many tasks of a source to the grant as the offer has room for.
+// addFromSource adds as many of the waiting tasks in src to the grant as the offer has room for.
 func (s *grantBuilder) addFromSource(src *taskSource) {
 	id := src.jobID()
 	why := s.ineligibleReason(src)
@@ -333,10 +338,10 @@ func (s *grantBuilder) addFromSource(src *taskSource) {
 	}
 }
 
-// gangOversubscribes reports whether the tasks are gang members that would oversubscribe the thief's cores.
+// gangOversubscribes reports whether the tasks are gang members that would start although the thief has no free core.
 func (s *grantBuilder) gangOversubscribes(t *Terms) bool { return t.Gang > 0 && s.offer.Cores <= 0 }
 
-// recordRefusal records why the thief does not get a source's tasks, for the answer and for explanations.
+// recordRefusal records why the thief does not get the waiting tasks in src, for the answer and for explanations.
 func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
 	s.refusalReason = why
 	if why == reasonProofPending || why == reasonFilesUnreported {
@@ -352,7 +357,7 @@ func (s *grantBuilder) recordRefusal(src *taskSource, why string) {
 	}
 }
 
-// addPart adds a span of a source's tasks to the grant, records them as held by the thief, and logs the event.
+// addPart adds a span of the waiting tasks in src to the grant, records them as held by the thief, and logs the event.
 func (s *grantBuilder) addPart(src *taskSource, span Span, suspect bool) {
 	c, t := s.core, src.terms
 	h := hold{Span: span, fenced: t.needsFencing(), suspect: suspect}

@@ -52,8 +52,9 @@ func (c *machine) exclusionReason(t *Terms) string {
 	return c.capacityShortfall(t)
 }
 
-// jobExclusionReason is like barred for a local job, but also considers the cordon and the job's preferences. If its
-// tasks failed to start on this node, the job waits for other nodes.
+// jobExclusionReason returns the reason why a local job cannot run on this node, or "". Unlike localExclusionReason, it
+// also considers the cordon and the job's preferences. If its tasks failed to start on this node, the job waits for
+// other nodes.
 func (c *Core) jobExclusionReason(j *job) string {
 	switch {
 	case c.isCordonedFor(&j.terms):
@@ -64,7 +65,7 @@ func (c *Core) jobExclusionReason(j *job) string {
 	return c.localExclusionReason(c.effectiveTerms(j))
 }
 
-// localExclusionReason is like barred for the terms of a local job.
+// localExclusionReason is like exclusionReason for the terms of a local job.
 func (c *machine) localExclusionReason(t *Terms) string {
 	why := c.exclusionReason(t)
 	if t.Kind == task.KindFunc && strings.HasPrefix(why, string(task.BarKept)) {

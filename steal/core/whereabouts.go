@@ -10,7 +10,7 @@ import (
 
 // Running estimates how many tasks of a local job are running on any node. Holders do not report each start, but they
 // take tasks for free cores, so a peer's tasks count as running up to its number of cores. Tasks that a busy peer has
-// sub-granted are therefore left out. The cost is linear in the number of pieces that are out.
+// sub-granted are therefore left out. The cost is linear in the number of pieces that are started or granted.
 func (c *Core) Running(id JobID, cores func(PeerID) int) (n uint64) {
 	j := c.jobs[id]
 	if j == nil {
@@ -48,7 +48,7 @@ type Whereabout struct {
 func (c *Core) Whereabouts(id JobID, s Span) (all []Whereabout) {
 	for _, d := range slices.Concat([]*downlink{c.localHolds}, c.activeDownlinks) {
 		if c.jobs[id] == nil {
-			break // sub-granted tasks of other home nodes are found in the slots below
+			break // tasks of other home nodes are found among the held pieces below
 		}
 		for _, h := range d.holdsOf(id) {
 			if both, ok := h.intersect(s); ok {
