@@ -15,21 +15,22 @@ type bodyKey struct {
 	job  core.JobID
 }
 
-// bodyCache caches the headers and bodies of tasks granted by peers, until the tasks have finished on this node. Stream
-// readers add entries and the loop consumes them. An entry that does not fit is fetched again when it is needed.
+// bodyCache caches the descriptions of tasks granted by peers (a header for each job and a body for each task), until
+// the tasks have finished on this node. Stream readers add entries and the loop consumes them. An entry that does not
+// fit is fetched again when it is needed.
 type bodyCache struct {
 	mu         sync.Mutex
 	byKey      map[bodyKey]*jobBodies
-	totalBytes int // bytes of all bodies
+	totalBytes int // the size of all cached task descriptions (bodies), in bytes
 }
 
 type jobBodies struct {
 	header    []byte
 	hasHeader bool
-	byIndex   map[uint64][]byte // by index
+	byIndex   map[uint64][]byte // the description (body) of each task, by task index
 }
 
-// bodyOverheadBytes is the memory overhead of a cached body, in bytes.
+// bodyOverheadBytes is the memory overhead of a cached task description, in bytes.
 const bodyOverheadBytes = 48
 
 func newBodyCache() *bodyCache { return &bodyCache{byKey: make(map[bodyKey]*jobBodies)} }
@@ -63,7 +64,7 @@ func (b *bodyCache) makeRoomFor(k bodyKey) bool {
 	return len(b.byKey) < maxCachedHeaders
 }
 
-// put stores the bodies of consecutive tasks, starting at index lo, until the cache is full.
+// put stores the descriptions (bodies) of consecutive tasks, starting at index lo, until the cache is full.
 func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,7 +83,8 @@ func (b *bodyCache) put(k bodyKey, lo uint64, data [][]byte) {
 	}
 }
 
-// get returns the job's header and the bodies of s up to the first one that is not cached. missing is the rest of s.
+// get returns the description that the job's tasks share (header), and the descriptions (bodies) of the tasks in s up
+// to the first that is not cached. missing is the rest of s.
 func (b *bodyCache) get(k bodyKey, s core.Span) (header []byte, data [][]byte, missing core.Span, noHeader bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -120,7 +122,7 @@ func (b *bodyCache) getFromAnyPeer(job core.JobID, s core.Span) (header []byte, 
 	return nil, nil, false
 }
 
-// dropSpan forgets the cached bodies of a span.
+// dropSpan forgets the cached descriptions of the tasks in a span.
 func (b *bodyCache) dropSpan(k bodyKey, s core.Span) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -145,7 +147,7 @@ func (b *bodyCache) dropSpan(k bodyKey, s core.Span) {
 	}
 }
 
-// dropJob removes all bodies and headers of a job.
+// dropJob removes all cached task descriptions of a job.
 func (b *bodyCache) dropJob(job core.JobID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,37 +12,37 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A controlChannel is the control stream of one epoch with one peer.
+// A controlChannel is the control stream of one connection (epoch) between a holder and a grantor.
 type controlChannel struct {
 	driver          *Driver
 	peer            core.PeerID
 	toGrantor       bool // this process is the holder and opened the stream
 	epoch           uint64
-	peerIncarnation uint64 // the peer's incarnation; if toGrantor, unknown until the peer's preface arrives
-	protocolVersion uint8  // protocol version
+	peerIncarnation uint64 // the peer's start count; if toGrantor, unknown until the peer's first bytes arrive
+	protocolVersion uint8
 
-	// Owned by the loop.
-	unflushed          []byte                  // encoded frames not yet handed to the writer
+	// The following fields are owned by the driver's event loop.
+	unflushed          []byte                  // encoded frames not yet handed to the writer goroutine
 	delayedFrame       core.Frame              // if Msg is set, a delayed frame to write next; see supersedesOffer
-	needsFlush         bool                    // listed in loop.unflushedChannels
+	needsFlush         bool                    // the channel is in loop.unflushedChannels
 	urgency            urgency                 // urgency of the most urgent unflushed frame
 	flushAt            time.Duration           // when unflushed is due to be flushed
 	lastSeq            uint64                  // sequence number of the last frame written
-	sentHeaders        map[core.JobID]struct{} // jobs whose header has been sent
+	sentHeaders        map[core.JobID]struct{} // jobs with a shared description (header) that has been sent
 	abandoned          bool
 	noDirectWriteUntil time.Duration // a failed write disables tryDirectWrite until this time
 
-	grantsAwaitingBodies int           // grants that wait for their bodies; see awaitBodies
-	bodiesDeadline       time.Duration // when the wait for them ends
+	grantsAwaitingBodies int           // grants that wait for their task descriptions; see awaitBodies
+	bodiesDeadline       time.Duration // when grants stop waiting for their task descriptions
 
 	mu          sync.Mutex
-	writeQueue  []byte        // bytes queued for the writer
-	spareBuffer []byte        // buffer that the writer has returned for reuse
+	writeQueue  []byte        // bytes queued for the writer goroutine
+	spareBuffer []byte        // buffer that the writer goroutine has returned for reuse
 	wakeWriter  chan struct{} // signals that writeQueue is not empty
 	done        chan struct{} // closed when the channel shuts down
 	closed      bool
-	isWriting   bool   // the writer is in the middle of a write
-	stream      Stream // nil while dialling
+	isWriting   bool   // the writer goroutine is in the middle of a write
+	stream      Stream // the stream to the peer; nil while dialling
 }
 
 func (d *Driver) newControlChannel(peer core.PeerID, up bool, epoch uint64, version uint8) *controlChannel {
@@ -52,7 +52,7 @@ func (d *Driver) newControlChannel(peer core.PeerID, up bool, epoch uint64, vers
 	return c
 }
 
-// openChannel starts dialling the channel for a new epoch. Frames are queued until the stream is open.
+// openChannel starts dialling a new connection to a grantor. Frames are queued until the stream is open.
 func (l *loop) openChannel(e core.Open) {
 	if old := l.grantorChannels[e.Peer]; old != nil {
 		old.abandon()
@@ -243,11 +243,11 @@ type deadlineStream interface {
 }
 
 const (
-	// maxDirectWriteBytes is the most that the loop writes directly. It fits into one packet, so a stream without a
-	// backlog accepts it immediately.
+	// maxDirectWriteBytes is the most bytes that the event loop writes to a stream itself, without the writer
+	// goroutine. It fits into one packet, so a stream without a backlog accepts it immediately.
 	maxDirectWriteBytes = 1200
-	// directWriteTimeout is the timeout of a direct write. After a failed one, the channel uses only its writer for
-	// directWriteBackoff.
+	// directWriteTimeout is the timeout of a write by the event loop itself. After such a write has failed, the channel
+	// uses only its writer goroutine for directWriteBackoff.
 	directWriteTimeout = time.Millisecond
 	directWriteBackoff = time.Second
 )
@@ -310,8 +310,8 @@ func (d *Driver) protocolVersion(to core.PeerID) uint8 {
 	return v
 }
 
-// readPreface reads the preface of a stream that a peer has opened. If the peer's version is not supported, it replies
-// with a preface in the newest supported version and returns the error.
+// readPreface reads the first bytes (preface) of a stream that a peer has opened. If the peer's version is not
+// supported, it replies with a preface in the newest supported version and returns the error.
 func (d *Driver) readPreface(from core.PeerID, s Stream) (p wire.Preface, version uint8, r *bufio.Reader, err error) {
 	late := time.AfterFunc(prefaceTimeout, func() { s.Reset() })
 	defer late.Stop()
@@ -325,7 +325,7 @@ func (d *Driver) readPreface(from core.PeerID, s Stream) (p wire.Preface, versio
 	return p, version, r, err
 }
 
-// readPrefaceReply reads the peer's preface on a stream that this process opened with the given version.
+// readPrefaceReply reads the peer's first bytes (preface) on a stream that this process opened with the given version.
 func (d *Driver) readPrefaceReply(from core.PeerID, s Stream, r *bufio.Reader, version uint8) (wire.Preface, error) {
 	late := time.AfterFunc(prefaceTimeout, func() { s.Reset() })
 	defer late.Stop()
@@ -354,7 +354,7 @@ func (l *loop) acceptChannel(c *controlChannel) {
 	c.mu.Lock()
 	closed := c.closed
 	c.mu.Unlock()
-	if closed { // its failure notice may have reached the mailbox before this call
+	if closed { // the notice of the channel's failure may have reached the event loop before this call
 		return
 	}
 	if old := l.holderChannels[c.peer]; old != nil {
@@ -367,7 +367,8 @@ func (l *loop) acceptChannel(c *controlChannel) {
 	l.holderChannels[c.peer] = c
 }
 
-// readLoop reads frames until the stream ends. preface indicates that the peer's preface has already been read.
+// readLoop reads frames until the stream ends. preface indicates that the peer's first bytes (wire.Preface) have
+// already been read.
 func (c *controlChannel) readLoop(s Stream, r *bufio.Reader, preface bool) {
 	if !preface {
 		p, err := c.driver.readPrefaceReply(c.peer, s, r, c.protocolVersion)

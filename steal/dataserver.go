@@ -50,9 +50,11 @@ type dataServer struct {
 	enc             *wire.Encoder
 	credit          *streamCredit
 
-	lastKeepalive time.Duration // when the current record began to arrive or was last signalled; 0 before it begins
+	// lastKeepalive is when the current record began to arrive or the last keepalive for it was sent; 0 before it
+	// begins.
+	lastKeepalive time.Duration
 
-	partialOutputs  map[partialOutputKey]*proc.Spool // incomplete outputs
+	partialOutputs  map[partialOutputKey]*proc.Spool // the outputs that are still arriving
 	completeOutputs []completeOutput                 // complete outputs that are waiting for their report
 	reservedBytes   int64                            // bytes reserved for partialOutputs and completeOutputs
 	throughput      throughputMeter                  // measures how fast the outputs arrive
@@ -119,7 +121,7 @@ func (v *dataServer) keepAliveWhileReceiving() {
 
 // sendKeepalive tells the peer that its request is making progress.
 func (v *dataServer) sendKeepalive() {
-	_ = v.acknowledge(wire.Missing{N: wire.Alive}) // the writer keeps the error for the next answer
+	_ = v.acknowledge(wire.Missing{N: wire.Alive}) // the buffered writer returns any error again for the next answer
 }
 
 // acknowledge acknowledges outputs to their sender.
@@ -130,7 +132,7 @@ func (v *dataServer) acknowledge(m wire.Missing) error {
 	return v.w.Flush()
 }
 
-// maxOutputsPerReport bounds the outputs of one report.
+// maxOutputsPerReport limits the task outputs that a peer may send ahead of one report of outcomes.
 const maxOutputsPerReport = 4096
 
 // handleChunk appends a chunk to the output that it belongs to.
@@ -203,14 +205,16 @@ func (v *dataServer) handleReport(f *wire.Frame, size int) error {
 		for k := range m.Outcomes {
 			p := m.Outcomes[k].Piece
 			if p.Job.Home == l.config.Core.ID || len(l.core.HeldOf(p)) == 0 {
-				l.outputs.releaseClaim(p) // release outputs that were not committed and will not be forwarded
+				// Release the outputs that belong to no recorded outcome and will not be forwarded.
+				l.outputs.releaseClaim(p)
 			}
 		}
 	}})
 	return nil
 }
 
-// handleFetch sends the bodies that a peer has requested, followed by a wire.Missing that ends the answer.
+// handleFetch sends the task descriptions (bodies) that a peer has requested, followed by a wire.Missing that ends the
+// answer.
 func (v *dataServer) handleFetch(f *wire.Fetch) error {
 	why := v.sendDescriptions(f)
 	if err := writeRecord(v.w, v.enc, wire.Missing{N: f.N, Job: f.Job, Why: why}); err != nil {
@@ -258,7 +262,8 @@ func (v *dataServer) sendDescriptions(f *wire.Fetch) (why string) {
 	return v.sendBodies(f, data)
 }
 
-// sendBodies sends short bodies in batches and long bodies in chunks. It returns the reason for a failure, or "".
+// sendBodies sends short task descriptions (bodies) in batches and long bodies in chunks. It returns the reason for a
+// failure, or "".
 func (v *dataServer) sendBodies(f *wire.Fetch, data [][]byte) (why string) {
 	lo := f.Span.Lo
 	for len(data) > 0 {

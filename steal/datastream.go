@@ -18,8 +18,8 @@ import (
 type dataStreamKind uint8
 
 const (
-	outputStream dataStreamKind = iota // sends outputs and the reports that they belong to
-	fetchStream                        // fetches bodies
+	outputStream dataStreamKind = iota // the stream that sends task outputs and the reports that they belong to
+	fetchStream                        // the stream that fetches task descriptions
 )
 
 type dataStreamKey struct {
@@ -44,7 +44,8 @@ type dataStream struct {
 	receivedAt   time.Duration // when bytes last arrived from the peer, by Config.Clock
 }
 
-// A dataRequest is an entry in a dataStream's queue: either a fetch or a report with its outputs.
+// A dataRequest is an entry in a dataStream's queue: either a fetch of task descriptions, or a report of an outcome
+// with its outputs.
 type dataRequest struct {
 	fetch   *wire.Fetch
 	piece   core.Piece // the piece that the report is about
@@ -219,7 +220,7 @@ func (f *dataStream) openAndWrite() error {
 			}
 		}
 		if err := w.Flush(); err != nil {
-			for _, p := range queue { // their fetches will never be answered
+			for _, p := range queue { // the fetches in the queue will never be answered
 				f.failRequests([]dataRequest{{fetch: p.fetch}}, err)
 			}
 			return err
@@ -307,7 +308,7 @@ func (f *dataStream) readAnswers(s Stream, version uint8) {
 	}
 }
 
-// A partialBody collects the chunks of a long body.
+// A partialBody collects the chunks of a long task description.
 type partialBody struct {
 	lastChunk wire.Chunk
 	data      []byte

@@ -48,7 +48,7 @@ type Config struct {
 type Driver struct {
 	config   Config
 	mailbox  *mailbox
-	loop     *loop // set by Run before anything reads it
+	loop     *loop // the event loop; set by Run before anything reads it
 	counters counters
 
 	bodies  *bodyCache
@@ -59,7 +59,7 @@ type Driver struct {
 	streams    map[Stream]struct{}
 	stopped    bool
 	goroutines sync.WaitGroup
-	ctx        context.Context // set by Run before anything reads it
+	ctx        context.Context // ends when the driver stops; set by Run before anything reads it
 }
 
 // ErrEnded is returned by a Driver after its Run has returned.
@@ -114,7 +114,7 @@ func (d *Driver) Run(ctx context.Context) error {
 	d.config.Network.Handle(dataProtocol, nil)
 	left := d.mailbox.close()
 	d.resetAllStreams()
-	for k := range left { // the loop has stopped, so release the unhandled mail
+	for k := range left { // the event loop has stopped, so release the messages that it has not handled
 		m := &left[k]
 		if m.credit != nil {
 			m.credit.release(m.creditBytes)

@@ -11,8 +11,8 @@ import (
 // An Executor runs tasks on this process's cores. The driver calls it from one goroutine at a time;
 // none of its methods may block.
 type Executor interface {
-	// Wants reports whether Start needs Header and Bodies for the tasks of a job. An executor may not need them for
-	// jobs of its own process, or for jobs whose owner executes the tasks itself.
+	// Wants reports whether Start needs the task descriptions (Run.Header and Run.Bodies) for the tasks of a job. An
+	// executor may not need them for jobs of its own process, or for jobs whose owner executes the tasks itself.
 	Wants(core.JobID) bool
 	// Start starts running the tasks of a piece in index order. It calls end exactly once, from any goroutine, after
 	// all tasks have finished or been stopped by an Order or their leash. It may skip the last tasks if the run's Reach
@@ -44,8 +44,8 @@ const (
 type Run struct {
 	core.Run
 	Header []byte   // the description shared by all tasks of the job
-	Bodies [][]byte // one for each index; nil if the Executor does not want them
-	Reach  *Reach   // lets the driver shorten the run after it has started; may be nil
+	Bodies [][]byte // the description of each task; nil if the Executor does not want descriptions
+	Reach  *Reach   // lets the driver take back tasks that have not begun; may be nil
 }
 
 // An End is the result of a Run.

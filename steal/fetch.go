@@ -8,16 +8,16 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A pendingFetch is a fetch that has not been answered yet.
+// A pendingFetch is a request for task descriptions that has not been answered yet.
 type pendingFetch struct {
 	id         uint64
 	from       core.PeerID
 	job        core.JobID
 	span       core.Span
-	isPrefetch bool // a prefetch: also request the bodies that the answer omits
+	isPrefetch bool // the fetch is ahead of need, and is followed by one for the descriptions that the answer omits
 }
 
-// fetchForRun requests bodies from a peer, unless a request for them is already pending.
+// fetchForRun requests task descriptions from a peer, unless a request for them is already pending.
 func (l *loop) fetchForRun(from core.PeerID, job core.JobID, s core.Span, header bool) {
 	l.startFetch(from, job, s, header, false)
 }
@@ -50,7 +50,7 @@ func (l *loop) watchFetch(n uint64, on *dataStream, after time.Duration) {
 	})
 }
 
-// prefetch requests the missing bodies of a grant before its tasks start.
+// prefetch requests the missing task descriptions of a grant before its tasks start.
 func (l *loop) prefetch(from core.PeerID, m *core.Grant) {
 	if l.config.Executor == nil {
 		return
@@ -66,7 +66,8 @@ func (l *loop) prefetch(from core.PeerID, m *core.Grant) {
 	}
 }
 
-// finishFetch completes fetch number n. why is the reason for its failure, or empty on success.
+// finishFetch completes the request for task descriptions with number n. why is the reason for its failure, or empty on
+// success.
 func (l *loop) finishFetch(n uint64, why string) {
 	k := slices.IndexFunc(l.pendingFetches, func(f *pendingFetch) bool { return f.id == n })
 	if k < 0 {
@@ -91,15 +92,15 @@ func (l *loop) finishFetch(n uint64, why string) {
 	}
 }
 
-// startWaitingRuns starts the waiting runs that now have their bodies.
+// startWaitingRuns starts the pieces that were waiting for task descriptions and now have them.
 func (l *loop) startWaitingRuns(from core.PeerID, job core.JobID) {
 	l.waitingRuns = slices.DeleteFunc(l.waitingRuns, func(w *waitingRun) bool {
 		return w.from == from && w.Piece.Job == job && l.tryStartRun(w)
 	})
 }
 
-// handleFailedFetch handles the runs that were waiting for a failed fetch. A run tries its grantor maxFetchAttempts
-// times, then its home node, and then fails.
+// handleFailedFetch handles the pieces that were waiting for a failed fetch of task descriptions. The driver asks a
+// piece's grantor maxFetchAttempts times, then its home node, and then fails the piece.
 func (l *loop) handleFailedFetch(f *pendingFetch, why string) {
 	wait := false
 	l.waitingRuns = slices.DeleteFunc(l.waitingRuns, func(w *waitingRun) bool {
@@ -126,8 +127,8 @@ func (l *loop) handleFailedFetch(f *pendingFetch, why string) {
 	l.stepDeferredEvents()
 }
 
-// missingSpan returns the part of s that begins at the first task without a cached body, and whether the header is
-// missing.
+// missingSpan returns the part of s that begins at the first task without a cached description, and whether the job's
+// shared description (header) is missing.
 func (b *bodyCache) missingSpan(k bodyKey, s core.Span) (missing core.Span, noHeader bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -143,7 +144,7 @@ func (b *bodyCache) missingSpan(k bodyKey, s core.Span) (missing core.Span, noHe
 	return s, !j.hasHeader
 }
 
-// canPrefetch reports whether the cache has room for prefetching.
+// canPrefetch reports whether the cache has room for task descriptions that are not needed yet.
 func (b *bodyCache) canPrefetch() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,26 +12,27 @@ import (
 // size: a datagram, its system call and the wake-up at the receiver cost about ten times as much as a goroutine switch.
 // Frames that no peer is waiting for are therefore sent with the next urgent frame, within limits of time and size.
 
-// urgency is the urgency of a frame.
+// An urgency says how soon a frame must be written to its peer.
 type urgency uint8
 
 const (
 	// sendEventually marks a frame that only lets the receiver release state. It is sent with the next more urgent
 	// frame to that peer, or after maxFlushDelay.
 	sendEventually urgency = iota
-	// sendAfterShortRuns marks a request for more work that is made in advance because a run has started. If the run
-	// finishes immediately, its report is sent in the same write.
+	// sendAfterShortRuns marks a request for more work that is made in advance because a piece has started. If the
+	// piece finishes immediately, its report is sent in the same write.
 	sendAfterShortRuns
 	// sendImmediately marks a frame that is sent at the end of the current batch.
 	sendImmediately
 )
 
 const (
-	// maxFlushDelay is the longest time for which a frame is delayed.
+	// maxFlushDelay is the longest time for which a frame that is not urgent is delayed.
 	maxFlushDelay = time.Millisecond
-	// maxDelayedBytes is the most bytes that are delayed on one channel.
+	// maxDelayedBytes is the most bytes of frames that are delayed on one channel.
 	maxDelayedBytes = 8 << 10
-	// shortRunThreshold is the expected run time below which frames wait for the run to finish.
+	// shortRunThreshold is the expected run time of a piece below which outgoing frames wait for it to finish, so that
+	// they share a write with its report.
 	shortRunThreshold = 20 * time.Microsecond
 )
 
@@ -50,8 +51,8 @@ func urgencyOf(m core.Message) urgency {
 // supersedesOffer reports whether m makes the immediately preceding offer or withdrawal obsolete. A thief has only one
 // offer at a time at each peer, and a withdrawal covers that offer and all earlier offers.
 //
-// This case is common with short runs: a thief asks for more work when a run starts and withdraws the offer when the
-// run ends, microseconds later.
+// This case is common with short tasks: a thief asks for more work when a task starts and withdraws the offer when the
+// task ends, microseconds later.
 func supersedesOffer(m core.Message) bool {
 	if o, ok := m.(core.Offer); ok {
 		return o.Standing
@@ -106,7 +107,7 @@ func (l *loop) nextFlushTime(before time.Duration) time.Duration {
 	return before
 }
 
-// noteRunStart notes that a run is starting, and sets l.shortRunStarted if it is expected to finish within
+// noteRunStart notes that a piece is starting, and sets l.shortRunStarted if it is expected to finish within
 // shortRunThreshold.
 func (l *loop) noteRunStart(r *core.Run) {
 	if r.Terms.Kind == task.KindFunc && time.Duration(r.Piece.Len())*l.lastTaskDuration < shortRunThreshold {
@@ -114,11 +115,11 @@ func (l *loop) noteRunStart(r *core.Run) {
 	}
 }
 
-// yieldToShortRun yields the processor once if a short run has just started and no urgent frame is pending, so that the
-// run's report can join the pending frames. It reports whether it yielded, in which case the caller postpones the
+// yieldToShortRun yields the processor once if a very short piece has just started and no urgent frame is pending, so
+// that its report can join the pending frames. It reports whether it yielded, in which case the caller postpones the
 // flush.
 //
-// If the run takes longer than expected, the loop continues on another processor: the process has one more processor
+// If the piece takes longer than expected, the loop continues on another processor: the process has one more processor
 // than it has workers.
 func (l *loop) yieldToShortRun() bool {
 	if !l.shortRunStarted {

@@ -11,8 +11,8 @@ type Home interface {
 	// Body appends the encoded description of one task to b and returns the result. It is called when the task is
 	// granted to a peer or starts locally, and may be called again until the task is committed.
 	Body(b []byte, job core.JobID, index uint64) ([]byte, error)
-	// Bodies returns the bodies of the first tasks of s: at least one, and about maxBytes in total. It is called when
-	// a peer fetches bodies, or when Body could not supply them for a grant. It may block briefly.
+	// Bodies returns the descriptions (see Body) of the first tasks of s: at least one, and about maxBytes in total. It
+	// is called when a peer fetches bodies, or when Body could not supply them for a grant. It may block briefly.
 	Bodies(job core.JobID, s core.Span, maxBytes int) ([][]byte, error)
 	// Committed receives the single outcome of each task of a piece, with all of its outputs. Home takes ownership of
 	// the outputs and must close them.
@@ -22,7 +22,7 @@ type Home interface {
 	Told(core.Effect)
 }
 
-// Bodies implements Home.Bodies for a home that can produce any body immediately by calling body.
+// Bodies implements Home.Bodies for a home that can produce any task's description immediately by calling body.
 func Bodies(s core.Span, maxBytes int, body func(index uint64) ([]byte, error)) (all [][]byte, err error) {
 	for i := s.Lo; i < s.Hi && maxBytes > 0; i++ {
 		b, err := body(i)

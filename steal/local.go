@@ -20,13 +20,13 @@ type Local struct {
 	onRunEnd  func(End)
 	startTime time.Time
 
-	mu         sync.Mutex // guards events and stepping
+	mu         sync.Mutex // guards events and isStepping
 	events     []core.Event
-	isStepping bool // a caller of Tell is stepping, and owns the fields below
+	isStepping bool // a caller of Tell is running the state machine, and owns the fields below
 
 	core        *core.Core
 	spareEvents []core.Event
-	tickTimer   *time.Timer // nil until it is first needed
+	tickTimer   *time.Timer // the timer for the next Tick; nil until it is first needed
 	nextTickAt  time.Duration
 	newJobID    chan core.JobID // delivers the new job's ID to Submit
 }

@@ -30,9 +30,9 @@ type loop struct {
 	*Driver
 	core *core.Core
 
-	turnLock   chanMutex   // held by the goroutine that handles mail; guards all of the loop's state
+	turnLock   chanMutex   // held by the goroutine that handles events; guards all of the loop's state
 	wakeTimer  *time.Timer // wakes the goroutine in loop.run
-	spareBatch []mail      // buffer of an earlier batch, for reuse
+	spareBatch []mail      // the buffer of an earlier batch of mailbox entries, for reuse
 	exited     bool        // loop.run has returned
 
 	now time.Duration // time of the current step
@@ -40,29 +40,32 @@ type loop struct {
 
 	grantorChannels, holderChannels map[core.PeerID]*controlChannel // open control channels, by peer
 	unflushedChannels               []*controlChannel               // channels with unflushed frames
-	shortRunStarted                 bool                            // a run has started that may finish immediately
-	lastTaskDuration                time.Duration                   // mean time per task of the last run
-	dataStreams                     map[dataStreamKey]*dataStream   // outgoing data streams
-	dataSeq                         uint64                          // last sequence number given to a frame from a data stream
+	shortRunStarted                 bool                            // a piece has started that may finish immediately
+	// lastTaskDuration is the mean time per task of the piece that ended last.
+	lastTaskDuration time.Duration
+	dataStreams      map[dataStreamKey]*dataStream // outgoing data streams
+	dataSeq          uint64                        // last sequence number given to a frame from a data stream
 
 	lastSubmitRef  uint64
 	pendingSubmits map[uint64]chan core.JobID
-	waitingRuns    []*waitingRun // runs that are still missing bodies
+	waitingRuns    []*waitingRun // the pieces that cannot start until their task descriptions arrive
 	relayedFetches []*relayedFetch
 	pendingFetches []*pendingFetch
 	lastFetchID    uint64
-	deferredEvents []core.Event // events to step after the effects of the current step
+	deferredEvents []core.Event // the events to pass to the core after the effects of the current step
 
-	reaches          map[core.Piece]*Reach   // the Reach of each run that can be shortened
-	sweepScheduled   bool                    // a sweep is scheduled
-	hasOutputBacklog bool                    // the core accepts no work because too many outputs are waiting
-	idleJobs         map[core.JobID]struct{} // jobs that had bodies and no origin at the last sweep
-	scratchBytes     []byte                  // scratch space for describe
-	scratchOffsets   []int                   // scratch space for describe
-	scratchBodies    [][]byte                // scratch space for describe
-	origins          map[core.JobID][]pieceOrigin
-	ownHeaders       map[core.JobID][]byte // cached headers of this process's own jobs
-	timers           map[*time.Timer]struct{}
+	// reaches is the handle (Reach) of each running batch, through which unstarted tasks can be taken back.
+	reaches          map[core.Piece]*Reach
+	sweepScheduled   bool // a call of sweepCaches is scheduled
+	hasOutputBacklog bool // the core accepts no work because too many outputs are waiting
+	// idleJobs is the set of jobs that had cached descriptions and no held piece at the last sweepCaches.
+	idleJobs       map[core.JobID]struct{}
+	scratchBytes   []byte   // scratch space for headerAndBodies: the descriptions
+	scratchOffsets []int    // scratch space for headerAndBodies: the end of each description
+	scratchBodies  [][]byte // scratch space for headerAndBodies: its result
+	origins        map[core.JobID][]pieceOrigin
+	ownHeaders     map[core.JobID][]byte // the cached shared descriptions (headers) of this process's own jobs
+	timers         map[*time.Timer]struct{}
 }
 
 func newLoop(d *Driver) *loop {
@@ -75,7 +78,7 @@ func newLoop(d *Driver) *loop {
 	return l
 }
 
-// run handles mail and timers until ctx ends. The caller has locked turnLock.
+// run handles the mailbox and timers until ctx ends. The caller has locked turnLock.
 func (l *loop) run(ctx context.Context) {
 	defer l.wakeTimer.Stop()
 	defer l.turnLock.Unlock()
@@ -122,14 +125,14 @@ func (l *loop) postAndHandle(more ...mail) bool {
 	return true
 }
 
-// maxInlineTurns limits the turns that postAndHandle takes. It typically needs one for its own mail, one for the result
-// of a short run, and one that finds the mailbox empty.
+// maxInlineTurns limits how often postAndHandle empties the mailbox (runTurn). It typically needs one pass for its own
+// entries, one for the result of a short task, and one that finds the mailbox empty.
 const maxInlineTurns = 4
 
-// runTurn handles the pending mail and the timers that are due. It returns how long the loop may sleep; a result of 0
-// or less means that another turn must follow immediately.
+// runTurn handles the entries in the mailbox and the timers that are due. It returns how long the loop may sleep; a
+// result of 0 or less means that another call must follow immediately.
 func (l *loop) runTurn() (sleep time.Duration) {
-	// Read the clock before taking the mail, so that frames that arrived while the process was frozen are handled
+	// Read the clock before emptying the mailbox, so that frames that arrived while the process was frozen are handled
 	// before the timers that expired.
 	l.now = max(l.now, l.config.Clock())
 	batch := l.mailbox.takeAll(l.spareBatch)
@@ -158,7 +161,8 @@ func (l *loop) runTurn() (sleep time.Duration) {
 	return sleep
 }
 
-// sleepDuration returns how long the loop may sleep if no mail arrives. If ok is set, due is the core's next deadline.
+// sleepDuration returns how long the loop may sleep if nothing arrives in the mailbox. If ok is set, due is the core's
+// next deadline.
 func (l *loop) sleepDuration(due time.Duration, ok bool) time.Duration {
 	if !ok {
 		due = l.now + time.Hour
@@ -166,7 +170,7 @@ func (l *loop) sleepDuration(due time.Duration, ok bool) time.Duration {
 	return l.nextFlushTime(due) - l.now
 }
 
-// mailsPerClockRead is the number of mails of one batch after which the clock is read again.
+// mailsPerClockRead is the number of mailbox entries in one batch after which the event loop reads the clock again.
 const mailsPerClockRead = 256
 
 func (l *loop) handleMail(m *mail, k int) {

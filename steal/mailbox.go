@@ -10,14 +10,16 @@ import (
 type mail struct {
 	event core.Event
 	do    func(*loop)
-	// runResult is the result of a run. The receiver must close its outputs.
+	// runResult is the result of executing a piece. The receiver must close its outputs.
 	runResult *End
 	// extend adds tasks to a job, and is used instead of event. Consecutive extensions of a job are merged unless they
 	// skip indices (Past).
 	extend core.Extend
-	// more, if not nil, returns the number of tasks to add to extend.Job. The loop calls it when it handles the mail.
+	// countNewTasks, if not nil, returns the number of tasks to add to extend.Job. The loop calls it when it handles
+	// the mail.
 	countNewTasks func() uint64
-	// credit, if not nil, gets creditBytes back once the mail has been handled.
+	// credit, if not nil, is the budget of the stream that delivered this entry. It gets creditBytes back once the
+	// entry has been handled.
 	credit      *streamCredit
 	creditBytes int
 }
@@ -26,7 +28,7 @@ type mail struct {
 // each batch that the loop takes.
 type mailbox struct {
 	mu     sync.Mutex
-	queue  []mail // appended to by any goroutine, taken by the loop
+	queue  []mail // the pending entries; any goroutine appends, and the event loop takes them
 	closed bool
 	wake   chan struct{} // signals that queue may be non-empty
 	done   chan struct{} // closed when the loop has ended
@@ -36,7 +38,7 @@ func newMailbox() *mailbox {
 	return &mailbox{wake: make(chan struct{}, 1), done: make(chan struct{})}
 }
 
-// wakeLoop wakes the loop.
+// wakeLoop wakes the driver's event loop without blocking.
 func (b *mailbox) wakeLoop() {
 	select {
 	case b.wake <- struct{}{}:

@@ -40,18 +40,19 @@ const (
 	// maxWriteQueueBytes limits the bytes waiting to be written to one peer. Beyond it, the peer is assumed to have
 	// stopped reading, and its channel is closed and reopened.
 	maxWriteQueueBytes = 8 << 20
-	// maxInlineBodyBytes limits the bytes of headers and bodies that are sent with one grant.
+	// maxInlineBodyBytes limits the bytes of task descriptions that are sent with one grant.
 	maxInlineBodyBytes = 32 << 10
-	// maxBodyBytes is the maximum size of a task's body.
+	// maxBodyBytes is the maximum size of one task's description.
 	maxBodyBytes = 16 << 20
-	// maxFetchAnswerBytes is the approximate number of bytes of bodies in the answer to one fetch.
+	// maxFetchAnswerBytes is the approximate number of bytes of task descriptions in the answer to one fetch.
 	maxFetchAnswerBytes = 512 << 10
-	// maxBodyCacheBytes is the size of the body cache in bytes. Bodies that do not fit are fetched again when they are
-	// needed.
+	// maxBodyCacheBytes is the size of the cache of task descriptions, in bytes. Descriptions that do not fit are
+	// fetched again when they are needed.
 	maxBodyCacheBytes = 64 << 20
-	// maxCachedHeaders is the maximum number of cached headers.
+	// maxCachedHeaders is the maximum number of jobs in the cache of task descriptions.
 	maxCachedHeaders = 4096
-	// MaxValues limits the total bytes of one outcome's values in a report. Longer values are sent as outputs.
+	// MaxValues limits the total bytes of one outcome's result values in a report. Longer values are sent separately on
+	// a data stream, like a command's output.
 	MaxValues = 16 << 10
 	// maxStoredOutputBytes limits the bytes of stored outputs, in memory and in files. Beyond it, outputs from peers
 	// are refused.
@@ -62,25 +63,26 @@ const (
 	// dialTimeout is the timeout for opening a stream. The core closes a channel after 3 s of silence, so a longer
 	// timeout would not help.
 	dialTimeout = 5 * time.Second
-	// prefaceTimeout is the timeout for reading a peer's preface.
+	// prefaceTimeout is the timeout for reading the first bytes of a stream, which state the peer's protocol version.
 	prefaceTimeout = 10 * time.Second
 	// dataSilenceTimeout is how long a peer may be silent on a data stream while it owes an answer.
 	dataSilenceTimeout = 12 * time.Second
-	// fetchStallTimeout is how long a fetch may go without receiving a byte. There is no limit on its total duration.
+	// fetchStallTimeout is how long a fetch of task descriptions may go without receiving a byte. There is no limit on
+	// its total duration.
 	fetchStallTimeout = 5 * time.Second
 	// keepaliveInterval is the interval between the keepalives of a peer that is working on a request but cannot answer
 	// yet.
 	keepaliveInterval = 2 * time.Second
-	// sweepInterval is the interval between sweeps. The header of a job with no held tasks stays cached for one to two
-	// intervals.
+	// sweepInterval is the interval at which the descriptions and outputs of tasks that are no longer held are removed.
+	// The shared description of a job with no held tasks stays cached for one to two intervals.
 	sweepInterval = time.Minute
-	// maxFetchAttempts is the number of attempts to fetch a body from one peer.
+	// maxFetchAttempts is the number of attempts to fetch a task's description from one peer.
 	maxFetchAttempts = 3
-	// fetchRetryDelay is the delay before a failed fetch is retried.
+	// fetchRetryDelay is the delay before a failed fetch of task descriptions is retried.
 	fetchRetryDelay = 100 * time.Millisecond
 	// dataIdleTimeout is how long an unused data stream stays open.
 	dataIdleTimeout = 30 * time.Second
-	// maxTickDelay is how long a due timer may be postponed in favour of pending mail.
+	// maxTickDelay is how long a due timer may be postponed in favour of events that wait in the mailbox.
 	maxTickDelay = 5 * time.Millisecond
 )
 

@@ -14,11 +14,11 @@ type pieceOrigin struct {
 	peer    core.PeerID
 }
 
-// maxOriginsPerJob limits the origins recorded per job. The bodies of a piece whose origin was evicted are fetched from
-// its home node.
+// maxOriginsPerJob limits the pieces per job for which the grantor is remembered. The task descriptions of the oldest
+// pieces beyond the limit are fetched from their home node.
 const maxOriginsPerJob = 1 << 14
 
-// recordOrigins records the origin of each part of a grant.
+// recordOrigins records the grantor of each part of a grant.
 func (l *loop) recordOrigins(from core.PeerID, m *core.Grant) {
 	l.scheduleSweep()
 	for k := range m.Parts {
@@ -45,7 +45,7 @@ func (l *loop) grantorOf(p core.Piece) core.PeerID {
 	return p.Job.Home
 }
 
-// forgetPiece removes the origin and the cached bodies of a finished piece.
+// forgetPiece removes the record of the grantor and the cached task descriptions of a finished piece.
 func (l *loop) forgetPiece(p core.Piece) {
 	list, ok := l.origins[p.Job]
 	if !ok {
@@ -80,7 +80,7 @@ func (l *loop) forgetPiece(p core.Piece) {
 	l.origins[p.Job] = list
 }
 
-// scheduleSweep schedules a sweep unless one is already scheduled. It is called for every grant.
+// scheduleSweep schedules a call of sweepCaches unless one is already scheduled. It is called for every grant.
 func (l *loop) scheduleSweep() {
 	if l.sweepScheduled {
 		return
@@ -89,12 +89,12 @@ func (l *loop) scheduleSweep() {
 	l.afterDelay(sweepInterval, (*loop).sweepCaches)
 }
 
-// sweepCaches removes the bodies and outputs of pieces that are no longer held. Most pieces are cleaned up when they
-// finish, but the core drops unstarted pieces without notifying the driver when a lease expires, a peer leaves, or a
-// grantor does not recognize them.
+// sweepCaches removes the task descriptions and outputs of pieces that are no longer held. Most pieces are cleaned up
+// when they finish, but the core drops unstarted pieces without notifying the driver when a lease expires, a peer
+// leaves, or a grantor does not recognize them.
 //
-// A job's header is removed only by the second sweep that finds no origin for the job. The peer will not resend the
-// header in this epoch, so it stays cached for a while in case more tasks of the job arrive.
+// A job's shared description (header) is removed only by the second sweep that finds no held piece of the job. The peer
+// will not resend the header on this connection, so it stays cached for a while in case more tasks of the job arrive.
 func (l *loop) sweepCaches() {
 	l.sweepScheduled = false
 	for job, list := range l.origins {
@@ -103,7 +103,7 @@ func (l *loop) sweepCaches() {
 	for _, k := range l.outputs.keys() {
 		p := core.Piece{Job: k.job, Span: core.Span{Lo: k.index, Hi: k.index + 1}, Attempt: k.attempt}
 		if k.job.Home != l.config.Core.ID && len(l.core.HeldOf(p)) == 0 {
-			l.outputs.drop(p) // the peer that was to record its outcome is gone
+			l.outputs.drop(p) // the peer that was to record the task's outcome is gone
 		}
 	}
 	idle := make(map[core.JobID]struct{})
@@ -124,7 +124,8 @@ func (l *loop) sweepCaches() {
 	}
 }
 
-// sweepOrigins trims a job's origins to the tasks that are still held, and drops the bodies of all other tasks.
+// sweepOrigins trims the records of a job's grantors to the tasks that are still held, and drops the descriptions of
+// all other tasks.
 func (l *loop) sweepOrigins(job core.JobID, list []pieceOrigin) {
 	var left []pieceOrigin
 	for _, o := range list {

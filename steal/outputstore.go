@@ -23,15 +23,19 @@ type outputStore struct {
 	byKey      map[outputKey][]*storedOutput
 	totalBytes int64        // bytes stored, plus bytes reserved for outputs that are arriving
 	keyCount   atomic.Int64 // len(byKey), readable without the lock
-	backlogged bool         // the last result of updateBacklog
+	backlogged bool         // so many outputs wait that no work is accepted; the last result of updateBacklog
 	closed     bool
 }
 
 // A storedOutput is an entry of an outputStore. It is reference-counted and closed after its last use.
 type storedOutput struct {
 	Output
-	refCount   int // one for the store, plus one for each send in progress; guarded by outputStore.mu
-	claimCount int // unreleased reports that delivered it, plus one if retained; guarded by outputStore.mu
+	// refCount is the number of references: one for the store, plus one for each send in progress; guarded by
+	// outputStore.mu.
+	refCount int
+	// claimCount is the number of reports that delivered the output and still need it, plus one if the core retains it;
+	// guarded by outputStore.mu.
+	claimCount int
 }
 
 func newOutputStore() *outputStore { return &outputStore{byKey: make(map[outputKey][]*storedOutput)} }
@@ -79,7 +83,7 @@ func (o *outputStore) unreserve(n int64) {
 const (
 	// maxBacklogBytes is the volume of waiting outputs above which this process stops accepting work.
 	maxBacklogBytes = maxStoredOutputBytes / 2
-	// minBacklogBytes is the volume that may wait no matter how little disk space is free.
+	// minBacklogBytes is the volume of outputs that may wait for delivery no matter how little disk space is free.
 	minBacklogBytes = 16 << 20
 )
 
@@ -167,9 +171,9 @@ func (o *outputStore) keys() []outputKey {
 	return slices.Collect(maps.Keys(o.byKey))
 }
 
-// releaseClaim releases one report's claim on the outputs of a piece that were neither committed nor forwarded. Outputs
-// that another report also delivered stay for that report: an outcome is resent when a channel reconnects, and the
-// first report may be obsolete while the second is still waiting to be handled.
+// releaseClaim releases one report's claim on the outputs of a piece that were neither passed to Home nor forwarded.
+// Outputs that another report also delivered stay for that report: an outcome is resent when a channel reconnects, and
+// the first report may be obsolete while the second is still waiting to be handled.
 func (o *outputStore) releaseClaim(p core.Piece) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

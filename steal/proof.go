@@ -14,11 +14,11 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// proofPrefix is the prefix of the names of proof files. A peer cannot make this process read a file with any other
-// name.
+// proofPrefix is the prefix of the names of the secret files by which peers prove that they share a directory. A peer
+// cannot make this process read a file with any other name.
 const proofPrefix = ".filch-proof-"
 
-// proofSize is the size of a proof file in bytes.
+// proofSize is the size of a secret file (Proof) in bytes.
 const proofSize = 32
 
 // A Proof is a file with a secret name and content in a job's directory. A process that can read the file has shown
@@ -26,7 +26,7 @@ const proofSize = 32
 // needs it.
 type Proof struct {
 	core.Dir
-	file *os.File // open and locked until Remove; nil if it could not be opened
+	file *os.File // the secret file, open and locked until Remove; nil if it could not be opened
 }
 
 // NewProof creates a proof in dir that only the current user can read. From time to time it also removes the proofs of
@@ -39,14 +39,14 @@ func NewProof(dir string) (*Proof, error) {
 	if liveProofs.sweepIsDue(dir) {
 		removeOrphanedProofs(dir)
 	}
-	f, err := os.CreateTemp(dir, proofPrefix+bootID()+"-*") // mode 0600
+	f, err := os.CreateTemp(dir, proofPrefix+bootID()+"-*") // the file gets mode 0600
 	if err != nil {
 		return nil, err
 	}
 	lockProof(f)
 	p := &Proof{Dir: core.Dir{Path: dir, File: filepath.Base(f.Name())}}
 	liveProofs.add(p)
-	rand.Read(p.Nonce[:]) // never fails
+	rand.Read(p.Nonce[:]) // crypto/rand.Read never fails
 	_, err = f.Write(p.Nonce[:])
 	// Over NFS the content becomes visible only once f is closed, so a second descriptor has to keep the lock.
 	if p.file, _ = os.Open(f.Name()); p.file != nil {
@@ -68,19 +68,20 @@ func (p *Proof) Remove() {
 	}
 }
 
-// liveProofs records the proofs that this process has made and not removed.
+// liveProofs records the secret files (Proof) that this process has made and not removed.
 var liveProofs = proofRegistry{dirs: make(map[string]*proofsInDir)}
 
-// A proofRegistry limits how often directories are swept. A sweep opens every proof, and each waiting job has one, so a
-// sweep for each of thousands of jobs would take quadratic time.
+// A proofRegistry limits how often directories are searched for the secret files (proofs) of dead processes. Such a
+// sweep opens every proof, and each waiting job has one, so a sweep for each of thousands of jobs would take quadratic
+// time.
 type proofRegistry struct {
 	mu   sync.Mutex
-	dirs map[string]*proofsInDir // only directories with live proofs
+	dirs map[string]*proofsInDir // the directories in which this process has secret files
 }
 
 type proofsInDir struct {
 	live              map[*Proof]bool
-	createdSinceSweep int // proofs that were made since the last sweep
+	createdSinceSweep int // the secret files created since the last search for orphaned ones
 }
 
 // sweepIsDue reports whether this process has created at least as many proofs in dir since the last sweep as it has

@@ -18,7 +18,7 @@ import (
 // machine are removed. A proof's name identifies the boot: it consists of proofPrefix, the result of bootID, "-" and a
 // random number. Earlier releases neither put the boot into the name nor lock the file, so their proofs are left alone.
 
-// maxSweptEntries limits the directory entries that one sweep reads.
+// maxSweptEntries limits the directory entries that one search for the secret files of dead processes reads.
 const maxSweptEntries = 1 << 16
 
 // bootID returns an identifier of the machine's current boot, or "" if it is unknown.
@@ -31,10 +31,10 @@ func bootID() string {
 	return hex.EncodeToString(sum[:4])
 }
 
-// lockProof marks the proof as owned, for as long as f is open.
+// lockProof marks a secret file (Proof) as owned, for as long as f is open.
 func lockProof(f *os.File) { _ = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) }
 
-// removeOrphanedProofs removes the proofs of dead owners from dir.
+// removeOrphanedProofs removes the secret files (Proof) of dead processes from dir.
 func removeOrphanedProofs(dir string) {
 	d, err := os.Open(dir)
 	if err != nil {

@@ -7,9 +7,10 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A Reach tracks how many tasks of a run may start. Initially that is the whole piece, but the driver takes back the
-// unstarted tasks if the first tasks take longer than expected. An Executor allows this by calling Begin before each
-// task; otherwise it runs the whole piece. The methods are safe for concurrent use. A nil Reach lets all tasks start.
+// A Reach tracks how many tasks of a running piece may start. Initially that is the whole piece, but the driver takes
+// back the unstarted tasks if the first tasks take longer than expected. An Executor allows this by calling Begin
+// before each task; otherwise it runs the whole piece. The methods are safe for concurrent use. A nil Reach lets all
+// tasks start.
 type Reach struct {
 	state atomic.Uint64 // high 32 bits: tasks started; low 32 bits: tasks allowed to start
 }
@@ -29,8 +30,8 @@ func (r *Reach) Begin() bool {
 	return s>>32 <= s&(1<<32-1)
 }
 
-// End prevents further tasks from starting and returns the part of p that the run covered. The remaining tasks have
-// gone back to the driver, and the run's End must not include them.
+// End prevents further tasks from starting and returns the part of p that the executor was allowed to start. The
+// remaining tasks have gone back to the driver, and the piece's End must not include them.
 func (r *Reach) End(p core.Piece) core.Piece {
 	if r != nil {
 		s := r.state.Add(p.Len() << 32) // count all tasks as started, so that shorten takes none back
@@ -53,7 +54,7 @@ func (r *Reach) shorten() (left uint64) {
 	}
 }
 
-// registerReach creates and registers a Reach for a run of several function calls. It returns nil for other runs.
+// registerReach creates and registers a Reach for a piece of several function calls. It returns nil for other pieces.
 func (l *loop) registerReach(r *core.Run) *Reach {
 	if r.Terms.Kind != task.KindFunc || r.Piece.Len() == 1 {
 		return nil
@@ -63,12 +64,12 @@ func (l *loop) registerReach(r *core.Run) *Reach {
 	return reach
 }
 
-// shortenRun carries out core.Curtail. It runs between two steps, so that the run and the core's record of it change
-// together.
+// shortenRun takes back the unstarted tasks of a running batch (core.Curtail). It runs between two steps, so that the
+// batch and the core's record of it change together.
 func (l *loop) shortenRun(p core.Piece) {
 	r := l.reaches[p]
 	if r == nil {
-		return // the run has ended
+		return // the batch has ended
 	}
 	if left := r.shorten(); left > 0 {
 		delete(l.reaches, p)

@@ -7,8 +7,8 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// A relayedFetch is a peer's pending fetch for tasks that this process has granted on to that peer but has no bodies
-// for yet. It waits for this process's own fetch from its grantor.
+// A relayedFetch is a peer's pending fetch for tasks that this process has granted on to that peer but has no
+// descriptions for yet. It waits for this process's own fetch from its grantor.
 type relayedFetch struct {
 	job  core.JobID
 	span core.Span
@@ -16,8 +16,8 @@ type relayedFetch struct {
 	done chan struct{}
 }
 
-// relayFetch fetches the first bodies of s from their grantor, and waits until the fetch completes or fails. Meanwhile
-// it calls alive every keepaliveInterval.
+// relayFetch fetches the descriptions of the first tasks of s from their grantor, and waits until the fetch completes
+// or fails. Meanwhile it calls alive every keepaliveInterval.
 func (d *Driver) relayFetch(job core.JobID, s core.Span, alive func()) {
 	r := &relayedFetch{job: job, span: s, done: make(chan struct{})}
 	if !d.mailbox.put(mail{do: func(l *loop) { l.beginRelayedFetch(r) }}) {
@@ -58,7 +58,7 @@ func (l *loop) beginRelayedFetch(r *relayedFetch) {
 	l.startFetch(o.peer, r.job, missing, noHeader, false)
 }
 
-// finishRelayedFetches wakes the relays that waited for the answer to a fetch.
+// finishRelayedFetches wakes the peers' requests for task descriptions that were waiting for this node's own fetch.
 func (l *loop) finishRelayedFetches(f *pendingFetch) {
 	l.relayedFetches = slices.DeleteFunc(l.relayedFetches, func(r *relayedFetch) bool {
 		if r.from != f.from || r.job != f.job || r.span.Lo >= f.span.Hi || f.span.Lo >= r.span.Hi {

@@ -12,10 +12,10 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// A waitingRun is a run that is still missing its header or some of its bodies.
+// A waitingRun is a piece that cannot start until the rest of its task descriptions has arrived.
 type waitingRun struct {
 	core.Run
-	from          core.PeerID // the grantor, or the peer that is asked instead
+	from          core.PeerID // the peer that is asked for the descriptions: the grantor, or else the home node
 	failedFetches int
 }
 
@@ -56,7 +56,7 @@ func (l *loop) startOwnRun(e core.Run) {
 	l.passToExecutor(r)
 }
 
-// tryStartRun starts a run and returns true if its header and all its bodies are cached. Otherwise it fetches them.
+// tryStartRun starts a piece and returns true if all its task descriptions are cached. Otherwise it fetches them.
 func (l *loop) tryStartRun(w *waitingRun) bool {
 	k := bodyKey{w.from, w.Piece.Job}
 	header, data, missing, noHeader := l.bodies.get(k, w.Piece.Span)
@@ -71,7 +71,7 @@ func (l *loop) tryStartRun(w *waitingRun) bool {
 	return true
 }
 
-// passToExecutor gives a run to the executor.
+// passToExecutor gives a piece and its task descriptions to the executor.
 func (l *loop) passToExecutor(r Run) {
 	l.noteRunStart(&r.Run)
 	r.Reach = l.registerReach(&r.Run)
@@ -82,8 +82,8 @@ func (l *loop) passToExecutor(r Run) {
 	})
 }
 
-// orderRun applies o to a run. A run that is still waiting for its description uses no resources, so it is cancelled
-// directly by Halt and TakeBack and ignores other orders.
+// orderRun applies o to a started piece. A piece that is still waiting for its description uses no resources, so it is
+// cancelled directly by Halt and TakeBack and ignores other orders.
 func (l *loop) orderRun(p core.Piece, o Order) {
 	k := slices.IndexFunc(l.waitingRuns, func(w *waitingRun) bool { return w.Piece == p })
 	switch {
@@ -95,15 +95,15 @@ func (l *loop) orderRun(p core.Piece, o Order) {
 	}
 }
 
-// failUndescribed fails a run that could not start because its description is unavailable. The failure is stepped after
-// the effects of the current step. If this process is the task's home, the task fails; otherwise the failure is marked
-// so that another node can try it.
+// failUndescribed fails a piece that could not start because its description is unavailable. The failure is passed to
+// the core after the effects of the current step. If this process is the task's home, the task fails; otherwise the
+// failure is marked so that another node can try it.
 func (l *loop) failUndescribed(p core.Piece, why string) {
 	l.counters.undescribedRuns.Add(1)
 	l.deferredEvents = append(l.deferredEvents, core.Finished{Piece: p, State: task.Failed, Exit: 127, Smell: p.Job.Home != l.config.Core.ID, Reason: why})
 }
 
-// handleRunEnd reports the end of a run to the core.
+// handleRunEnd reports the result of executing a piece to the core.
 func (l *loop) handleRunEnd(x End) {
 	p := x.Piece
 	delete(l.reaches, p)
@@ -122,7 +122,7 @@ func (l *loop) handleRunEnd(x End) {
 	}
 	l.step(x.Finished)
 	if p.Job.Home == l.config.Core.ID {
-		l.outputs.releaseClaim(p) // release the outputs that were not committed
+		l.outputs.releaseClaim(p) // release the outputs that did not become part of an outcome
 	}
 	if l.outputs.hasAny() {
 		l.checkOutputBacklog()
@@ -185,9 +185,9 @@ func (l *loop) commitOutcome(e core.Commit) {
 	l.config.Home.Committed(e, outputs)
 }
 
-// handleRecorded releases the bodies and outputs of pieces whose end a grantor has acknowledged. The acknowledged end
-// need not be the outcome; it may be the notice that the piece was referred to its home node. In that case the outputs
-// stay until the home node records the outcome.
+// handleRecorded releases the task descriptions and outputs of pieces after a grantor has acknowledged their end. The
+// acknowledged end need not be the outcome; it may be the notice that the piece was referred to its home node. In that
+// case the outputs stay until the home node records the outcome.
 func (l *loop) handleRecorded(pieces []core.Piece) {
 	any := l.outputs.hasAny()
 	for _, p := range pieces {

@@ -10,8 +10,8 @@ import (
 	"github.com/filchsched/filch/steal/wire"
 )
 
-// sendFrame writes a frame to the channel of its epoch. It discards the frame if that channel is gone or leads to a
-// different incarnation of the holder.
+// sendFrame writes a frame to the connection (epoch) that it belongs to. It discards the frame if that connection is
+// gone or leads to a different process of the holder.
 func (l *loop) sendFrame(e core.Send) {
 	if e.Frame.Epoch == 0 {
 		l.sendWithoutEpoch(e)
@@ -38,8 +38,8 @@ func (l *loop) sendFrame(e core.Send) {
 	l.appendFrame(c, e.Frame)
 }
 
-// appendFrame adds a frame to a channel. Withdrawals and advance offers are held back until the next frame or flush,
-// because the next frame may supersede them.
+// appendFrame adds a frame to a channel. Withdrawals and offers that ask for work in advance are held back until the
+// next frame or flush, because the next frame may supersede them.
 func (l *loop) appendFrame(c *controlChannel, f core.Frame) {
 	h := urgencyOf(f.Msg)
 	if c.delayedFrame.Msg != nil {
@@ -76,8 +76,8 @@ func (l *loop) encodeFrame(c *controlChannel, f core.Frame) {
 	}
 }
 
-// sendInlineBodies writes the headers and bodies of granted tasks ahead of the grant, up to maxInlineBodyBytes bytes.
-// The holder fetches the rest.
+// sendInlineBodies writes the descriptions (headers and bodies) of granted tasks ahead of the grant, up to
+// maxInlineBodyBytes bytes. The holder fetches the rest.
 func (l *loop) sendInlineBodies(c *controlChannel, m *core.Grant) {
 	left := maxInlineBodyBytes
 	var undescribed []core.Piece
@@ -91,7 +91,8 @@ func (l *loop) sendInlineBodies(c *controlChannel, m *core.Grant) {
 		if _, sent := c.sentHeaders[p.Job]; !sent && len(header) <= left {
 			left -= len(header)
 			if len(c.sentHeaders) >= maxCachedHeaders {
-				clear(c.sentHeaders) // most belong to finished jobs, and resending a header is harmless
+				// Most entries belong to finished jobs, and resending a job's description is harmless.
+				clear(c.sentHeaders)
 			}
 			c.sentHeaders[p.Job] = struct{}{}
 			l.appendRecord(c, wire.Header{Job: p.Job, Data: header})
@@ -108,9 +109,10 @@ func (l *loop) sendInlineBodies(c *controlChannel, m *core.Grant) {
 	}
 }
 
-// bodiesThatFit returns the leading bodies that fit into room bytes of a record, and the number of bytes that remain.
+// bodiesThatFit returns the leading task descriptions that fit into room bytes of a record, and the number of bytes
+// that remain.
 func bodiesThatFit(bodies [][]byte, room int) (fit [][]byte, left int) {
-	const overhead = 3 // bytes that encode the length of a body
+	const overhead = 3 // bytes that encode the length of a description
 	for k, body := range bodies {
 		if len(body)+overhead > room {
 			return bodies[:k], room
@@ -120,14 +122,14 @@ func bodiesThatFit(bodies [][]byte, room int) (fit [][]byte, left int) {
 	return bodies, room
 }
 
-// grantBodiesTimeout is how long a grant waits for its bodies. Later frames on the channel wait behind it, so this must
-// be short compared with a heartbeat.
+// grantBodiesTimeout is how long a grant waits for its task descriptions. Later frames on the channel wait behind it,
+// so this must be short compared with a heartbeat.
 const grantBodiesTimeout = 50 * time.Millisecond
 
-// awaitBodies delays the channel's frames while it asks Home for bodies that were not immediately available, and then
-// sends up to room bytes of them ahead of the grant. The bodies of a "filch run" are in another process, but asking
-// that process is much cheaper than a fetch by the peer, which would have to ask it too. If the answer is late, the
-// grant is sent without bodies and the peer fetches them.
+// awaitBodies delays the channel's frames while it asks Home for task descriptions (bodies) that were not immediately
+// available, and then sends up to room bytes of them ahead of the grant. The bodies of a "filch run" are in another
+// process, but asking that process is much cheaper than a fetch by the peer, which would have to ask it too. If the
+// answer is late, the grant is sent without bodies and the peer fetches them.
 func (l *loop) awaitBodies(c *controlChannel, pieces []core.Piece, room int) {
 	late := c.grantsAwaitingBodies > 0 && l.now >= c.bodiesDeadline // Home has not answered an earlier request in time
 	if len(pieces) == 0 || room <= 0 || late {
@@ -162,8 +164,9 @@ func (l *loop) prependBodies(c *controlChannel, records []wire.Bodies) {
 	c.grantsAwaitingBodies--
 }
 
-// headerAndBodies returns the header of a piece's job and the leading bodies that are available locally. For this
-// process's own jobs it stops after about maxBytes, and data is valid only until the next call.
+// headerAndBodies returns the shared description (header) of a piece's job, and the leading task descriptions (bodies)
+// that are available locally. For this process's own jobs it stops after about maxBytes, and data is valid only until
+// the next call.
 func (l *loop) headerAndBodies(p core.Piece, maxBytes int) (header []byte, data [][]byte, ok bool) {
 	if p.Job.Home != l.config.Core.ID {
 		header, data, _, noHeader := l.bodies.get(bodyKey{l.grantorOf(p), p.Job}, p.Span)
@@ -201,7 +204,8 @@ func (l *loop) ownHeader(job core.JobID) ([]byte, error) {
 	return h, err
 }
 
-// appendRecord writes a header or bodies to the channel. A record that is too long is skipped, and the peer fetches it.
+// appendRecord writes a record with task descriptions to the channel. A record that is too long is skipped, and the
+// peer fetches it.
 func (l *loop) appendRecord(c *controlChannel, r wire.Record) {
 	if b, err := l.enc.Append(c.unflushed, r, wire.MaxControl); err == nil {
 		c.unflushed = b
@@ -209,8 +213,8 @@ func (l *loop) appendRecord(c *controlChannel, r wire.Record) {
 	}
 }
 
-// sendWithoutEpoch sends a frame that belongs to no epoch. It uses any open channel to the peer, or else a temporary
-// stream.
+// sendWithoutEpoch sends a frame that belongs to no numbered connection, such as an invitation. It uses any open
+// channel to the peer, or else a temporary stream.
 func (l *loop) sendWithoutEpoch(e core.Send) {
 	for _, c := range []*controlChannel{l.grantorChannels[e.To], l.holderChannels[e.To]} {
 		if c != nil && !c.abandoned {

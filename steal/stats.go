@@ -15,13 +15,13 @@ type Stats struct {
 	BeatsOut              uint64 // heartbeats and their acknowledgements, included in FramesOut
 	OffersOut             uint64 // Offer, Withdraw, NoWork, Hello, News and Invite, included in FramesOut
 	Steps                 uint64
-	LateSteps             uint64 // ticks that were more than 100 ms late
+	LateSteps             uint64 // the core's timer events that were handled more than 100 ms late
 	Overflows             uint64 // streams closed because the peer did not read, or the output store was full
 	Garbage               uint64 // streams closed because of invalid data
 	Versions              uint64 // streams with an incompatible protocol version
 	Broken                uint64 // channels that failed or were closed by the peer
-	Fetches, FetchFailed  uint64 // fetches of bodies, and how many failed
-	Unbodied              uint64 // runs that failed because their description was unavailable
+	Fetches, FetchFailed  uint64 // requests for task descriptions, and how many failed
+	Unbodied              uint64 // pieces that failed because their description was unavailable
 	OutputsIn, OutputsOut uint64
 }
 
