@@ -13,14 +13,14 @@ type Why uint8
 // The reasons for a choice.
 const (
 	Nowhere   Why = iota // no node may run the task
-	Only                 // there is no other candidate
-	Best                 // it has the lowest 90th percentile of the total time
+	Only                 // the chosen node is the only candidate
+	Best                 // the chosen node has the lowest 90th percentile of the total time
 	TooLittle            // another node is better, but not by enough
 	TooUnsure            // another node seems better, but the estimate is too uncertain
-	Stays                // the function moved recently, and staying is not much worse
-	Explores             // it has few samples and may be the best
-	Hurries              // every node would probably miss the deadline, and this one is the fastest
-	Probes               // it was given up, and may have recovered
+	Stays                // the function moved to the chosen node recently, and staying is not much worse
+	Explores             // the chosen node has few samples and may be the best
+	Hurries              // every node would probably miss the deadline, and the chosen node is the fastest
+	Probes               // the chosen node was slow or did not answer, and may have recovered
 )
 
 // String returns the reason as a clause, such as "it is the best".
@@ -36,11 +36,11 @@ func (w Why) String() string {
 
 // A Choice is the decision where a task should run, with its reason.
 type Choice struct {
-	Peer       string        // empty if no node may run the task
+	Peer       string        // the chosen node; empty if no node may run the task
 	Local      bool          // Peer is this node
-	Chosen     Estimate      // for Peer
-	Here       Estimate      // for this node, even if it is not a candidate
-	Other      Estimate      // for the best other candidate; its Peer is empty if there is none
+	Chosen     Estimate      // the estimate for the chosen node
+	Here       Estimate      // the estimate for this node, even if it is not a candidate
+	Other      Estimate      // the estimate for the best other candidate; its Peer is empty if there is none
 	Confidence float64       // probability that the chosen node is usually faster than Other
 	Margin     time.Duration // by how much Chosen beats Other at the 90th percentile; negative if it loses
 	Why        Why
@@ -60,7 +60,7 @@ func (m *Model) newSearch(now time.Duration, a *Ask) peerSearch {
 	return peerSearch{model: m, fn: f, ask: a, now: now, profile: f.profileTask(now, a)}
 }
 
-// choose makes the choice and records it.
+// choose picks the node for the task and records the choice in the model.
 func (s *peerSearch) choose() Choice {
 	m, f, a, now := s.model, s.fn, s.ask, s.now
 	s.compareAll(true)
@@ -85,14 +85,16 @@ type peerSearch struct {
 	ask            *Ask
 	now            time.Duration
 	profile        taskProfile
-	ignoreDeadline bool // no peer meets the deadline, or the search is for a backup
+	ignoreDeadline bool // no peer meets the deadline, or the search is for a second attempt at an overdue call
 
-	probesAreDuplicates bool // the caller sends probes as duplicates, so the choice itself is never a probe
+	// probesAreDuplicates is set if the caller tests failed nodes with duplicate calls, so the choice itself is never
+	// such a test.
+	probesAreDuplicates bool
 
 	candidateCount      int
-	best, runnerUp      Estimate // slot is −1 if there is none
-	local, current      Estimate // this node and the function's last node, if they are candidates
-	trialCandidate      Estimate // the most promising peer for a trial
+	best, runnerUp      Estimate // the two best candidates so far; slot is −1 if there is none
+	local, current      Estimate // the estimates for this node and the function's last node, if they are candidates
+	trialCandidate      Estimate // the most promising of the peers with few samples, which may get a trial run
 	trialOptimisticTime float64  // optimistic total time of trialCandidate
 }
 
@@ -118,7 +120,7 @@ func (s *peerSearch) compareAll(onTime bool) {
 		}
 		special, trial := p.Self || p.slot == staying, p.slot >= from && p.slot < to
 		if !special && !trial && s.runnerUp.slot >= 0 && s.profile.p90LowerBound(s.ask, p, t) >= s.runnerUp.score {
-			s.candidateCount++ // assumed to be eligible without checking
+			s.candidateCount++ // the peer cannot win, and is counted as eligible without checking
 			continue
 		}
 		parts := s.profile.estimateParts(s.now, s.ask, p, t)
@@ -175,11 +177,11 @@ type Ask struct {
 	Hint     time.Duration
 	Deadline time.Duration // time from now by which the outcome must be back; 0 means none
 	Needs    task.Resources
-	Local    bool     // only this node may run it
+	Local    bool     // only this node may run the task
 	NotHere  bool     // the function is not registered on this node
 	Zones    []string // zones that the data must not leave, checked for this node too; nil means any
 	Require  []string // labels, "key=value", that the node must have
-	On       []string // IDs of the only nodes that may run it
+	On       []string // IDs of the only nodes that may run the task
 	Avoid    []string // IDs or labels of nodes to avoid
 	// Energy is the number of seconds of waiting that are worth one second of a busy core on this machine. A second of
 	// network transfer counts as RadioShare of a core second.
@@ -214,8 +216,8 @@ var rejectionByBar = [...]struct {
 	{task.BarCores, RejectedCores}, {task.BarNamed, "has too little "}, {task.BarKept, "is reserved for jobs that require "},
 }
 
-// rejectionReason returns the reason why the task cannot run on p, or "" if it can. t is the function's track for p, or
-// nil.
+// rejectionReason returns the reason why the task cannot run on p, or "" if it can. t is the function's run time
+// statistics on p, or nil.
 func (a *Ask) rejectionReason(p *peerStats, t *runTimeTrack) string {
 	bounds := task.Bounds[string]{Kind: a.Kind, Needs: &a.Needs, Require: a.Require, On: a.On, Avoid: a.Avoid,
 		Local: a.Local}

@@ -9,7 +9,7 @@ import (
 // of the estimated mean. Add sums consecutive durations. Quantiles come from the log-normal distribution with the same
 // mean and variance (the Fenton-Wilkinson approximation of sums). The zero Dist is a duration of zero.
 type Dist struct {
-	Mean  float64 // nanoseconds
+	Mean  float64 // the mean duration, in nanoseconds
 	Var   float64 // variance of individual durations, including Doubt, in nanoseconds squared
 	Doubt float64 // variance of the estimated mean; at most Var
 }
@@ -23,9 +23,9 @@ func uncertainDist(ns, share float64) Dist {
 // logNormal returns the Dist with the given median. variance and doubt are variances of the duration's logarithm.
 func logNormal(median, variance, doubt float64) Dist {
 	variance = min(variance, maxLogVar)
-	mean := median * (1 + variance/2*(1+variance/4)) // e^(v/2), to its third term
+	mean := median * (1 + variance/2*(1+variance/4)) // e^(variance/2), to the third term
 	square := mean * mean
-	grow := variance * (1 + variance/2*(1+variance/3)) // e^v − 1
+	grow := variance * (1 + variance/2*(1+variance/3)) // e^variance − 1
 	return Dist{mean, square * grow, square * grow * min(1, doubt/max(variance, 1e-12))}
 }
 

@@ -19,18 +19,19 @@ type Estimate struct {
 	Rejected                         string        // why the peer is not a candidate; empty if it is one
 
 	slot    int32
-	isProbe bool    // the estimate assumes that the peer has recovered
+	isProbe bool    // the estimate assumes that a slow or silent peer has recovered
 	score   float64 // ranks the candidates: the 90th percentile of Total plus the price of energy
 }
 
-// costParts are the components of a total.
+// costParts holds the components of a task's estimated total time on one node.
 type costParts struct {
 	queue, transfer, coldStart, run, transferBack Dist
-	unexplained                                   Dist // the part of transfer that no known cost explains
-	overdue                                       Dist // the time that unanswered calls add to the other parts
+	unexplained                                   Dist // the part of the transfer time that no known cost explains
+	// overdue is the time that is added because the node has left calls unanswered.
+	overdue Dist
 }
 
-// estimateParts estimates the components for one candidate.
+// estimateParts estimates the components of the total time on one candidate.
 func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) costParts {
 	e := v.partsFromSamples(now, a, p, t)
 	if h := v.fn.findHealth(p); h != nil {
@@ -39,7 +40,7 @@ func (v *taskProfile) estimateParts(now time.Duration, a *Ask, p *peerStats, t *
 	return e
 }
 
-// partsFromSamples estimates the components without regard to unanswered calls.
+// partsFromSamples estimates the components of the total time without regard to unanswered calls.
 func (v *taskProfile) partsFromSamples(now time.Duration, a *Ask, p *peerStats, t *runTimeTrack) (e costParts) {
 	e.run = v.runTime(now, p, t)
 	if (t == nil || t.samples < 0.75) && v.coldStartShare > 0 {

@@ -9,20 +9,22 @@ import "math"
 // new peer looks best anyway. For exploring new peers and normalizing by input size, see ALTO, arXiv 1901.05205.
 
 const (
-	creditPerChoice   = 0.05 // credit per decision, as a fraction of the chosen node's total time
-	maxTrialCredit    = 1.0  // the most credit that can be saved up
-	minTrialPrice     = 0.1  // minimum price of a trial, so that trials are not too frequent
-	maxSlowdownFactor = 3.0  // a peer expected to be slower than the choice by more than this factor gets no trial
-	newcomerSamples   = 2.0  // a peer with fewer samples than this is a newcomer
-	newcomerVariance  = 0.25 // above this relative variance of its mean, a peer is a newcomer again
+	creditPerChoice = 0.05 // credit for trial runs per decision, as a fraction of the chosen node's total time
+	maxTrialCredit  = 1.0  // the most credit for trial runs on little-known peers that can be saved up
+	minTrialPrice   = 0.1  // the least credit that a trial run costs, so that trials are not too frequent
+	// maxSlowdownFactor is a peer expected to be more than this many times slower than the chosen node gets no trial
+	// run.
+	maxSlowdownFactor = 3.0
+	newcomerSamples   = 2.0  // a peer with fewer samples than this may get a trial run
+	newcomerVariance  = 0.25 // a peer may get a trial run again above this relative variance of its mean run time
 	optimismStdDevs   = 1.5  // standard deviations below the mean for the optimistic estimate; see optimisticMean
 
-	trialWindow = 64 // peers that one choice searches for newcomers
+	trialWindow = 64 // the number of peers that one choice examines for a trial run
 )
 
-// nextTrialWindow returns the range of slots that this choice searches for newcomers, which is empty if there is no
-// credit for a trial. The window advances with each choice, so the cost of the search does not grow with the number of
-// peers.
+// nextTrialWindow returns the range of Model.peers that this choice searches for peers with few samples, which is empty
+// if there is no credit for a trial run. The window advances with each choice, so the cost of the search does not grow
+// with the number of peers.
 func (s *peerSearch) nextTrialWindow() (from, to int32) {
 	if s.fn.trialCredit < minTrialPrice || s.ignoreDeadline {
 		return 0, 0
@@ -38,13 +40,13 @@ func (f *functionStats) earnTrialCredit() {
 	f.trialCredit = min(f.trialCredit+creditPerChoice, maxTrialCredit)
 }
 
-// isNewcomer reports whether a trial would improve the estimate.
+// isNewcomer reports whether so little is known about a function on a peer that a trial run would improve the estimate.
 func isNewcomer(t *runTimeTrack, run Dist) bool {
 	return t == nil || t.samples < newcomerSamples || run.Doubt > newcomerVariance*run.Mean*run.Mean
 }
 
-// hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial, but it may get a
-// probe.
+// hasUnansweredCalls reports whether p has not answered an earlier call. Such a peer gets no trial run, but it may get
+// a call that tests whether it has recovered (a probe).
 func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
 	h := f.findHealth(p)
 	return h != nil && (h.callsInFlight > 0 || h.longestUnanswered > 0)
@@ -53,8 +55,8 @@ func (f *functionStats) hasUnansweredCalls(p *peerStats) bool {
 // optimisticMean returns an optimistic estimate of the mean, given its uncertainty.
 func (d Dist) optimisticMean() float64 { return d.Mean - optimismStdDevs*math.Sqrt(d.Doubt) }
 
-// tryStartTrial reports whether the most promising newcomer should replace chosen. If so, it charges the price of the
-// trial.
+// tryStartTrial reports whether the most promising peer with few samples should get a trial run in place of chosen. If
+// so, it charges the price of the trial.
 func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 	if s.trialCandidate.slot < 0 || s.trialCandidate.slot == chosen.slot {
 		return false
@@ -72,15 +74,15 @@ func (s *peerSearch) tryStartTrial(chosen *Estimate) bool {
 	return true
 }
 
-// A trial is an exploratory run in progress.
+// A trial is a call in progress that was sent to a little-known peer in order to measure it.
 type trial struct {
-	slot             int32 // index in Model.peers, or −1 if there is no trial
+	slot             int32 // the peer's index in Model.peers, or −1 if there is no trial
 	generation       uint32
-	displacedRunTime float64 // expected run time of the displaced choice, in nanoseconds
+	displacedRunTime float64 // the expected run time on the node that would otherwise have been chosen, in nanoseconds
 	price            float64
 }
 
-// finishTrial completes the trial on p, if any, and charges the cost in excess of its price. The credit may become
+// finishTrial completes the trial run on p, if any, and charges the cost in excess of its price. The credit may become
 // negative.
 func (f *functionStats) finishTrial(p *peerStats, ran float64) {
 	t := &f.trial
@@ -93,5 +95,6 @@ func (f *functionStats) finishTrial(p *peerStats, ran float64) {
 	t.slot = -1
 }
 
-// maxTrialDebt limits how long one expensive trial can block further trials.
+// maxTrialDebt limits how far the credit for trial runs on little-known peers may fall below zero, and thus how long
+// one expensive trial can block further trials.
 const maxTrialDebt = 5.0

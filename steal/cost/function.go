@@ -9,32 +9,35 @@ import (
 
 // functionStats holds the measured cost of one function, or of one program.
 type functionStats struct {
-	tracks              []runTimeTrack // sorted by peer slot
-	overall             runTimeTrack   // over all peers, converted to a core of speed 1
+	tracks              []runTimeTrack // the run time statistics on each peer, sorted by index in Model.peers
+	overall             runTimeTrack   // the run time statistics over all peers, converted to a core of speed 1
 	sumSquaresSize      float64        // discounted sum of squared deviations of log input size
 	sumProductsSizeTime float64        // discounted sum of products of the deviations of log input size and log time
 	meanResultBytes     float64        // discounted mean size of a result, in bytes
 	resultSamples       float64        // number of samples in meanResultBytes
 	coldStart           logCorrection  // logarithm of the factor by which the first run on a peer is slower
 	placement           placement
-	trialCredit         float64 // credit that can be spent on trials; see explore.go
-	lastLogInputSize    float64 // log input size of the last choice
+	trialCredit         float64 // the credit that can be spent on trial runs on little-known peers; see explore.go
+	lastLogInputSize    float64 // the logarithm of the input size at the last choice
 	trial               trial
-	trialCursor         int32 // slot up to which newcomers were searched for
+	trialCursor         int32 // the index in Model.peers at which the search for a peer to try continues
 
-	peerHealths        []*peerHealth // for each node that calls were sent to, sorted by peer slot
-	choiceCount        uint64        // number of choices so far
-	choicesAtLastProbe uint64        // choiceCount at the last probe
-	probeCursor        int           // index in peerHealths at which the search for a probe continues
-	duplicateBudget    duplicateBudget
+	// peerHealths is the record of unanswered calls for each node that was called, sorted by index in Model.peers.
+	peerHealths        []*peerHealth
+	choiceCount        uint64 // the number of times that a node was chosen for the function
+	choicesAtLastProbe uint64 // choiceCount when a slow or silent node was last tested for recovery
+	// probeCursor is the index in peerHealths at which the search for a node to test for recovery continues.
+	probeCursor     int
+	duplicateBudget duplicateBudget
 }
 
 const (
-	defaultRunTime   = 100 * time.Millisecond // run time assumed before the first sample
-	slopePrior       = 1.0                    // most functions read their input once, in linear time
-	slopePriorWeight = 2.0                    // weight of slopePrior relative to sumSquaresSize
+	defaultRunTime = 100 * time.Millisecond // run time assumed before the first sample
+	// slopePrior is the assumed exponent b in time ∝ size^b: most functions take linear time.
+	slopePrior       = 1.0
+	slopePriorWeight = 2.0 // weight of slopePrior relative to sumSquaresSize
 	slopeDecay       = 0.99
-	maxTracks        = 1024 // peers per function; the least recently sampled track is evicted
+	maxTracks        = 1024 // the most peers with statistics per function; the least recently sampled is evicted
 )
 
 // slope returns the estimated exponent b in time ∝ size^b (0 for constant time, 1 for linear time), and its variance.
@@ -43,7 +46,7 @@ func (f *functionStats) slope() (b, doubt float64) {
 	return min(max(b, 0), 2), 0.25 * slopePriorWeight / (f.sumSquaresSize + slopePriorWeight)
 }
 
-// findTrack returns the function's track at a peer, or nil.
+// findTrack returns the function's run time statistics on a peer, or nil.
 func (f *functionStats) findTrack(p *peerStats) *runTimeTrack {
 	k, ok := f.trackIndex(p.slot)
 	if !ok || f.tracks[k].generation != p.generation {
@@ -56,7 +59,7 @@ func (f *functionStats) trackIndex(slot int32) (int, bool) {
 	return slices.BinarySearchFunc(f.tracks, slot, func(t runTimeTrack, s int32) int { return cmp.Compare(t.slot, s) })
 }
 
-// ensureTrack returns the function's track at a peer, and creates it if needed.
+// ensureTrack returns the function's run time statistics on a peer, and creates them if needed.
 func (f *functionStats) ensureTrack(p *peerStats) *runTimeTrack {
 	k, ok := f.trackIndex(p.slot)
 	switch {
@@ -73,7 +76,7 @@ func (f *functionStats) ensureTrack(p *peerStats) *runTimeTrack {
 	return &f.tracks[k]
 }
 
-// evictOldestTrack drops the track that has had no sample for the longest time.
+// evictOldestTrack drops the run time statistics of the peer that has had no sample for the longest time.
 func (f *functionStats) evictOldestTrack() {
 	oldest := 0
 	for k := range f.tracks {
@@ -132,7 +135,7 @@ type taskProfile struct {
 	fn                        *functionStats
 	logInputSize              float64
 	slope                     float64
-	slopeVariance             float64 // variance of slope
+	slopeVariance             float64 // the variance of slope, the exponent in time ∝ size^slope
 	referenceRunTime          float64 // run time in nanoseconds on a core of speed 1
 	logRunTime                float64 // logarithm of referenceRunTime
 	meanVariance, runVariance float64 // variances of logRunTime: of its estimate, and of individual runs
@@ -142,14 +145,14 @@ type taskProfile struct {
 	// is indexed by the source of the peer's speed.
 	unsampledP90    [len(speedVarianceBySource)]float64
 	hasSamples      bool
-	maxLogSizeDelta float64 // how far the slope is extrapolated from the sampled input sizes, as a logarithm
-	isGuess         bool    // the input size is beyond maxLogSizeDelta
+	maxLogSizeDelta float64 // how far run times are extrapolated from the sampled input sizes, as a logarithm
+	isGuess         bool    // the input size is further than maxLogSizeDelta from the sampled sizes
 }
 
 // maxExtrapolation limits extrapolation to inputs within this log distance of the sampled sizes, or further if those
 // sizes varied. Otherwise a function that has only seen a few bytes of parameters would be expected to take weeks on a
 // file.
-const maxExtrapolation = 2.8 // a factor of 16
+const maxExtrapolation = 2.8 // the logarithm of a factor of 16
 
 // clampedSizeDelta returns the log input size minus x, clamped to ±maxLogSizeDelta.
 func (v *taskProfile) clampedSizeDelta(x float64) float64 {
@@ -199,7 +202,7 @@ func (v *taskProfile) p90LowerBound(a *Ask, p *peerStats, t *runTimeTrack) float
 	return run + float64(p.RTT) + (float64(a.In)+v.resultBytes)*p.nanosPerByte
 }
 
-// runTime returns the function's estimated run time on p. t is its track for p, or nil.
+// runTime returns the function's estimated run time on p. t is its statistics on p, or nil.
 func (v *taskProfile) runTime(now time.Duration, p *peerStats, t *runTimeTrack) Dist {
 	if t == nil {
 		doubt := v.meanVariance + p.speedVariance
@@ -218,29 +221,32 @@ func (v *taskProfile) runTime(now time.Duration, p *peerStats, t *runTimeTrack) 
 // 2008.06302). Old samples therefore lose weight with time and with each new sample, two consecutive outliers in the
 // same direction reset the track, and its variance grows while no samples arrive.
 type runTimeTrack struct {
-	slot                     int32  // index in Model.peers
-	generation               uint32 // generation of the slot
-	outlierStreak            int8   // number of consecutive outliers; the sign is their direction
+	slot       int32  // the peer's index in Model.peers
+	generation uint32 // tells the peer from others that have had the same index
+	// outlierStreak is the number of consecutive outliers among the run times; the sign is their direction.
+	outlierStreak            int8
 	samples                  float64
 	meanLogTime, meanLogSize float64 // discounted means of log run time and log input size
-	medianTime               float64 // e^meanLogTime
+	medianTime               float64 // the median run time in nanoseconds, e^meanLogTime
 	logVariance              float64 // discounted variance around meanLogTime
 	lastSampleAt             time.Duration
-	lastOutcomeAt            time.Duration // when the last outcome with a run time arrived; 0 if all times were inferred from reports
-	lastRunTime              float64       // run time of one task in that outcome, in nanoseconds
-	unexplained              unexplainedDelay
+	// lastOutcomeAt is when the last outcome with a run time arrived; 0 if run times were only inferred from total
+	// times.
+	lastOutcomeAt time.Duration
+	lastRunTime   float64 // the run time of one task in the last outcome, in nanoseconds
+	unexplained   unexplainedDelay
 
 	logSlowdown         float64 // logarithm of the factor by which the run time exceeds its lowest level so far
 	choicesAtLastSample uint64  // functionStats.choiceCount at the last sample
 }
 
 const (
-	maxEffectiveSamples = 20.0 // maximum effective number of samples
+	maxEffectiveSamples = 20.0 // the most samples that the run time statistics of a peer count as
 	sampleHalfLife      = 10 * time.Minute
 	priorStdDev         = 0.25 // prior standard deviation of log run time
 	priorStdDevWeight   = 4.0  // weight of priorStdDev, in samples
 	outlierStdDevs      = 2.5  // standard deviations that make a first outlier; the next needs only half
-	outliersToReset     = 2    // consecutive outliers that reset the track
+	outliersToReset     = 2    // consecutive outliers that reset a peer's run time statistics
 	driftPerSecond      = 4e-4 // growth of the log variance per second without a sample: a factor of 1.5 in 7 minutes
 	maxDriftVariance    = 1.0
 )
@@ -269,7 +275,8 @@ func (t *runTimeTrack) learn(now time.Duration, y, x, slope float64) {
 	}
 }
 
-// detectChange records the residual r of a new sample and reports whether the latest samples contradict the track.
+// detectChange records the residual r of a new sample and reports whether the latest samples contradict the statistics
+// so far.
 func (t *runTimeTrack) detectChange(r float64) bool {
 	side, bound := int8(sign(r)), outlierStdDevs
 	if side*t.outlierStreak > 0 {
@@ -291,7 +298,7 @@ func (t *runTimeTrack) variance() float64 {
 	return (priorStdDev*priorStdDev*priorStdDevWeight + t.logVariance*t.samples) / (priorStdDevWeight + t.samples)
 }
 
-// varianceOfMean returns the variance of the mean.
+// varianceOfMean returns the variance of the estimated mean log run time, which grows while no samples arrive.
 func (t *runTimeTrack) varianceOfMean(now time.Duration) float64 {
 	return t.variance()/t.samples + min(driftPerSecond*(now-t.lastSampleAt).Seconds(), maxDriftVariance)
 }

@@ -5,16 +5,16 @@ import "time"
 // A Model holds one node's measurements of how long tasks take on each member. All now arguments must come from one
 // monotonic clock. A Model is not safe for concurrent use. Create one with New.
 type Model struct {
-	peers        []peerStats // indexed by slot; an empty ID marks a free slot
+	peers        []peerStats // the known members; a member's index is its slot, and an empty ID marks a free slot
 	slotByID     map[string]int32
 	freeSlots    []int32
-	selfSlot     int32                     // slot of this node, or −1 if it is not known yet
+	selfSlot     int32                     // the index of this node in peers, or −1 if it is not known yet
 	functions    map[string]*functionStats // recently used functions, by name
-	oldFunctions map[string]*functionStats // the previous generation; dropped when functions is full
+	oldFunctions map[string]*functionStats // the entries that were in functions when it last became full
 	accuracy     accuracyStats
 }
 
-// maxFunctions is the size of one generation of the function cache. A Model remembers at most twice as many.
+// maxFunctions is the size of Model.functions. With oldFunctions, a Model remembers at most twice as many functions.
 const maxFunctions = 4096
 
 // awayUnknownMember is the Away reason of a peer that is known only from outcomes.

@@ -9,23 +9,25 @@ import "time"
 const (
 	minGainToLeave        = 0.2  // gain required to leave this node, as a fraction of the total time
 	wellSampledCount      = 10   // samples that both nodes need before minGainToLeaveSampled replaces minGainToLeave
-	minGainToLeaveSampled = 0.1  // lower than minGainToLeave, because the samples now include the unmodelled costs
-	minRTTsGainedToLeave  = 2    // the gain of leaving must also exceed this many round trips
+	minGainToLeaveSampled = 0.1  // the gain required to leave this node once the samples include the unmodelled costs
+	minRTTsGainedToLeave  = 2    // the gain of leaving this node must also exceed this many round trips
 	minGainToMove         = 0.03 // gain required to move between peers or back to this node
-	minConfidenceToLeave  = 0.8  // confidence required to leave this node
-	minConfidenceToMove   = 0.6  // confidence required for any other move
-	stickyRuns            = 3    // number of runs after a move during which minGainWhileSticky replaces minGainToMove
-	minGainWhileSticky    = 0.07 // gain required to move again soon after a move
+	minConfidenceToLeave  = 0.8  // the required probability that a peer is faster, to leave this node
+	// minConfidenceToMove is the required probability that a node is faster, for moves that do not leave this node.
+	minConfidenceToMove = 0.6
+	stickyRuns          = 3    // number of runs after a move during which minGainWhileSticky replaces minGainToMove
+	minGainWhileSticky  = 0.07 // gain required to move again soon after a move
 )
 
 // A placement is the node where a function ran last, and for how many runs.
 type placement struct {
-	peerSlot   int32 // index in Model.peers, or −1 before the first choice
+	peerSlot   int32 // the node's index in Model.peers, or −1 before the first choice
 	generation uint32
-	runs       int // consecutive choices of that node
+	runs       int // how many times in a row the node was chosen
 }
 
-// currentSlot returns the peer's slot, or −1 if another member has it now.
+// currentSlot returns the index in Model.peers of the node where the function ran last, or −1 if another member has
+// that index now.
 func (s *placement) currentSlot(m *Model) int32 {
 	if s.peerSlot >= 0 && m.peers[s.peerSlot].generation != s.generation {
 		s.peerSlot = -1

@@ -16,13 +16,18 @@ import (
 // counts only when more than a tenth of the calls go unanswered, because that affects the 90th percentile.
 
 const (
-	overdueP90Factor   = 1.5                   // a call is overdue after at least this multiple of its 90th percentile
-	overdueSlack       = 10 * time.Millisecond // added for scheduling delays, which would make every short call overdue
-	unansweredFactor   = 2                     // a call that has gone unanswered for some time is expected to take twice as long
-	unansweredStdDev   = 0.3                   // standard deviation of that expectation, as a fraction of it
-	missRateWindow     = 20.0                  // calls over which the share of unanswered calls is averaged
-	maxMissRate        = 0.1                   // share of unanswered calls above which overtaken calls count too
-	maxFlightsExamined = 4                     // oldest flights that an estimate examines, which bounds its cost
+	overdueP90Factor = 1.5 // a call is overdue after at least this multiple of its 90th percentile
+	// overdueSlack is a margin for scheduling delays, which would otherwise make every short call overdue.
+	overdueSlack     = 10 * time.Millisecond
+	unansweredFactor = 2 // a call that has gone unanswered for some time is expected to take twice as long
+	// unansweredStdDev is the standard deviation of the delay that unanswered calls imply, as a fraction of it.
+	unansweredStdDev = 0.3
+	missRateWindow   = 20.0 // calls over which the share of unanswered calls is averaged
+	// maxMissRate is the share of unanswered calls above which a call counts against a node even if a later call was
+	// answered.
+	maxMissRate = 0.1
+	// maxFlightsExamined is how many of the oldest unanswered calls an estimate examines, which bounds its cost.
+	maxFlightsExamined = 4
 )
 
 // totalWithoutOverdue returns the total time without Overdue. Calls are judged by this time, because a node must not
@@ -46,10 +51,10 @@ type Flight struct {
 
 	overdueTimeout time.Duration
 	ended          bool
-	generation     uint32 // generation of the node's slot
+	generation     uint32 // tells the node from others that have had its index in Model.peers
 	fn             *functionStats
-	health         *peerHealth   // nil if the node is no longer a member
-	element        *list.Element // in peerHealth.pendingFlights
+	health         *peerHealth   // the node's record of answered calls; nil if it is no longer a member
+	element        *list.Element // the call's entry in peerHealth.pendingFlights
 }
 
 // An Ending says how a Flight ended.
@@ -64,13 +69,13 @@ const (
 
 // A peerHealth records how reliably one node answers the calls of one function.
 type peerHealth struct {
-	slot       int32  // index in Model.peers
-	generation uint32 // generation of the slot
+	slot       int32  // the node's index in Model.peers
+	generation uint32 // tells the node from others that have had the same index
 
-	callsInFlight       int           // flights that have not ended
-	pendingFlights      list.List     // flights that have neither ended nor been overtaken, oldest first
+	callsInFlight       int           // the number of calls that were sent and have not ended
+	pendingFlights      list.List     // the unfinished calls that no later call has overtaken, oldest first
 	newestAnsweredStart time.Duration // when the most recently sent of the answered calls began
-	lastEndAt           time.Duration // when the last flight ended
+	lastEndAt           time.Duration // when the last call ended
 	longestUnanswered   time.Duration // longest time for which a call went unanswered; 0 once the node answers again
 	missRate            float64       // discounted share of the calls that went unanswered
 	probes              probeSchedule
@@ -92,7 +97,7 @@ func (m *Model) Begin(now time.Duration, name string, e *Estimate) *Flight {
 	return fl
 }
 
-// End records how a flight ended. Calls after the first have no effect.
+// End records how a call that was sent to a node ended. Ending it again has no effect.
 func (m *Model) End(now time.Duration, fl *Flight, how Ending) {
 	h, again := fl.health, fl.ended
 	if fl.ended = true; again || h == nil {
@@ -131,7 +136,8 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 	took := now - fl.Began
 	h.probes.shouldRepeat = fl.Expected.isProbe && took < h.probes.rivalP90 && !h.probes.wasRepeated
 	if took > fl.overdueTimeout {
-		h.longestUnanswered = min(h.longestUnanswered, took/unansweredFactor) // the node is slow, but now it is known how slow
+		// The node is slow, but the answer shows how slow.
+		h.longestUnanswered = min(h.longestUnanswered, took/unansweredFactor)
 		return
 	}
 	if fl.Expected.isProbe {
@@ -143,8 +149,8 @@ func (h *peerHealth) observeAnswer(now time.Duration, p *peerStats, fl *Flight) 
 	}
 }
 
-// overdueCalls returns the number of overdue calls among the oldest flights, and the longest time for which a call is
-// known to have gone unanswered.
+// overdueCalls returns the number of overdue calls among the oldest unanswered calls, and the longest time for which a
+// call is known to have gone unanswered.
 func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Duration) {
 	bound = h.longestUnanswered
 	for e, k := h.pendingFlights.Front(), 0; e != nil && k < maxFlightsExamined; e, k = e.Next(), k+1 {
@@ -155,9 +161,10 @@ func (h *peerHealth) overdueCalls(now time.Duration) (calls int, bound time.Dura
 	return calls, bound
 }
 
-// raiseEstimate raises an estimate for p to what the unanswered calls imply.
+// raiseEstimate raises an estimate for p to the time that its unanswered calls imply.
 func (h *peerHealth) raiseEstimate(now time.Duration, p *peerStats, e *costParts) {
-	// If the flights explain most of the queue, the queue is known better than any announcement shows it.
+	// If this node's unfinished calls explain most of the queue, the queue is known better than any announcement shows
+	// it.
 	cores := float64(max(1, p.Cores))
 	if wait := (float64(h.callsInFlight) - cores + 0.5) * e.run.Mean / cores; wait > (1-announcedQueueError)*e.queue.Mean {
 		e.queue = uncertainDist(max(wait, e.queue.Mean), announcedQueueError)
@@ -171,7 +178,7 @@ func (f *functionStats) healthIndex(slot int32) (int, bool) {
 	return slices.BinarySearchFunc(f.peerHealths, slot, func(h *peerHealth, s int32) int { return cmp.Compare(h.slot, s) })
 }
 
-// findHealth returns the function's health record for p, or nil.
+// findHealth returns the function's record of answered and unanswered calls on p, or nil.
 func (f *functionStats) findHealth(p *peerStats) *peerHealth {
 	if k, ok := f.healthIndex(p.slot); ok && f.peerHealths[k].generation == p.generation {
 		return f.peerHealths[k]
@@ -179,7 +186,7 @@ func (f *functionStats) findHealth(p *peerStats) *peerHealth {
 	return nil
 }
 
-// ensureHealth returns the function's health record for p, and creates it if needed.
+// ensureHealth returns the function's record of answered and unanswered calls on p, and creates it if needed.
 func (f *functionStats) ensureHealth(p *peerStats) *peerHealth {
 	if h := f.findHealth(p); h != nil {
 		return h

@@ -13,15 +13,15 @@ type Peer struct {
 	Self      bool   // the member is this node
 	Away      string // why the peer cannot take tasks, such as "it does not answer"; empty if it can
 	Machine   Machine
-	Cores     int           // 0 if unknown
-	Memory    int64         // bytes; 0 if unknown
-	Has       []task.Supply // other resources
-	Kinds     []task.Kind   // kinds of tasks that it accepts from other nodes; ignored for this node
-	Labels    []string      // "key=value"
-	Zone      string        // zone of the data sent to it; empty if not announced
+	Cores     int           // the number of cores; 0 if unknown
+	Memory    int64         // the memory in bytes; 0 if unknown
+	Has       []task.Supply // named resources other than cores and memory
+	Kinds     []task.Kind   // the kinds of tasks that the member accepts from other nodes; ignored for this node
+	Labels    []string      // the member's labels, as "key=value"
+	Zone      string        // the zone in which data sent to the member ends up; empty if not announced
 	Knows     bool          // the member has all the functions of this node
-	Functions []uint32      // hashes of other functions that it has
-	RTT       time.Duration // 0 if not measured
+	Functions []uint32      // the hashes of further functions that the member has
+	RTT       time.Duration // the round-trip time to the member; 0 if not measured
 	Pace      Pace
 	Load      Load
 }
@@ -37,20 +37,22 @@ type Load struct {
 // peerStats holds a Peer together with this node's measurements of it.
 type peerStats struct {
 	Peer
-	slot       int32
-	generation uint32 // generation of the slot, so that tracks of its earlier occupants are ignored
+	slot int32
+	// generation is the number of earlier members at this index in Model.peers; it keeps their statistics from being
+	// used.
+	generation uint32
 
 	announcedLogSpeed float64 // logarithm of the speed that the peer announced
-	speedSource       int     // source of that speed: speedFromScore, speedFromClock or speedUnknown
+	speedSource       int     // the source of the announced speed: speedFromScore, speedFromClock or speedUnknown
 	speedCorrection   logCorrection
 	logSpeed          float64 // announcedLogSpeed plus speedCorrection, as of the beginning of the choice
-	timeFactor        float64 // e^−logSpeed
+	timeFactor        float64 // the peer's run time relative to a core of speed 1, e^−logSpeed
 	speedVariance     float64 // variance of logSpeed
 	nanosPerByte      float64 // transfer time per byte, in nanoseconds
 	queueWaits        queueWaitStats
 	placedCoreTime    float64       // nanoseconds of core time placed on the peer since its last announcement
 	placedAt          time.Duration // when placedCoreTime was last updated
-	callsInFlight     int           // flights of all functions that have not ended
+	callsInFlight     int           // the calls of all functions that were sent to the peer and have not ended
 }
 
 // update replaces the peer's description. It keeps the previous load unless from has a newer one.
@@ -104,20 +106,20 @@ const (
 
 // A Machine describes a member's cores, as the member announces them. Zero fields are unknown.
 type Machine struct {
-	Score float64 // calibration result; the Reference core scores 1
+	Score float64 // the result of the speed calibration; the Reference core scores 1
 	MHz   float64 // highest clock rate of a core
 	Wide  int     // width of the widest vector instructions, in bits
 }
 
-// Reference is the clock of the core that has speed 1.
+// Reference is the clock rate of the core that has speed 1.
 const Reference = 3000 // MHz, with vectors of 256 bits
 
 // Sources of a peer's announced speed, from most to least accurate. They index speedVarianceBySource, the variance of
 // the speed's logarithm.
 const (
-	speedFromScore = iota // a calibration
-	speedFromClock        // the clock rate
-	speedUnknown          // no information
+	speedFromScore = iota // the speed comes from a calibration
+	speedFromClock        // the speed is inferred from the clock rate
+	speedUnknown          // the peer has announced nothing about its speed
 )
 
 var speedVarianceBySource = [...]float64{speedFromScore: 0.3 * 0.3, speedFromClock: 0.5 * 0.5, speedUnknown: 0.7 * 0.7}
@@ -140,7 +142,7 @@ func (m Machine) speed() (times float64, by int) {
 
 // A logCorrection is a learnt logarithmic correction that is shrunk towards zero while it has few samples. A peer's
 // speedCorrection is how much faster than announced it has been across all functions, and serves for functions that
-// have not run on it. A function that has run on the peer uses its own track, because a single speed per peer is
+// have not run on it. A function that has run on the peer uses its own statistics, because a single speed per peer is
 // misleading (icecream#458).
 type logCorrection struct {
 	samples, mean float64
@@ -175,9 +177,10 @@ type queueWaitStats struct {
 }
 
 const (
-	maxWaitSamples      = 50
-	staleLoadAge        = 20 * time.Second // age at which the announcement and the usual queue have equal weight
-	announcedQueueError = 0.2              // relative error of the announced queue, which is itself an estimate
+	maxWaitSamples = 50
+	// staleLoadAge is the age at which a peer's announced load and its usual queue have equal weight.
+	staleLoadAge        = 20 * time.Second
+	announcedQueueError = 0.2 // relative error of the announced queue, which is itself an estimate
 )
 
 // learnFromLoad adds an announced load.

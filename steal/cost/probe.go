@@ -17,43 +17,57 @@ import (
 // probe and may lose its call, so these probes are also limited to a small and shrinking share of the choices.
 
 const (
-	firstProbeInterval        = time.Second      // interval before the first probe; it doubles with each backoff level
-	maxProbeInterval          = 8 * time.Second  // longest interval, which bounds how long a recovery goes unnoticed
-	maxUnsampledProbeInterval = 24 * time.Second // longest interval for a node that has never answered and may simply be slow
-	choicesBeforeProbe        = 8                // choices before the first probe that is not a duplicate; it doubles with each backoff level
-	choicesBeforeSlowProbe    = 128              // minimum of that number for a node that does answer, where less is to be gained
-	maxBackoffLevel           = 5
-	backoffResetDelay         = time.Minute // time after the last probe at which an answer resets the backoff level
-	maxProbeCandidates        = 8           // nodes that one choice examines, which bounds its cost
-	slowdownThreshold         = 0.4         // logarithm of the factor (1.5) by which a node must have slowed down to be probed
-	formerRunTimeWeight       = 3.0         // samples that a node's former run time is worth
+	// firstProbeInterval is the wait before a slow or silent node gets a test call (probe); it doubles with each
+	// backoff level.
+	firstProbeInterval = time.Second
+	// maxProbeInterval is the longest interval between test calls, which bounds how long a recovery goes unnoticed.
+	maxProbeInterval = 8 * time.Second
+	// maxUnsampledProbeInterval is the longest interval between test calls to a node that has never answered and may
+	// simply be slow.
+	maxUnsampledProbeInterval = 24 * time.Second
+	// choicesBeforeProbe is the number of choices before the first test call that a caller has to wait for; it doubles
+	// with each backoff level.
+	choicesBeforeProbe = 8
+	// choicesBeforeSlowProbe is the least number of choices between calls that test a slow node which does answer,
+	// where less is to be gained.
+	choicesBeforeSlowProbe = 128
+	maxBackoffLevel        = 5
+	// backoffResetDelay is the time after the last test call at which an answer resets the backoff level.
+	backoffResetDelay = time.Minute
+	// maxProbeCandidates is the most nodes that one choice examines for a test call, which bounds its cost.
+	maxProbeCandidates = 8
+	// slowdownThreshold is the logarithm of the factor (1.5) by which a node must have slowed down to get test calls.
+	slowdownThreshold   = 0.4
+	formerRunTimeWeight = 3.0 // the number of samples that a recovered node's former run time counts as
 )
 
-// A probeSchedule is the schedule of the probes of one function on one node.
+// A probeSchedule decides when a slow or silent node gets the next call of a function that tests whether it has
+// recovered (a probe).
 type probeSchedule struct {
 	backoffLevel          int
-	lastProbeAt           time.Duration // when the last probe was sent
+	lastProbeAt           time.Duration // when the last test call (probe) was sent
 	lastActivityAt        time.Duration // when a call to the node last began or ended
-	choicesAtLastActivity uint64        // functionStats.choiceCount at that time
+	choicesAtLastActivity uint64        // functionStats.choiceCount at lastActivityAt
 
-	rivalP90     time.Duration // 90th percentile of the node that was chosen instead at the last probe
-	shouldRepeat bool          // the last probe beat that time, so the next probe follows after the shortest interval
-	wasRepeated  bool          // the last probe was such a repetition, which is not repeated again
+	// rivalP90 is the 90th percentile of the node that was chosen instead when the last test call was sent.
+	rivalP90     time.Duration
+	shouldRepeat bool // the last test call beat rivalP90, so the next follows after the shortest interval
+	wasRepeated  bool // the last test call was sent because of shouldRepeat, and is not repeated again
 }
 
-// recordProbe records that a probe is sent.
+// recordProbe records that a call is sent to test whether the node has recovered.
 func (s *probeSchedule) recordProbe(now time.Duration, f *functionStats, chosen *Estimate) {
 	s.backoffLevel, s.lastProbeAt, s.rivalP90 = min(s.backoffLevel+1, maxBackoffLevel), now, chosen.Total.P90()
 	s.shouldRepeat, s.wasRepeated = false, s.shouldRepeat
 	s.postpone(now, f)
 }
 
-// postpone restarts the interval until the next probe.
+// postpone restarts the interval until the next call that tests whether the node has recovered.
 func (s *probeSchedule) postpone(now time.Duration, f *functionStats) {
 	s.lastActivityAt, s.choicesAtLastActivity = now, f.choiceCount
 }
 
-// resetBackoffIfStable resets the backoff level if the node has needed no probe for a while.
+// resetBackoffIfStable resets the backoff level if the node has needed no test call (probe) for a while.
 func (s *probeSchedule) resetBackoffIfStable(now time.Duration) {
 	if now-s.lastProbeAt > backoffResetDelay {
 		s.backoffLevel = 0
@@ -71,7 +85,7 @@ func (t *runTimeTrack) runTimeHasRisen() bool {
 	return t.logSlowdown+z90*max(0, math.Sqrt(t.variance())-priorStdDev) > slowdownThreshold
 }
 
-// beforeSlowdown returns the track as it was before the node slowed down.
+// beforeSlowdown returns the run time statistics as they were before the node slowed down.
 func (t *runTimeTrack) beforeSlowdown() runTimeTrack {
 	was := *t
 	if t.runTimeHasRisen() {
@@ -82,21 +96,22 @@ func (t *runTimeTrack) beforeSlowdown() runTimeTrack {
 	return was
 }
 
-// observeProbeAnswer learns from a probe that was answered before it was overdue. t is the node's track, or nil, and
-// fast reports whether the probe took no longer than calls used to take.
+// observeProbeAnswer learns from a test call (probe) that was answered before it was overdue. t is the node's run time
+// statistics, or nil, and fast reports whether the probe took no longer than calls used to take.
 func (h *peerHealth) observeProbeAnswer(t *runTimeTrack, fast bool) {
 	if fast && t != nil {
 		*t = t.beforeSlowdown()
 	}
 	if !t.hasSlowedDown() && h.missRate <= 1/missRateWindow {
-		h.probes.backoffLevel = max(h.probes.backoffLevel-1, 0) // a single straggler is not flapping
+		// One slow call does not mean that the node fails repeatedly.
+		h.probes.backoffLevel = max(h.probes.backoffLevel-1, 0)
 	}
 	h.missRate = 0
 	h.probes.shouldRepeat = h.probes.shouldRepeat && t.hasSlowedDown()
 }
 
-// tryStartProbe returns the former estimate of a node that is due for a probe, and records that the probe is sent.
-// chosen is the node that the call would otherwise go to.
+// tryStartProbe returns the former estimate of a slow or silent node that is due for a test call (probe), and records
+// that the probe is sent. chosen is the node that the call would otherwise go to.
 func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, bool) {
 	f := s.fn
 	for range min(maxProbeCandidates, len(f.peerHealths)) {
@@ -115,7 +130,8 @@ func (s *peerSearch) tryStartProbe(chosen *Estimate, duplicate bool) (Estimate, 
 	return Estimate{}, false
 }
 
-// isProbeDue reports whether a node was given up and has not been heard of for long enough. t is its track, or nil.
+// isProbeDue reports whether a node has become slow or silent, and has had no call for long enough to be tested again.
+// t is its run time statistics, or nil.
 func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) bool {
 	overdue, bound := h.overdueCalls(s.now)
 	level := h.probes.backoffLevel
@@ -127,7 +143,7 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) 
 		if !t.hasSlowedDown() {
 			return false
 		}
-		// Tasks that the node steals measure it as well as a probe does.
+		// Tasks that the node steals measure it as well as a test call does.
 		since, choices, need = max(since, t.lastSampleAt), max(choices, t.choicesAtLastSample), max(need, choicesBeforeSlowProbe)
 	}
 	longest := maxProbeInterval
@@ -137,7 +153,7 @@ func (s *peerSearch) isProbeDue(h *peerHealth, t *runTimeTrack, duplicate bool) 
 	if s.now-since < min(firstProbeInterval<<level, longest) {
 		return false
 	}
-	// While several callers are still waiting for the node, their calls serve as probes.
+	// While several callers are still waiting for the node, their calls serve as tests of its recovery.
 	return duplicate || overdue < 2 && s.fn.choiceCount-max(choices, s.fn.choicesAtLastProbe) >= need
 }
 

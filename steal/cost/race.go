@@ -11,25 +11,29 @@ import (
 // overloaded, and duplicates would then make things worse.
 
 const (
-	// MaxFlights is the largest number of flights in a Race: the first attempt, a probe and two backups.
+	// MaxFlights is the most attempts at one call in a Race: the first attempt, one that tests a failed node for
+	// recovery (a probe), and two that replace overdue attempts (backups).
 	MaxFlights = 2 + maxBackups
 
 	maxBackups         = 2
-	duplicatesPerCall  = 0.05 // duplicates that each call earns
+	duplicatesPerCall  = 0.05 // the budget for duplicate calls that each call earns
 	maxSavedDuplicates = 10.0 // duplicates that can be saved up, for the calls that are under way when a node fails
-	reservedForBackups = 5.0  // the part of the reserve that probes must leave for backups
-	trialOverdueFactor = 1.5  // a trial is overdue after this multiple of the best known node's time
+	// reservedForBackups is the part of the saved duplicates that tests of failed nodes must leave for overdue calls.
+	reservedForBackups = 5.0
+	// trialOverdueFactor is the multiple of the best known node's time after which a trial run on a little-known peer
+	// is overdue.
+	trialOverdueFactor = 1.5
 )
 
-// A duplicateBudget limits the duplicates of one function. The zero value is full.
+// A duplicateBudget limits the duplicate calls of one function. The zero value is full.
 type duplicateBudget struct {
 	spent         float64
-	refilledUntil time.Duration // time up to which waiting calls have earned their share
+	refilledUntil time.Duration // the time up to which overdue calls have added to the budget
 }
 
 func (b *duplicateBudget) earn(calls float64) { b.spent = max(0, b.spent-calls*duplicatesPerCall) }
 
-// canAfford reports whether the budget can pay for a duplicate and still keep the given number.
+// canAfford reports whether the budget can pay for a duplicate call and still have keep duplicates left.
 func (b *duplicateBudget) canAfford(keep float64) bool { return b.spent+1+keep <= maxSavedDuplicates }
 
 // earnWhileOverdue earns a call's share for each period of the given length during which any call has been overdue.
@@ -44,17 +48,17 @@ func (b *duplicateBudget) earnWhileOverdue(now, overdueSince, period time.Durati
 // A Race is one call that may run on several nodes at once. Its methods use the Model that created it.
 type Race struct {
 	Choice Choice
-	First  *Flight // on the chosen node; nil if no node may run the call
-	Probe  *Flight // a duplicate to send at once, to a node that was given up; usually nil
+	First  *Flight // the attempt on the chosen node; nil if no node may run the call
+	Probe  *Flight // a duplicate to send at once, to test whether a slow or silent node has recovered; usually nil
 
 	model   *Model
-	ask     Ask       // Avoid includes the nodes that have been tried
-	flights []*Flight // First and the backups
+	ask     Ask       // the call's description; its Avoid includes the nodes that have been tried
+	flights []*Flight // the first attempt and the attempts that Backup has added
 }
 
-// Race chooses a node for a call like Choose, and begins its flights. The caller must send the call to the node of each
-// flight, pass each flight to End, and call Backup whenever Wait has elapsed or a node has turned out to be unable to
-// run the call.
+// Race chooses a node for a call like Choose, and begins its first attempts (flights). The caller must send the call to
+// the node of each flight, pass each flight to End, and call Backup whenever Wait has elapsed or a node has turned out
+// to be unable to run the call.
 func (m *Model) Race(now time.Duration, a *Ask) *Race {
 	r := &Race{model: m, ask: *a}
 	s := m.newSearch(now, a)
@@ -84,7 +88,8 @@ func (r *Race) beginFlight(now time.Duration, e *Estimate) *Flight {
 	return r.model.Begin(now, r.ask.Function, e)
 }
 
-// Wait returns the time from now after which Backup should be called. It returns false if no backup will follow.
+// Wait returns the time from now after which Backup should be called. It returns false if no further attempt will
+// follow.
 func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
 	if len(r.flights) == 0 || len(r.flights) > maxBackups {
 		return 0, false
@@ -97,19 +102,19 @@ func (r *Race) Wait(now time.Duration) (time.Duration, bool) {
 	return max(last.overdueTimeout, age) / 4, true // Backup has declined, but a core or the budget may become available
 }
 
-// Running reports whether any flight other than the probe has not ended yet.
+// Running reports whether any attempt at the call, other than Probe, has not ended yet.
 func (r *Race) Running() bool {
 	return slices.ContainsFunc(r.flights, func(fl *Flight) bool { return !fl.ended })
 }
 
-// Backup begins another flight of a call that is overdue or no longer running. It returns nil if there is no suitable
+// Backup begins another attempt at a call that is overdue or no longer running. It returns nil if there is no suitable
 // node, or no budget.
 func (r *Race) Backup(now time.Duration) *Flight {
 	if len(r.flights) == 0 || len(r.flights) > maxBackups {
 		return nil
 	}
 	s := r.model.newSearch(now, &r.ask)
-	s.ignoreDeadline = true // there are no trials, and missing the deadline excludes no node
+	s.ignoreDeadline = true // a further attempt is never a trial run, and missing the deadline excludes no node
 	if s.compareAll(false); s.best.slot < 0 {
 		return nil
 	}
@@ -125,8 +130,8 @@ func (r *Race) Backup(now time.Duration) *Flight {
 	return fl
 }
 
-// chooseBackupNode chooses the node for a backup that runs beside an overdue flight, and charges the budget. It prefers
-// this node, because the network may be what has failed.
+// chooseBackupNode chooses the node for a further attempt that runs beside an overdue attempt, and charges the budget.
+// It prefers this node, because the network may be what has failed.
 func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	if r.Choice.Local && !s.profile.hasSamples && s.ask.Hint == 0 {
 		return nil // the run time is unknown, and the caller is no worse off than without offloading
@@ -150,8 +155,8 @@ func (r *Race) chooseBackupNode(s *peerSearch) *Estimate {
 	return e
 }
 
-// hasFreeCores reports whether p has enough free cores for the task. Flights that have not started yet count as busy
-// cores.
+// hasFreeCores reports whether p has enough free cores for the task. Calls that were sent to p and have not started yet
+// count as busy cores.
 func (p *peerStats) hasFreeCores(a *Ask) bool {
 	return min(p.Load.Free, p.Cores-p.callsInFlight) >= a.Needs.CoresOrOne().Ceil()
 }

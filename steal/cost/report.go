@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A Report is the result of a choice.
+// A Report describes how a task fared on the node that was chosen for it.
 type Report struct {
 	Ask      Ask
-	Expected Estimate      // for the chosen node
-	Took     time.Duration // from the decision to the outcome
+	Expected Estimate      // the estimate for the chosen node
+	Took     time.Duration // the time from the decision to the outcome
 	Failed   bool
 	TimedOut bool // the task failed because its deadline passed
 }
@@ -76,11 +76,16 @@ type unexplainedDelay struct {
 }
 
 const (
-	maxDelaySamples   = 4.0              // maximum effective number of reports
-	maxDelayFactor    = 8.0              // cap on one report, in expected totals, so that one stall does not dominate
-	delayHalfLife     = 10 * time.Second // the delay must fade, since only a new call can show a recovery
-	delayNoiseStdDevs = 3.0              // standard deviations of the estimate below which an excess is noise
-	minExcessStreak   = 2                // reports that have to agree: a single call may have waited in a queue
+	maxDelaySamples = 4.0 // the most reports that the average of an unexplained delay counts as
+	// maxDelayFactor is the cap on one report's delay, in expected total times, so that one stall does not dominate.
+	maxDelayFactor = 8.0
+	// delayHalfLife is the half-life of an unexplained delay, which must fade because only a new call can show a
+	// recovery.
+	delayHalfLife = 10 * time.Second
+	// delayNoiseStdDevs is the number of standard deviations of the estimate below which an unexplained delay is noise.
+	delayNoiseStdDevs = 3.0
+	// minExcessStreak is the number of reports that must show a delay, since a single call may have waited in a queue.
+	minExcessStreak = 2
 )
 
 // learn adds a report. over is its unexplained time in nanoseconds, and whole is its expected total.
@@ -140,7 +145,7 @@ func (e *accuracyStats) learn(expected Dist, took time.Duration) {
 
 // Accuracy describes how accurate the recent estimates were.
 type Accuracy struct {
-	Reports int     // number of reports that it is based on, at most 100
+	Reports int     // the number of reports on which the figures are based, at most 100
 	Ratio   float64 // typical error; 0.25 means off by a factor of 1.25 in either direction
 	Over90  float64 // fraction of tasks that exceeded their 90th percentile; ideally 0.1
 }
