@@ -17,7 +17,7 @@ type coder struct {
 	recordFieldCount int // number of fields after the tag in the record being read
 }
 
-// codeName codes a short string. Unlike Text, it fails instead of truncating.
+// codeName encodes or decodes a short string. Unlike Text, it fails instead of truncating.
 func (c *coder) codeName(s *string) {
 	if c.Reading {
 		*s = c.intern(c.Raw(maxNameLen))
@@ -43,8 +43,8 @@ func (c *coder) intern(b []byte) string {
 
 func (c *coder) codeTaskKind(k *task.Kind) { c.codeName((*string)(k)) }
 
-// codePeer codes a peer ID. The ID is written in full the first time, and as an index into c.seenPeers if it recurs
-// within the last maxPeerBackRefs entries.
+// codePeer encodes or decodes a peer ID. The ID is written in full the first time, and as an index into c.seenPeers if
+// it recurs within the last maxPeerBackRefs entries.
 func (c *coder) codePeer(p *core.PeerID) {
 	if !c.Reading {
 		for k := len(c.seenPeers) - 1; k >= max(0, len(c.seenPeers)-maxPeerBackRefs); k-- {
@@ -66,10 +66,10 @@ func (c *coder) codePeer(p *core.PeerID) {
 	c.seenPeers = append(c.seenPeers, *p)
 }
 
-// codeBytes codes a byte string as an element of a list.
+// codeBytes encodes or decodes a byte string as an element of a list.
 func (c *coder) codeBytes(b *[]byte) { c.Bytes(b, MaxData) }
 
-// codeList codes a slice of at most most elements, each of which takes at least each bytes on the wire.
+// codeList encodes or decodes a slice of at most most elements, each of which takes at least each bytes on the wire.
 func codeList[T any](c *coder, s *[]T, most, each int, element func(*coder, *T)) {
 	pack.List(c, s, most, each, element)
 }

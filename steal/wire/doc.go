@@ -3,9 +3,10 @@
 //
 // # Stream format
 //
-// Each direction of a stream begins with a preface (preface.go) that holds a magic string, the version, the incarnation
-// and the epoch. Records follow, each consisting of a four-byte big-endian length and a msgpack array [tag, fields…]. A
-// record is at most 64 KiB long on a control stream and 1 MiB on a data stream.
+// Each direction of a stream begins with a preface (preface.go) that holds a magic string, the version, the sender's
+// start count (incarnation) and the connection's number (epoch). Records follow, each consisting of a four-byte
+// big-endian length and a msgpack array [tag, fields…]. A record is at most 64 KiB long on a control stream and 1 MiB
+// on a data stream.
 //
 // # Validation
 //

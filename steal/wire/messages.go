@@ -165,7 +165,7 @@ func (c *coder) codeOffer(m *core.Offer) {
 	c.Duration(&m.Waiting)
 }
 
-// maxGangHosts bounds the nodes in a StartOK.
+// maxGangHosts limits the nodes of a gang that a StartOK message lists.
 const maxGangHosts = 1024
 
 func (c *coder) codeNeed(n *task.Need) {

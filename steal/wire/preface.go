@@ -41,14 +41,15 @@ func (v Versions) String() string {
 
 const prefaceMagic = "filch\x00\x00"
 
-// prefaceSize is the size of the magic string, version, incarnation and epoch. It is equal in all versions.
+// prefaceSize is the size of an encoded Preface, including the magic string and the version. It is equal in all
+// versions.
 const prefaceSize = len(prefaceMagic) + 1 + 8 + 8
 
 // A Preface begins each direction of a stream. The peer that opens the stream chooses the version, and the other peer
 // answers with that version. If it does not support the version, it answers with its newest and closes the stream.
 type Preface struct {
-	Inc   uint64 // incarnation of the writer
-	Epoch uint64 // epoch of the stream's channel, or 0 if it belongs to none
+	Inc   uint64 // the number of the writer's process, which increases at each restart
+	Epoch uint64 // the number of the holder's connection that the stream belongs to, or 0 if there is none
 }
 
 // AppendIn appends the preface of a stream in the given version.

@@ -33,9 +33,9 @@ type (
 		Lo   uint64
 		Data [][]byte
 	}
-	// Fetch requests the bodies of a span, and optionally the job's header. The peer sends at least the first body, and
-	// as many more as it chooses. The answer consists of Header, Bodies and, for long bodies, Chunk records, and ends
-	// with a Missing.
+	// Fetch requests the descriptions (bodies) of the tasks in a span, and optionally the description that they share
+	// (header). The peer sends at least the first body, and as many more as it chooses. The answer consists of Header,
+	// Bodies and, for long bodies, Chunk records, and ends with a Missing.
 	Fetch struct {
 		N      uint64 // request number, echoed by Missing
 		Job    core.JobID
@@ -49,12 +49,12 @@ type (
 		Job core.JobID
 		Why string
 	}
-	// Chunk is a part of a long output of a task, or of its body.
+	// Chunk is a part of a long output of a task, or of a long task description.
 	Chunk struct {
 		Job     core.JobID
 		Index   uint64
 		Attempt core.Attempt
-		Name    uint8 // number of the output within the task; see NameBody
+		Name    uint8 // which output of the task the chunk belongs to, or one of NameValue, NameHeader and NameBody
 		Offset  int64
 		Last    bool
 		Data    []byte
@@ -67,9 +67,9 @@ const Alive = 0
 
 // Names of chunks that are not outputs.
 const (
-	NameValue  = 253 // a value that is too long for a report
-	NameHeader = 254 // a job's header, in answer to Fetch
-	NameBody   = 255 // a task's body, in answer to Fetch
+	NameValue  = 253 // a result value that is too long for a report
+	NameHeader = 254 // the description that a job's tasks share, in answer to Fetch
+	NameBody   = 255 // one task's description, in answer to Fetch
 )
 
 func (Frame) record()   {}
@@ -116,8 +116,7 @@ func (c *coder) codeChunk(r *Chunk) {
 	c.Bytes(&r.Data, MaxChunk)
 }
 
-// frameFieldCount is the length of a frame's array: [tag, incarnation, session, epoch, seq, data, more, outputs,
-// message].
+// frameFieldCount is the length of a frame's array: [tag, Inc, Session, Epoch, Seq, Data, More, Outputs, Msg].
 const frameFieldCount = 9
 
 func (c *coder) codeFrame(f *Frame) {
@@ -130,8 +129,8 @@ func (c *coder) codeFrame(f *Frame) {
 	c.U32(&f.Outputs)
 }
 
-// beginFields starts coding the fields of a message, or the fields that follow a record's tag. Like OpenLater, it
-// returns the number of fields beyond the required fields.
+// beginFields starts encoding or decoding the fields of a message, or the fields that follow a record's tag. Like
+// OpenLater, it returns the number of fields beyond the required fields.
 func (c *coder) beginFields(tag uint64, fields, later int) int {
 	switch {
 	case tag < tagHeader:
@@ -233,7 +232,7 @@ func (c *coder) beginRead(b []byte) error {
 	return nil
 }
 
-// readRecord reads a record.
+// readRecord decodes the record that beginRead has prepared. On failure it sets c.Err.
 func (c *coder) readRecord() Record {
 	c.recordFieldCount = 1 + c.Open(2)
 	var tag uint64

@@ -6,17 +6,17 @@ import (
 	"github.com/filchsched/filch/steal/core"
 )
 
-// This file encodes the per-job reports that nodes use to share the cluster fairly: a job's service, the cores that its
-// descendants hold, and the cores that it occupies on one machine.
+// This file encodes the per-job reports that nodes use to share the cluster fairly: a job's service, the cores that the
+// tasks spawned by its calls hold, and the cores that it occupies on one machine.
 
 const (
-	maxJobReports     = 256 // in one message; core sends 16
+	maxJobReports     = 256 // the most jobs that one message reports on; core sends at most 16
 	minJobServiceSize = 1 + 2 + 6
 	minJobCoresSize   = 1 + 2 + 1
 	minOccupantSize   = 1 + minJobServiceSize + 2
 )
 
-// jobReportsField returns the optional field that carries a list of reports.
+// jobReportsField returns the optional field that carries a list of per-job figures.
 func jobReportsField[M, T any](of func(*M) *[]T, least int, code func(*coder, *T)) optionalField[M] {
 	return optionalField[M]{
 		func(m *M) bool { return len(*of(m)) > 0 },
@@ -61,7 +61,7 @@ func (c *coder) codeOccupant(o *core.Occupant) {
 	c.Close(x)
 }
 
-// codeReclaim codes Invite.Reclaim, which is nil on the wire if only later fields are set.
+// codeReclaim encodes or decodes Invite.Reclaim, which is nil on the wire if only later fields are set.
 func (c *coder) codeReclaim(m *core.Invite) {
 	switch {
 	case c.Reading && c.Null():

@@ -51,8 +51,8 @@ func (c *coder) codePieces(p *[]core.Piece) {
 	codeList(c, p, maxClaims, minPieceSize, (*coder).codePiece)
 }
 
-// codeWarrant codes a Warrant. Unlike a span, its range may be empty: Lo and Hi are 0 when a middle reports on tasks
-// that it never received.
+// codeWarrant encodes or decodes a Warrant, the home node's signature of a grant. Unlike a span, its range may be
+// empty: Lo and Hi are 0 when a middle reports on tasks that it never received.
 func (c *coder) codeWarrant(w *core.Warrant) {
 	x := c.Open(4)
 	c.U64(&w.Lo)
@@ -87,7 +87,8 @@ func (c *coder) codeLanes(l *[]core.LaneLeft) {
 	codeList(c, l, maxLanes, minLaneSize, (*coder).codeLane)
 }
 
-// requiredTermsFields and requiredPartFields are the numbers of required fields.
+// requiredTermsFields and requiredPartFields are the numbers of fields that every release writes for a core.Terms and a
+// core.Part.
 const (
 	requiredTermsFields = 14
 	requiredPartFields  = 10
@@ -146,7 +147,7 @@ func (c *coder) codeTerms(t *core.Terms) {
 
 // The number of optional fields of Terms, up to and including each group. They follow Child and Sleep, which every
 // release since the second writes. The groups are the exact needs, the tenant, the placement options that only the home
-// node uses, the gang size and the root job.
+// node uses, the gang size and the job that is charged for spawned tasks (Root).
 const (
 	fieldsThroughNeeds     = 1
 	fieldsThroughTenant    = fieldsThroughNeeds + 2
@@ -173,8 +174,8 @@ func optionalTermsFields(t *core.Terms) int {
 	return 0
 }
 
-// codeLegacyNeeds codes resources in the format of the first release: whole cores, and the most memory that the task
-// may use.
+// codeLegacyNeeds encodes or decodes resources in the format of the first release: whole cores, and the most memory
+// that the task may use.
 func (c *coder) codeLegacyNeeds(r *task.Resources) {
 	cores, memory := int32(r.Cores.Ceil()), r.MostMemory()
 	c.I32(&cores)
@@ -184,8 +185,8 @@ func (c *coder) codeLegacyNeeds(r *task.Resources) {
 	}
 }
 
-// codeExactNeeds codes resources in full, in the notation of package task. The first release skips this field. That is
-// safe because its offers list no named resources, so it is never granted a task that needs any.
+// codeExactNeeds encodes or decodes resources in full, in the notation of package task. The first release skips this
+// field. That is safe because its offers list no named resources, so it is never granted a task that needs any.
 func (c *coder) codeExactNeeds(r *task.Resources) {
 	all := r.List()
 	codeList(c, &all, task.MaxNamed+2, 1, (*coder).codeName)
@@ -224,7 +225,7 @@ func (c *coder) codeDir(d **core.Dir) {
 	c.Close(x)
 }
 
-// codePath codes a file path. Unlike Text, it fails instead of truncating.
+// codePath encodes or decodes a file path. Unlike Text, it fails instead of truncating.
 func (c *coder) codePath(s *string) {
 	if !c.Reading && len(*s) > maxPathLen {
 		c.Failf("a path is %d bytes long, and the limit is %d", len(*s), maxPathLen)
@@ -232,7 +233,7 @@ func (c *coder) codePath(s *string) {
 	c.Text(s, maxPathLen)
 }
 
-// A jobTerms is the common part of a grant's parts that belong to one job.
+// A jobTerms holds a job's ID and terms, which all parts of that job in a grant share.
 type jobTerms struct {
 	job   core.JobID
 	terms core.Terms
@@ -259,8 +260,8 @@ func equalTerms(a, b *core.Terms) bool {
 
 func equalDirs(a, b *core.Dir) bool { return a == b || a != nil && b != nil && *a == *b }
 
-// codeParts codes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer to their job
-// by index. Terms are thus written once per job.
+// codeParts encodes or decodes the parts of a grant as two lists: the jobs with their terms, and the parts, which refer
+// to their job by index. Terms are thus written once per job.
 func (c *coder) codeParts(parts *[]core.Part) {
 	var jobs []jobTerms
 	if !c.Reading {
