@@ -20,7 +20,7 @@ type Source struct {
 	startOffset int64  // for a file, its offset when the Source was created
 
 	mu        sync.Mutex
-	consumed  int64    // bytes consumed from the input; for a file, the offset from startOffset, or -1 if unknown
+	consumed  int64    // bytes that the command has read; -1 if it reads a file directly and moves the offset itself
 	peeked    []byte   // bytes that follow the consumed ones, and were read without being consumed
 	ended     bool     // the end of the input was reached
 	err       error    // sticky error that makes the input unusable

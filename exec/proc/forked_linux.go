@@ -108,7 +108,7 @@ func newForkedSupervisor(l *launch, fds []int) *forkedSupervisor {
 	return f
 }
 
-// awaitStart reports whether the supervisor has been forked. f may be nil.
+// hasStarted reports whether the supervisor has been forked. f may be nil.
 func (f *forkedSupervisor) hasStarted() bool { return f != nil && f.pid > 0 }
 
 // start forks the supervisor with its first command. If that is not possible, it returns false and starts nothing.

@@ -13,9 +13,9 @@ import (
 const (
 	headerFields = 8
 	tailFields   = 3 // optional fields of every Header: Nice, By and Grow
-	// carryFields is the number of fields that come between Header.Nice and Header.By if the header has a Carry. A
-	// header without a Carry never has more than carryFields optional fields, which is how a decoder tells the two
-	// apart.
+	// carryFields is the number of fields of a Carry, which come between Header.Nice and Header.By. A decoder assumes
+	// that a header has a Carry if it has more than carryFields optional fields, so tailFields must never exceed
+	// carryFields.
 	carryFields   = 5
 	viewFields    = 2 // Carry.Env and Carry.Show, which follow Header.Grow
 	streamFields  = 5 // Carry.Input, Short, Joined and both Shows, which follow Carry.Show

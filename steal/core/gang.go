@@ -110,8 +110,8 @@ type gangMember struct {
 }
 
 // gatherTimeout returns how long the first members of a gang wait for the rest: a quarter of the time that the gang has
-// waited so far. If two gangs each hold part of the capacity, the older gang thus keeps its part longer and starts
-// first. Jitter breaks ties between gangs of equal age.
+// waited so far, between minGatherTimeout and maxGatherTimeout. If two gangs each hold part of the capacity, the older
+// gang thus tends to keep its part longer and to start first. A jitter of ±10 % breaks ties.
 func (c *home) gatherTimeout(g *gangState) time.Duration {
 	d := min(max(minGatherTimeout, (c.now-g.waitingSince)/4), maxGatherTimeout)
 	return d*9/10 + time.Duration(c.rng.Int64N(int64(d/5)))
