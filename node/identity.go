@@ -72,13 +72,13 @@ func readIdentity(dir *datadir.Dir, invited *identity.Secret) (nodeIdentity, err
 // ErrDataDirInUse is wrapped by the error for a data directory that another node is using.
 var ErrDataDirInUse = datadir.ErrInUse
 
-// LockForHandover locks the data directory at path in preparation for giving its node a join string. If a node is using
+// ChangeOver locks the data directory at path in preparation for giving its node a join string. If a node is using
 // the directory, the error identifies that node.
 //
 // Call end to unlock the directory. If joins is true and the node has never met another member, end discards the node's
 // own cluster, so that it can join a new one. Otherwise the stored cluster remains, and the node refuses to start with
 // a join string for a different cluster.
-func LockForHandover(path string) (end func(joins bool) error, err error) {
+func ChangeOver(path string) (end func(joins bool) error, err error) {
 	return datadir.LockForHandover(path)
 }
 

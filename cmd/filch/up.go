@@ -81,7 +81,7 @@ func runNode(ctx context.Context, o *upOptions, cmd *cobra.Command) error {
 	if o.askAddress != "" {
 		// Lock the data directory first, so that the users do not exchange the three words for a node that cannot
 		// start.
-		end, err := node.LockForHandover(config.DataDir)
+		end, err := node.ChangeOver(config.DataDir)
 		if err != nil {
 			return err
 		}

@@ -58,7 +58,7 @@ func (d *Dir) loadKeyring(invited *identity.Secret) (*identity.Keyring, error) {
 	return ring, nil
 }
 
-// LockForHandover implements node.LockForHandover. It locks the directory until end is called. If the node is about to join a
+// LockForHandover implements node.ChangeOver. It locks the directory until end is called. If the node is about to join a
 // cluster and has never met another member, end deletes its secret.
 func LockForHandover(path string) (end func(joins bool) error, err error) {
 	d, err := Open(path)
