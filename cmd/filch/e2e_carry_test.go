@@ -139,7 +139,7 @@ func TestCarriedResultsComeHomeOnce(t *testing.T) {
 func TestCommandsGoWhereTheirFilesAre(t *testing.T) {
 	dir := t.TempDir()
 	node := startCluster(t, 3)[0]
-	const n = 32                      // the first ones start before it is known where files are
+	const n = 80                      // on a busy machine, a dozen are misplaced before it is known where the files are
 	old := time.Now().Add(-time.Hour) // else a file could change without another time
 	var names []string
 	for i := range n {
